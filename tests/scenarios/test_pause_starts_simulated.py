@@ -349,7 +349,9 @@ async def pause_expires_after_partitions_were_added(scene):
     await (await scene.tool.links.any()).request(request, expect=messages.CreatePartitionsResponse)
     await scene.tool.produce(2, partition=1)
     await asyncio.sleep(2)
-    with patch("sprawl.broker.groups.coordinator.added_partitions.REMEMBERED_MS", 0):  # the pause outlasts that rule
+    with patch(
+        "sprawl.broker.groups.coordinator.added_partitions.ADDITION_RETENTION_MS", 0
+    ):  # the pause outlasts that rule
         await eventually(lambda: scene.member.has_partitions, 60)
         assert [await scene.member.reset(partition) for partition in (0, 1)] == [OLD_RECORDS, 0]
 

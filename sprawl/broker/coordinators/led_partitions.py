@@ -35,9 +35,9 @@ class Sweep(Generic[ShardT]):
 
     name: str
     interval_ms: int
-    act: Callable[[ShardT], Awaitable[None]]
+    action: Callable[[ShardT], Awaitable[None]]
     """May raise `ApiError`; the next sweep tries again."""
-    forgets: bool = True
+    deletes_state: bool = True
     """True if the sweep deletes old state. Such a sweep waits while the node's clock is in doubt."""
 
 
@@ -66,7 +66,7 @@ class LedPartitions(Generic[ShardT]):
     def start(self) -> None:
         """Starts the periodic work."""
         for sweep in self._sweeps:
-            self._sweepers.append(restarting(partial(self._repeat, sweep), f"{self._settings.topic}: {sweep.name}"))
+            self._sweepers.append(restarting(partial(self._run_sweep, sweep), f"{self._settings.topic}: {sweep.name}"))
 
     async def stop(self) -> None:
         """Ends all tasks. Waiting requests get NOT_COORDINATOR."""
@@ -106,9 +106,9 @@ class LedPartitions(Generic[ShardT]):
             self._load(partition, current.epoch)
 
     def _load(self, partition: int, epoch: int) -> None:
-        former = self._tasks.get(partition)
+        previous_task = self._tasks.get(partition)
         led = self._led[partition] = LedPartition(self._settings, self._log, self._make_shard, partition, epoch)
-        self._tasks[partition] = asyncio.create_task(self._serve(led, former), name=f"coordinator of {led.name}")
+        self._tasks[partition] = asyncio.create_task(self._serve(led, previous_task), name=f"coordinator of {led.name}")
         self._tasks[partition].add_done_callback(lambda _: led.hold_ended.set())
 
     def resign(self, partition: int) -> None:
@@ -116,10 +116,10 @@ class LedPartitions(Generic[ShardT]):
         if self._led.pop(partition, None) is not None:
             self._tasks[partition].cancel()
 
-    async def _serve(self, led: LedPartition[ShardT], former: asyncio.Task[None] | None) -> None:
-        if former is not None:
-            former.cancel()
-            await asyncio.wait({former})
+    async def _serve(self, led: LedPartition[ShardT], previous_task: asyncio.Task[None] | None) -> None:
+        if previous_task is not None:
+            previous_task.cancel()
+            await asyncio.wait({previous_task})
         for attempt in count():
             try:
                 await led.run(is_reload=attempt > 0)
@@ -131,7 +131,7 @@ class LedPartitions(Generic[ShardT]):
     # Shards
 
     def partition_of(self, key: str) -> int | None:
-        """Returns None while the topic does not exist."""
+        """Returns the key's partition, or None while the topic does not exist."""
         partitions = self._partition_count()
         return None if partitions is None else partition_of(key, partitions)
 
@@ -174,8 +174,8 @@ class LedPartitions(Generic[ShardT]):
         """Returns the proof of leadership for a partition. Raises `ApiError`."""
         try:
             return self._log.proof(partition)
-        except ApiError as refusal:
-            raise client_error(refusal) from None
+        except ApiError as error:
+            raise client_error(error) from None
 
     def find(self, partition: int) -> LedPartition[ShardT] | None:
         return self._led.get(partition)
@@ -191,20 +191,20 @@ class LedPartitions(Generic[ShardT]):
 
     # Periodic work
 
-    async def _repeat(self, sweep: Sweep[ShardT]) -> None:
+    async def _run_sweep(self, sweep: Sweep[ShardT]) -> None:
         while True:
             await sleep(sweep.interval_ms / 1000)
-            if sweep.forgets and self._clock_in_doubt():
+            if sweep.deletes_state and self._clock_in_doubt():
                 continue
             for led, shard in self.loaded():
                 try:
-                    await sweep.act(shard)
-                except ApiError as refusal:
-                    log.warning("%s: %s failed, retrying later: %s", led.name, sweep.name, refusal.message)
+                    await sweep.action(shard)
+                except ApiError as error:
+                    log.warning("%s: %s failed, retrying later: %s", led.name, sweep.name, error.message)
 
 
-_REMEMBERED: Final = 4096
-_LONGEST: Final = 256
+_CACHED_KEYS: Final = 4096
+_MAX_CACHED_KEY_LENGTH: Final = 256
 """Maximum length of a cached key, because clients choose the keys."""
 
 
@@ -222,7 +222,9 @@ def partition_of(key: str, partitions: int) -> int:
 
     Every heartbeat and commit needs it, and without the cache it takes 12 us for a 25-character group ID.
     """
-    return _remembered(key, partitions) if len(key) <= _LONGEST else _partition_of(key, partitions)
+    return (
+        _cached_partition_of(key, partitions) if len(key) <= _MAX_CACHED_KEY_LENGTH else _partition_of(key, partitions)
+    )
 
 
 def _partition_of(key: str, partitions: int) -> int:
@@ -230,7 +232,7 @@ def _partition_of(key: str, partitions: int) -> int:
     return (0 if hashed == -(1 << 31) else abs(hashed)) % partitions
 
 
-_remembered: Final = lru_cache(maxsize=_REMEMBERED)(_partition_of)
+_cached_partition_of: Final = lru_cache(maxsize=_CACHED_KEYS)(_partition_of)
 
 
 @dataclass(frozen=True, slots=True)
@@ -278,7 +280,10 @@ class LedPartition(Generic[ShardT]):
         """Set once requests stop waiting, because the first load has completed, failed or taken too long."""
 
     async def run(self, *, is_reload: bool) -> None:
-        """Loads the partition, then serves it until cancelled. `is_reload`: an earlier run in this epoch has failed."""
+        """Loads the partition, then serves it until cancelled.
+
+        `is_reload` is True if an earlier run in this epoch has failed.
+        """
         writer = CoordinatorWriter(
             self._log, self._settings.topic, self.partition, self.epoch, self._settings.snapshot_bytes
         )
@@ -304,24 +309,24 @@ class LedPartition(Generic[ShardT]):
     async def _load(self, writer: CoordinatorWriter, *, is_reload: bool) -> tuple[ShardT, int]:
         """Returns the shard and the replay cost of its records. Retries until the partition can be read."""
         while True:
-            shard, size, unknown, work = self._make_shard(writer), 0, 0, 0
+            shard, total_cost, skipped, step_cost = self._make_shard(writer), 0, 0, 0
             try:
                 if is_reload:
                     await self._log.until_committed(self.partition)  # the failed run's last appends may be in flight
                 async for record in self._log.read_all(self.partition):
-                    length = len(record.key) + len(record.value or b"") + REPLAY_COST
-                    size += length
-                    unknown += not shard.replay(record)
-                    work += length
-                    if work > _STEP_BYTES:
-                        work = 0
+                    record_cost = len(record.key) + len(record.value or b"") + REPLAY_COST
+                    total_cost += record_cost
+                    skipped += not shard.replay(record)
+                    step_cost += record_cost
+                    if step_cost > _STEP_BYTES:
+                        step_cost = 0
                         await sleep(0)
-            except ApiError as refusal:
+            except ApiError as error:
                 self.hold_ended.set()
                 retry_ms = self._settings.load_retry_ms
-                log.warning("%s: loading failed, retrying in %d ms: %s", self.name, retry_ms, refusal.message)
+                log.warning("%s: loading failed, retrying in %d ms: %s", self.name, retry_ms, error.message)
                 await sleep(retry_ms / 1000)
                 continue
-            if unknown:
-                log.warning("%s: skipped %d damaged or unknown records", self.name, unknown)
-            return shard, size
+            if skipped:
+                log.warning("%s: skipped %d damaged or unknown records", self.name, skipped)
+            return shard, total_cost

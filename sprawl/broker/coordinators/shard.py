@@ -36,8 +36,7 @@ class CoordinatorShard(Protocol):
         """
 
     def end(self, error: ApiError) -> None:
-        """Fails all waiting requests with `error` and stops all timers, because this node no longer leads the
-        partition.
+        """Fails all pending requests with `error` and stops all timers, because the broker has lost leadership.
 
         The writer fails everything that it has not written.
         """
@@ -53,7 +52,7 @@ _RECORD_COST: Final = 400
 
 
 def in_chunks(parts: Iterable[Sequence[KeyValue]], chunk_bytes: int = CHUNK_BYTES) -> Iterator[Sequence[KeyValue]]:
-    """Ends a chunk once it has `chunk_bytes` or some hundred records, but keeps the records of a part together.
+    """Groups records into chunks of about `chunk_bytes` or a few hundred records, without splitting a part.
 
     Takes parts only when it fills a chunk, so that each chunk holds the state at the time when it is yielded.
     """

@@ -65,33 +65,33 @@ class CoordinatorTopic(Generic[ShardT]):
         log: KeyedLog,
         make_shard: MakeShard[ShardT],
         sweeps: Sequence[Sweep[ShardT]] = (),
-        forget: Callable[[Mapping[UUID, str]], Awaitable[None]] | None = None,
+        on_topics_deleted: Callable[[Mapping[UUID, str]], Awaitable[None]] | None = None,
     ) -> None:
         """Sets up the coordinators of an internal topic.
 
-        `forget` receives the names of deleted topics by ID, after the coordinators have applied the image. It is called
-        again when a soft-deleted topic is purged or undeleted, so it must check the image.
+        `on_topics_deleted` receives the names of deleted topics by ID, after the coordinators have applied the image.
+        It is called again when a soft-deleted topic is purged or undeleted, so it must check the image.
         """
         self._settings = settings
         self._node = node
-        self._forget = forget
+        self._on_topics_deleted = on_topics_deleted
         self._deleted: dict[UUID, str] = {}
         self.led: Final = LedPartitions(
             settings, log, make_shard, self.partition_count, sweeps, clock_in_doubt=node.clock_in_doubt
         )
         self._topic_id: UUID | None = None
         self._changed = asyncio.Event()
-        self._followed = asyncio.Event()
+        self._image_applied = asyncio.Event()
         """Set and replaced whenever the led partitions have been updated from an image."""
-        self._creating = asyncio.Lock()
+        self._creation_lock = asyncio.Lock()
         self._worker: asyncio.Task[None] | None = None
 
     def start(self) -> None:
         """Starts the coordinators. Call it when the partitions of the present image are open."""
         self.led.start()
-        self._node.isolation.on_doubt(self._doubt_began)
-        self._follow(self._node.image())
-        self._worker = restarting(self._work, f"{self._settings.topic}: following the metadata")
+        self._node.isolation.on_doubt(self._on_leadership_doubt)
+        self._apply_image(self._node.image())
+        self._worker = restarting(self._follow_metadata, f"{self._settings.topic}: following the metadata")
 
     async def stop(self) -> None:
         """Stops all tasks. Waiting requests get NOT_COORDINATOR."""
@@ -99,27 +99,26 @@ class CoordinatorTopic(Generic[ShardT]):
         await self.led.stop()
 
     def image_changed(self, old: MetadataImage | None, new: MetadataImage) -> None:
-        if self._forget is not None and old is not None and old.topics_by_id is not new.topics_by_id:
+        if self._on_topics_deleted is not None and old is not None and old.topics_by_id is not new.topics_by_id:
             changed = (old.topics[name] for name in new.changed_topics(old) if name in old.topics)
             self._deleted.update({topic.id: topic.name for topic in changed if topic.id not in new.topics_by_id})
-        if self._forget is not None and old is not None:
+        if self._on_topics_deleted is not None and old is not None:
             self._deleted.update({deleted.id: deleted.name for deleted in removed_markers(old, new)})
         self._changed.set()
 
-    def _doubt_began(self, topic_id: UUID, partition: int) -> None:
+    def _on_leadership_doubt(self, topic_id: UUID, partition: int) -> None:
         if topic_id == self._topic_id:
             self.led.reload(partition)
 
     # Finding coordinators
 
     def partition_count(self) -> int | None:
-        """Returns None while the topic does not exist."""
+        """Returns the topic's partition count, or None while the topic does not exist."""
         topic = self._node.image().topics.get(self._settings.topic)
         return None if topic is None else len(topic.partitions)
 
     def leader_of(self, key: str) -> int | None:
-        """Returns the node that coordinates the key, -1 if its partition has no leader, None while the topic does not
-        exist."""
+        """Returns the key's coordinator: -1 if its partition is offline, and None if the topic does not exist."""
         partition = self.led.partition_of(key)
         topic = self._node.image().topics.get(self._settings.topic)
         return None if topic is None or partition is None else self._node.isolation.leader_of(topic, partition)
@@ -136,20 +135,20 @@ class CoordinatorTopic(Generic[ShardT]):
     async def ensure_topic(self) -> None:
         """Creates the topic if it does not exist. Raises `ApiError` COORDINATOR_NOT_AVAILABLE."""
         settings = self._settings
-        async with self._creating:
+        async with self._creation_lock:
             if self.partition_count() is None:
                 replicas = max(min(settings.replication_factor, len(self._node.image().brokers)), 1)
                 try:
                     await self._node.create_topic(settings.topic, settings.partitions, replicas, settings.config)
-                except ApiError as refusal:
-                    if refusal.code is not ErrorCode.TOPIC_ALREADY_EXISTS:
+                except ApiError as error:
+                    if error.code is not ErrorCode.TOPIC_ALREADY_EXISTS:
                         raise ApiError(
                             ErrorCode.COORDINATOR_NOT_AVAILABLE,
-                            f"{settings.topic} cannot be created: {refusal.message}",
-                        ) from refusal
+                            f"{settings.topic} cannot be created: {error.message}",
+                        ) from error
         image = self._node.image()
         await self._node.settled(image.offset)
-        self._follow(image)
+        self._apply_image(image)
 
     # Holding requests
 
@@ -165,7 +164,7 @@ class CoordinatorTopic(Generic[ShardT]):
                 continue
             led = self.led.find(index)
             if led is None or led.epoch < topic.partitions[index].leader_epoch:
-                return self._followed
+                return self._image_applied
             if not led.hold_ended.is_set():
                 return led.hold_ended
         return None
@@ -179,18 +178,18 @@ class CoordinatorTopic(Generic[ShardT]):
 
     # Following the metadata
 
-    async def _work(self) -> None:
+    async def _follow_metadata(self) -> None:
         while True:
             self._changed.clear()
             image = self._node.image()
             await self._node.settled(image.offset)
-            self._follow(image)
-            if self._forget is not None and self._deleted:
+            self._apply_image(image)
+            if self._on_topics_deleted is not None and self._deleted:
                 deleted, self._deleted = self._deleted, {}
-                await self._forget(deleted)
+                await self._on_topics_deleted(deleted)
             await self._changed.wait()
 
-    def _follow(self, image: MetadataImage) -> None:
+    def _apply_image(self, image: MetadataImage) -> None:
         topic = image.topics.get(self._settings.topic)
         if topic is None or topic.id != self._topic_id:
             self.led.follow({})  # a new topic of the same name: drop the state of the old one
@@ -203,5 +202,5 @@ class CoordinatorTopic(Generic[ShardT]):
                 if partition.leader == self._node.node_id
             }
         )
-        self._followed.set()
-        self._followed = asyncio.Event()
+        self._image_applied.set()
+        self._image_applied = asyncio.Event()

@@ -54,7 +54,7 @@ class _QueuedWrite:
     done: Done
     size: int = 0
     build: Build | None = None
-    """Builds the records when the entry's turn comes, after all earlier entries are applied."""
+    """Builds the records at write time, after all earlier entries are applied."""
     producer: TransactionalProducer | None = None
     """The records belong to a transaction of this producer."""
     end: TransactionEnd | None = None
@@ -93,12 +93,12 @@ class CoordinatorWriter:
         self._wake = asyncio.Event()
         self._is_idle = False
         """True while the task waits for work."""
-        self._at_once: _QueuedWrite | None = None
+        self._direct_write: _QueuedWrite | None = None
         """The entry that was appended without the task, until it is committed."""
         self._bug: Exception | None = None
         """An exception from the append or callback of a direct write. The task re-raises it."""
-        self._closed: ApiError | None = None
-        self._grown = 0
+        self._close_error: ApiError | None = None
+        self._cost_since_snapshot = 0
         self._last_snapshot_size = 0
         self._snapshot: Iterator[Sequence[KeyValue]] | None = None
         self._snapshot_start = 0
@@ -120,22 +120,21 @@ class CoordinatorWriter:
 
     def put(self, records: Sequence[KeyValue], apply: Apply, producer: TransactionalProducer | None = None) -> Commit:
         """Commits like `commit`, but returns a future. The future is settled after `apply`."""
-        self.check_room()
+        self.check_queue_limit()
         written = Commit(-1)
-        entry = _QueuedWrite(records, _settling(written.settle, apply), _size(records), producer=producer)
-        self._put(entry, may_finish=True)
+        entry = _QueuedWrite(records, _apply_then_settle(written.settle, apply), _size(records), producer=producer)
+        self._put(entry, may_complete_inline=True)
         return written
 
     async def commit_built(self, build: Build, apply: Apply) -> None:
-        """As `commit`, but builds the records after all earlier entries are applied. Passes on an `ApiError` of
-        `build`."""
+        """Commits records that are built after all earlier entries are applied. Raises `ApiError`."""
         await self.put_built(build, apply).wait()
 
     def put_built(self, build: Build, apply: Apply, producer: TransactionalProducer | None = None) -> Commit:
         """Commits like `commit_built`, but returns a future."""
-        self.check_room()
+        self.check_queue_limit()
         written = Commit(-1)
-        self._put(_QueuedWrite((), _settling(written.settle, apply), build=build, producer=producer))
+        self._put(_QueuedWrite((), _apply_then_settle(written.settle, apply), build=build, producer=producer))
         return written
 
     async def verify(self, transactional_id: str, producer: TransactionalProducer, support: TransactionSupport) -> None:
@@ -145,10 +144,10 @@ class CoordinatorWriter:
         """
         try:
             await self._log.verify(self.partition, transactional_id, producer, support)
-        except ApiError as refusal:
-            raise client_error(refusal) from None
+        except ApiError as error:
+            raise client_error(error) from None
 
-    def check_room(self) -> None:
+    def check_queue_limit(self) -> None:
         """Checks that the write queue has room. Raises `ApiError` if too many bytes are queued."""
         if self._queued_bytes > _QUEUE_BYTES:
             raise ApiError(
@@ -161,7 +160,7 @@ class CoordinatorWriter:
         self._put(_QueuedWrite(records, done, _size(records)))
 
     def write_encoded(self, encode: Callable[[], KeyValue], done: Done) -> None:
-        """As `write`, for a decision that `done` must confirm or revert. An `UnencodableError` goes to `done`, too."""
+        """Encodes and writes one record. `done` receives any error, including an `UnencodableError`."""
         try:
             record = encode()
         except UnencodableError as error:
@@ -171,71 +170,75 @@ class CoordinatorWriter:
             self.write([record], done)
 
     def write_built(self, build: Build, done: Done) -> None:
-        """As `write`, but builds the records after all earlier entries are applied. An `ApiError` raised by `build`
-        goes to `done`."""
+        """Writes records that are built after all earlier entries are applied. `done` receives any `ApiError`."""
         self._put(_QueuedWrite((), done, build=build))
 
     def end_transaction(self, end: TransactionEnd, done: Done) -> None:
         """Writes a transaction marker, and calls `done` as `write` does."""
         self._put(_QueuedWrite((), done, end=end))
 
-    def _put(self, entry: _QueuedWrite, *, may_finish: bool = False) -> None:
+    def _put(self, entry: _QueuedWrite, *, may_complete_inline: bool = False) -> None:
         """Appends an entry immediately if possible, and queues it otherwise.
 
-        With `may_finish`, the entry is allowed to complete before this method returns.
+        With `may_complete_inline`, the entry is allowed to complete before this method returns.
         """
-        if self._closed is not None:
-            entry.done(self._closed)
+        if self._close_error is not None:
+            entry.done(self._close_error)
             return
-        is_free = self._is_idle and self._at_once is None and not self._queue
-        if is_free and entry.records and entry.is_plain and self._append_at_once(entry, may_finish):
+        can_append_directly = self._is_idle and self._direct_write is None and not self._queue
+        if (
+            can_append_directly
+            and entry.records
+            and entry.is_plain
+            and self._append_directly(entry, may_complete_inline)
+        ):
             return
         self._queue.append(entry)
         self._queued_bytes += entry.size
-        self._rouse()
+        self._wake_task()
 
-    def _rouse(self) -> None:
+    def _wake_task(self) -> None:
         """Wakes the task, unless a direct write is in flight."""
-        if self._at_once is None:
+        if self._direct_write is None:
             self._is_idle = False
             self._wake.set()
 
-    def _append_at_once(self, entry: _QueuedWrite, may_finish: bool) -> bool:
+    def _append_directly(self, entry: _QueuedWrite, may_complete_inline: bool) -> bool:
         """Appends an entry directly. Returns False if that fails, in which case the task handles the entry."""
         try:
-            commit = self._log.put(self.partition, entry.records, self.epoch, write=may_finish)
+            commit = self._log.put(self.partition, entry.records, self.epoch, write=may_complete_inline)
         except ApiError:
             return False
         except Exception as bug:  # noqa: BLE001 - `run` raises it, so that the coordinator reloads its state
             self._bug = bug
             return False
-        self._at_once = entry
-        if commit.settled and not may_finish:
-            asyncio.get_running_loop().call_soon(self._written_at_once, commit)
+        self._direct_write = entry
+        if commit.settled and not may_complete_inline:
+            asyncio.get_running_loop().call_soon(self._complete_direct_write, commit)
         else:
-            commit.when_settled(partial(self._written_at_once, commit))
+            commit.when_settled(partial(self._complete_direct_write, commit))
         return True
 
-    def _written_at_once(self, commit: Commit) -> None:
-        entry, self._at_once = self._at_once, None
+    def _complete_direct_write(self, commit: Commit) -> None:
+        entry, self._direct_write = self._direct_write, None
         if entry is None:
             return  # the writer was closed
-        error = self._observe(_PendingAppend([entry], commit, commit.error))
+        error = self._record_result(_PendingAppend([entry], commit, commit.error))
         try:
             entry.done(error)
         except Exception as bug:  # noqa: BLE001 - the log calls this, and must not suffer from it
             self._bug = bug
         if self._queue or self._is_compaction_due or self._bug is not None:
-            self._rouse()
+            self._wake_task()
 
     # The owner's side
 
     def close(self, error: ApiError) -> None:
         """Rejects further entries and fails all queued ones with `error`, in order."""
-        self._closed = error
+        self._close_error = error
         if self._compaction_delay is not None:
             self._compaction_delay.cancel()
-        entry, self._at_once = self._at_once, None
+        entry, self._direct_write = self._direct_write, None
         if entry is not None:
             entry.done(error)
         while self._queue:
@@ -244,7 +247,7 @@ class CoordinatorWriter:
 
     async def run(self, snapshot: Callable[[], Iterator[Sequence[KeyValue]]], load_cost: int = 0) -> None:
         """Appends queued entries and snapshots until cancelled. `load_cost` is the replay cost of the log so far."""
-        self._grown = load_cost
+        self._cost_since_snapshot = load_cost
         if self._is_compaction_due:
             self._delay_compaction()  # held requests and the loads of other partitions go first
         while True:
@@ -272,10 +275,10 @@ class CoordinatorWriter:
                 if append.commit is not None:
                     try:
                         await append.commit.wait()
-                    except ApiError as refusal:
-                        append.error = refusal
+                    except ApiError as failure:
+                        append.error = failure
             for append in appends:
-                error = self._observe(append)
+                error = self._record_result(append)
                 for _ in append.entries:
                     entries.popleft().done(error)
         finally:
@@ -293,8 +296,8 @@ class CoordinatorWriter:
         for append in appends:
             try:
                 append.commit = self._put_in_log(append.entries)
-            except ApiError as refusal:
-                append.error = refusal
+            except ApiError as error:
+                append.error = error
         return appends
 
     def _put_in_log(self, entries: list[_QueuedWrite]) -> Commit | None:
@@ -304,34 +307,36 @@ class CoordinatorWriter:
         records = [record for entry in entries for record in entry.records]
         return self._log.put(self.partition, records, self.epoch, first.producer) if records else None
 
-    def _observe(self, append: _PendingAppend) -> ApiError | None:
-        """Returns the error for clients."""
+    def _record_result(self, append: _PendingAppend) -> ApiError | None:
+        """Adds a successful append to the replay cost, or logs a failed one and returns the error for clients."""
         if append.error is None:
-            self._grown += REPLAY_COST + sum(entry.size + REPLAY_COST * len(entry.records) for entry in append.entries)
+            self._cost_since_snapshot += REPLAY_COST + sum(
+                entry.size + REPLAY_COST * len(entry.records) for entry in append.entries
+            )
             return None
         level = logging.WARNING if append.entries[0].is_plain else logging.INFO
         log.log(level, "%s: write of %d entries failed: %s", self.name, len(append.entries), append.error.message)
         return client_error(append.error)
 
     def _take_batch(self) -> deque[_QueuedWrite]:
-        """Takes the next entries that have their records. An entry that still builds its records is taken alone."""
-        taken: deque[_QueuedWrite] = deque()
+        """Dequeues the entries for one append. An entry with a `build` function is always dequeued alone."""
+        batch: deque[_QueuedWrite] = deque()
         size = 0
-        while self._queue and (not taken or size + self._queue[0].size + _ENTRY_COST <= _BATCH_BYTES):
+        while self._queue and (not batch or size + self._queue[0].size + _ENTRY_COST <= _BATCH_BYTES):
             if self._queue[0].build is not None:
-                return taken or self._take_built(self._queue.popleft())
+                return batch or self._take_built(self._queue.popleft())
             entry = self._queue.popleft()
             self._queued_bytes -= entry.size
             size += entry.size + _ENTRY_COST
-            taken.append(entry)
-        return taken
+            batch.append(entry)
+        return batch
 
     def _take_built(self, entry: _QueuedWrite) -> deque[_QueuedWrite]:
         assert entry.build is not None, "the entry has no build function"
         try:
             records = list(entry.build())
-        except ApiError as refusal:
-            entry.done(refusal)
+        except ApiError as error:
+            entry.done(error)
             return deque()
         except Exception as bug:
             # The coordinator loads its state again. UNKNOWN_SERVER_ERROR keeps clients from repeating the request.
@@ -346,7 +351,7 @@ class CoordinatorWriter:
     @property
     def _is_compaction_due(self) -> bool:
         """Returns True if a snapshot or its trim is due."""
-        has_grown = self._grown > max(self._snapshot_bytes, _GROWTH_FACTOR * self._last_snapshot_size)
+        has_grown = self._cost_since_snapshot > max(self._snapshot_bytes, _GROWTH_FACTOR * self._last_snapshot_size)
         return self._compaction_delay is None and (has_grown or self._needs_trim)
 
     def _delay_compaction(self) -> None:
@@ -354,10 +359,10 @@ class CoordinatorWriter:
 
     def _resume_compaction(self) -> None:
         self._compaction_delay = None
-        self._rouse()
+        self._wake_task()
 
     def _begin_snapshot(self, snapshot: Callable[[], Iterator[Sequence[KeyValue]]]) -> None:
-        self._grown = 0
+        self._cost_since_snapshot = 0
         try:
             open_since = self._log.stable_offset(self.partition)
             self._snapshot_start = min(open_since, self._log.end_offset(self.partition))
@@ -375,8 +380,8 @@ class CoordinatorWriter:
                 return
             self._last_snapshot_size = self._snapshot_size
             self._needs_trim = True
-        except ApiError as refusal:
-            self._log_compaction_failure(refusal)
+        except ApiError as error:
+            self._log_compaction_failure(error)
         self._snapshot = None
         self._delay_compaction()
 
@@ -384,8 +389,8 @@ class CoordinatorWriter:
         self._needs_trim = False
         try:
             await self._log.trim(self.partition, self._snapshot_start)
-        except ApiError as refusal:
-            self._log_compaction_failure(refusal)
+        except ApiError as error:
+            self._log_compaction_failure(error)
         else:
             log.debug("%s: compacted, and trimmed before offset %d", self.name, self._snapshot_start)
 
@@ -394,7 +399,7 @@ class CoordinatorWriter:
         log.log(level, "%s: compaction failed, retrying later: %s", self.name, error.message)
 
 
-def _settling(settle: Done, apply: Apply) -> Done:
+def _apply_then_settle(settle: Done, apply: Apply) -> Done:
     def done(error: ApiError | None) -> None:
         if error is None:
             try:

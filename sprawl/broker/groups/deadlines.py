@@ -37,51 +37,50 @@ def session_of(member_id: str) -> Alarm:
 class Deadlines:
     """All times are milliseconds of the monotonic clock."""
 
-    __slots__ = ("_at", "_due", "wake_at")
+    __slots__ = ("_due", "_times", "wake_at")
 
     def __init__(self) -> None:
-        self._at: dict[Alarm, float] = {}
+        self._times: dict[Alarm, float] = {}
         self._due: list[Alarm] = []
-        """Alarms that `take_due` has found and not returned yet, the earliest last. They may be cancelled or set again.
-        """
+        """Due alarms that `take_due` has not returned yet, the earliest last. Some may have been cancelled or reset."""
         self.wake_at = inf
         """A time before which no alarm is due; infinity if no alarm is set."""
 
-    def set(self, alarm: Alarm, at: float) -> None:
-        self._at[alarm] = at
-        if at < self.wake_at:
-            self.wake_at = at
+    def set(self, alarm: Alarm, at_ms: float) -> None:
+        self._times[alarm] = at_ms
+        if at_ms < self.wake_at:
+            self.wake_at = at_ms
 
-    def expect_revocation(self, member_id: str, at: float | None) -> None:
+    def expect_revocation(self, member_id: str, at_ms: float | None) -> None:
         """Sets a member's deadline for revoking partitions or tasks. None means that it has nothing to revoke."""
         alarm = Alarm(DeadlineKind.REVOCATION, member_id)
-        if at is None:
+        if at_ms is None:
             self.cancel(alarm)
         else:
-            self.set(alarm, at)
+            self.set(alarm, at_ms)
 
-    def set_missing(self, members: Iterable[str], revoking: Iterable[str], at: float) -> None:
-        """Sets the sessions of `members` and the revocations of `revoking` that have no deadline."""
+    def set_missing(self, members: Iterable[str], revoking: Iterable[str], at_ms: float) -> None:
+        """Adds any missing session deadlines for `members`, and revocation deadlines for `revoking`."""
         for alarm in (
             *map(session_of, members),
             *(Alarm(DeadlineKind.REVOCATION, member_id) for member_id in revoking),
         ):
-            if alarm not in self._at:
-                self.set(alarm, at)
+            if alarm not in self._times:
+                self.set(alarm, at_ms)
 
     def cancel(self, alarm: Alarm) -> None:
-        self._at.pop(alarm, None)
+        self._times.pop(alarm, None)
 
     def clear(self) -> None:
-        self._at.clear()
+        self._times.clear()
         self._due.clear()
         self.wake_at = inf
 
     def time_of(self, alarm: Alarm) -> float | None:
-        return self._at.get(alarm)
+        return self._times.get(alarm)
 
     def is_set(self, alarm: Alarm) -> bool:
-        return alarm in self._at
+        return alarm in self._times
 
     def take_due(self, now: float) -> Alarm | None:
         """Removes and returns the earliest due alarm, if there is one.
@@ -91,27 +90,27 @@ class Deadlines:
         while True:
             while self._due:
                 earliest = self._due.pop()
-                if self._at.get(earliest, inf) <= now:
-                    del self._at[earliest]
+                if self._times.get(earliest, inf) <= now:
+                    del self._times[earliest]
                     return earliest
             if self.earliest_due(now) is None:
                 return None
-            due = (alarm for alarm, at in self._at.items() if at <= now)
-            self._due = sorted(due, key=self._at.__getitem__)[::-1]
+            due = (alarm for alarm, at_ms in self._times.items() if at_ms <= now)
+            self._due = sorted(due, key=self._times.__getitem__)[::-1]
 
-    def take_late_members(self, now: float, members: Container[str]) -> list[str]:
-        """Removes all due alarms, and returns those of `members` that are late, in the order of their deadlines."""
-        late: dict[str, None] = {}
+    def take_expired_members(self, now: float, members: Container[str]) -> list[str]:
+        """Removes all due alarms, and returns the `members` that missed a deadline, the earliest first."""
+        expired: dict[str, None] = {}
         while (alarm := self.take_due(now)) is not None:
-            late[alarm.member_id] = None
-        return [member_id for member_id in late if member_id in members]
+            expired[alarm.member_id] = None
+        return [member_id for member_id in expired if member_id in members]
 
     def earliest_due(self, now: float) -> Alarm | None:
         if now < self.wake_at:
             return None
-        earliest = min(self._at, key=self._at.__getitem__, default=None)
-        at = inf if earliest is None else self._at[earliest]
-        if at > now:
-            self.wake_at = at
+        earliest = min(self._times, key=self._times.__getitem__, default=None)
+        at_ms = inf if earliest is None else self._times[earliest]
+        if at_ms > now:
+            self.wake_at = at_ms
             return None
         return earliest

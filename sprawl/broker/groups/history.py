@@ -25,7 +25,7 @@ class TopicHistory(Struct, frozen=True, omit_defaults=True):
     began_ms: int
     """Start of the first run; before that, the time of the first poll."""
     runs: int = 0
-    """Times that consumers have begun to read. They are counted only until the group `is_established`."""
+    """Number of times that consumers have started. Counting stops once the group `is_established`."""
     is_established: bool = False
     """True for a service or a recurring job, whose consumers are expected back."""
     departure: GroupMemberChange | None = None

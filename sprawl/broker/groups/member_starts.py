@@ -21,7 +21,7 @@ from uuid import UUID
 import msgspec
 
 from sprawl.broker.groups.offsets import UNKNOWN_TOPIC_ID, CommittedOffset
-from sprawl.broker.groups.saved_offsets import SavedOffsetRecord, SavedPlace, SaveReason
+from sprawl.broker.groups.saved_offsets import SavedOffsetRecord, SavedPartition, SaveReason
 from sprawl.cluster.metadata.capabilities import Capability, brokers_without
 from sprawl.cluster.metadata.image import MetadataImage, TopicIdPartition
 from sprawl_protocol.errors import ProtocolError
@@ -89,7 +89,7 @@ def start_records(group_id: str, changes: StartChanges, *, packed: bool) -> list
         return [MemberStartsRecord(group_id, changes)]
     return [
         SavedOffsetRecord(
-            group_id, SavedPlace(SaveReason.MEMBER_START, *partition), None if start is None else start.as_saved()
+            group_id, SavedPartition(SaveReason.MEMBER_START, *partition), None if start is None else start.as_saved()
         )
         for partition, start in changes.items()
     ]

@@ -33,7 +33,7 @@ from sprawl.broker.groups.consumer.records import (
 from sprawl.broker.groups.consumer.state import ConsumerGroupState
 from sprawl.broker.groups.requests import Instant, StoredGroup
 from sprawl.broker.groups.state_records import GroupEpoch, TargetEpoch
-from sprawl.broker.groups.subscribed_topics import hash_of
+from sprawl.broker.groups.subscribed_topics import metadata_hash_of
 from sprawl.broker.groups.subscription import (
     CONSUMER_PROTOCOL_TYPE,
     ClassicSubscription,
@@ -44,7 +44,7 @@ from sprawl.broker.groups.subscription import (
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 
-_STICKY: Final = frozenset({"sticky", "cooperative-sticky"})
+_STICKY_ASSIGNORS: Final = frozenset({"sticky", "cooperative-sticky"})
 """Assignors whose assignment user data holds only the previous partitions, which librdkafka writes there."""
 
 
@@ -58,12 +58,12 @@ class ClassicSuccessor:
 
 class GroupMigration:
     def __init__(self, policy: MigrationPolicy, max_consumers: int, max_classic: int) -> None:
-        """The limits are those of `group.consumer.max.size` and `group.max.size`."""
+        """Sets the migration policy, and the size limits `group.consumer.max.size` and `group.max.size`."""
         self._policy = policy
         self._max_consumers = max_consumers
         self._max_classic = max_classic
 
-    def must_take_classic_members(self, group_id: str) -> None:
+    def check_classic_join(self, group_id: str) -> None:
         """Checks that the migration policy lets classic members join a consumer group. Raises `ApiError`."""
         if self._policy is MigrationPolicy.DISABLED:
             raise ApiError(
@@ -77,19 +77,19 @@ class GroupMigration:
     def consumer_group(self, group: ClassicGroup, image: MetadataImage) -> ConsumerGroupState:
         """Returns the state of the consumer group that a classic group becomes. Raises `ApiError`.
 
-        Leaves out members that have not been answered yet: they join again, and have no partitions.
+        Members whose first JoinGroup is still pending are omitted, because they own no partitions and will rejoin.
         """
         state = ConsumerGroupState(group.group_id)
         if not group.members:
             return state
-        self._must_upgrade(group)
-        taken: set[tuple[object, int]] = set()
+        self._check_upgrade(group)
+        claimed: set[tuple[object, int]] = set()
         for member in group.members:
             if member.is_new:
                 continue
             subscription, partitions = _partitions_of(group, member, image)
-            owned = partitions - taken
-            taken |= owned
+            owned = partitions - claimed
+            claimed |= owned
             epoch = group.generation if member.former_epoch is None else member.former_epoch
             details = MemberDetails(
                 client_id=member.client_id,
@@ -105,12 +105,12 @@ class GroupMigration:
             state.apply(TargetRecord(group.group_id, member.member_id, owned))
             state.apply(CurrentRecord(group.group_id, member.member_id, assignment))
         if state.members:
-            metadata_hash = hash_of(state.subscribed_topics(), image)
+            metadata_hash = metadata_hash_of(state.subscribed_topics(), image)
             state.apply(GroupEpochRecord(group.group_id, GroupEpoch(group.generation, metadata_hash)))
             state.apply(TargetEpochRecord(group.group_id, TargetEpoch(group.generation, 0)))
         return state
 
-    def _must_upgrade(self, group: ClassicGroup) -> None:
+    def _check_upgrade(self, group: ClassicGroup) -> None:
         problem = None
         if not self._policy.upgrades:
             problem = f"group.consumer.migration.policy is {self._policy}"
@@ -119,14 +119,14 @@ class GroupMigration:
         elif len(group.members) > self._max_consumers:
             problem = f"group.consumer.max.size is {self._max_consumers}"
         if problem is not None:
-            raise _not_upgraded(group.group_id, f"it has {len(group.members)} classic members, and {problem}")
+            raise _upgrade_error(group.group_id, f"it has {len(group.members)} classic members, and {problem}")
 
     # To the classic protocol
 
     def classic_group(self, state: ConsumerGroupState, now: Instant, image: MetadataImage) -> ClassicSuccessor | None:
         """Returns the classic group that a consumer group becomes, or None if it stays as it is.
 
-        The group that is stored has no leader: so every coordinator that loads it lets the members join again.
+        The stored group has no leader, so that any coordinator that loads it starts a rebalance.
         """
         members = len(state.members)
         if not 0 < members == state.classic_members or not self._policy.downgrades or members > self._max_classic:
@@ -160,7 +160,7 @@ def _partitions_of(
 ) -> tuple[ClassicSubscription, Partitions]:
     """Returns the member's subscription and the partitions that it has. Raises `ApiError`.
 
-    A group that rebalances may have dropped the assignment. The member has then said itself what it owns.
+    During a rebalance the assignment may be empty, in which case the subscription lists the owned partitions.
     """
     try:
         subscription = read_subscription(member.strategies[0].metadata)
@@ -168,17 +168,17 @@ def _partitions_of(
             return subscription, partition_ids(subscription.owned, image)
         assignment = read_assignment(member.assignment)
     except ProtocolError as problem:
-        raise _not_upgraded(
+        raise _upgrade_error(
             group.group_id, f"the metadata of member {member.member_id} is not readable: {problem}"
         ) from None
-    if assignment.user_data and group.protocol_name not in _STICKY:
-        raise _not_upgraded(
+    if assignment.user_data and group.protocol_name not in _STICKY_ASSIGNORS:
+        raise _upgrade_error(
             group.group_id, "its assignor stores custom user data in the assignment: use another assignor"
         )
     return subscription, partition_ids(named_partitions(assignment), image)
 
 
-def _not_upgraded(group_id: str, reason: str) -> ApiError:
+def _upgrade_error(group_id: str, reason: str) -> ApiError:
     return ApiError(
         ErrorCode.GROUP_ID_NOT_FOUND, f"group {group_id!r} cannot change to the consumer protocol: {reason}"
     )

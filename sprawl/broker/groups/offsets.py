@@ -22,7 +22,7 @@ UNKNOWN_TOPIC_ID: Final = UUID(int=0)
 
 
 class OffsetOrigin(IntEnum):
-    """The writer of a committed offset. Links decide by it which offsets they exchange."""
+    """The writer of a committed offset, which determines whether a link synchronizes it."""
 
     CLIENT = 0
     LINK = 1
@@ -40,21 +40,21 @@ class CommittedOffset:
     expires_ms: int | None = None
     """Set only if the client chose a retention time (OffsetCommit up to version 4)."""
     topic_id: UUID = UNKNOWN_TOPIC_ID
-    """Id of the topic at the time of the commit. A new topic of the same name starts without offsets."""
+    """ID of the topic at the time of the commit. A new topic of the same name starts without offsets."""
     origin: OffsetOrigin = field(default=OffsetOrigin.CLIENT, compare=False)
 
-    def repeats(self, former: CommittedOffset) -> bool:
-        """Returns True if only the times differ."""
+    def is_repeat_of(self, previous: CommittedOffset) -> bool:
+        """Returns True if the two commits differ only in their timestamps."""
         return (
-            self.offset == former.offset
-            and self.leader_epoch == former.leader_epoch
-            and self.metadata == former.metadata
-            and self.topic_id == former.topic_id
-            and self.origin is former.origin
+            self.offset == previous.offset
+            and self.leader_epoch == previous.leader_epoch
+            and self.metadata == previous.metadata
+            and self.topic_id == previous.topic_id
+            and self.origin is previous.origin
         )
 
-    def is_of(self, topic_id: UUID) -> bool:
-        """Returns False if the offset was committed for another topic of the same name."""
+    def belongs_to(self, topic_id: UUID) -> bool:
+        """Returns whether the offset belongs to this topic, and not to another topic of the same name."""
         return UNKNOWN_TOPIC_ID in (topic_id, self.topic_id) or topic_id == self.topic_id
 
 
@@ -66,14 +66,14 @@ class TopicNamePartition(Struct, frozen=True, gc=False):
 class GroupOffsets:
     """The committed offsets of one group."""
 
-    __slots__ = ("_count", "_topics", "last_commit", "last_move")
+    __slots__ = ("_count", "_topics", "last_change", "last_commit")
 
     def __init__(self) -> None:
         self._topics: dict[str, dict[int, CommittedOffset]] = {}
         self._count = 0
         self.last_commit: object = None
         """A token that is replaced on every change."""
-        self.last_move: object = None
+        self.last_change: object = None
         """A token that is replaced on every change except a repeated commit."""
 
     def __len__(self) -> int:
@@ -99,25 +99,25 @@ class GroupOffsets:
     def get(self, topic: str, partition: int, topic_id: UUID = UNKNOWN_TOPIC_ID) -> CommittedOffset | None:
         """Returns a committed offset. With a topic ID, it ignores offsets for an earlier topic of the same name."""
         committed = self._topics.get(topic, {}).get(partition)
-        return committed if committed is not None and committed.is_of(topic_id) else None
+        return committed if committed is not None and committed.belongs_to(topic_id) else None
 
     def put(self, topic: str, partition: int, committed: CommittedOffset) -> None:
-        of_topic = self._topics.setdefault(topic, {})
-        former = of_topic.get(partition)
-        self._count += former is None
+        topic_offsets = self._topics.setdefault(topic, {})
+        previous = topic_offsets.get(partition)
+        self._count += previous is None
         self.last_commit = object()
-        if former is None or not committed.repeats(former):
-            self.last_move = self.last_commit
-        of_topic[partition] = committed
+        if previous is None or not committed.is_repeat_of(previous):
+            self.last_change = self.last_commit
+        topic_offsets[partition] = committed
 
     def remove(self, topic: str, partition: int) -> None:
-        of_topic = self._topics.get(topic)
-        if of_topic is None or partition not in of_topic:
+        topic_offsets = self._topics.get(topic)
+        if topic_offsets is None or partition not in topic_offsets:
             return
-        del of_topic[partition]
+        del topic_offsets[partition]
         self._count -= 1
-        self.last_commit = self.last_move = object()
-        if not of_topic:
+        self.last_commit = self.last_change = object()
+        if not topic_offsets:
             del self._topics[topic]
 
     def expiries(self, group: ClassicGroup, retention_ms: int) -> Iterator[tuple[TopicNamePartition, int]]:
@@ -140,7 +140,7 @@ class GroupOffsets:
     def expiries_since(
         self, since: int | None, is_subscribed_to: Callable[[str], bool], retention_ms: int
     ) -> Iterator[tuple[TopicNamePartition, int]]:
-        """Yields as `expiries`. Retention counts from each commit if `since` is None."""
+        """Yields expiration times in unsubscribed topics, counted from `since`, or from each commit if it is None."""
         for topic, partitions in self._topics.items():
             if not is_subscribed_to(topic):
                 for partition, committed in partitions.items():
@@ -157,21 +157,21 @@ class TransactionalOffsets:
 
     They are pending until a transaction marker arrives: a commit marker makes them the group's committed offsets, an
     abort marker drops them. Meanwhile readers of stable offsets must wait, and the committed offsets do not expire.
-    Members of the group have no part in this: a rebalance changes nothing here.
+    Pending offsets are independent of group membership, so a rebalance does not affect them.
     """
 
     __slots__ = ("_by_group", "_by_producer")
 
     def __init__(self) -> None:
         self._by_producer: defaultdict[int, dict[tuple[str, TopicNamePartition], CommittedOffset]] = defaultdict(dict)
-        """The pending offsets of each producer, by group id and partition."""
+        """The pending offsets of each producer, by group ID and partition."""
         self._by_group: defaultdict[str, dict[TopicNamePartition, list[int]]] = defaultdict(dict)
-        """The producers with a pending offset, by group id and partition, the latest offset last. No collection in
+        """The producers with a pending offset, by group ID and partition, the latest offset last. No collection in
         either is empty."""
 
-    def put(self, producer_id: int, group_id: str, at: TopicNamePartition, offset: CommittedOffset) -> None:
-        self._by_producer[producer_id][(group_id, at)] = replace(offset, origin=OffsetOrigin.TRANSACTION)
-        producers = self._by_group[group_id].setdefault(at, [])
+    def put(self, producer_id: int, group_id: str, partition: TopicNamePartition, offset: CommittedOffset) -> None:
+        self._by_producer[producer_id][(group_id, partition)] = replace(offset, origin=OffsetOrigin.TRANSACTION)
+        producers = self._by_group[group_id].setdefault(partition, [])
         if producer_id in producers:
             producers.remove(producer_id)
         producers.append(producer_id)
@@ -182,47 +182,47 @@ class TransactionalOffsets:
         Offsets that are committed also replace the older ones of transactions that are still open.
         """
         ended = self._by_producer.pop(producer_id, {})
-        for group_id, at in ended:
-            producers = self._by_group[group_id][at]
+        for group_id, partition in ended:
+            producers = self._by_group[group_id][partition]
             older = producers[: producers.index(producer_id)] if commit else []
             producers.remove(producer_id)
-            for pending_commit in older:
-                producers.remove(pending_commit)
-                self._drop(pending_commit, group_id, at)
+            for older_producer in older:
+                producers.remove(older_producer)
+                self._drop(older_producer, group_id, partition)
             if not producers:
-                self._forget_partition(group_id, at)
+                self._forget_partition(group_id, partition)
         return ended
 
-    def forget(self, group_id: str, at: TopicNamePartition) -> None:
+    def forget(self, group_id: str, partition: TopicNamePartition) -> None:
         """Drops all pending offsets of a partition, because its offset was deleted."""
-        if at not in self.partitions(group_id):
+        if partition not in self.partitions(group_id):
             return
-        for producer_id in self._by_group[group_id][at]:
-            self._drop(producer_id, group_id, at)
-        self._forget_partition(group_id, at)
+        for producer_id in self._by_group[group_id][partition]:
+            self._drop(producer_id, group_id, partition)
+        self._forget_partition(group_id, partition)
 
     def partitions(self, group_id: str) -> Set[TopicNamePartition]:
         """Returns the partitions with a pending offset."""
         topics = self._by_group.get(group_id)
         return NO_PARTITIONS if topics is None else topics.keys()
 
-    def latest(self, group_id: str, at: TopicNamePartition) -> CommittedOffset | None:
+    def latest(self, group_id: str, partition: TopicNamePartition) -> CommittedOffset | None:
         """Returns the pending offset of a partition that was committed last."""
-        producers = self._by_group.get(group_id, {}).get(at)
-        return self._by_producer[producers[-1]][(group_id, at)] if producers else None
+        producers = self._by_group.get(group_id, {}).get(partition)
+        return self._by_producer[producers[-1]][(group_id, partition)] if producers else None
 
     def groups(self) -> Set[str]:
         """Returns the groups with a pending offset."""
         return self._by_group.keys()
 
-    def _drop(self, producer_id: int, group_id: str, at: TopicNamePartition) -> None:
+    def _drop(self, producer_id: int, group_id: str, partition: TopicNamePartition) -> None:
         pending = self._by_producer[producer_id]
-        del pending[(group_id, at)]
+        del pending[(group_id, partition)]
         if not pending:
             del self._by_producer[producer_id]
 
-    def _forget_partition(self, group_id: str, at: TopicNamePartition) -> None:
-        of_group = self._by_group[group_id]
-        del of_group[at]
-        if not of_group:
+    def _forget_partition(self, group_id: str, partition: TopicNamePartition) -> None:
+        group_partitions = self._by_group[group_id]
+        del group_partitions[partition]
+        if not group_partitions:
             del self._by_group[group_id]

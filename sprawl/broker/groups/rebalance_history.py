@@ -18,18 +18,18 @@ from sprawl.broker.groups.requests import Instant, StoredGroup, StoredMember
 KEPT: Final = 16
 NAMED: Final = 10
 """Limit of members listed by name per rebalance; the counts include all."""
-_REASON: Final = 200
+_MAX_REASON_LENGTH: Final = 200
 
 
 class RebalanceHistory:
-    __slots__ = ("_began", "_members", "_past")
+    __slots__ = ("_members", "_past", "_started_ms")
 
     def __init__(self) -> None:
         self._past: deque[Rebalance] = deque(maxlen=KEPT)
         self._members: dict[str, RebalanceMember] = {}
-        """Members of the last generation. Static members are keyed by instance id, because their member ids change."""
-        self._began = 0.0
-        """Monotonic time, in milliseconds."""
+        """Members of the last generation. Static members are keyed by instance ID, because their member IDs change."""
+        self._started_ms = 0.0
+        """Monotonic time at which the latest rebalance started."""
 
     @property
     def past(self) -> Sequence[Rebalance]:
@@ -37,26 +37,25 @@ class RebalanceHistory:
 
     def begins(self, generation: int, reason: str, now: Instant) -> None:
         self._end(RebalanceOutcome.INTERRUPTED, now)
-        self._began = now.monotonic_ms
-        self._past.append(Rebalance(generation, now.wall_ms, reason=reason[:_REASON]))
+        self._started_ms = now.monotonic_ms
+        self._past.append(Rebalance(generation, now.wall_ms, reason=reason[:_MAX_REASON_LENGTH]))
 
     def formed(self, generation: int, members: Iterable[GroupMember | StoredMember]) -> None:
         """Records the members of the new generation."""
         assert self._is_open, "a generation without a rebalance"
-        self._past[-1] = self._counted(with_fields(self._past[-1], generation=generation), members)
+        self._past[-1] = self._with_member_changes(with_fields(self._past[-1], generation=generation), members)
 
     def done(self, now: Instant) -> None:
         self._end(RebalanceOutcome.DONE, now)
 
     def logged(self, stored: StoredGroup) -> None:
-        """Adds a generation read from the log. A generation appears again if a static member returned; it counts
-        once."""
+        """Adds a generation from the log, ignoring the duplicates that rejoining static members cause."""
         if self._past and stored.generation <= self._past[-1].generation:
             return
         if not self._past and stored.generation > 1:
-            self._count(stored.members)  # the log no longer shows which of them joined with it
-        bare = Rebalance(stored.generation, stored.since_ms, outcome=RebalanceOutcome.DONE)
-        self._past.append(self._counted(bare, stored.members))
+            self._replace_members(stored.members)  # the log no longer shows which of them joined with it
+        rebalance = Rebalance(stored.generation, stored.since_ms, outcome=RebalanceOutcome.DONE)
+        self._past.append(self._with_member_changes(rebalance, stored.members))
 
     @property
     def _is_open(self) -> bool:
@@ -64,10 +63,10 @@ class RebalanceHistory:
 
     def _end(self, outcome: RebalanceOutcome, now: Instant) -> None:
         if self._is_open:
-            took = round(now.monotonic_ms - self._began)
-            self._past[-1] = with_fields(self._past[-1], outcome=outcome, took_ms=took)
+            duration_ms = round(now.monotonic_ms - self._started_ms)
+            self._past[-1] = with_fields(self._past[-1], outcome=outcome, took_ms=duration_ms)
 
-    def _count(self, members: Iterable[GroupMember | StoredMember]) -> dict[str, RebalanceMember]:
+    def _replace_members(self, members: Iterable[GroupMember | StoredMember]) -> dict[str, RebalanceMember]:
         self._members = {
             member.instance_id or member.member_id: RebalanceMember(
                 member.member_id, member.client_id, member.client_host
@@ -76,10 +75,10 @@ class RebalanceHistory:
         }
         return self._members
 
-    def _counted(self, rebalance: Rebalance, members: Iterable[GroupMember | StoredMember]) -> Rebalance:
-        before, now = self._members, self._count(members)
-        joined = [who for name, who in now.items() if name not in before]
-        left = [who for name, who in before.items() if name not in now]
+    def _with_member_changes(self, rebalance: Rebalance, members: Iterable[GroupMember | StoredMember]) -> Rebalance:
+        before, now = self._members, self._replace_members(members)
+        joined = [member for name, member in now.items() if name not in before]
+        left = [member for name, member in before.items() if name not in now]
         return with_fields(
             rebalance,
             members=len(now),

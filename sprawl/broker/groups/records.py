@@ -20,7 +20,7 @@ from sprawl.broker.groups.history import GroupHistory, HistoryRecord
 from sprawl.broker.groups.member_starts import MemberStartsRecord, decode_start_changes, encode_start_changes
 from sprawl.broker.groups.offsets import UNKNOWN_TOPIC_ID, CommittedOffset, OffsetOrigin
 from sprawl.broker.groups.requests import StoredGroup, StoredMember
-from sprawl.broker.groups.saved_offsets import SavedOffsetRecord, SavedPlace, SaveReason
+from sprawl.broker.groups.saved_offsets import SavedOffsetRecord, SavedPartition, SaveReason
 from sprawl.broker.groups.share.records import SHARE_FORMATS, ShareGroupRecord
 from sprawl.broker.groups.state_records import RecordFormats
 from sprawl.broker.groups.streams.records import STREAMS_FORMATS, StreamsGroupRecord, StreamsTargetRecord
@@ -97,7 +97,7 @@ class StoredPause(msgspec.Struct, frozen=True, omit_defaults=True):
 
     pause: GroupPause
     move_id: str = ""
-    """Empty for the pause of an operator."""
+    """The ID of the offset reset that paused the group. Empty if an operator paused it directly."""
     has_moved: bool = False
     resumed_ms: int | None = None
 
@@ -152,12 +152,12 @@ class PauseRecord:
 
 
 StateRecord = ConsumerGroupRecord | ShareGroupRecord | StreamsGroupRecord
-"""A part of the state of a group whose members heartbeat."""
+"""A record with part of the state of a consumer, share or streams group."""
 GroupsRecord = (
     OffsetRecord | SavedOffsetRecord | MemberStartsRecord | HistoryRecord | PauseRecord | GroupRecord | StateRecord
 )
 
-_STATES: Final = RecordFormats[StateRecord](*CONSUMER_FORMATS, *SHARE_FORMATS, *STREAMS_FORMATS)
+_STATE_FORMATS: Final = RecordFormats[StateRecord](*CONSUMER_FORMATS, *SHARE_FORMATS, *STREAMS_FORMATS)
 
 _OFFSET_KEYS: Final = (0, 1)
 _GROUP_KEY: Final = 2
@@ -167,7 +167,7 @@ PAUSE_KEY: Final = 1002
 MEMBER_STARTS_KEY: Final = 1003
 _OFFSET_KEY_WRITTEN: Final = 1
 _OFFSET_VALUE_WRITTEN: Final = 4
-"""The first version with a topic id; Kafka reads it since 3.5 (KIP-915)."""
+"""The first version with a topic ID; Kafka reads it since 3.5 (KIP-915)."""
 _OFFSET_VALUE_WITH_EXPIRY: Final = 1
 """The only version with a retention time chosen by the client."""
 _GROUP_VALUE_WRITTEN: Final = 3
@@ -176,7 +176,7 @@ _GROUP_VALUE_WRITTEN: Final = 3
 @rejects_unencodable
 def encode(record: GroupsRecord) -> KeyValue:
     if isinstance(record, OffsetRecord):
-        make_key = _remembered_offset_key if len(record.group_id) <= _LONGEST_REMEMBERED else _offset_key
+        make_key = _cached_offset_key if len(record.group_id) <= _MAX_CACHED_ID_LENGTH else _offset_key
         value = None if record.committed is None else _encode_offset(record.committed)
         return make_key(record.group_id, record.topic, record.partition), value
     if isinstance(record, SavedOffsetRecord):
@@ -197,7 +197,7 @@ def encode(record: GroupsRecord) -> KeyValue:
     if isinstance(record, TargetRecord | StreamsTargetRecord) and record.encoded is not None:
         return record.encoded
     if not isinstance(record, GroupRecord):
-        return _STATES.encode(record)
+        return _STATE_FORMATS.encode(record)
     group_key = GroupMetadataKey(group=record.group_id).stored(_GROUP_KEY)
     if record.stored is None:
         return group_key, None
@@ -208,9 +208,9 @@ def _offset_key(group_id: str, topic: str, partition: int) -> bytes:
     return OffsetCommitKey(group=group_id, topic=topic, partition=partition).stored(_OFFSET_KEY_WRITTEN)
 
 
-_remembered_offset_key: Final = lru_cache(maxsize=4096)(_offset_key)
+_cached_offset_key: Final = lru_cache(maxsize=4096)(_offset_key)
 """Cached, because consumers commit the same partitions repeatedly."""
-_LONGEST_REMEMBERED: Final = 256
+_MAX_CACHED_ID_LENGTH: Final = 256
 """Maximum length of a cached group ID, because clients choose the IDs."""
 
 
@@ -233,7 +233,7 @@ def decode(key: bytes, value: bytes | None) -> GroupsRecord | None:
         return HistoryRecord(GroupHistoryKey.restore(key, kind).group, _decode_json(value, GroupHistory, "history"))
     if kind == PAUSE_KEY:
         return PauseRecord(GroupPauseKey.restore(key, kind).group, _decode_json(value, StoredPause, "pause"))
-    return _STATES.decode(kind, key, value) if kind in _STATES else None
+    return _STATE_FORMATS.decode(kind, key, value) if kind in _STATE_FORMATS else None
 
 
 def _decode_json(value: bytes | None, kind: type[T], noun: str) -> T | None:
@@ -246,7 +246,7 @@ def _decode_json(value: bytes | None, kind: type[T], noun: str) -> T | None:
 def _decode_saved(key: SavedOffsetKey, value: bytes | None) -> SavedOffsetRecord | None:
     if key.reason not in tuple(SaveReason):
         return None
-    place = SavedPlace(SaveReason(key.reason), key.topic_id, key.partition)
+    place = SavedPartition(SaveReason(key.reason), key.topic_id, key.partition)
     return SavedOffsetRecord(key.group, place, None if value is None else _decode_offset(value))
 
 

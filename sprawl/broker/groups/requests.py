@@ -15,15 +15,15 @@ Ticket = NewType("Ticket", int)
 """One unanswered request. Every ticket is answered exactly once."""
 
 WriteId = NewType("WriteId", int)
-"""One record that the group wants written. The shell reports each exactly once, by `written`."""
+"""Identifies a pending log write. The shell reports each result exactly once, through `written`."""
 
 NO_MEMBER = ""
-"""Member id of a client that has none yet."""
+"""Member ID of a client that has none yet."""
 
 
 @dataclass(frozen=True, slots=True)
 class Instant:
-    """The time by both clocks: monotonic for deadlines, wall clock for stored times."""
+    """A point in time, on the monotonic clock for deadlines and on the wall clock for stored timestamps."""
 
     monotonic_ms: float
     wall_ms: int
@@ -49,10 +49,10 @@ class JoinRequest:
     strategies: tuple[Strategy, ...]
     """In order of preference, each name once."""
     fresh_id: str
-    """The id for a new member. The shell makes it, because a group has no randomness."""
+    """The ID for a new member. The shell makes it, because a group has no randomness."""
     reason: str = ""
-    must_return_with_id: bool = True
-    """JoinGroup v4+ (KIP-394): a dynamic member first gets its id, then joins again with it."""
+    requires_known_member_id: bool = True
+    """JoinGroup v4+ (KIP-394): a dynamic member first gets its ID, then joins again with it."""
     may_skip_assignment: bool = True
     """JoinGroup v9 (KIP-814): a returning static leader may be told to keep the present assignment."""
 
@@ -65,7 +65,7 @@ class JoinedMember:
 
 
 @dataclass(frozen=True, slots=True)
-class JoinAnswer:
+class JoinResult:
     error: ErrorCode = ErrorCode.NONE
     message: str = ""
     member_id: str = NO_MEMBER
@@ -86,11 +86,11 @@ class SyncRequest:
     protocol_type: str | None
     protocol_name: str | None
     assignments: tuple[tuple[str, bytes], ...]
-    """Member ids with their assignments; only the leader sends them."""
+    """Member IDs with their assignments; only the leader sends them."""
 
 
 @dataclass(frozen=True, slots=True)
-class SyncAnswer:
+class SyncResult:
     error: ErrorCode = ErrorCode.NONE
     message: str = ""
     protocol_type: str | None = None
@@ -99,8 +99,8 @@ class SyncAnswer:
 
 
 @dataclass(frozen=True, slots=True)
-class Leaving:
-    """One entry of LeaveGroup: a member by id, or a static member by instance id (sent by administrators)."""
+class LeavingMember:
+    """One entry of LeaveGroup: a member by ID, or a static member by instance ID (sent by administrators)."""
 
     member_id: str
     instance_id: str | None = None
@@ -108,7 +108,7 @@ class Leaving:
 
 
 @dataclass(frozen=True, slots=True)
-class Left:
+class MemberLeaveResult:
     member_id: str
     instance_id: str | None
     error: ErrorCode = ErrorCode.NONE
@@ -116,13 +116,13 @@ class Left:
 
 
 @dataclass(frozen=True, slots=True)
-class LeaveAnswer:
+class LeaveResult:
     error: ErrorCode = ErrorCode.NONE
     message: str = ""
-    members: tuple[Left, ...] = ()
+    members: tuple[MemberLeaveResult, ...] = ()
 
 
-Answer = JoinAnswer | SyncAnswer | LeaveAnswer
+GroupResult = JoinResult | SyncResult | LeaveResult
 
 
 @dataclass(frozen=True, slots=True)
@@ -164,7 +164,7 @@ class GroupWrite:
 class Decisions:
     """The result of an event. The shell writes the records in order, and sends the responses."""
 
-    answers: tuple[tuple[Ticket, Answer], ...] = ()
+    answers: tuple[tuple[Ticket, GroupResult], ...] = ()
     writes: tuple[GroupWrite, ...] = ()
 
 
@@ -177,4 +177,4 @@ class GroupLimits:
     initial_rebalance_delay_ms: int
     max_size: int
     new_member_join_timeout_ms: int = 300_000
-    """Longest wait of a new member's JoinGroup: the member does not know its id yet, so it cannot send heartbeats."""
+    """Longest wait of a new member's JoinGroup: the member does not know its ID yet, so it cannot send heartbeats."""

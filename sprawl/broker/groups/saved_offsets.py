@@ -29,7 +29,7 @@ class SaveReason(IntEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class SavedPlace:
+class SavedPartition:
     reason: SaveReason
     topic_id: UUID
     partition: int
@@ -38,6 +38,6 @@ class SavedPlace:
 @dataclass(frozen=True, slots=True)
 class SavedOffsetRecord:
     group_id: str
-    place: SavedPlace
+    place: SavedPartition
     committed: CommittedOffset | None
     """None deletes the saved offset."""

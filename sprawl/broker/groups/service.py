@@ -31,11 +31,11 @@ from sprawl_protocol.message import StoredRecord
 
 log: Final = logging.getLogger("sprawl.groups.service")
 
-_AGAIN_SECONDS: Final = 5.0
+_RECHECK_SECONDS: Final = 5.0
 """Interval between checks for missing offsets in added partitions, because this broker may have gained groups."""
 _NOT_BACKED_UP: Final = (SAVED_OFFSET_KEY, MEMBER_STARTS_KEY, HISTORY_KEY, PAUSE_KEY)
 _SHARE_STATE_VERIFICATION: Final[Sweep[GroupCoordinatorShard]] = Sweep(
-    "verification of share partitions", 60_000, lambda shard: shard.shares.verify_all(), forgets=False
+    "verification of share partitions", 60_000, lambda shard: shard.shares.verify_all(), deletes_state=False
 )
 
 
@@ -57,7 +57,9 @@ class GroupService:
             return GroupCoordinatorShard(runtime, settings, writer, node.image, share_states, self._additions)
 
         sweeps = [expiry_of_offsets(settings), _SHARE_STATE_VERIFICATION]
-        self.topic: Final = CoordinatorTopic(settings.topic, node, group_log, make_shard, sweeps, self._forget)
+        self.topic: Final = CoordinatorTopic(
+            settings.topic, node, group_log, make_shard, sweeps, self._on_topics_deleted
+        )
         self.coordinator: Final = GroupCoordinator(self.topic.led, settings)
 
     def image_changed(self, old: MetadataImage | None, new: MetadataImage) -> None:
@@ -66,22 +68,20 @@ class GroupService:
             self._added.set()
 
     async def start_added_partitions(self) -> None:
-        """Writes the positions of groups in added partitions, until it is cancelled."""
+        """Commits the groups' start offsets in added partitions, until cancelled."""
         while True:
             if self._additions.at(self._clock.monotonic() * 1000):
-                await wait_for_event(self._added, _AGAIN_SECONDS)
+                await wait_for_event(self._added, _RECHECK_SECONDS)
             else:
                 await self._added.wait()
             self._added.clear()
             for led, shard in list(self.topic.led.loaded()):
                 try:
                     await shard.start_added_partitions()
-                except ApiError as refusal:
-                    log.info(
-                        "%s: cannot write the offsets for added partitions, retrying: %s", led.name, refusal.message
-                    )
+                except ApiError as error:
+                    log.info("%s: cannot write the offsets for added partitions, retrying: %s", led.name, error.message)
 
-    async def _forget(self, deleted: Mapping[UUID, str]) -> None:
+    async def _on_topics_deleted(self, deleted: Mapping[UUID, str]) -> None:
         await self.coordinator.forget_topics({name: topic_id for topic_id, name in deleted.items()})
 
     def records(self) -> Iterator[tuple[int, int, tuple[object, ...], Callable[[], list[tuple[bytes, bytes]]]]]:

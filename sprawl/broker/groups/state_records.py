@@ -1,4 +1,4 @@
-"""Encodes the state of groups whose members heartbeat, as records of `__consumer_offsets`.
+"""Encodes the state of consumer, share and streams groups as records of `__consumer_offsets`.
 
 Each record replaces one part of a group's state; without a value it deletes that part. Its fields before `value` are
 its key. Every kind of group lists a `RecordFormat` for each part (`consumer/records.py`, `share/records.py`), and
@@ -59,7 +59,7 @@ class GroupKey(StoredRecord, versions="0", flexible="none"):
 class GroupPartKey(StoredRecord, versions="0", flexible="none"):
     group_id: str = field(string, default="")
     part: str = field(string, default="")
-    """A member id or a regular expression."""
+    """A member ID or a regular expression."""
 
 
 class TargetAssignmentMetadataValue(StoredRecord, versions="0", flexible="0+"):
@@ -79,7 +79,7 @@ class RecordFormat(Generic[V, S]):
 
 
 def epoch_format(key_type: int, record: type[Any], schema: type[Any]) -> RecordFormat[GroupEpoch, Any]:
-    """Returns the format of a group's epoch. The schemas of all kinds of groups have the same names."""
+    """Returns the format of a group epoch record, whose field names are the same for all group types."""
     return RecordFormat(
         key_type,
         record,
@@ -112,12 +112,12 @@ class RecordFormats(Generic[R]):
 
     def encode(self, record: R) -> KeyValue:
         record_format, part_name = self._by_record[type(record)]
-        fields_of: Any = record
+        untyped: Any = record
         if part_name is None:
-            key: StoredRecord = GroupKey(group_id=fields_of.group_id)
+            key: StoredRecord = GroupKey(group_id=untyped.group_id)
         else:
-            key = GroupPartKey(group_id=fields_of.group_id, part=getattr(record, part_name))
-        value = None if fields_of.value is None else record_format.write(fields_of.value).stored()
+            key = GroupPartKey(group_id=untyped.group_id, part=getattr(record, part_name))
+        value = None if untyped.value is None else record_format.write(untyped.value).stored()
         return key.stored(kind=record_format.key_type), value
 
     def decode(self, key_type: int, key: Buffer, value: Buffer | None) -> R:
@@ -139,9 +139,9 @@ def _part_name(record: type[Any]) -> str | None:
     return None if name == "value" else name
 
 
-def put_or_delete(held: MutableMapping[K, V], key: K, value: V | None) -> None:
-    """Applies a record to the parts of a state: one without a value deletes its part."""
+def put_or_delete(entries: MutableMapping[K, V], key: K, value: V | None) -> None:
+    """Stores the value, or deletes the key if the value is None (a tombstone)."""
     if value is None:
-        held.pop(key, None)
+        entries.pop(key, None)
     else:
-        held[key] = value
+        entries[key] = value

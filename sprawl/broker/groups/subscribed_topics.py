@@ -13,27 +13,27 @@ from sprawl.cluster.metadata.image import MetadataImage
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 
-def ids_of(topics: Iterable[str], image: MetadataImage) -> frozenset[UUID]:
-    """Returns the ids of the existing topics among `topics`."""
+def topic_ids_of(topics: Iterable[str], image: MetadataImage) -> frozenset[UUID]:
+    """Returns the IDs of the existing topics among `topics`."""
     return frozenset(image.topics[name].id for name in topics if name in image.topics)
 
 
-def ids_of_many(image: MetadataImage) -> Callable[[frozenset[str]], frozenset[UUID]]:
-    """Returns `ids_of` for the members of a group, most of which subscribe to the same topics."""
-    return cache(partial(ids_of, image=image))
+def cached_topic_ids(image: MetadataImage) -> Callable[[frozenset[str]], frozenset[UUID]]:
+    """Returns a cached `topic_ids_of`, because most members of a group subscribe to the same topics."""
+    return cache(partial(topic_ids_of, image=image))
 
 
-def hash_of(topics: Iterable[str], image: MetadataImage) -> int:
+def metadata_hash_of(topics: Iterable[str], image: MetadataImage) -> int:
     """Returns a hash that changes if a topic is created, deleted or expanded. It is stored, so it must be stable."""
-    known = ((name, image.topics[name]) for name in sorted(topics) if name in image.topics)
-    text = "\n".join(f"{name} {topic.id} {len(topic.partitions)}" for name, topic in known)
+    existing = ((name, image.topics[name]) for name in sorted(topics) if name in image.topics)
+    text = "\n".join(f"{name} {topic.id} {len(topic.partitions)}" for name, topic in existing)
     return int.from_bytes(blake2b(text.encode(), digest_size=8).digest(), signed=True) if text else 0
 
 
 def match_topics(regexes: Iterable[str], names: Iterable[str]) -> dict[str, frozenset[str]]:
     """Returns the names that each expression matches as a whole. Raises `ApiError`."""
-    known = tuple(names)
-    return {regex: frozenset(filter(compile_regex(regex).fullmatch, known)) for regex in regexes}
+    existing = tuple(names)
+    return {regex: frozenset(filter(compile_regex(regex).fullmatch, existing)) for regex in regexes}
 
 
 def compile_regex(regex: str) -> Any:

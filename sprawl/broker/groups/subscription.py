@@ -27,8 +27,8 @@ from sprawl_protocol.messages.embedded import read_embedded
 CONSUMER_PROTOCOL_TYPE: Final = "consumer"
 STREAMS_ASSIGNOR: Final = "stream"
 NO_PARTITIONS: Final = bytes(10)
-"""An assignment of version 0, without topics and user data. Some clients fail at an assignment without any bytes."""
-SUBSCRIBING: Final = frozenset({CONSUMER_PROTOCOL_TYPE, "streams"})
+"""An empty assignment in version 0, because some clients cannot parse a zero-length one."""
+SUBSCRIBING_PROTOCOL_TYPES: Final = frozenset({CONSUMER_PROTOCOL_TYPE, "streams"})
 """Protocol types of groups that read all partitions of their topics."""
 
 
@@ -84,7 +84,7 @@ def named_partitions(assignment: ConsumerProtocolAssignment) -> dict[str, list[i
 
 
 def topics_of_tasks(group: StreamsGroupDescribeResponseDescribedGroup) -> MetadataRequest:
-    """Asks for the topics that a streams group reads, because `task_partitions` needs them."""
+    """Builds the Metadata request for a streams group's input topics, whose response `task_partitions` needs."""
     names = {name for subtopology in _subtopologies(group) for name in _inputs(subtopology)}
     return MetadataRequest(
         topics=[MetadataRequestTopic(name=name) for name in sorted(names)], allow_auto_topic_creation=False
@@ -102,12 +102,12 @@ def task_partitions(
     """
     counts = {topic.name: len(topic.partitions) for topic in topics.topics}
     inputs = {subtopology.subtopology_id: _inputs(subtopology) for subtopology in _subtopologies(group)}
-    found = {
+    by_topic = {
         name: [partition for partition in tasks.partitions if partition < counts.get(name, 0)]
         for tasks in member.assignment.active_tasks
         for name in inputs.get(tasks.subtopology_id, ())
     }
-    return {name: partitions for name, partitions in found.items() if partitions}
+    return {name: partitions for name, partitions in by_topic.items() if partitions}
 
 
 def _subtopologies(group: StreamsGroupDescribeResponseDescribedGroup) -> list[StreamsGroupDescribeResponseSubtopology]:

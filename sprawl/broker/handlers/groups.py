@@ -24,7 +24,7 @@ from sprawl.broker.coordinators.topic import CoordinatorKind
 from sprawl.broker.events.event_log import GROUPS_DELETED
 from sprawl.broker.groups.classic.rebalance import GroupState
 from sprawl.broker.groups.coordinator.coordinator import GroupCoordinator
-from sprawl.broker.groups.requests import NO_MEMBER, JoinRequest, Leaving, Strategy, SyncRequest
+from sprawl.broker.groups.requests import NO_MEMBER, JoinRequest, LeavingMember, Strategy, SyncRequest
 from sprawl.broker.handlers.api import Access, AdministrativeAct, ApiHandlers, api, succeeded
 from sprawl.broker.handlers.served_by import CoordinatorOfGroup, CoordinatorsOfGroups, EveryCoordinator
 from sprawl_protocol.api import ApiKey
@@ -108,7 +108,7 @@ class GroupHandlers(ApiHandlers):
                 strategies=tuple(Strategy(name, strategies[name]) for name in names),
                 fresh_id=request.group_instance_id or context.client_id,
                 reason=request.reason or "",
-                must_return_with_id=version >= _ID_REQUIRED_SINCE,
+                requires_known_member_id=version >= _ID_REQUIRED_SINCE,
                 may_skip_assignment=version >= _SKIPS_ASSIGNMENT_SINCE,
             ),
         )
@@ -190,10 +190,11 @@ class GroupHandlers(ApiHandlers):
         batch = context.api_version >= _MEMBERS_LEAVE_SINCE
         if batch:
             leaving = tuple(
-                Leaving(member.member_id, member.group_instance_id, member.reason or "") for member in request.members
+                LeavingMember(member.member_id, member.group_instance_id, member.reason or "")
+                for member in request.members
             )
         else:
-            leaving = (Leaving(request.member_id or NO_MEMBER),)
+            leaving = (LeavingMember(request.member_id or NO_MEMBER),)
         answer = await self._coordinator.leave(request.group_id, leaving)
         for member, left in zip(leaving, answer.members, strict=False):
             if left.error is ErrorCode.NONE:
@@ -254,7 +255,7 @@ class GroupHandlers(ApiHandlers):
         types = {kind.lower() for kind in request.types_filter}
         may = self._authorizer.authorize
         may_see_all = may(context, Operation.DESCRIBE, CLUSTER, quiet=True)
-        groups, error = self._coordinator.each_group()
+        groups, error = self._coordinator.iter_groups()
         return ListGroupsResponse(
             error_code=int(error),
             groups=[

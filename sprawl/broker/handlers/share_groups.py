@@ -20,7 +20,7 @@ from sprawl.base.security.access import (
 )
 from sprawl.base.wire.dispatch import RequestContext
 from sprawl.broker.events.event_log import OFFSETS_DELETED, OFFSETS_MOVED
-from sprawl.broker.groups.consumer.members import JOINING, LEAVING, Partitions
+from sprawl.broker.groups.consumer.members import JOIN_EPOCH, LEAVE_EPOCH, Partitions
 from sprawl.broker.groups.consumer.records import by_topic
 from sprawl.broker.groups.coordinator.coordinator import GroupCoordinator
 from sprawl.broker.groups.share.assignor import NAME as ASSIGNOR
@@ -341,8 +341,8 @@ def _check_heartbeat(request: ShareGroupHeartbeatRequest) -> None:
         ),
         (not request.group_id, "the group ID is missing"),
         (request.rack_id == "", "the rack ID is empty"),
-        (epoch == JOINING and not request.subscribed_topic_names, "a joining member needs topic names"),
-        (epoch < LEAVING, f"{epoch} is not a member epoch"),
+        (epoch == JOIN_EPOCH and not request.subscribed_topic_names, "a joining member needs topic names"),
+        (epoch < LEAVE_EPOCH, f"{epoch} is not a member epoch"),
     ):
         if wrong:
             raise ApiError(ErrorCode.INVALID_REQUEST, f"heartbeat of share group {request.group_id!r}: {problem}")

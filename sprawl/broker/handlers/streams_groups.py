@@ -23,14 +23,14 @@ from sprawl.base.security.access import (
 )
 from sprawl.base.wire.dispatch import RequestContext
 from sprawl.broker.groups.classic.rebalance import named
-from sprawl.broker.groups.consumer.members import JOINING, LEAVING_FOR_A_WHILE
+from sprawl.broker.groups.consumer.members import JOIN_EPOCH, STATIC_LEAVE_EPOCH
 from sprawl.broker.groups.coordinator.coordinator import GroupCoordinator
 from sprawl.broker.groups.streams.assignor import NAME as ASSIGNOR
 from sprawl.broker.groups.streams.group import StreamsGroup
 from sprawl.broker.groups.streams.members import (
     EndpointPartitions,
     StreamsHeartbeat,
-    StreamsHeartbeatAnswer,
+    StreamsHeartbeatResult,
     TaskOffsets,
 )
 from sprawl.broker.groups.streams.records import task_messages, tasks_of
@@ -213,7 +213,7 @@ def _new_topic(wanted: InternalTopic) -> WantedTopic:
 
 def check_heartbeat(request: StreamsGroupHeartbeatRequest) -> None:
     """Checks that the heartbeat has all required fields and no forbidden ones. Raises `ApiError`."""
-    epoch, joins = request.member_epoch, request.member_epoch == JOINING
+    epoch, joins = request.member_epoch, request.member_epoch == JOIN_EPOCH
     kinds = (request.active_tasks, request.standby_tasks, request.warmup_tasks)
     subtopologies = [] if request.topology is None else request.topology.subtopologies
     for wrong, problem in (
@@ -233,8 +233,8 @@ def check_heartbeat(request: StreamsGroupHeartbeatRequest) -> None:
             any(subtopology.source_topic_regex for subtopology in subtopologies),
             "regex topic subscriptions are not supported",
         ),
-        (epoch == LEAVING_FOR_A_WHILE and request.instance_id is None, "only a static member can leave temporarily"),
-        (epoch < LEAVING_FOR_A_WHILE, f"{epoch} is not a member epoch"),
+        (epoch == STATIC_LEAVE_EPOCH and request.instance_id is None, "only a static member can leave temporarily"),
+        (epoch < STATIC_LEAVE_EPOCH, f"{epoch} is not a member epoch"),
     ):
         if wrong:
             raise ApiError(ErrorCode.INVALID_REQUEST, f"heartbeat of streams group {request.group_id!r}: {problem}")
@@ -261,7 +261,7 @@ def heartbeat_of(
         offsets=_offsets_of(request.task_offsets),
         end_offsets=_offsets_of(request.task_end_offsets),
         endpoints_epoch=request.endpoint_information_epoch,
-        shuts_down=request.shutdown_application,
+        requests_shutdown=request.shutdown_application,
     )
 
 
@@ -270,7 +270,7 @@ def _offsets_of(sent: Iterable[TaskOffset] | None) -> dict[TaskId, int] | None:
 
 
 def response_of(
-    context: RequestContext, answer: StreamsHeartbeatAnswer, failures: str
+    context: RequestContext, answer: StreamsHeartbeatResult, failures: str
 ) -> StreamsGroupHeartbeatResponse:
     """Builds the response. `failures` explains why internal topics are still missing."""
     response = StreamsGroupHeartbeatResponse(

@@ -47,7 +47,7 @@ from sprawl.broker.transactions.metadata import (
     TransactionProtocol,
     indexes_by_topic,
 )
-from sprawl.broker.transactions.topic_ids import by_name, from_wire, present_name
+from sprawl.broker.transactions.topic_ids import by_name, current_topic_name, from_wire
 from sprawl.cluster.metadata.image import INTERNAL_TOPICS, MetadataImage
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -271,7 +271,9 @@ class TransactionHandlers(ApiHandlers):
             metadata = self._coordinator.describe(transactional_id)
         except ApiError as refusal:
             return TransactionState(transactional_id=transactional_id, error_code=int(refusal.code))
-        named = {(present_name(self._image(), partition), partition.partition) for partition in metadata.partitions}
+        named = {
+            (current_topic_name(self._image(), partition), partition.partition) for partition in metadata.partitions
+        }
         topics = indexes_by_topic(sorted(named))
         return TransactionState(
             transactional_id=transactional_id,

@@ -101,7 +101,7 @@ class ShareStateService:
             return ShareStateShard(writer, clock.agreed_ms)
 
         self._image = node.image
-        self.topic: Final = CoordinatorTopic(settings.topic, node, log, make_shard, forget=self._forget)
+        self.topic: Final = CoordinatorTopic(settings.topic, node, log, make_shard, on_topics_deleted=self._forget)
         self.coordinator: Final = ShareStateCoordinator(self.topic.led, node.image, settings.write_timeout_ms)
 
     async def _forget(self, deleted: Mapping[UUID, str]) -> None:

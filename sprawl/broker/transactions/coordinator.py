@@ -58,12 +58,12 @@ class TransactionCoordinator:
     ) -> ProducerIdentity:
         """Handles InitProducerId. `claimed` is the producer's previous ID and epoch, if sent. Raises `ApiError`."""
         _check_id(transactional_id)
-        longest = self._settings.max_timeout_ms
-        if not 0 < timeout_ms <= longest:
+        max_timeout_ms = self._settings.max_timeout_ms
+        if not 0 < timeout_ms <= max_timeout_ms:
             raise ApiError(
                 ErrorCode.INVALID_TRANSACTION_TIMEOUT,
                 f"transaction.timeout.ms is {timeout_ms}, but must be between 1 and the broker's "
-                f"transaction.max.timeout.ms ({longest}): lower the timeout, or raise the limit",
+                f"transaction.max.timeout.ms ({max_timeout_ms}): lower the timeout, or raise the limit",
             )
         shard = self._led.shard_of(transactional_id)
         return await shard.init_producer_id(transactional_id, timeout_ms, claimed)
@@ -96,7 +96,7 @@ class TransactionCoordinator:
     async def end_transaction(
         self, transactional_id: str, identity: ProducerIdentity, protocol: TransactionProtocol, *, commit: bool
     ) -> ProducerIdentity:
-        """Returns the identity for the next transaction. Raises `ApiError`."""
+        """Commits or aborts, and returns the producer ID and epoch for the next transaction. Raises `ApiError`."""
         _check_id(transactional_id)
         shard = self._led.shard_of(transactional_id)
         return await shard.end_transaction(transactional_id, identity, protocol, commit=commit)
@@ -113,9 +113,8 @@ class TransactionCoordinator:
             )
         return description
 
-    async def list_transactions(self, wanted: TransactionFilter) -> list[tuple[str, TransactionMetadata]]:
-        """Lists the transactional ids that this node coordinates. Raises `ApiError` while it loads one of its
-        partitions."""
+    async def list_transactions(self, filters: TransactionFilter) -> list[tuple[str, TransactionMetadata]]:
+        """Lists this broker's transactional IDs. Raises `ApiError` while any of its partitions is loading."""
         for led in self._led.all_led():
             if led.shard is None:
                 raise ApiError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, f"{led.name} is still loading: try again")
@@ -125,7 +124,7 @@ class TransactionCoordinator:
             async for transactional_id, metadata in cooperatively(
                 entry for shard in shards for entry in shard.all_metadata()
             )
-            if _passes(wanted, transactional_id, metadata, now_ms)
+            if _matches_filters(filters, transactional_id, metadata, now_ms)
         ]
 
     def unfinished(self) -> list[tuple[str, TransactionMetadata]]:
@@ -157,12 +156,14 @@ def unknown_states(names: Collection[str]) -> list[str]:
     return [name for name in names if name not in known]
 
 
-def _passes(wanted: TransactionFilter, transactional_id: str, metadata: TransactionMetadata, now_ms: int) -> bool:
+def _matches_filters(
+    filters: TransactionFilter, transactional_id: str, metadata: TransactionMetadata, now_ms: int
+) -> bool:
     return (
-        (not wanted.producer_ids or metadata.producer_id in wanted.producer_ids)
-        and (not wanted.states or metadata.status.label in wanted.states)
-        and (wanted.open_for_ms is None or now_ms - metadata.started_ms > wanted.open_for_ms)
-        and (wanted.matches is None or wanted.matches(transactional_id))
+        (not filters.producer_ids or metadata.producer_id in filters.producer_ids)
+        and (not filters.states or metadata.status.label in filters.states)
+        and (filters.open_for_ms is None or now_ms - metadata.started_ms > filters.open_for_ms)
+        and (filters.matches is None or filters.matches(transactional_id))
     )
 
 
@@ -189,7 +190,7 @@ class TransactionSettings:
     topic: CoordinatorTopicSettings
     """`__transaction_state` as Kafka creates it. The coordinator's writer compacts the topic, not the log cleaner."""
     marker_retry_ms: int = 50
-    """Pause before a marker is sent again. It doubles with each attempt, up to a second."""
+    """Initial backoff before a marker is resent. It doubles with each attempt, up to a second."""
 
     @classmethod
     def of(cls, config: BrokerConfig) -> TransactionSettings:

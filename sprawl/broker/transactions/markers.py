@@ -26,7 +26,7 @@ from sprawl.broker.transactions.metadata import (
     indexes_by_topic,
 )
 from sprawl.broker.transactions.node_batches import NodeBatches
-from sprawl.broker.transactions.topic_ids import WireName, wire_names, with_namesakes
+from sprawl.broker.transactions.topic_ids import WireName, wire_names, with_recreated_topics
 from sprawl.cluster.metadata.deleted_topics import find_kept
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.cluster.metadata.voters import NOBODY
@@ -66,7 +66,7 @@ class PendingMarkers:
     attempts: int = 0
     """Number of times that markers had to be sent again."""
     settled: bool = False
-    """True if no marker is to be sent any more."""
+    """True once all markers are written, or sending was cancelled."""
 
     @classmethod
     def of(
@@ -102,7 +102,7 @@ LeaderMarkers = tuple[PendingMarkers, Collection[TransactionPartition]]
 """The markers of a transaction for one leader, with the partitions that it leads."""
 
 
-def _on_wire(
+def _encode_marker(
     markers: PendingMarkers, partitions: Iterable[TransactionPartition], image: MetadataImage, wire_name: WireName
 ) -> WritableTxnMarker:
     epochs: dict[tuple[str, int], int] = {}
@@ -125,7 +125,7 @@ class MarkerFence:
     """Detects marker requests that their sender may have abandoned."""
 
     def __init__(self) -> None:
-        self._newest: dict[int, int] = {}
+        self._highest_epochs: dict[int, int] = {}
         """The highest sender epoch of each node."""
 
     def check(self, node_id: int, sender_epoch: int) -> None:
@@ -133,12 +133,12 @@ class MarkerFence:
 
         Brokers of earlier releases send the epoch -1, which always passes.
         """
-        if 0 <= sender_epoch < self._newest.get(node_id, -1):
+        if 0 <= sender_epoch < self._highest_epochs.get(node_id, -1):
             raise ApiError(ErrorCode.REQUEST_TIMED_OUT, f"broker {node_id} has sent newer transaction markers: retry")
-        self._newest[node_id] = max(sender_epoch, self._newest.get(node_id, -1))
+        self._highest_epochs[node_id] = max(sender_epoch, self._highest_epochs.get(node_id, -1))
 
 
-def answers_of(
+def marker_results(
     batch: Sequence[LeaderMarkers], response: WriteTxnMarkersResponse, wire_name: WireName
 ) -> Iterator[tuple[PendingMarkers, dict[TransactionPartition, ErrorCode]]]:
     """Yields the result for each partition. A partition that the response leaves out has UNKNOWN_SERVER_ERROR."""
@@ -157,15 +157,15 @@ def answers_of(
         )
 
 
-def needs_no_marker(answer: ErrorCode) -> bool:
-    """False if the marker must be sent again."""
-    return answer in _ENDED
+def needs_no_marker(code: ErrorCode) -> bool:
+    """Returns whether this result is final, so that the marker is not resent."""
+    return code in _ENDED
 
 
 log: Final = logging.getLogger("sprawl.transactions.markers")
 
 _TRANSACTIONS_PER_REQUEST: Final = 100
-_LONGEST_PAUSE_MS: Final = 1000
+_MAX_BACKOFF_MS: Final = 1000
 _WARN_EVERY: Final = 20
 """Attempts between warnings. By then, attempts are one second apart."""
 _EPOCHS_PER_OFFSET: Final = 1 << 24
@@ -173,7 +173,7 @@ _EPOCHS_PER_OFFSET: Final = 1 << 24
 
 
 AskLeader = Callable[[int, WriteTxnMarkersRequest, str], Awaitable[WriteTxnMarkersResponse]]
-"""Takes the node, the request and a channel. Requests in different channels do not wait for each other.
+"""Sends a request to a broker over a channel. Requests in different channels do not block each other.
 
 Raises `ClientError`, `ApiError`.
 """
@@ -189,13 +189,13 @@ class MarkerSender:
 
     def __init__(self, image: Callable[[], MetadataImage], ask: AskLeader, retry_ms: int) -> None:
         self._image = image
-        self._ask = ask
+        self._send_request = ask
         self._retry_ms = retry_ms
         self._batches = NodeBatches("markers", self._send_batch, _TRANSACTIONS_PER_REQUEST)
-        self._waiting: list[LeaderMarkers] = []
-        """Markers for deleted topics that can come back."""
+        self._awaiting_undelete: list[LeaderMarkers] = []
+        """Markers for soft-deleted topics, which wait until the topic is undeleted or purged."""
         self._sender_epochs: dict[int, int] = {}
-        """By receiving node."""
+        """The current sender epoch for each destination broker."""
         self._stopped = False
 
     async def stop(self) -> None:
@@ -204,13 +204,13 @@ class MarkerSender:
 
     def image_changed(self, old: MetadataImage | None, new: MetadataImage) -> None:
         if old is None or old.maps_version != new.maps_version:
-            waiting, self._waiting = self._waiting, []
+            waiting, self._awaiting_undelete = self._awaiting_undelete, []
             for markers, partitions in waiting:
                 asyncio.get_running_loop().call_soon(self._route, markers, partitions)
 
     def targets(self, partitions: Iterable[TransactionPartition]) -> set[TransactionPartition]:
-        """Returns the partitions that get markers, if a transaction has added these."""
-        return with_namesakes(self._image(), partitions)
+        """Returns the partitions that need a marker: the given ones, and those of recreated topics."""
+        return with_recreated_topics(self._image(), partitions)
 
     def send(self, markers: PendingMarkers) -> None:
         """Starts sending, and returns immediately. `markers` reports when all are written."""
@@ -241,11 +241,11 @@ class MarkerSender:
             for topic_id in sorted({partition.topic_id for partition in kept}):
                 markers.owe(topic_id)
         elif kept:
-            self._waiting.append((markers, kept))
+            self._awaiting_undelete.append((markers, kept))
         markers.written(deleted)
 
     def _route_later(self, markers: PendingMarkers, partitions: Iterable[TransactionPartition], reason: str) -> None:
-        pause = backoff_delay(markers.attempts, self._retry_ms, _LONGEST_PAUSE_MS)
+        backoff_ms = backoff_delay(markers.attempts, self._retry_ms, _MAX_BACKOFF_MS)
         markers.attempts += 1
         if markers.attempts % _WARN_EVERY == 0:
             log.warning(
@@ -256,7 +256,7 @@ class MarkerSender:
                 markers.attempts,
                 reason,
             )
-        asyncio.get_running_loop().call_later(pause / 1000, self._route, markers, partitions)
+        asyncio.get_running_loop().call_later(backoff_ms / 1000, self._route, markers, partitions)
 
     async def _send_batch(self, node_id: int, channel: str, items: list[LeaderMarkers]) -> None:
         batch = [item for item in items if not item[0].settled]
@@ -265,18 +265,18 @@ class MarkerSender:
         image = self._image()
         wire_name = wire_names(image)
         request = WriteTxnMarkersRequest(
-            markers=[_on_wire(markers, partitions, image, wire_name) for markers, partitions in batch],
+            markers=[_encode_marker(markers, partitions, image, wire_name) for markers, partitions in batch],
             sender_epoch=self._sender_epochs.setdefault(node_id, image.offset * _EPOCHS_PER_OFFSET),
         )
         try:
-            response = await self._ask(node_id, request, channel)
+            response = await self._send_request(node_id, request, channel)
         except (ClientError, ApiError) as problem:
             self._sender_epochs[node_id] += 1
             for markers, partitions in batch:
                 self._route_later(markers, partitions, f"broker {node_id}: {problem}")
             return
-        for markers, answers in answers_of(batch, response, wire_name):
-            refused = {partition: answer for partition, answer in answers.items() if not needs_no_marker(answer)}
-            if refused:
-                self._route_later(markers, tuple(refused), next(iter(refused.values())).name)
-            markers.written(answers.keys() - refused.keys())
+        for markers, codes in marker_results(batch, response, wire_name):
+            failed = {partition: code for partition, code in codes.items() if not needs_no_marker(code)}
+            if failed:
+                self._route_later(markers, tuple(failed), next(iter(failed.values())).name)
+            markers.written(codes.keys() - failed.keys())

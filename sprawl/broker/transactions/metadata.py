@@ -1,6 +1,6 @@
-"""The state of a transactional id, as the log of `__transaction_state` keeps it, and the table of allowed transitions.
+"""The state of a transactional ID, as the log of `__transaction_state` keeps it, and the table of allowed transitions.
 
-    Empty           the producer has its id and epoch; no transaction has begun
+    Empty           the producer has its ID and epoch; no transaction has begun
     Ongoing         partitions take part in an open transaction
     PrepareCommit   decided; the partitions get their commit markers
     PrepareAbort    decided; the partitions get their abort markers
@@ -27,7 +27,7 @@ LAST_EPOCH: Final = 2**15 - 2
 
 
 class TransactionStatus(IntEnum):
-    """The numbers are those of Kafka's TransactionLogValue."""
+    """The state of a transactional ID, with the numeric values of Kafka's TransactionLogValue."""
 
     EMPTY = 0
     ONGOING = 1
@@ -36,9 +36,9 @@ class TransactionStatus(IntEnum):
     COMPLETE_COMMIT = 4
     COMPLETE_ABORT = 5
     DEAD = 6
-    """Kafka's name for an expired transactional id. Sprawl writes a tombstone instead."""
+    """Kafka's name for an expired transactional ID. Sprawl writes a tombstone instead."""
     PREPARE_EPOCH_FENCE = 7
-    """Kafka's name for a step that no log contains."""
+    """A transient state in Kafka, which is never written to the log."""
 
     @property
     def label(self) -> str:
@@ -114,7 +114,7 @@ class TransactionMetadata:
     """The protocol of the client that began or ended the latest transaction."""
     previous_producer_id: int = NO_PRODUCER_ID
     next_producer_id: int = NO_PRODUCER_ID
-    """Replaces `producer_id` when the markers are written, because the epochs of that id are used up."""
+    """Replaces `producer_id` when the markers are written, because the epochs of that ID are used up."""
     previous_epoch: int = NO_EPOCH
     """The epoch of a producer that may repeat its last request, because the response may be lost. Not in the log."""
     is_fence: bool = False
@@ -126,17 +126,17 @@ class TransactionMetadata:
 
     @property
     def next_identity(self) -> ProducerIdentity:
-        """The producer id and epoch of the next transaction."""
+        """The producer ID and epoch of the next transaction."""
         if self.next_producer_id == NO_PRODUCER_ID:
             return self.identity
         return ProducerIdentity(self.next_producer_id, 0)
 
     @property
     def is_finished(self) -> bool:
-        """False while a transaction is open, or its markers are not all written."""
+        """True if no transaction is open or waiting for its markers."""
         return self.status in _FINISHED
 
     @property
     def is_decided(self) -> bool:
-        """True while the partitions get their markers."""
+        """True in PrepareCommit and PrepareAbort, while the markers are being written."""
         return self.status in (TransactionStatus.PREPARE_COMMIT, TransactionStatus.PREPARE_ABORT)

@@ -18,18 +18,18 @@ _CHANNELS: Final = 4
 """Maximum batches in flight per broker. One that waits for slow replicas must not delay all others."""
 
 SendBatch = Callable[[int, str, list[ItemT]], Awaitable[None]]
-"""Takes the node, the channel and the items. Responses to requests in one channel come in order. Must not raise."""
+"""Sends items to a broker over a channel, whose responses arrive in order. Must not raise."""
 
 
 class NodeBatches(Generic[ItemT]):
-    def __init__(self, name: str, send: SendBatch[ItemT], maximum: int) -> None:
-        """Sends batches of at most `maximum` items through `send`."""
+    def __init__(self, name: str, send: SendBatch[ItemT], max_batch_size: int) -> None:
+        """Sends batches of at most `max_batch_size` items through `send`."""
         self._name = name
         self._send = send
-        self._maximum = maximum
+        self._max_batch_size = max_batch_size
         self._queues: dict[int, list[ItemT]] = {}
         self._workers: dict[tuple[int, int], asyncio.Task[None]] = {}
-        """Worker tasks by node id and channel."""
+        """Worker tasks by node ID and channel."""
 
     def put(self, node_id: int, item: ItemT) -> None:
         queue = self._queues.get(node_id)
@@ -48,8 +48,8 @@ class NodeBatches(Generic[ItemT]):
     async def _serve(self, node_id: int, channel: int) -> None:
         try:
             while queue := self._queues.pop(node_id, None):
-                if len(queue) > self._maximum:
-                    self._queues[node_id] = queue[self._maximum :]
-                await self._send(node_id, f"{self._name}-{channel}", queue[: self._maximum])
+                if len(queue) > self._max_batch_size:
+                    self._queues[node_id] = queue[self._max_batch_size :]
+                await self._send(node_id, f"{self._name}-{channel}", queue[: self._max_batch_size])
         finally:
             del self._workers[node_id, channel]

@@ -29,8 +29,8 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 
 log: Final = logging.getLogger("sprawl.transactions.owed_markers")
 
-_Debt = tuple[str, UUID]
-"""Transactional id and topic id."""
+_OwedKey = tuple[str, UUID]
+"""Transactional ID and topic ID."""
 
 
 class OwedMarkers:
@@ -40,9 +40,9 @@ class OwedMarkers:
         self._writer = writer
         self._sender = sender
         self._retry_seconds = retry_seconds
-        self._decisions: dict[_Debt, TransactionMetadata] = {}
+        self._decisions: dict[_OwedKey, TransactionMetadata] = {}
         """The decided transactions as the log has them, each with its partitions of one topic."""
-        self._markers: dict[_Debt, PendingMarkers] = {}
+        self._markers: dict[_OwedKey, PendingMarkers] = {}
         self._ended = False
 
     def replay(self, transactional_id: str, topic_id: UUID, decision: TransactionMetadata | None) -> None:
@@ -52,13 +52,13 @@ class OwedMarkers:
             self._decisions[transactional_id, topic_id] = decision
 
     async def loaded(self) -> None:
-        async for debt in cooperatively(tuple(self._decisions)):
-            self._send(debt)
+        async for key in cooperatively(tuple(self._decisions)):
+            self._send(key)
 
     def records(self) -> Iterator[KeyValue]:
-        for debt in tuple(self._decisions):
-            if debt in self._decisions:
-                yield _encoded(debt, self._decisions[debt])
+        for key in tuple(self._decisions):
+            if key in self._decisions:
+                yield _encoded(key, self._decisions[key])
 
     def end(self) -> None:
         self._ended = True
@@ -71,7 +71,7 @@ class OwedMarkers:
     def covers(self, transactional_id: str, partition: TransactionPartition) -> bool:
         return bool(self._decisions) and (transactional_id, partition.topic_id) in self._decisions
 
-    def check_none_for(self, transactional_id: str, partitions: Collection[TransactionPartition]) -> None:
+    def check_none_owed(self, transactional_id: str, partitions: Collection[TransactionPartition]) -> None:
         """Checks that none of the partitions still awaits an earlier transaction's marker. Raises `ApiError`."""
         for partition in partitions:
             if self.covers(transactional_id, partition):
@@ -83,28 +83,28 @@ class OwedMarkers:
 
     def owe(self, markers: PendingMarkers, decision: TransactionMetadata, topic_id: UUID) -> None:
         """Takes over the markers of one topic from a decided transaction, which can complete once they are stored."""
-        debt = markers.transactional_id, topic_id
+        key = markers.transactional_id, topic_id
         partitions = frozenset(partition for partition in decision.partitions if partition.topic_id == topic_id)
-        narrowed = replace(decision, partitions=partitions)
+        topic_decision = replace(decision, partitions=partitions)
 
         def stored() -> None:
-            if debt not in self._decisions:
-                log.info("%s: keeping the transaction's outcome in case topic %s is undeleted", *debt)
-                self._decisions[debt] = narrowed
-                self._send(debt)
+            if key not in self._decisions:
+                log.info("%s: keeping the transaction's outcome in case topic %s is undeleted", *key)
+                self._decisions[key] = topic_decision
+                self._send(key)
             markers.written(partitions)
 
-        self._write(debt, narrowed, stored)
+        self._write(key, topic_decision, stored)
 
-    def _send(self, debt: _Debt) -> None:
+    def _send(self, key: _OwedKey) -> None:
         def settled() -> None:
-            del self._decisions[debt], self._markers[debt]
+            del self._decisions[key], self._markers[key]
 
-        forget = partial(self._write, debt, None, settled)
-        self._markers[debt] = PendingMarkers.of(debt[0], self._decisions[debt], self._writer.epoch, forget)
-        self._sender.send(self._markers[debt])
+        write_tombstone = partial(self._write, key, None, settled)
+        self._markers[key] = PendingMarkers.of(key[0], self._decisions[key], self._writer.epoch, write_tombstone)
+        self._sender.send(self._markers[key])
 
-    def _write(self, debt: _Debt, decision: TransactionMetadata | None, written: Callable[[], None]) -> None:
+    def _write(self, key: _OwedKey, decision: TransactionMetadata | None, written: Callable[[], None]) -> None:
         """Repeats the write until it succeeds, or until this node no longer coordinates."""
 
         def done(error: ApiError | None) -> None:
@@ -113,12 +113,12 @@ class OwedMarkers:
             if error is None:
                 written()
             else:
-                asyncio.get_running_loop().call_later(self._retry_seconds, self._write, debt, decision, written)
+                asyncio.get_running_loop().call_later(self._retry_seconds, self._write, key, decision, written)
 
         if not self._ended:
-            self._writer.write_encoded(partial(_encoded, debt, decision), done)
+            self._writer.write_encoded(partial(_encoded, key, decision), done)
 
 
-def _encoded(debt: _Debt, decision: TransactionMetadata | None) -> KeyValue:
-    transactional_id, topic_id = debt
+def _encoded(key: _OwedKey, decision: TransactionMetadata | None) -> KeyValue:
+    transactional_id, topic_id = key
     return encode(TransactionRecord(transactional_id, decision, owed_to=topic_id))

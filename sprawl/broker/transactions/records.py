@@ -1,4 +1,4 @@
-"""Encodes transactional ids as records of `__transaction_state`, in Apache Kafka's formats.
+"""Encodes transactional IDs as records of `__transaction_state`, in Apache Kafka's formats.
 
 Kafka's tools decode these records (`kafka-dump-log --transaction-log-decoder`), and records written by Kafka can be
 read. Keys and values begin with a two-byte version; the version of a key also tells the kind of record.
@@ -65,7 +65,7 @@ class TransactionRecord:
     metadata: TransactionMetadata | None
     """None deletes the record."""
     owed_to: UUID | None = None
-    """Id of a deleted topic, if the record is not the present state, but a decision whose markers that topic lacks."""
+    """Set if the record stores an outcome whose markers are still owed to this deleted topic."""
 
 
 _KEY_VERSION: Final = 0

@@ -65,7 +65,7 @@ def sweeps_of(settings: TransactionSettings) -> list[Sweep[TransactionShard]]:
             "timeouts of transactions",
             settings.timeout_check_interval_ms,
             TransactionShard.abort_overdue,
-            forgets=False,
+            deletes_state=False,
         ),
         Sweep(
             "expiry of transactional IDs",
@@ -75,12 +75,12 @@ def sweeps_of(settings: TransactionSettings) -> list[Sweep[TransactionShard]]:
     ]
 
 
-_OWN_RANGES: Final = 2**32
-"""The first link moves a cluster's producer ids above this number. Lower ones may be those of another cluster."""
+_LINKED_RANGE_START: Final = 2**32
+"""The first link moves a cluster's producer IDs above this number. Lower ones may be those of another cluster."""
 
 
 class ProducerIds:
-    """Requests the next block when the present one is used up. A crash loses the unused ids of a block."""
+    """Allocates producer IDs from blocks that the controller assigns. A crash loses a block's unused IDs."""
 
     def __init__(
         self,
@@ -100,9 +100,9 @@ class ProducerIds:
         self._lock = asyncio.Lock()
 
     async def take(self) -> int:
-        """Returns the next producer id. Raises the controller's error if it assigns no block."""
+        """Returns the next producer ID. Raises the controller's error if it assigns no block."""
         async with self._lock:
-            if not self._lowest() <= self._next < self._end or self._end < _OWN_RANGES <= self._highest():
+            if not self._lowest() <= self._next < self._end or self._end < _LINKED_RANGE_START <= self._highest():
                 first, count = await self._allocate_block()
                 self._next, self._end = first, first + count
             producer_id = self._next

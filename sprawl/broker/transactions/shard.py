@@ -38,14 +38,14 @@ from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 log: Final = logging.getLogger("sprawl.transactions.shard")
 
 TakeProducerId = Callable[[], Awaitable[int]]
-"""Returns a producer id that no producer has. Raises `ApiError`."""
+"""Returns a producer ID that no producer has. Raises `ApiError`."""
 
-_MARKERS_SECONDS: Final = 0.05
+_MARKER_WAIT_SECONDS: Final = 0.05
 """Time that the next transaction waits for the markers of the last one. Clients pause for 20 ms after a rejection,
 while markers take a few milliseconds."""
-_SCANNED_AT_ONCE: Final = 1000
-"""Number of transactional ids that a periodic check handles before it pauses for other requests."""
-_WRITTEN_AT_ONCE: Final = 100
+_SCANS_PER_ITERATION: Final = 1000
+"""Number of transactional IDs that a periodic check handles before it pauses for other requests."""
+_WRITES_PER_ITERATION: Final = 100
 
 
 class TransactionShard:
@@ -58,7 +58,10 @@ class TransactionShard:
         retry_seconds: float,
         first_valid_id: int,
     ) -> None:
-        """Producer ids below `first_valid_id` are from before a recovery, which may have lost their later epochs."""
+        """Creates an empty shard.
+
+        Producer IDs below `first_valid_id` predate a quorum recovery, which may have lost their later epochs.
+        """
         self._first_valid_id = first_valid_id
         self._writer = writer
         self._now_ms = now_ms
@@ -67,11 +70,11 @@ class TransactionShard:
         self._retry_seconds = retry_seconds
         self._machines: dict[str, TransactionStateMachine] = {}
         self._open: set[str] = set()
-        """Transactional ids with an open transaction."""
+        """Transactional IDs with an open transaction."""
         self._markers: dict[str, PendingMarkers] = {}
         """Decided transactions whose markers are not all written."""
         self._completions: dict[str, asyncio.Future[None]] = {}
-        """Set for transactions whose successors wait for their completion."""
+        """Futures on which a producer's next transaction waits until the previous one completes."""
         self._retries: dict[str, asyncio.TimerHandle] = {}
         """Transactions with all markers whose completion could not be written."""
         self._owed = OwedMarkers(writer, sender, retry_seconds)
@@ -134,9 +137,9 @@ class TransactionShard:
     async def init_producer_id(
         self, transactional_id: str, timeout_ms: int, claimed: ProducerIdentity | None
     ) -> ProducerIdentity:
-        """Returns the identity for the next transaction. Raises `ApiError`."""
-        self._writer.check_room()
-        fresh_id = await self._fresh_id(self._machines.get(transactional_id))
+        """Handles InitProducerId, and returns the new producer ID and epoch. Raises `ApiError`."""
+        self._writer.check_queue_limit()
+        fresh_id = await self._allocate_id_if_needed(self._machines.get(transactional_id))
         machine = self._machines.setdefault(transactional_id, TransactionStateMachine())
         metadata = machine.init_producer_id(timeout_ms, claimed, fresh_id, self._now_ms())
         await self._write(transactional_id, machine, metadata)
@@ -157,11 +160,11 @@ class TransactionShard:
         may_wait: bool,
     ) -> None:
         """Adds partitions to the transaction, unless they are already part of it. Raises `ApiError`."""
-        self._writer.check_room()
+        self._writer.check_queue_limit()
         if may_wait:
             await self._until_complete(transactional_id)
-        machine = self._known(transactional_id)
-        self._owed.check_none_for(transactional_id, partitions)
+        machine = self._require_machine(transactional_id)
+        self._owed.check_none_owed(transactional_id, partitions)
         metadata = machine.add_partitions(identity, partitions, protocol, self._now_ms())
         if metadata is not None:
             await self._write(transactional_id, machine, metadata)
@@ -170,15 +173,15 @@ class TransactionShard:
         self, transactional_id: str, identity: ProducerIdentity, partitions: AbstractSet[TransactionPartition]
     ) -> AbstractSet[TransactionPartition]:
         """Returns the partitions that do not take part in the open transaction. Raises `ApiError`."""
-        return self._known(transactional_id).missing(identity, partitions)
+        return self._require_machine(transactional_id).missing(identity, partitions)
 
     async def end_transaction(
         self, transactional_id: str, identity: ProducerIdentity, protocol: TransactionProtocol, *, commit: bool
     ) -> ProducerIdentity:
-        """Returns the identity for the next transaction, once the decision is committed. Raises `ApiError`."""
-        self._writer.check_room()
-        fresh_id = await self._fresh_id(self._known(transactional_id))
-        machine = self._known(transactional_id)
+        """Handles EndTxn, and returns the next producer ID and epoch once the decision is stored. Raises `ApiError`."""
+        self._writer.check_queue_limit()
+        fresh_id = await self._allocate_id_if_needed(self._require_machine(transactional_id))
+        machine = self._require_machine(transactional_id)
         metadata = machine.end(identity, commit=commit, protocol=protocol, fresh_id=fresh_id, now_ms=self._now_ms())
         if metadata is not None:
             await self._write(transactional_id, machine, metadata)
@@ -221,16 +224,16 @@ class TransactionShard:
         """Aborts the transactions that are open for longer than their timeout. Raises `ApiError`."""
         writes: list[asyncio.Future[None]] = []
         for number, transactional_id in enumerate(tuple(self._open)):
-            if number % _SCANNED_AT_ONCE == 0:
+            if number % _SCANS_PER_ITERATION == 0:
                 await sleep(0)
             machine = self._machines.get(transactional_id)
             if machine is None or not machine.is_overdue(self._now_ms()):
                 continue
-            fresh_id = await self._fresh_id(machine)
+            fresh_id = await self._allocate_id_if_needed(machine)
             metadata = machine.abort_overdue(fresh_id, self._now_ms())
             if metadata is not None:
                 too_long = f"was open for longer than its timeout ({metadata.timeout_ms} ms)"
-                reason = "began before the quorum recovery" if machine.is_former else too_long
+                reason = "began before the quorum recovery" if machine.predates_recovery else too_long
                 log.warning("%s: transaction aborted, because it %s", transactional_id, reason)
                 writes.append(self._write(transactional_id, machine, metadata))
         await asyncio.gather(*writes)
@@ -239,12 +242,12 @@ class TransactionShard:
         """Expires the transactional IDs that have been unused for the given time. Raises `ApiError`."""
         writes: list[asyncio.Future[None]] = []
         for number, (transactional_id, machine) in enumerate(tuple(self._machines.items())):
-            if number % _SCANNED_AT_ONCE == 0:
+            if number % _SCANS_PER_ITERATION == 0:
                 await sleep(0)
             if machine.expire(self._now_ms() - expiration_ms):
                 log.info("%s: transactional ID expired, not used for %d ms", transactional_id, expiration_ms)
                 writes.append(self._write(transactional_id, machine, None))
-                if len(writes) % _WRITTEN_AT_ONCE == 0:
+                if len(writes) % _WRITES_PER_ITERATION == 0:
                     await sleep(0)
         await asyncio.gather(*writes)
 
@@ -270,7 +273,7 @@ class TransactionShard:
         return written
 
     def _follow_up(self, transactional_id: str, metadata: TransactionMetadata | None) -> None:
-        """Acts on a state that is now in the log."""
+        """Handles a committed state: tracks an open transaction, sends markers, or wakes the next transaction."""
         if metadata is not None and metadata.status is TransactionStatus.ONGOING:
             self._open.add(transactional_id)
             return
@@ -300,7 +303,7 @@ class TransactionShard:
         completion = self._completions.get(transactional_id)
         if completion is None:
             completion = self._completions[transactional_id] = asyncio.get_running_loop().create_future()
-        await asyncio.wait({completion}, timeout=_MARKERS_SECONDS)
+        await asyncio.wait({completion}, timeout=_MARKER_WAIT_SECONDS)
 
     def _complete(self, transactional_id: str) -> None:
         """Completes a transaction whose markers are all written."""
@@ -321,14 +324,14 @@ class TransactionShard:
 
     # Lookups
 
-    def _known(self, transactional_id: str) -> TransactionStateMachine:
+    def _require_machine(self, transactional_id: str) -> TransactionStateMachine:
         machine = self._machines.get(transactional_id)
         if machine is None:
             raise ApiError(
                 ErrorCode.INVALID_PRODUCER_ID_MAPPING,
                 f"transactional ID {transactional_id!r} is unknown or has expired: initialize the producer first",
             )
-        if machine.is_former:
+        if machine.predates_recovery:
             raise ApiError(
                 ErrorCode.INVALID_PRODUCER_ID_MAPPING,
                 f"the producer ID of {transactional_id!r} was invalidated by a quorum recovery: initialize the "
@@ -336,5 +339,5 @@ class TransactionShard:
             )
         return machine
 
-    async def _fresh_id(self, machine: TransactionStateMachine | None) -> int | None:
+    async def _allocate_id_if_needed(self, machine: TransactionStateMachine | None) -> int | None:
         return await self._take_producer_id() if machine is None or machine.needs_producer_id else None

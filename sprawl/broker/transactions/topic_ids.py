@@ -19,15 +19,15 @@ from sprawl_protocol.primitives import NO_ID
 _NAME_WITH_ID: Final = re.compile(r"([^@]+)@([0-9a-f]{32})")
 
 WireName = Callable[[TransactionPartition], str]
-"""Returns the name that a request to another node has for the topic of a partition."""
+"""Returns a partition's topic name for inter-broker requests."""
 
 
 def wire_names(image: MetadataImage) -> WireName:
-    knows_ids = not brokers_without(image, Capability.TRANSACTION_TOPIC_IDS)
+    supports_ids = not brokers_without(image, Capability.TRANSACTION_TOPIC_IDS)
 
     def wire_name(partition: TransactionPartition) -> str:
-        name = present_name(image, partition)
-        return f"{name}@{partition.topic_id.hex}" if knows_ids and partition.topic_id != NO_ID else name
+        name = current_topic_name(image, partition)
+        return f"{name}@{partition.topic_id.hex}" if supports_ids and partition.topic_id != NO_ID else name
 
     return wire_name
 
@@ -37,19 +37,24 @@ def from_wire(name: str, index: int) -> TransactionPartition:
     return TransactionPartition(name, index) if match is None else TransactionPartition(match[1], index, UUID(match[2]))
 
 
-def present_name(image: MetadataImage, partition: TransactionPartition) -> str:
+def current_topic_name(image: MetadataImage, partition: TransactionPartition) -> str:
     topic = image.topics_by_id.get(partition.topic_id)
     return partition.topic if topic is None else topic.name
 
 
 def by_name(image: MetadataImage, name: str, index: int) -> TransactionPartition:
-    """Returns the partition of the topic that has the name now; without an id if there is no such topic."""
+    """Returns the partition of the topic that has the name now; without an ID if there is no such topic."""
     topic = image.topics.get(name)
     return TransactionPartition(name, index, NO_ID if topic is None else topic.id)
 
 
-def with_namesakes(image: MetadataImage, partitions: Iterable[TransactionPartition]) -> set[TransactionPartition]:
-    """Adds the partitions of the topics that have the names now, because a leader that does not verify transactions
-    may have taken records for them. Also gives ids to partitions that an older version has added."""
-    both = ((partition, by_name(image, partition.topic, partition.partition)) for partition in partitions)
-    return {partition for pair in both for partition in pair if partition.topic_id != NO_ID}
+def with_recreated_topics(
+    image: MetadataImage, partitions: Iterable[TransactionPartition]
+) -> set[TransactionPartition]:
+    """Adds the partitions of topics that were recreated under the same names.
+
+    A leader that does not verify transactions may have accepted records for them. This also resolves the topic IDs
+    of partitions that an older release added.
+    """
+    pairs = ((partition, by_name(image, partition.topic, partition.partition)) for partition in partitions)
+    return {partition for pair in pairs for partition in pair if partition.topic_id != NO_ID}

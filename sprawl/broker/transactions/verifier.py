@@ -25,14 +25,14 @@ from sprawl_protocol.messages import (
     AddPartitionsToTxnTransaction,
 )
 
-_PER_REQUEST: Final = 200
+_TRANSACTIONS_PER_REQUEST: Final = 200
 
 TopicPartition = tuple[str, int, UUID]
-Question = tuple[AddPartitionsToTxnTransaction, asyncio.Future[Mapping[tuple[str, int], ErrorCode]]]
+PendingVerification = tuple[AddPartitionsToTxnTransaction, asyncio.Future[Mapping[tuple[str, int], ErrorCode]]]
 
 
 AskCoordinator = Callable[[int, AddPartitionsToTxnRequest, str], Awaitable[AddPartitionsToTxnResponse]]
-"""Takes the node, the request and a channel. Requests in different channels do not wait for each other.
+"""Sends a request to a broker over a channel. Requests in different channels do not block each other.
 
 Raises `ClientError`, `ApiError`.
 """
@@ -46,9 +46,11 @@ class CoordinatorClient:
     ) -> None:
         """Creates the verifier. `coordinator_of` returns the coordinator of a transactional ID, if any."""
         self._coordinator_of = coordinator_of
-        self._ask = ask
+        self._send_request = ask
         self._image = image
-        self._batches: NodeBatches[Question] = NodeBatches("verification", self._send_batch, _PER_REQUEST)
+        self._batches: NodeBatches[PendingVerification] = NodeBatches(
+            "verification", self._send_batch, _TRANSACTIONS_PER_REQUEST
+        )
 
     async def stop(self) -> None:
         await self._batches.stop()
@@ -79,16 +81,16 @@ class CoordinatorClient:
             verify_only=not add,
             topics=[AddPartitionsToTxnTopic(name=name, partitions=indexes) for name, indexes in topics.items()],
         )
-        answer: asyncio.Future[Mapping[tuple[str, int], ErrorCode]] = asyncio.get_running_loop().create_future()
-        self._batches.put(node_id, (transaction, answer))
-        refused = await answer
-        return {partition: refused[sent] for partition, sent in on_wire.items() if sent in refused}
+        future: asyncio.Future[Mapping[tuple[str, int], ErrorCode]] = asyncio.get_running_loop().create_future()
+        self._batches.put(node_id, (transaction, future))
+        errors = await future
+        return {partition: errors[sent] for partition, sent in on_wire.items() if sent in errors}
 
-    async def _send_batch(self, node_id: int, channel: str, questions: list[Question]) -> None:
-        waiting = [question for question in questions if not question[1].done()]
+    async def _send_batch(self, node_id: int, channel: str, verifications: list[PendingVerification]) -> None:
+        waiting = [entry for entry in verifications if not entry[1].done()]
         try:
             request = AddPartitionsToTxnRequest(transactions=[transaction for transaction, _ in waiting])
-            response = await self._ask(node_id, request, channel)
+            response = await self._send_request(node_id, request, channel)
             if response.error_code:
                 raise ApiError(
                     ErrorCode(response.error_code), f"broker {node_id} rejected the transaction verification request"
@@ -97,13 +99,13 @@ class CoordinatorClient:
                 raise ApiError(ErrorCode.COORDINATOR_NOT_AVAILABLE, f"broker {node_id} returned an incomplete response")
         except (ClientError, ApiError) as problem:
             code = problem.code if isinstance(problem, ApiError) else ErrorCode.NETWORK_EXCEPTION
-            for _, answer in waiting:
-                if not answer.done():
-                    answer.set_exception(ApiError(code, f"the transaction coordinator does not respond: {problem}"))
+            for _, future in waiting:
+                if not future.done():
+                    future.set_exception(ApiError(code, f"the transaction coordinator does not respond: {problem}"))
             return
-        for (_, answer), result in zip(waiting, response.results_by_transaction, strict=True):
-            if not answer.done():
-                answer.set_result(
+        for (_, future), result in zip(waiting, response.results_by_transaction, strict=True):
+            if not future.done():
+                future.set_result(
                     {
                         (topic.name, partition.partition_index): ErrorCode(partition.partition_error_code)
                         for topic in result.topic_results

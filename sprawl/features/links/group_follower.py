@@ -319,7 +319,7 @@ class GroupFollower:
         """
         forwards = self._source.settings.writes == FORWARD
         groups = []
-        async for listing in cooperatively(self._services.coordinator.each_group()[0]):
+        async for listing in cooperatively(self._services.coordinator.iter_groups()[0]):
             name = listing.group_id
             if name not in listed and self._source.settings.follows_group(name):
                 group = SourceGroup(name, -1, listing.group_type)
@@ -528,7 +528,9 @@ class GroupFollower:
             return await self._start_offsets_here(followed)
         offsets = await self._services.coordinator.offsets(followed.group.name, stable=False)
         image = self._services.image()
-        return {at: own for at, own in offsets if self._has(image, at.topic) and own.is_of(image.topics[at.topic].id)}
+        return {
+            at: own for at, own in offsets if self._has(image, at.topic) and own.belongs_to(image.topics[at.topic].id)
+        }
 
     async def _start_offsets_here(self, followed: _FollowedGroup) -> dict[TopicNamePartition, CommittedOffset]:
         """Returns a share group's local start offsets. Raises `ApiError`.

@@ -29,7 +29,7 @@ from sprawl.broker.groups.health.facts import BEHIND_SECONDS, GroupEvent, GroupF
 from sprawl.broker.groups.health.judge import GroupJudge
 from sprawl.broker.groups.history import HistoryRecord
 from sprawl.broker.groups.share.group import ShareGroup
-from sprawl.broker.groups.subscription import SUBSCRIBING
+from sprawl.broker.groups.subscription import SUBSCRIBING_PROTOCOL_TYPES
 from sprawl.cluster.calls.node_calls import NodeCalls
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.cluster.metadata.own_settings import group_settings
@@ -223,7 +223,7 @@ class GroupHealth:
             is_share=is_share,
             is_streams=is_streams(group),
             pause=self._coordinator.shard_of(name).pauses.of(name),
-            chooses_partitions=not is_share and group.protocol_type not in SUBSCRIBING,
+            uses_manual_assignment=not is_share and group.protocol_type not in SUBSCRIBING_PROTOCOL_TYPES,
             limit_seconds=None if limit_ms < 0 else limit_ms / 1000,
             has_own_limit=MAX_DELAY in own.values,
             committers=committers,

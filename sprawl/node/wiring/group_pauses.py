@@ -127,7 +127,7 @@ class GroupPauseCalls:
             starts = {(commit.topic_id, at.partition): commit.offset for at, commit in offsets.items()}
             await self._move_shares(requester, query.group, starts)
         else:
-            await shard.move_paused(query.group, offsets)
+            await shard.reset_paused_offsets(query.group, offsets)
         self._activity.reset_offsets(query.group)
         places = some_names([f"{at.topic}-{at.partition} to {commit.offset}" for at, commit in offsets.items()])
         self._observe(OFFSETS_MOVED, requester, query, f"reset its offsets during a pause: {places}")
@@ -147,7 +147,7 @@ class GroupPauseCalls:
         Leaders must then reload the state, which they cache while members have sessions.
         """
         shard = self._groups.shard_of(group_id)
-        results = await shard.shares.reset_offsets(group_id, starts, lambda _: shard.pauses.check_still(group_id))
+        results = await shard.shares.reset_offsets(group_id, starts, lambda _: shard.pauses.check_stopped(group_id))
         topics = self._node.image().topics_by_id
         leaders = {topics[topic_id].partitions[index].leader for topic_id, index in starts if topic_id in topics}
         nodes = sorted(leader for leader in leaders if leader >= 0)

@@ -50,7 +50,7 @@ async def test_unencodable_transactional_id_leaves_no_state():
 
 
 NO_RELOAD = Mutant(
-    "", "sprawl.broker.coordinators.writer:CoordinatorWriter._append_at_once", "self._bug = bug", "raise"
+    "", "sprawl.broker.coordinators.writer:CoordinatorWriter._append_directly", "self._bug = bug", "raise"
 )
 RELOADS_TOO_EARLY = Mutant("", "sprawl.broker.coordinators.led_partitions:LedPartitions._serve", "attempt > 0", "False")
 

@@ -152,10 +152,10 @@ async def test_write_is_applied_even_if_its_request_was_cancelled() -> None:
 @on_virtual_time
 async def test_full_write_queue_returns_coordinator_not_available() -> None:
     writer = journal_of(FakeLog())
-    writer.check_room()
+    writer.check_queue_limit()
     writer.write([(b"k", bytes(17 * 1024 * 1024))], lambda _: None)
     try:
-        writer.check_room()
+        writer.check_queue_limit()
     except ApiError as refusal:
         assert refusal.code is ErrorCode.COORDINATOR_NOT_AVAILABLE
     else:

@@ -15,7 +15,7 @@ from sprawl.broker.groups.coordinator.coordinator import GroupCoordinator
 from sprawl.broker.groups.coordinator.coordinator_shard import Committer, GroupCoordinatorShard, OffsetTransaction
 from sprawl.broker.groups.coordinator.share_shell import ShareCoordinators
 from sprawl.broker.groups.offsets import UNKNOWN_TOPIC_ID, CommittedOffset, TopicNamePartition
-from sprawl.broker.groups.requests import JoinAnswer, JoinRequest, Leaving, Strategy, SyncAnswer, SyncRequest
+from sprawl.broker.groups.requests import JoinRequest, JoinResult, LeavingMember, Strategy, SyncRequest, SyncResult
 from sprawl.broker.groups.service import expiry_of_offsets
 from sprawl.broker.groups.settings import GroupSettings
 from sprawl.broker.internal_topics.keyed_log import KeyedRecord, KeyValue, TransactionalProducer, TransactionEnd
@@ -263,7 +263,7 @@ class Coordinating:
     async def __aexit__(self, *_: object) -> None:
         await self.led.stop()
 
-    async def join(self, member_id: str = "", *, group_id: str = GROUP, **fields: Any) -> JoinAnswer:
+    async def join(self, member_id: str = "", *, group_id: str = GROUP, **fields: Any) -> JoinResult:
         topics = fields.pop("topics", ["t"])
         request = JoinRequest(
             member_id=member_id,
@@ -275,31 +275,31 @@ class Coordinating:
             protocol_type=fields.pop("protocol_type", "consumer"),
             strategies=(Strategy("range", fields.pop("metadata", subscription(topics))),),
             fresh_id="client",
-            must_return_with_id=False,
+            requires_known_member_id=False,
             **fields,
         )
         return await self.coordinator.join(group_id, request)
 
-    async def sync(self, joined: JoinAnswer, assignments: dict[str, bytes] | None = None) -> SyncAnswer:
+    async def sync(self, joined: JoinResult, assignments: dict[str, bytes] | None = None) -> SyncResult:
         given = tuple((assignments or {}).items())
         request = SyncRequest(joined.member_id, None, joined.generation, None, None, given)
         return await self.coordinator.sync(GROUP, request)
 
-    async def stable(self, **fields: Any) -> JoinAnswer:
+    async def stable(self, **fields: Any) -> JoinResult:
         """One member with an assignment."""
         joined = await self.join(**fields)
         synced = await self.sync(joined, {joined.member_id: b"mine"})
         assert synced.error is ErrorCode.NONE, synced
         return joined
 
-    async def leave(self, joined: JoinAnswer) -> ErrorCode:
-        answer = await self.coordinator.leave(GROUP, (Leaving(joined.member_id),))
+    async def leave(self, joined: JoinResult) -> ErrorCode:
+        answer = await self.coordinator.leave(GROUP, (LeavingMember(joined.member_id),))
         return answer.error
 
     async def commit(
         self,
         offset: int,
-        by: JoinAnswer | None = None,
+        by: JoinResult | None = None,
         *,
         topic: str = "t",
         partition: int = 0,
@@ -322,7 +322,7 @@ class Coordinating:
     async def commit_in_transaction(
         self,
         offset: int,
-        by: JoinAnswer | None = None,
+        by: JoinResult | None = None,
         *,
         producer_id: int = 1,
         topic: str = "t",

@@ -26,17 +26,17 @@ from struct import pack
 
 from sprawl.broker.groups.classic.classic import ClassicGroup
 from sprawl.broker.groups.requests import (
-    Answer,
     Decisions,
+    GroupResult,
     GroupWrite,
     Instant,
-    JoinAnswer,
     JoinRequest,
-    LeaveAnswer,
-    Leaving,
+    JoinResult,
+    LeaveResult,
+    LeavingMember,
     Strategy,
-    SyncAnswer,
     SyncRequest,
+    SyncResult,
     Ticket,
 )
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -66,7 +66,7 @@ class Driver:
         self.generations: dict[str, int] = {}
         self.incarnations: dict[str, int] = {}
         self.waiting: dict[Ticket, str] = {}
-        self.answered: list[tuple[Ticket, Answer]] = []
+        self.answered: list[tuple[Ticket, GroupResult]] = []
         self.last_ticket = 0
         self.out: list[str] = []
 
@@ -120,7 +120,7 @@ class Driver:
             protocol_type=options.get("type", "consumer"),
             strategies=tuple(offers),
             fresh_id=f"{whose}-{self.incarnations[whose]}",
-            must_return_with_id=version >= 4,
+            requires_known_member_id=version >= 4,
             may_skip_assignment=version >= 9,
         )
         ticket = self._ticket(name)
@@ -157,13 +157,13 @@ class Driver:
             self._attempt(name, "commit", self.group.check_commit, options)
 
     def do_leave(self, names: list[str], options: dict[str, str]) -> None:
-        leaving = tuple(Leaving(self.ids.get(name, name)) for name in names)
+        leaving = tuple(LeavingMember(self.ids.get(name, name)) for name in names)
         ticket = self._ticket(names[0])
         self._handle(self.group.leave(ticket, leaving, self.now))
         self._says_it_waits(ticket, names[0])
 
     def do_leave_instance(self, names: list[str], options: dict[str, str]) -> None:
-        leaving = tuple(Leaving(options.get("id", ""), name) for name in names)
+        leaving = tuple(LeavingMember(options.get("id", ""), name) for name in names)
         ticket = self._ticket("admin")
         self._handle(self.group.leave(ticket, leaving, self.now))
         self._says_it_waits(ticket, "admin")
@@ -192,7 +192,7 @@ class Driver:
             self.group = ClassicGroup("g", self.limits, self.now)
         else:
             self.group = ClassicGroup.restore("g", self.limits, stored, self.now)
-        self._handle(self.group.rebalance_if_unfit(self.now))
+        self._handle(self.group.rebalance_if_needed(self.now))
         self.do_describe([], {})
 
     def do_describe(self, names: list[str], options: dict[str, str]) -> None:
@@ -254,9 +254,9 @@ class Driver:
             while self.open_writes:
                 self._handle(self.group.written(self.open_writes.pop(0).id, None, self.now))
 
-    def _tell(self, name: str, answer: Answer) -> None:
+    def _tell(self, name: str, answer: GroupResult) -> None:
         match answer:
-            case JoinAnswer(error=ErrorCode.NONE):
+            case JoinResult(error=ErrorCode.NONE):
                 self.ids[name] = answer.member_id
                 self.generations[name] = answer.generation
                 members = ",".join(member.member_id for member in answer.members)
@@ -266,7 +266,7 @@ class Driver:
                     + (f", members {members}" if members else "")
                     + (", assignment stands" if answer.skip_assignment else "")
                 )
-            case JoinAnswer():
+            case JoinResult():
                 if answer.error is ErrorCode.UNKNOWN_MEMBER_ID:
                     self.ids.pop(name, None)
                 elif answer.error is ErrorCode.MEMBER_ID_REQUIRED:
@@ -274,12 +274,12 @@ class Driver:
                 self.out.append(
                     f"{name}: join {answer.error.name}" + (f" {answer.member_id}" if answer.member_id else "")
                 )
-            case SyncAnswer(error=ErrorCode.NONE):
+            case SyncResult(error=ErrorCode.NONE):
                 self.out.append(f"{name}: assigned {answer.assignment.decode() or 'nothing'}")
-            case SyncAnswer():
+            case SyncResult():
                 self.out.append(f"{name}: sync {answer.error.name}")
-            case LeaveAnswer(error=ErrorCode.NONE):
+            case LeaveResult(error=ErrorCode.NONE):
                 left = " ".join(f"{each.member_id or each.instance_id}={each.error.name}" for each in answer.members)
                 self.out.append(f"{name}: left {left}")
-            case LeaveAnswer():
+            case LeaveResult():
                 self.out.append(f"{name}: leave {answer.error.name}")

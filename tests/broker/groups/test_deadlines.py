@@ -13,7 +13,7 @@ def test_members_are_late_in_the_order_of_their_deadlines() -> None:
     deadlines.set(session_of("b"), 7.0)
     assert deadlines.take_due(5.0) == session_of("c"), "b has sent a heartbeat meanwhile"
     assert deadlines.take_due(5.0) is None
-    assert deadlines.take_late_members(9.0, {"b"}) == ["b"]
+    assert deadlines.take_expired_members(9.0, {"b"}) == ["b"]
 
 
 def test_thousands_of_sessions_that_end_together_take_no_search_each() -> None:
@@ -27,5 +27,5 @@ def test_thousands_of_sessions_that_end_together_take_no_search_each() -> None:
     deadlines, members = Searched(), [str(number) for number in range(100)]
     for member_id in members:
         deadlines.set(session_of(member_id), 1.0)
-    assert deadlines.take_late_members(2.0, members) == members
+    assert deadlines.take_expired_members(2.0, members) == members
     assert Searched.searches == 2

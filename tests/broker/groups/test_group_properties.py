@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 
 from sprawl.broker.groups.classic.classic import ClassicGroup
 from sprawl.broker.groups.classic.rebalance import TRANSITIONS, GroupState
-from sprawl.broker.groups.requests import Instant, JoinAnswer, SyncAnswer
+from sprawl.broker.groups.requests import Instant, JoinResult, SyncResult
 from sprawl_protocol.errors import ErrorCode
 from tests.broker.groups.script import Driver
 from tests.broker.groups.settings import LIMITS
@@ -70,7 +70,7 @@ def check_answers(driver: Driver) -> None:
     leaders: dict[int, set[str]] = {}
     protocols: dict[int, set[str | None]] = {}
     for _, answer in driver.answered:
-        if isinstance(answer, JoinAnswer) and answer.error is ErrorCode.NONE:
+        if isinstance(answer, JoinResult) and answer.error is ErrorCode.NONE:
             protocols.setdefault(answer.generation, set()).add(answer.protocol_name)
             if answer.members and not answer.skip_assignment:
                 leaders.setdefault(answer.generation, set()).add(answer.leader.split("-")[0])
@@ -122,7 +122,7 @@ def test_an_assignment_is_handed_out_only_if_the_log_has_it(script: list[str]) -
         if driver.group.stored is not None:
             logged += [member.assignment for member in driver.group.stored.members]
         for _, answer in driver.answered:
-            if isinstance(answer, SyncAnswer) and answer.error is ErrorCode.NONE:
+            if isinstance(answer, SyncResult) and answer.error is ErrorCode.NONE:
                 assert answer.assignment in logged
 
 

@@ -105,7 +105,7 @@ async def rebalance_on_and_on(broker: Broker, history: History, group_id: str) -
     while True:
         request = JoinRequest(
             member_id, None, "c", "/h", 10_000, 10_000, "consumer", (Strategy("range", subscription(["t"])),), "c",
-            must_return_with_id=False,
+            requires_known_member_id=False,
         )  # fmt: skip
         joined = await broker.groups.coordinator.join(group_id, request)
         if joined.error is not ErrorCode.NONE:

@@ -258,8 +258,8 @@ MISTAKES = (
     Mutant(
         "commit-undone-by-an-older-transaction",
         "sprawl.broker.groups.coordinator.coordinator_shard:GroupCoordinatorShard.commit",
-        "for at in pending)",
-        "for at in ())",
+        "for key in pending)",
+        "for key in ())",
     ),
 )
 

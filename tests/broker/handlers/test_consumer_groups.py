@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from sprawl.base.security.access import Operation
-from sprawl.broker.groups.consumer.members import JOINING, LEAVING, LEAVING_FOR_A_WHILE
+from sprawl.broker.groups.consumer.members import JOIN_EPOCH, LEAVE_EPOCH, STATIC_LEAVE_EPOCH
 from sprawl.broker.handlers.consumer_groups import ConsumerGroupHandlers
 from sprawl.broker.handlers.groups import GroupHandlers
 from sprawl_protocol.errors import ErrorCode
@@ -35,7 +35,7 @@ def joining(**fields: Any) -> ConsumerGroupHeartbeatRequest:
     request = ConsumerGroupHeartbeatRequest(
         group_id=GROUP,
         member_id="m",
-        member_epoch=JOINING,
+        member_epoch=JOIN_EPOCH,
         rebalance_timeout_ms=60_000,
         subscribed_topic_names=["t"],
         topic_partitions=[],
@@ -72,9 +72,9 @@ async def test_member_joins_and_is_described(version: int) -> None:
         ({"topic_partitions": None}, ErrorCode.INVALID_REQUEST),
         ({"subscribed_topic_names": None}, ErrorCode.INVALID_REQUEST),
         ({"subscribed_topic_names": []}, ErrorCode.NONE),
-        ({"member_epoch": LEAVING_FOR_A_WHILE}, ErrorCode.INVALID_REQUEST),
-        ({"member_epoch": LEAVING_FOR_A_WHILE - 1}, ErrorCode.INVALID_REQUEST),
-        ({"member_epoch": LEAVING, "member_id": ""}, ErrorCode.INVALID_REQUEST),
+        ({"member_epoch": STATIC_LEAVE_EPOCH}, ErrorCode.INVALID_REQUEST),
+        ({"member_epoch": STATIC_LEAVE_EPOCH - 1}, ErrorCode.INVALID_REQUEST),
+        ({"member_epoch": LEAVE_EPOCH, "member_id": ""}, ErrorCode.INVALID_REQUEST),
         ({"server_assignor": "sticky"}, ErrorCode.UNSUPPORTED_ASSIGNOR),
         ({"member_epoch": 3}, ErrorCode.GROUP_ID_NOT_FOUND),
     ],

@@ -53,7 +53,7 @@ async def test_a_group_that_cannot_be_copied_holds_up_no_other() -> None:
         def listing_of(self, group: str) -> None:
             return None
 
-        def each_group(self) -> Any:
+        def iter_groups(self) -> Any:
             return iter(()), ErrorCode.NONE
 
         async def offsets(self, group: str, *, stable: bool) -> GroupOffsets:

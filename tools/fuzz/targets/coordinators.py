@@ -83,7 +83,7 @@ def _read_groups(data: bytes) -> None:
         for key, value in chunk:
             assert group_records.decode(key, value) is not None
     for group_id in shard.group_ids():
-        shard.expiry_of(group_id, _NOW, retention_ms=1, maximum=100, image=MetadataImage("cluster"))
+        shard.expiration_records(group_id, _NOW, retention_ms=1, maximum=100, image=MetadataImage("cluster"))
 
 
 def _read_transactions(data: bytes) -> None:

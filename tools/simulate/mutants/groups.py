@@ -54,7 +54,7 @@ MUTANTS: Final = (
         "pass",
         also=Mutant(
             "",
-            "sprawl.broker.coordinators.writer:CoordinatorWriter._append_at_once",
+            "sprawl.broker.coordinators.writer:CoordinatorWriter._append_directly",
             "if commit.settled and",
             "if True or",
         ),
@@ -72,7 +72,7 @@ MUTANTS: Final = (
     Mutant(
         "task-given-before-it-is-given-up",
         "sprawl.broker.groups.streams.state:StreamsGroupState.may_run",
-        "return not running and self.may_copy(task, member_id)",
+        "return not running and self.may_host_standby(task, member_id)",
         "return True",
         world={**_TASKS, "faults": (), "pause": 0.5},
     ),

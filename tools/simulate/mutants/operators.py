@@ -55,7 +55,7 @@ _OF_REPAIRS: Final = (
         "lost-share-state-skips-the-backlog",
         "sprawl.broker.groups.coordinator.share_shell:ShareGroupShell._recreate_states",
         "_LOG_START",
-        "UNCHOSEN_OFFSET",
+        "UNINITIALIZED_OFFSET",
         world=_LOST_SHARE_STATE,
     ),
     Mutant(
@@ -102,7 +102,7 @@ _OF_REPAIRS: Final = (
     ),
     Mutant(
         "producer-epochs-go-on",
-        "sprawl.broker.transactions.state_machine:TransactionStateMachine.is_former",
+        "sprawl.broker.transactions.state_machine:TransactionStateMachine.predates_recovery",
         "self._first_valid_id",
         "0",
         world=_STALE_WITHOUT_BUCKET,

@@ -22,7 +22,7 @@ from sprawl.base.contract.verdicts import Verdict
 from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.broker.groups.subscription import (
     CONSUMER_PROTOCOL_TYPE,
-    SUBSCRIBING,
+    SUBSCRIBING_PROTOCOL_TYPES,
     assigned_partitions,
     task_partitions,
     topics_of_tasks,
@@ -171,7 +171,7 @@ def new_partitions(
     """
     if members != 0:
         return {part for part in assigned if part not in commits}
-    if protocol not in SUBSCRIBING:
+    if protocol not in SUBSCRIBING_PROTOCOL_TYPES:
         return set()
     topics = {topic for topic, _ in commits}
     return {(topic, index) for topic in topics for index in partitions.get(topic, ()) if (topic, index) not in commits}

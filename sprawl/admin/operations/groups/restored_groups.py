@@ -80,7 +80,11 @@ def _at_moment(
     offsets = []
     for _, value in seen[max(before, default=0) :]:
         record = None if value is None else decode(key, base64.b64decode(value))
-        if isinstance(record, OffsetRecord) and record.committed is not None and record.committed.is_of(last.topic_id):
+        if (
+            isinstance(record, OffsetRecord)
+            and record.committed is not None
+            and record.committed.belongs_to(last.topic_id)
+        ):
             offsets.append(record.committed)
         else:
             offsets.append(replace(last, offset=0, leader_epoch=-1, metadata=""))

@@ -35,15 +35,15 @@ from sprawl.broker.groups.requests import (
     Decisions,
     GroupLimits,
     Instant,
-    JoinAnswer,
     JoinRequest,
-    LeaveAnswer,
-    Leaving,
-    Left,
+    JoinResult,
+    LeaveResult,
+    LeavingMember,
+    MemberLeaveResult,
     StoredGroup,
     Strategy,
-    SyncAnswer,
     SyncRequest,
+    SyncResult,
     Ticket,
     WriteId,
 )
@@ -71,7 +71,7 @@ class ClassicGroup:
         limits: GroupLimits,
         stored: StoredGroup,
         now: Instant,
-        past: RebalanceHistory | None = None,
+        history: RebalanceHistory | None = None,
         roster: GroupRoster | None = None,
     ) -> ClassicGroup:
         """Restores a group from its last record in the log.
@@ -81,7 +81,7 @@ class ClassicGroup:
         """
         group = cls(group_id, limits, now, roster or restored_roster(stored))
         rebalance = group._rebalance
-        rebalance.rebalance_history = past or rebalance.rebalance_history
+        rebalance.rebalance_history = history or rebalance.rebalance_history
         rebalance.rebalance_history.logged(stored)
         rebalance.stored = stored
         rebalance.generation = stored.generation
@@ -169,13 +169,12 @@ class ClassicGroup:
 
     @property
     def is_blank(self) -> bool:
-        """True if the group can be dropped without losing anything: empty, not in the log, no writes or members
-        pending."""
+        """True if the group can be dropped, because it is empty, not in the log, and has nothing pending."""
         return (
             self.state is GroupState.EMPTY
             and self.stored is None
             and not self._roster.pending
-            and not any(self._outbox.open_purposes())
+            and not any(self._outbox.pending_writes())
         )
 
     def awaits_sync(self, member_id: str) -> bool:
@@ -203,16 +202,16 @@ class ClassicGroup:
                 self._add(ticket, request.member_id, request, now)
             else:
                 self._rejoin(ticket, request, now)
-        except ApiError as refusal:
-            known = NO_MEMBER if refusal.code is ErrorCode.GROUP_MAX_SIZE_REACHED else request.member_id
-            self._outbox.answer(ticket, JoinAnswer(refusal.code, refusal.message, known))
+        except ApiError as error:
+            member_id = NO_MEMBER if error.code is ErrorCode.GROUP_MAX_SIZE_REACHED else request.member_id
+            self._outbox.answer(ticket, JoinResult(error.code, error.message, member_id))
         return self._outbox.take()
 
     def _admit(self, request: JoinRequest, now: Instant) -> None:
-        self._must_live()
+        self._check_not_dead()
         if not self._has_room_for(request.member_id):
             self._rebalance.drop(request.member_id)
-            self._rebalance.complete_join_if_all_came(now)
+            self._rebalance.maybe_complete_join(now)
             raise ApiError(
                 ErrorCode.GROUP_MAX_SIZE_REACHED,
                 f"group {self.group_id} is full: group.max.size is {self._limits.max_size}",
@@ -230,8 +229,8 @@ class ClassicGroup:
         member = self._roster.get(member_id)
         if self.state is GroupState.PREPARING_REBALANCE:
             # A lowered limit may leave the group too large: the members that joined last are rejected.
-            waits = member is not None and member.join_ticket is not None
-            return waits or self._roster.awaiting_join < self._limits.max_size
+            has_joined = member is not None and member.join_ticket is not None
+            return has_joined or self._roster.awaiting_join < self._limits.max_size
         return member is not None or len(self._roster) < self._limits.max_size
 
     def _supports(self, protocol_type: str, strategies: tuple[Strategy, ...]) -> bool:
@@ -244,20 +243,22 @@ class ClassicGroup:
         replaced = self._roster.static_id(request.instance_id) if request.instance_id is not None else None
         if replaced is not None:
             self._static_members.replace_static(ticket, replaced, request, now)
-        elif request.instance_id is None and request.must_return_with_id:
+        elif request.instance_id is None and request.requires_known_member_id:
             self._roster.pending.add(request.fresh_id)
             self._deadlines.set(session_of(request.fresh_id), now.monotonic_ms + request.session_timeout_ms)
             message = "rejoin with the member ID from this response"
-            self._outbox.answer(ticket, JoinAnswer(ErrorCode.MEMBER_ID_REQUIRED, message, request.fresh_id))
+            self._outbox.answer(ticket, JoinResult(ErrorCode.MEMBER_ID_REQUIRED, message, request.fresh_id))
         else:
             self._add(ticket, request.fresh_id, request, now)
 
     def _rejoin(self, ticket: Ticket, request: JoinRequest, now: Instant) -> None:
         member = self._roster.require(request.member_id, request.instance_id, self.group_id)
         unchanged = member.strategies == request.strategies
-        missed_its_answer = unchanged and self.state is GroupState.COMPLETING_REBALANCE
-        follows = unchanged and self.state is GroupState.STABLE and member.member_id != self._roster.leader
-        if missed_its_answer or follows:
+        missed_response = unchanged and self.state is GroupState.COMPLETING_REBALANCE
+        is_unchanged_follower = (
+            unchanged and self.state is GroupState.STABLE and member.member_id != self._roster.leader
+        )
+        if missed_response or is_unchanged_follower:
             self._outbox.answer(ticket, self._rebalance.joined(member))
         else:
             # A leader joins again to get a new assignment, perhaps because topics have more partitions now.
@@ -269,7 +270,7 @@ class ClassicGroup:
 
     def _add(self, ticket: Ticket, member_id: str, request: JoinRequest, now: Instant) -> None:
         if self.state is GroupState.PREPARING_REBALANCE and self._rebalance.previous_state is GroupState.EMPTY:
-            self._rebalance.newcomers = True
+            self._rebalance.has_new_members = True
         if not len(self._roster):
             self._rebalance.protocol_type = request.protocol_type
         self._roster.add(
@@ -292,41 +293,41 @@ class ClassicGroup:
 
     def sync(self, ticket: Ticket, request: SyncRequest, now: Instant) -> Decisions:
         try:
-            member = self._of_generation(request.member_id, request.instance_id, request.generation)
+            member = self._validate_member(request.member_id, request.instance_id, request.generation)
             if member.former_epoch is None:  # a consumer group names a protocol for each member
-                self._must_agree(request.protocol_type, self.protocol_type)
-                self._must_agree(request.protocol_name, self.protocol_name)
-            self._must_not_rebalance()
+                self._check_protocol(request.protocol_type, self.protocol_type)
+                self._check_protocol(request.protocol_name, self.protocol_name)
+            self._check_not_rebalancing()
             self._rebalance.pending_sync.discard(member.member_id)
             if self.state is GroupState.STABLE:
                 self._outbox.answer(ticket, self._rebalance.synced(member))
             else:
                 self._rebalance.await_assignment(ticket, member, request.assignments)
-        except ApiError as refusal:
-            self._outbox.answer(ticket, SyncAnswer(refusal.code, refusal.message))
+        except ApiError as error:
+            self._outbox.answer(ticket, SyncResult(error.code, error.message))
         return self._outbox.take()
 
-    def _must_agree(self, theirs: str | None, ours: str | None) -> None:
-        if theirs is not None and ours is not None and theirs != ours:
+    def _check_protocol(self, requested: str | None, expected: str | None) -> None:
+        if requested is not None and expected is not None and requested != expected:
             raise ApiError(
                 ErrorCode.INCONSISTENT_GROUP_PROTOCOL,
-                f"group {self.group_id} uses {ours!r} in generation {self.generation}, not {theirs!r}",
+                f"group {self.group_id} uses {expected!r} in generation {self.generation}, not {requested!r}",
             )
 
     def heartbeat(self, member_id: str, instance_id: str | None, generation: int, now: Instant) -> None:
         """Extends the member's session. Raises `ApiError`: REBALANCE_IN_PROGRESS asks the member to join again."""
-        self._rebalance.expect_heartbeat(self._of_generation(member_id, instance_id, generation), now)
-        self._must_not_rebalance()
+        self._rebalance.expect_heartbeat(self._validate_member(member_id, instance_id, generation), now)
+        self._check_not_rebalancing()
 
     def check_commit(
         self, member_id: str, instance_id: str | None, generation: int, now: Instant, *, transactional: bool = False
     ) -> None:
         """Checks that the member may commit offsets; a commit also counts as a heartbeat. Raises `ApiError`."""
-        self._must_live()
+        self._check_not_dead()
         if generation < 0 and self.state is GroupState.EMPTY:
             return  # a consumer that assigns its own partitions, or an administrator
         if generation >= 0 or member_id != NO_MEMBER or instance_id is not None:
-            member = self._of_generation(member_id, instance_id, generation)
+            member = self._validate_member(member_id, instance_id, generation)
             if not transactional and self.state is not GroupState.COMPLETING_REBALANCE:
                 self._rebalance.expect_heartbeat(member, now)
         elif not transactional:
@@ -335,14 +336,14 @@ class ClassicGroup:
                 f"group {self.group_id} has members ({self.state}): commit with a member ID and its generation",
             )
         if not transactional and self.state is GroupState.COMPLETING_REBALANCE:
-            raise self._is_rebalancing()
+            raise self._rebalance_error()
 
     def check_offset_deletion(self) -> None:
         """Checks that the group's offsets can be deleted.
 
         Raises `ApiError` while the group has members of a protocol type whose subscriptions cannot be read.
         """
-        self._must_live()
+        self._check_not_dead()
         if self.state is not GroupState.EMPTY and not self.is_consumer_group:
             raise ApiError(
                 ErrorCode.NON_EMPTY_GROUP,
@@ -352,20 +353,20 @@ class ClassicGroup:
 
     # LeaveGroup and expired sessions
 
-    def leave(self, ticket: Ticket, leaving: tuple[Leaving, ...], now: Instant) -> Decisions:
+    def leave(self, ticket: Ticket, leaving: tuple[LeavingMember, ...], now: Instant) -> Decisions:
         try:
-            self._must_live()
-        except ApiError as refusal:
-            self._outbox.answer(ticket, LeaveAnswer(refusal.code, refusal.message))
+            self._check_not_dead()
+        except ApiError as error:
+            self._outbox.answer(ticket, LeaveResult(error.code, error.message))
             return self._outbox.take()
-        left = tuple(self._leave_one(member) for member in leaving)
-        gone = [result.member_id or str(result.instance_id) for result in left if result.error is ErrorCode.NONE]
-        if gone and self.state in (GroupState.STABLE, GroupState.COMPLETING_REBALANCE):
-            self._rebalance.begin(f"{named(gone)} left", now)
-        elif gone:
-            self._rebalance.complete_join_if_all_came(now)
-        answer = LeaveAnswer(members=left)
-        purpose = next(self._outbox.not_handed_over(), None)
+        results = tuple(self._leave_one(member) for member in leaving)
+        removed = [result.member_id or str(result.instance_id) for result in results if result.error is ErrorCode.NONE]
+        if removed and self.state in (GroupState.STABLE, GroupState.COMPLETING_REBALANCE):
+            self._rebalance.begin(f"{named(removed)} left", now)
+        elif removed:
+            self._rebalance.maybe_complete_join(now)
+        answer = LeaveResult(members=results)
+        purpose = next(self._outbox.unsubmitted_writes(), None)
         if purpose is None:
             self._outbox.answer(ticket, answer)
         else:
@@ -373,7 +374,7 @@ class ClassicGroup:
             purpose.leave = (ticket, answer)
         return self._outbox.take()
 
-    def _leave_one(self, leaving: Leaving) -> Left:
+    def _leave_one(self, leaving: LeavingMember) -> MemberLeaveResult:
         member_id = leaving.member_id
         try:
             if member_id == NO_MEMBER:
@@ -384,15 +385,15 @@ class ClassicGroup:
                 member_id = static_id
             elif member_id not in self._roster.pending:
                 self._roster.require(member_id, leaving.instance_id, self.group_id)
-        except ApiError as refusal:
-            return Left(leaving.member_id, leaving.instance_id, refusal.code, refusal.message)
+        except ApiError as error:
+            return MemberLeaveResult(leaving.member_id, leaving.instance_id, error.code, error.message)
         log.info("group %s: member %s left (%s)", self.group_id, member_id, leaving.reason or "no reason given")
         self._rebalance.drop(member_id)
-        return Left(leaving.member_id, leaving.instance_id)
+        return MemberLeaveResult(leaving.member_id, leaving.instance_id)
 
-    def _session_is_due(self, member_id: str, now: Instant) -> None:
+    def _expire_session(self, member_id: str, now: Instant) -> None:
         member = self._roster.get(member_id)
-        if member is not None and member.waits_for_answer:
+        if member is not None and member.awaits_response:
             return  # its session starts again with the response
         log.info("group %s: session of member %s expired, member removed", self.group_id, member_id)
         self._rebalance.drop(member_id)
@@ -408,11 +409,11 @@ class ClassicGroup:
         while (alarm := self._deadlines.take_due(now.monotonic_ms)) is not None:
             match alarm.due:
                 case DeadlineKind.JOIN_PHASE:
-                    self._rebalance.join_phase_is_due(now)
+                    self._rebalance.on_join_timeout(now)
                 case DeadlineKind.SYNC_PHASE:
-                    self._rebalance.sync_phase_is_due(now)
+                    self._rebalance.on_sync_timeout(now)
                 case DeadlineKind.SESSION:
-                    self._session_is_due(alarm.member_id, now)
+                    self._expire_session(alarm.member_id, now)
         return self._outbox.take()
 
     def written(self, write_id: WriteId, error: ErrorCode | None, now: Instant) -> Decisions:
@@ -431,25 +432,25 @@ class ClassicGroup:
                 self._static_members.replacement_was_written(purpose, error, now)
             case BecameEmpty(leave=(ticket, answer)):
                 if error is not None:
-                    answer = LeaveAnswer(error, "the members left, but the log write failed")
+                    answer = LeaveResult(error, "the members left, but the log write failed")
                 self._outbox.answer(ticket, answer)
         return self._outbox.take()
 
     def end(self, error: ErrorCode, message: str, now: Instant) -> Decisions:
         """Ends the group on this node (deleted, or moved to another coordinator) and answers all waiting requests."""
         for member in self._roster:
-            self._rebalance.answer_join(member, JoinAnswer(error, message, member.member_id))
-            self._rebalance.answer_sync(member, SyncAnswer(error, message))
-        for purpose in self._outbox.open_purposes():
+            self._rebalance.answer_join(member, JoinResult(error, message, member.member_id))
+            self._rebalance.answer_sync(member, SyncResult(error, message))
+        for purpose in self._outbox.pending_writes():
             if isinstance(purpose, BecameEmpty) and purpose.leave is not None:
-                self._outbox.answer(purpose.leave[0], LeaveAnswer(error, message))
-        self._outbox.forget_open()
+                self._outbox.answer(purpose.leave[0], LeaveResult(error, message))
+        self._outbox.clear_writes()
         self._deadlines.clear()
         if self.state is not GroupState.DEAD:
             self._rebalance.move_to(GroupState.DEAD, now)
         return self._outbox.take()
 
-    def rebalance_if_unfit(self, now: Instant) -> Decisions:
+    def rebalance_if_needed(self, now: Instant) -> Decisions:
         """Rebalances a restored group that exceeds `group.max.size`, so that members can commit before some are
         rejected.
 
@@ -471,8 +472,8 @@ class ClassicGroup:
 
     # Checks shared by the requests
 
-    def _of_generation(self, member_id: str, instance_id: str | None, generation: int) -> GroupMember:
-        self._must_live()
+    def _validate_member(self, member_id: str, instance_id: str | None, generation: int) -> GroupMember:
+        self._check_not_dead()
         member = self._roster.require(member_id, instance_id, self.group_id)
         expected = self.generation if member.former_epoch is None else member.former_epoch
         if generation != expected:
@@ -482,16 +483,16 @@ class ClassicGroup:
             )
         return member
 
-    def _must_live(self) -> None:
+    def _check_not_dead(self) -> None:
         if self.state is GroupState.DEAD:
             raise ApiError(
                 ErrorCode.COORDINATOR_NOT_AVAILABLE,
                 f"group {self.group_id} was deleted or moved to another broker: find its coordinator again",
             )
 
-    def _must_not_rebalance(self) -> None:
+    def _check_not_rebalancing(self) -> None:
         if self.state is GroupState.PREPARING_REBALANCE:
-            raise self._is_rebalancing()
+            raise self._rebalance_error()
 
-    def _is_rebalancing(self) -> ApiError:
+    def _rebalance_error(self) -> ApiError:
         return ApiError(ErrorCode.REBALANCE_IN_PROGRESS, f"group {self.group_id} is rebalancing: join again")

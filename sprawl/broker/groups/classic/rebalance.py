@@ -30,16 +30,16 @@ from sprawl.broker.groups.deadlines import JOIN_PHASE, SYNC_PHASE, Deadlines, se
 from sprawl.broker.groups.rebalance_history import RebalanceHistory
 from sprawl.broker.groups.requests import (
     NO_MEMBER,
-    Answer,
     Decisions,
     GroupLimits,
+    GroupResult,
     GroupWrite,
     Instant,
-    JoinAnswer,
-    LeaveAnswer,
+    JoinResult,
+    LeaveResult,
     StoredGroup,
     Strategy,
-    SyncAnswer,
+    SyncResult,
     Ticket,
     WriteId,
 )
@@ -73,7 +73,7 @@ class GroupRebalance:
         self.deadlines: Final = Deadlines()
         self.outbox: Final = GroupOutbox()
         self.previous_state = GroupState.DEAD
-        self.newcomers = False
+        self.has_new_members = False
         self._initial_delay_ms = 0
         self._initial_remaining_ms = 0
 
@@ -87,7 +87,7 @@ class GroupRebalance:
         if self.state in CAN_REBALANCE:
             self.begin(reason, now)
         else:
-            self.complete_join_if_all_came(now)
+            self.maybe_complete_join(now)
 
     def begin(self, reason: str, now: Instant) -> None:
         log.info("group %s: rebalancing after generation %d: %s", self.group_id, self.generation, reason)
@@ -100,7 +100,7 @@ class GroupRebalance:
         if initial:
             # Wait for more members: a starting group would otherwise rebalance for each of them.
             delay = self._limits.initial_rebalance_delay_ms
-            self.newcomers = False
+            self.has_new_members = False
             self._initial_delay_ms = delay
             self._initial_remaining_ms = max(self.roster.rebalance_timeout_ms - delay, 0)
             self.deadlines.set(JOIN_PHASE, now.monotonic_ms + delay)
@@ -109,17 +109,17 @@ class GroupRebalance:
         else:
             self.deadlines.set(JOIN_PHASE, now.monotonic_ms + self.roster.rebalance_timeout_ms)
 
-    def join_phase_is_due(self, now: Instant) -> None:
-        if self.previous_state is GroupState.EMPTY and self.newcomers and self._initial_remaining_ms > 0:
+    def on_join_timeout(self, now: Instant) -> None:
+        if self.previous_state is GroupState.EMPTY and self.has_new_members and self._initial_remaining_ms > 0:
             elapsed = self._initial_delay_ms
-            self.newcomers = False
+            self.has_new_members = False
             self._initial_delay_ms = min(self._limits.initial_rebalance_delay_ms, self._initial_remaining_ms)
             self._initial_remaining_ms = max(self._initial_remaining_ms - elapsed, 0)
             self.deadlines.set(JOIN_PHASE, now.monotonic_ms + self._initial_delay_ms)
         else:
             self.complete_join(now)
 
-    def complete_join_if_all_came(self, now: Instant) -> None:
+    def maybe_complete_join(self, now: Instant) -> None:
         """Ends the join phase if all members joined. The first rebalance of a group always waits for its full delay."""
         if (
             self.state is GroupState.PREPARING_REBALANCE
@@ -171,42 +171,41 @@ class GroupRebalance:
         self.pending_sync = {member.member_id for member in self.roster}
         self.deadlines.set(SYNC_PHASE, now.monotonic_ms + self.roster.rebalance_timeout_ms)
 
-    def joined(self, member: GroupMember) -> JoinAnswer:
+    def joined(self, member: GroupMember) -> JoinResult:
         assert self.protocol_name is not None, "a group without a generation has no joined members"
-        leads = member.member_id == self.roster.leader
-        return JoinAnswer(
+        is_leader = member.member_id == self.roster.leader
+        return JoinResult(
             member_id=member.member_id,
             generation=self.generation,
             protocol_type=self.protocol_type,
             protocol_name=self.protocol_name,
             leader=self.roster.leader or NO_MEMBER,
-            members=joined_members(self.roster, self.protocol_name) if leads else (),
+            members=joined_members(self.roster, self.protocol_name) if is_leader else (),
         )
 
     # The sync phase
 
-    def await_assignment(self, ticket: Ticket, member: GroupMember, given: tuple[tuple[str, bytes], ...]) -> None:
-        """Parks a SyncGroup in CompletingRebalance. The leader's SyncGroup carries the assignment; the others wait for
-        it."""
-        self.answer_sync(member, SyncAnswer(ErrorCode.REBALANCE_IN_PROGRESS, "replaced by a later SyncGroup"))
+    def await_assignment(self, ticket: Ticket, member: GroupMember, proposed: tuple[tuple[str, bytes], ...]) -> None:
+        """Holds a SyncGroup until the assignment is written. The leader's request starts that write."""
+        self.answer_sync(member, SyncResult(ErrorCode.REBALANCE_IN_PROGRESS, "replaced by a later SyncGroup"))
         member.sync_ticket = ticket
         if member.member_id == self.roster.leader and not self._assignment_is_being_written():
-            of_leader = dict(given)
-            assignments = {member.member_id: of_leader.get(member.member_id, b"") for member in self.roster}
+            by_member = dict(proposed)
+            assignments = {member.member_id: by_member.get(member.member_id, b"") for member in self.roster}
             self.outbox.write(
                 Assigned(self.generation, member.member_id, assignments),
                 stored_group(self.current, self.roster, assignments),
             )
 
-    def synced(self, member: GroupMember) -> SyncAnswer:
-        return SyncAnswer(
+    def synced(self, member: GroupMember) -> SyncResult:
+        return SyncResult(
             protocol_type=self.protocol_type, protocol_name=self.protocol_name, assignment=member.assignment
         )
 
     def _assignment_is_being_written(self) -> bool:
         return any(
             isinstance(purpose, Assigned) and purpose.generation == self.generation
-            for purpose in self.outbox.open_purposes()
+            for purpose in self.outbox.pending_writes()
         )
 
     def assignment_was_written(self, purpose: Assigned, error: ErrorCode | None, now: Instant) -> None:
@@ -227,16 +226,16 @@ class GroupRebalance:
     def _withdraw_assignment(self, error: ErrorCode, message: str, now: Instant) -> None:
         for member in self.roster:
             member.assignment = b""
-            if self.answer_sync(member, SyncAnswer(error, message)):
+            if self.answer_sync(member, SyncResult(error, message)):
                 self.expect_heartbeat(member, now)
 
-    def sync_phase_is_due(self, now: Instant) -> None:
+    def on_sync_timeout(self, now: Instant) -> None:
         if self.state not in (GroupState.COMPLETING_REBALANCE, GroupState.STABLE) or not self.pending_sync:
             return
-        late = sorted(self.pending_sync)
-        for member_id in late:
+        unsynced = sorted(self.pending_sync)
+        for member_id in unsynced:
             self.drop(member_id)
-        self.begin(f"no SyncGroup from {named(late)}", now)
+        self.begin(f"no SyncGroup from {named(unsynced)}", now)
 
     # Shared with `ClassicGroup` and `StaticMembers`
 
@@ -248,12 +247,12 @@ class GroupRebalance:
         assert state in TRANSITIONS[self.state], f"group {self.group_id}: {self.state} cannot change to {state}"
         self.previous_state, self.state, self.since_ms = self.state, state, now.wall_ms
 
-    def answer_join(self, member: GroupMember, answer: JoinAnswer) -> None:
+    def answer_join(self, member: GroupMember, answer: JoinResult) -> None:
         ticket = self.roster.take_join(member)
         if ticket is not None:
             self.outbox.answer(ticket, answer)
 
-    def answer_sync(self, member: GroupMember, answer: SyncAnswer) -> bool:
+    def answer_sync(self, member: GroupMember, answer: SyncResult) -> bool:
         if member.sync_ticket is None:
             return False
         self.outbox.answer(member.sync_ticket, answer)
@@ -268,8 +267,8 @@ class GroupRebalance:
         member = self.roster.get(member_id)
         if member is not None:
             message = f"{member_id} is no longer a member of group {self.group_id}"
-            self.answer_join(member, JoinAnswer(ErrorCode.UNKNOWN_MEMBER_ID, message))
-            self.answer_sync(member, SyncAnswer(ErrorCode.UNKNOWN_MEMBER_ID, message))
+            self.answer_join(member, JoinResult(ErrorCode.UNKNOWN_MEMBER_ID, message))
+            self.answer_sync(member, SyncResult(ErrorCode.UNKNOWN_MEMBER_ID, message))
         self.roster.remove(member_id)
         self.pending_sync.discard(member_id)
         self.deadlines.cancel(session_of(member_id))
@@ -313,7 +312,7 @@ CAN_REBALANCE: Final = frozenset(
 class BecameEmpty:
     """The last member left; its LeaveGroup is answered once this is written."""
 
-    leave: tuple[Ticket, LeaveAnswer] | None = None
+    leave: tuple[Ticket, LeaveResult] | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -325,7 +324,7 @@ class Assigned:
 
 @dataclass(frozen=True, slots=True)
 class Replaced:
-    """A static member returned to a stable group under a new id. Keeps the former values in case the write fails."""
+    """A static member returned to a stable group under a new ID. Keeps the former values in case the write fails."""
 
     generation: int
     old_id: str
@@ -336,7 +335,7 @@ class Replaced:
     may_skip_assignment: bool
 
 
-Purpose = BecameEmpty | Assigned | Replaced
+WritePurpose = BecameEmpty | Assigned | Replaced
 
 
 class GroupOutbox:
@@ -347,38 +346,38 @@ class GroupOutbox:
     result.
     """
 
-    __slots__ = ("_answers", "_last_id", "_new", "_open")
+    __slots__ = ("_answers", "_in_flight", "_last_id", "_unsubmitted")
 
     def __init__(self) -> None:
-        self._answers: list[tuple[Ticket, Answer]] = []
-        self._new: list[GroupWrite] = []
-        self._open: dict[WriteId, tuple[Purpose, StoredGroup]] = {}
+        self._answers: list[tuple[Ticket, GroupResult]] = []
+        self._unsubmitted: list[GroupWrite] = []
+        self._in_flight: dict[WriteId, tuple[WritePurpose, StoredGroup]] = {}
         self._last_id = 0
 
-    def answer(self, ticket: Ticket, answer: Answer) -> None:
+    def answer(self, ticket: Ticket, answer: GroupResult) -> None:
         self._answers.append((ticket, answer))
 
-    def write(self, purpose: Purpose, stored: StoredGroup) -> None:
+    def write(self, purpose: WritePurpose, stored: StoredGroup) -> None:
         self._last_id += 1
         write_id = WriteId(self._last_id)
-        self._open[write_id] = (purpose, stored)
-        self._new.append(GroupWrite(write_id, stored))
+        self._in_flight[write_id] = (purpose, stored)
+        self._unsubmitted.append(GroupWrite(write_id, stored))
 
     def take(self) -> Decisions:
-        decisions = Decisions(tuple(self._answers), tuple(self._new))
+        decisions = Decisions(tuple(self._answers), tuple(self._unsubmitted))
         self._answers.clear()
-        self._new.clear()
+        self._unsubmitted.clear()
         return decisions
 
-    def reported(self, write_id: WriteId) -> tuple[Purpose, StoredGroup] | None:
-        return self._open.pop(write_id, None)
+    def reported(self, write_id: WriteId) -> tuple[WritePurpose, StoredGroup] | None:
+        return self._in_flight.pop(write_id, None)
 
-    def open_purposes(self) -> Iterator[Purpose]:
-        return (purpose for purpose, _ in self._open.values())
+    def pending_writes(self) -> Iterator[WritePurpose]:
+        return (purpose for purpose, _ in self._in_flight.values())
 
-    def not_handed_over(self) -> Iterator[Purpose]:
-        return (self._open[write.id][0] for write in self._new)
+    def unsubmitted_writes(self) -> Iterator[WritePurpose]:
+        return (self._in_flight[write.id][0] for write in self._unsubmitted)
 
-    def forget_open(self) -> None:
-        self._open.clear()
-        self._new.clear()
+    def clear_writes(self) -> None:
+        self._in_flight.clear()
+        self._unsubmitted.clear()

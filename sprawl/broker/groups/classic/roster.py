@@ -26,7 +26,7 @@ class GroupMember:
     strategies: tuple[Strategy, ...]
     assignment: bytes = b""
     is_new: bool = False
-    """True until the first JoinGroup is answered. The member does not know its id yet, so it cannot send heartbeats."""
+    """True until the first JoinGroup is answered. The member does not know its ID yet, so it cannot send heartbeats."""
     join_ticket: Ticket | None = None
     sync_ticket: Ticket | None = None
     former_epoch: int | None = None
@@ -47,21 +47,21 @@ class GroupMember:
         return self.instance_id is not None
 
     @property
-    def waits_for_answer(self) -> bool:
+    def awaits_response(self) -> bool:
         """True if a JoinGroup or SyncGroup waits for its response. The member need not send heartbeats meanwhile."""
         return not self.is_new and (self.join_ticket is not None or self.sync_ticket is not None)
 
 
 class GroupRoster:
-    __slots__ = ("_members", "_static", "_support", "awaiting_join", "leader", "pending")
+    __slots__ = ("_members", "_protocol_counts", "_static_members", "awaiting_join", "leader", "pending")
 
     def __init__(self) -> None:
         self.leader: str | None = None
         self.pending: set[str] = set()
-        """Ids returned with MEMBER_ID_REQUIRED to clients that have not joined with them yet."""
+        """IDs returned with MEMBER_ID_REQUIRED to clients that have not joined with them yet."""
         self._members: dict[str, GroupMember] = {}
-        self._static: dict[str, str] = {}
-        self._support: Counter[str] = Counter()
+        self._static_members: dict[str, str] = {}
+        self._protocol_counts: Counter[str] = Counter()
         self.awaiting_join = 0
 
     def __len__(self) -> int:
@@ -80,16 +80,16 @@ class GroupRoster:
         return self._members[member_id]
 
     def static_id(self, instance_id: str) -> str | None:
-        """Returns the member id that currently holds this `group.instance.id`."""
-        return self._static.get(instance_id)
+        """Returns the member ID that currently holds this `group.instance.id`."""
+        return self._static_members.get(instance_id)
 
     def require(self, member_id: str, instance_id: str | None, group_id: str) -> GroupMember:
         """Returns a member of the group.
 
-        Raises `ApiError`: UNKNOWN_MEMBER_ID, or FENCED_INSTANCE_ID if another process now holds the instance id.
+        Raises `ApiError`: UNKNOWN_MEMBER_ID, or FENCED_INSTANCE_ID if another process now holds the instance ID.
         """
         if instance_id is not None:
-            current = self._static.get(instance_id)
+            current = self._static_members.get(instance_id)
             if current is None:
                 raise ApiError(
                     ErrorCode.UNKNOWN_MEMBER_ID, f"group {group_id} has no static member {instance_id}: join again"
@@ -117,37 +117,37 @@ class GroupRoster:
     def add(self, member: GroupMember) -> None:
         assert member.member_id not in self._members, f"{member.member_id} is a member already"
         if member.instance_id is not None:
-            assert member.instance_id not in self._static, f"instance {member.instance_id} is a member already"
-            self._static[member.instance_id] = member.member_id
+            assert member.instance_id not in self._static_members, f"instance {member.instance_id} is a member already"
+            self._static_members[member.instance_id] = member.member_id
         if self.leader is None:
             self.leader = member.member_id
         self._members[member.member_id] = member
-        self._support.update(strategy.name for strategy in member.strategies)
+        self._protocol_counts.update(strategy.name for strategy in member.strategies)
         if member.join_ticket is not None:
             self.awaiting_join += 1
         self.pending.discard(member.member_id)
 
     def remove(self, member_id: str) -> None:
-        """Removes a member, whose tickets must be answered. If it led, the member that joined next becomes leader."""
+        """Removes a member that has no pending requests. If it was the leader, the oldest member succeeds it."""
         self.pending.discard(member_id)
         member = self._members.pop(member_id, None)
         if member is None:
             return
         assert member.join_ticket is None and member.sync_ticket is None, f"{member_id} leaves with a request open"
-        self._support.subtract(strategy.name for strategy in member.strategies)
+        self._protocol_counts.subtract(strategy.name for strategy in member.strategies)
         if member.instance_id is not None:
-            del self._static[member.instance_id]
+            del self._static_members[member.instance_id]
         if self.leader == member_id:
             self.leader = next(iter(self._members), None)
 
     def rename(self, old_id: str, new_id: str) -> GroupMember:
-        """Gives a returning static member its new id. It keeps its place, assignment and leadership."""
+        """Gives a returning static member its new ID. It keeps its place, assignment and leadership."""
         member = self._members.pop(old_id)
         assert member.instance_id is not None, f"{old_id} is not a static member"
         assert member.join_ticket is None and member.sync_ticket is None, f"{old_id} is replaced with a request open"
         member.member_id = new_id
         self._members[new_id] = member
-        self._static[member.instance_id] = new_id
+        self._static_members[member.instance_id] = new_id
         if self.leader == old_id:
             self.leader = new_id
         return member
@@ -158,9 +158,9 @@ class GroupRoster:
         member.session_timeout_ms = request.session_timeout_ms
 
     def set_strategies(self, member: GroupMember, strategies: tuple[Strategy, ...]) -> None:
-        self._support.subtract(strategy.name for strategy in member.strategies)
+        self._protocol_counts.subtract(strategy.name for strategy in member.strategies)
         member.strategies = strategies
-        self._support.update(strategy.name for strategy in strategies)
+        self._protocol_counts.update(strategy.name for strategy in strategies)
 
     def park_join(self, member: GroupMember, ticket: Ticket) -> None:
         assert member.join_ticket is None, f"{member.member_id} has a JoinGroup open already"
@@ -188,12 +188,11 @@ class GroupRoster:
 
     def supported_by_all(self, names: Iterable[str]) -> bool:
         """Returns True if at least one of `names` is supported by every member."""
-        return any(self._support[name] == len(self._members) for name in names)
+        return any(self._protocol_counts[name] == len(self._members) for name in names)
 
     def elect_protocol(self) -> str:
-        """Each member votes for its preferred protocol among those that all support. A tie goes to the first voted
-        for."""
-        candidates = frozenset(name for name, count in self._support.items() if count == len(self._members))
+        """Selects the common protocol that most members prefer. A tie goes to the one that got the first vote."""
+        candidates = frozenset(name for name, count in self._protocol_counts.items() if count == len(self._members))
         assert candidates, "the members have no protocol in common"
         votes = Counter(member.vote(candidates) for member in self._members.values())
         return max(votes, key=votes.__getitem__)
@@ -259,7 +258,7 @@ def joined_members(roster: GroupRoster, protocol_name: str) -> tuple[JoinedMembe
 
 
 def subscribed_topics(roster: GroupRoster, generation: Generation) -> frozenset[str] | None:
-    """Returns None if the members do not use the consumer protocol or their metadata cannot be read."""
+    """Returns the members' topics, or None if they are not consumers or their metadata cannot be parsed."""
     if generation.protocol_type != CONSUMER_PROTOCOL_TYPE:
         return None
     if not len(roster):
@@ -268,8 +267,8 @@ def subscribed_topics(roster: GroupRoster, generation: Generation) -> frozenset[
         return None
     topics: set[str] = set()
     for member in roster:
-        of_member = topics_of(member.metadata(generation.protocol_name))
-        if of_member is None:
+        member_topics = topics_of(member.metadata(generation.protocol_name))
+        if member_topics is None:
             return None
-        topics |= of_member
+        topics |= member_topics
     return frozenset(topics)

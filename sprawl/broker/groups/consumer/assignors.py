@@ -26,7 +26,7 @@ class AssignorMember:
 
 
 AssignorMembers = Mapping[str, AssignorMember]
-"""By member id."""
+"""The members to assign partitions to, by member ID."""
 Assignor = Callable[[AssignorMembers, Mapping[UUID, int]], dict[str, set[TopicIdPartition]]]
 """Takes the members and the number of partitions of each topic."""
 
@@ -45,15 +45,15 @@ def assign_ranges(members: AssignorMembers, partitions: Mapping[UUID, int]) -> d
     for topic, member_ids in subscribers.items():
         minimum, extra = divmod(partitions[topic], len(member_ids))
         start = 0
-        for place, member_id in enumerate(member_ids):
-            end = start + minimum + (place < extra)
+        for rank, member_id in enumerate(member_ids):
+            end = start + minimum + (rank < extra)
             assigned[member_id].update((topic, index) for index in range(start, end))
             start = end
     return assigned
 
 
 def assign_uniformly(members: AssignorMembers, partitions: Mapping[UUID, int]) -> dict[str, set[TopicIdPartition]]:
-    assigned, unassigned = _keep(members, partitions)
+    assigned, unassigned = _retain_current(members, partitions)
     if len({member.topics for member in members.values()}) == 1:
         _fill_quotas(assigned, unassigned)
     else:
@@ -61,21 +61,21 @@ def assign_uniformly(members: AssignorMembers, partitions: Mapping[UUID, int]) -
     return assigned
 
 
-def _keep(
+def _retain_current(
     members: AssignorMembers, partitions: Mapping[UUID, int]
 ) -> tuple[dict[str, set[TopicIdPartition]], list[TopicIdPartition]]:
     """Returns the partitions that may stay where they are, and all others that have a subscriber."""
-    left = {
+    unassigned = {
         (topic, index): None
         for topic in dict.fromkeys(topic for member in members.values() for topic in sorted(member.topics))
         for index in range(partitions[topic])
     }
     assigned: dict[str, set[TopicIdPartition]] = {}
     for member_id, member in members.items():
-        assigned[member_id] = {each for each in member.target if each[0] in member.topics and each in left}
+        assigned[member_id] = {entry for entry in member.target if entry[0] in member.topics and entry in unassigned}
         for partition in assigned[member_id]:
-            del left[partition]
-    return assigned, list(left)
+            del unassigned[partition]
+    return assigned, list(unassigned)
 
 
 def _fill_quotas(assigned: dict[str, set[TopicIdPartition]], unassigned: list[TopicIdPartition]) -> None:
@@ -83,7 +83,7 @@ def _fill_quotas(assigned: dict[str, set[TopicIdPartition]], unassigned: list[To
     total = sum(map(len, assigned.values())) + len(unassigned)
     minimum, extra = divmod(total, len(assigned))
     order = sorted(assigned, key=lambda member_id: -len(assigned[member_id]))
-    quotas = {member_id: minimum + (place < extra) for place, member_id in enumerate(order)}
+    quotas = {member_id: minimum + (rank < extra) for rank, member_id in enumerate(order)}
     for member_id, quota in quotas.items():
         if len(assigned[member_id]) > quota:
             surplus = list(assigned[member_id])[quota:]
@@ -107,7 +107,7 @@ def _balance(
     def least_loaded(topic: UUID) -> str:
         return min(subscribers[topic], key=lambda member_id: len(assigned[member_id]))
 
-    for partition in sorted(unassigned, key=lambda each: (len(subscribers[each[0]]), each)):
+    for partition in sorted(unassigned, key=lambda entry: (len(subscribers[entry[0]]), entry)):
         assigned[least_loaded(partition[0])].add(partition)
     moved = True
     while moved:
@@ -116,7 +116,7 @@ def _balance(
             for topic in sorted({topic for topic, _ in assigned[member_id]}):
                 other = least_loaded(topic)
                 while len(assigned[other]) + 1 < len(assigned[member_id]):
-                    highest = max((each for each in assigned[member_id] if each[0] == topic), default=None)
+                    highest = max((entry for entry in assigned[member_id] if entry[0] == topic), default=None)
                     if highest is None:
                         break
                     assigned[member_id].remove(highest)
@@ -126,4 +126,4 @@ def _balance(
 
 
 ASSIGNORS: Final[Mapping[str, Assignor]] = {"uniform": assign_uniformly, "range": assign_ranges}
-"""By the names that clients use (`group.remote.assignor`)."""
+"""The server-side assignors, by their names in `group.remote.assignor`."""

@@ -20,10 +20,10 @@ Partitions = frozenset[TopicIdPartition]
 PartitionEpochs = Mapping[TopicIdPartition, int]
 """Partitions of a member, each with the member epoch in which the member got it."""
 
-JOINING = 0
-LEAVING = -1
-LEAVING_FOR_A_WHILE = -2
-"""Epoch of a static member that restarts."""
+JOIN_EPOCH = 0
+LEAVE_EPOCH = -1
+STATIC_LEAVE_EPOCH = -2
+"""The epoch of a static member that leaves temporarily and keeps its assignment."""
 
 
 class MemberState(IntEnum):
@@ -64,8 +64,8 @@ class MemberDetails:
 
 @dataclass(frozen=True, slots=True)
 class CurrentAssignment:
-    epoch: int = JOINING
-    previous_epoch: int = JOINING
+    epoch: int = JOIN_EPOCH
+    previous_epoch: int = JOIN_EPOCH
     """The epoch of a member that has not received the last response yet."""
     state: MemberState = MemberState.STABLE
     assigned: PartitionEpochs = field(default_factory=dict)
@@ -94,14 +94,14 @@ class ConsumerGroupSettings:
     """Large target assignments are made in a thread, so that they do not block the event loop."""
     regex_refresh_interval_ms: int
 
-    def of_group(self, own: OwnGroupSettings) -> ConsumerGroupSettings:
+    def of_group(self, overrides: OwnGroupSettings) -> ConsumerGroupSettings:
         """Returns the settings with a group's overrides applied."""
         return replace(
             self,
-            session_timeout_ms=own.get(SESSION_TIMEOUT, self.session_timeout_ms),
-            heartbeat_interval_ms=own.get(HEARTBEAT_INTERVAL, self.heartbeat_interval_ms),
-            assignment_interval_ms=own.get(ASSIGNMENT_INTERVAL, self.assignment_interval_ms),
-            assigns_in_threads=own.get(ASSIGNOR_OFFLOAD, self.assigns_in_threads),
+            session_timeout_ms=overrides.get(SESSION_TIMEOUT, self.session_timeout_ms),
+            heartbeat_interval_ms=overrides.get(HEARTBEAT_INTERVAL, self.heartbeat_interval_ms),
+            assignment_interval_ms=overrides.get(ASSIGNMENT_INTERVAL, self.assignment_interval_ms),
+            assigns_in_threads=overrides.get(ASSIGNOR_OFFLOAD, self.assigns_in_threads),
         )
 
 
@@ -129,9 +129,9 @@ class ConsumerHeartbeat:
 
 
 @dataclass(frozen=True, slots=True)
-class HeartbeatAnswer:
+class HeartbeatResult:
     member_id: str
     epoch: int
     heartbeat_interval_ms: int
     assigned: PartitionEpochs | None = None
-    """None if the member knows its assignment."""
+    """None if the assignment is unchanged."""

@@ -25,16 +25,16 @@ from sprawl.broker.groups.deadlines import Alarm, DeadlineKind
 from sprawl.broker.groups.membership import GroupMembership
 from sprawl.broker.groups.records import encode
 from sprawl.broker.groups.requests import Instant
-from sprawl.broker.groups.subscribed_topics import ids_of, ids_of_many
+from sprawl.broker.groups.subscribed_topics import cached_topic_ids, topic_ids_of
 from sprawl.cluster.metadata.image import MetadataImage, TopicImage
 
-_SMALL: Final = 300
+_MAX_INLINE_SIZE: Final = 300
 """Up to this number of members and partitions, an assignment takes less than 2 ms for any subscriptions."""
 
 
 @dataclass(frozen=True, slots=True)
 class AssignmentPlan:
-    """Makes the target assignment of the group: the partitions that each member should have.
+    """The inputs for computing a group's target assignment.
 
     A large plan can run in a thread while the group keeps serving requests.
     """
@@ -73,19 +73,19 @@ class ConsumerMembership(GroupMembership[ConsumerGroupState, ConsumerGroupSettin
         `owned` are the partitions that the member reports, or None if it reports none. Raises `ApiError`.
         """
         state, assignor = self.state, self.assignor()
-        former = state.members.get(member_id)
-        topics_before = frozenset[str]() if former is None else state.topics_of(former)
-        if details != former:
+        previous = state.members.get(member_id)
+        topics_before = frozenset[str]() if previous is None else state.topics_of(previous)
+        if details != previous:
             self.write(MemberRecord(state.group_id, member_id, details))
         topics = state.topics_of(details)
         subscription_changed = topics != topics_before
-        self.follow_topics(image, changed=former is None or subscription_changed or assignor != self.assignor())
+        self.follow_topics(image, changed=previous is None or subscription_changed or assignor != self.assignor())
         self.assign(now, image)
         current = reconcile(
             state.current_of(member_id),
             frozenset() if self.is_paused else state.target.get(member_id, frozenset()),
             state.target_epoch,
-            ids_of(topics, image),
+            topic_ids_of(topics, image),
             owned,
             lambda partition: state.is_free(partition, member_id),
             subscription_changed=subscription_changed,
@@ -106,10 +106,13 @@ class ConsumerMembership(GroupMembership[ConsumerGroupState, ConsumerGroupSettin
 
     def is_large(self, image: MetadataImage) -> bool:
         topics = (image.topics.get(name) for name in self.state.subscribed_topics())
-        return len(self.state.members) + sum(len(topic.partitions) for topic in topics if topic is not None) > _SMALL
+        return (
+            len(self.state.members) + sum(len(topic.partitions) for topic in topics if topic is not None)
+            > _MAX_INLINE_SIZE
+        )
 
     def new_plan(self, image: MetadataImage) -> AssignmentPlan:
-        state, topic_ids = self.state, ids_of_many(image)
+        state, topic_ids = self.state, cached_topic_ids(image)
         members = {
             member_id: AssignorMember(
                 details.instance_id, topic_ids(state.topics_of(details)), state.target.get(member_id, frozenset())

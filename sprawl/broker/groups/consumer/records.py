@@ -188,8 +188,8 @@ def write_target(partitions: Partitions) -> ConsumerGroupTargetAssignmentMemberV
     return ConsumerGroupTargetAssignmentMemberValue(topic_partitions=write_partitions(partitions))
 
 
-def read_target(found: ConsumerGroupTargetAssignmentMemberValue) -> Partitions:
-    return read_partitions(found.topic_partitions)
+def read_target(value: ConsumerGroupTargetAssignmentMemberValue) -> Partitions:
+    return read_partitions(value.topic_partitions)
 
 
 def write_partitions(partitions: Partitions) -> list[TargetTopicPartitions]:
@@ -229,11 +229,15 @@ def _with_epochs(partitions: PartitionEpochs) -> list[CurrentTopicPartitions]:
 
 
 def _read_current(value: ConsumerGroupCurrentMemberAssignmentValue) -> CurrentAssignment:
-    known = value.state in (MemberState.STABLE, MemberState.UNREVOKED_PARTITIONS, MemberState.UNRELEASED_PARTITIONS)
+    is_known_state = value.state in (
+        MemberState.STABLE,
+        MemberState.UNREVOKED_PARTITIONS,
+        MemberState.UNRELEASED_PARTITIONS,
+    )
     return CurrentAssignment(
         epoch=value.member_epoch,
         previous_epoch=value.previous_member_epoch,
-        state=MemberState(value.state) if known else MemberState.UNKNOWN,
+        state=MemberState(value.state) if is_known_state else MemberState.UNKNOWN,
         assigned=_read_epochs(value.assigned_partitions, value.member_epoch),
         revoking=_read_epochs(value.partitions_pending_revocation, value.member_epoch),
     )

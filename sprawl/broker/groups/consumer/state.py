@@ -27,9 +27,9 @@ from sprawl.cluster.metadata.image import TopicIdPartition
 K = TypeVar("K")
 
 
-def _add(counts: Counter[K], key: K, by: int) -> None:
+def _adjust_count(counts: Counter[K], key: K, delta: int) -> None:
     """Adjusts a count, and removes the key when it reaches zero."""
-    counts[key] += by
+    counts[key] += delta
     if not counts[key]:
         del counts[key]
 
@@ -54,22 +54,22 @@ class ConsumerGroupState(ModernGroupState[MemberDetails, CurrentAssignment, Part
         self.metadata_hash = 0
         self.regexes: dict[str, ResolvedRegex] = {}
         self._instances: dict[str, str] = {}
-        """Member ids by `group.instance.id`."""
+        """Member IDs by `group.instance.id`."""
         self._owners: dict[TopicIdPartition, str] = {}
-        """The member that has a partition, or still has to give it up."""
+        """The owner of each partition, including partitions that are pending revocation."""
         self._subscriptions: Counter[tuple[frozenset[str], str]] = Counter()
-        """Members by topic names and regular expression."""
+        """Number of members with each combination of topic names and regular expression."""
         self._regexes: Counter[str] = Counter()
-        """Members by regular expression. Topics and expressions without members have no entry."""
+        """Number of members with each regular expression. Unused expressions have no entry."""
         self.assignor_votes: Counter[str | None] = Counter()
         self.classic_members = 0
         """Number of members that use the classic protocol."""
         self._classic_strategies: Counter[str] = Counter()
-        """Classic members by the names of their strategies."""
+        """Number of classic members that support each assignment protocol."""
 
     # Changes
 
-    def apply_own(self, record: GroupEpochRecord | RegexRecord) -> None:
+    def apply_group_record(self, record: GroupEpochRecord | RegexRecord) -> None:
         if isinstance(record, RegexRecord):
             put_or_delete(self.regexes, record.regex, record.value)
         else:
@@ -77,30 +77,30 @@ class ConsumerGroupState(ModernGroupState[MemberDetails, CurrentAssignment, Part
             self.epoch, self.metadata_hash = value.epoch, value.metadata_hash
 
     def put_member(self, member_id: str, details: MemberDetails | None) -> None:
-        former = self.members.get(member_id)
-        if former is not None:
-            self._count(former, -1)
-            if former.instance_id is not None and self._instances.get(former.instance_id) == member_id:
-                del self._instances[former.instance_id]
+        previous = self.members.get(member_id)
+        if previous is not None:
+            self._update_counts(previous, -1)
+            if previous.instance_id is not None and self._instances.get(previous.instance_id) == member_id:
+                del self._instances[previous.instance_id]
         super().put_member(member_id, details)
         if details is not None:
-            self._count(details, 1)
+            self._update_counts(details, 1)
             if details.instance_id is not None:
                 self._instances[details.instance_id] = member_id
 
-    def _count(self, details: MemberDetails, by: int) -> None:
-        _add(self._subscriptions, (details.topics, details.regex), by)
+    def _update_counts(self, details: MemberDetails, delta: int) -> None:
+        _adjust_count(self._subscriptions, (details.topics, details.regex), delta)
         if details.regex:
-            _add(self._regexes, details.regex, by)
-        self.assignor_votes[details.assignor] += by
+            _adjust_count(self._regexes, details.regex, delta)
+        self.assignor_votes[details.assignor] += delta
         if details.classic is not None:
-            self.classic_members += by
+            self.classic_members += delta
             for strategy in details.classic.strategies:
-                self._classic_strategies[strategy.name] += by
+                self._classic_strategies[strategy.name] += delta
 
     def put_current(self, member_id: str, current: CurrentAssignment | None) -> None:
-        former = self.current_of(member_id)
-        for partition in (*former.assigned, *former.revoking):
+        previous = self.current_of(member_id)
+        for partition in (*previous.assigned, *previous.revoking):
             if self._owners.get(partition) == member_id:
                 del self._owners[partition]
         super().put_current(member_id, current)
@@ -137,7 +137,7 @@ class ConsumerGroupState(ModernGroupState[MemberDetails, CurrentAssignment, Part
 
     # Records
 
-    def own_records(self) -> tuple[ConsumerGroupRecord, ...]:
+    def group_level_records(self) -> tuple[ConsumerGroupRecord, ...]:
         epoch = GroupEpochRecord(self.group_id, GroupEpoch(self.epoch, self.metadata_hash))
         return epoch, *(RegexRecord(self.group_id, regex, resolved) for regex, resolved in self.regexes.items())
 

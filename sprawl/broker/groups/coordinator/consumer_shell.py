@@ -17,19 +17,19 @@ from sprawl.base.runtime import Runtime
 from sprawl.broker.coordinators.writer import CoordinatorWriter
 from sprawl.broker.groups.classic.classic import ClassicGroup
 from sprawl.broker.groups.consumer.group import ConsumerGroup
-from sprawl.broker.groups.consumer.members import JOINING, ConsumerHeartbeat, HeartbeatAnswer
+from sprawl.broker.groups.consumer.members import JOIN_EPOCH, ConsumerHeartbeat, HeartbeatResult
 from sprawl.broker.groups.coordinator.group_tasks import GroupTasks
 from sprawl.broker.groups.coordinator.heartbeat_groups import HeartbeatGroups
 from sprawl.broker.groups.coordinator.shard import Shard
 from sprawl.broker.groups.migration import ClassicSuccessor, GroupMigration
 from sprawl.broker.groups.records import GroupRecord, GroupsRecord
 from sprawl.broker.groups.requests import (
-    JoinAnswer,
     JoinRequest,
-    LeaveAnswer,
-    Leaving,
-    SyncAnswer,
+    JoinResult,
+    LeaveResult,
+    LeavingMember,
     SyncRequest,
+    SyncResult,
 )
 from sprawl.broker.groups.share.group import ShareGroup
 from sprawl.broker.groups.streams.group import StreamsGroup
@@ -40,7 +40,7 @@ from sprawl_protocol.errors import ErrorCode
 MayDescribe = Callable[[str], bool]
 """Returns whether the sender of a request may see a topic."""
 
-_OWN_TOPICS: Final = "__sprawl_"
+_INTERNAL_TOPIC_PREFIX: Final = "__sprawl_"
 """Topics that no regular expression matches, because Kafka does not have them."""
 
 R = TypeVar("R")
@@ -55,92 +55,92 @@ class ConsumerGroupShell(HeartbeatGroups[ConsumerGroup]):
         shard: Shard,
         writer: CoordinatorWriter,
         image: Callable[[], MetadataImage],
-        give_way: Callable[[str], None],
-        succeed: Callable[[str, ClassicSuccessor], None],
+        end_classic_group: Callable[[str], None],
+        downgrade_to_classic: Callable[[str, ClassicSuccessor], None],
         migration: GroupMigration,
     ) -> None:
-        """Sets up a shard's consumer groups. `succeed` starts the classic group that replaces a consumer group."""
-        super().__init__(runtime, shard, writer, image, give_way)
-        self._succeed = succeed
+        """Sets up a shard's consumer groups. `downgrade_to_classic` replaces one of them with a classic group."""
+        super().__init__(runtime, shard, writer, image, end_classic_group)
+        self._downgrade_to_classic = downgrade_to_classic
         self._migration = migration
-        self._matching = GroupTasks("matching topics")
+        self._regex_tasks = GroupTasks("matching topics")
 
     def end(self) -> None:
-        self._matching.end()
+        self._regex_tasks.end()
         super().end()
 
     # Members of the consumer protocol
 
-    async def heartbeat(self, group_id: str, beat: ConsumerHeartbeat, may_describe: MayDescribe) -> HeartbeatAnswer:
+    async def heartbeat(self, group_id: str, request: ConsumerHeartbeat, may_describe: MayDescribe) -> HeartbeatResult:
         """Handles a ConsumerGroupHeartbeat. A joining member waits for any assignment in progress.
 
         Raises `ApiError`.
         """
         group, image = self._find(group_id), self._image()
-        answer = None if group is None else group.quiet_answer(beat, self._now(), image)
+        answer = None if group is None else group.respond_if_unchanged(request, self._now(), image)
         if answer is None:
-            answer = await self._submit(group_id, partial(self._decide, beat))
+            answer = await self._submit(group_id, partial(self._decide, request))
         self._match_regexes(group_id, may_describe)
         assigning = self._assign(group_id)
-        while assigning is not None and beat.epoch == JOINING:
+        while assigning is not None and request.epoch == JOIN_EPOCH:
             # A joining member waits for a large assignment, because it cannot go on with epoch 0.
             await asyncio.wait({assigning})
             if not assigning.cancelled() and (problem := assigning.exception()) is not None:
                 raise problem
-            answer = await self._submit(group_id, partial(self._decide, replace(beat, epoch=answer.epoch)))
-            assigning = self._assign(group_id) if answer.epoch == JOINING else None
+            answer = await self._submit(group_id, partial(self._decide, replace(request, epoch=answer.epoch)))
+            assigning = self._assign(group_id) if answer.epoch == JOIN_EPOCH else None
         return answer
 
     def _match_regexes(self, group_id: str, may_describe: MayDescribe) -> None:
         """Matches new regular expressions in a thread, at most once at a time for each group."""
         group = self._find(group_id)
-        if group is None or self._matching.running(group_id) is not None:
+        if group is None or self._regex_tasks.running(group_id) is not None:
             return
         regexes = group.due_regexes(self._now(), self._image())
         if regexes:
-            self._matching.begin(group_id, self._match(group_id, regexes, may_describe))
+            self._regex_tasks.begin(group_id, self._match(group_id, regexes, may_describe))
 
     async def _match(self, group_id: str, regexes: frozenset[str], may_describe: MayDescribe) -> None:
         image = self._image()
-        names = [name for name in image.topics if not name.startswith(_OWN_TOPICS)]
+        names = [name for name in image.topics if not name.startswith(_INTERNAL_TOPIC_PREFIX)]
         matches = await self._runtime.in_thread(partial(match_topics, regexes, names))
         visible = {regex: frozenset(filter(may_describe, topics)) for regex, topics in matches.items()}
         await self._submit(group_id, lambda draft: draft.regexes_resolved(visible, self._now(), image))
 
-    def _decide(self, beat: ConsumerHeartbeat, draft: ConsumerGroup) -> Any:
-        """Lets a new group take the members of a classic one."""
-        if not draft.state.exists and beat.epoch == JOINING:
+    def _decide(self, request: ConsumerHeartbeat, draft: ConsumerGroup) -> Any:
+        """Handles a heartbeat on a draft. A joining member first upgrades a classic group with the same ID."""
+        if not draft.state.exists and request.epoch == JOIN_EPOCH:
             classic = self._shard.find(ClassicGroup, draft.state.group_id)
             if classic is not None:
-                draft.take_over(self._migration.consumer_group(classic, self._image()), self._now())
-        return super()._decide(beat, draft)
+                draft.upgrade_from_classic(self._migration.consumer_group(classic, self._image()), self._now())
+        return super()._decide(request, draft)
 
     # Members of the classic protocol
 
-    async def join(self, group_id: str, request: JoinRequest) -> JoinAnswer | None:
+    async def join(self, group_id: str, request: JoinRequest) -> JoinResult | None:
         """Handles a classic member's JoinGroup. Raises `ApiError`."""
-        self._migration.must_take_classic_members(group_id)
+        self._migration.check_classic_join(group_id)
         return await self._submit_classic(
             group_id, lambda draft: draft.classic.join(request, self._now(), self._image())
         )
 
-    async def leave(self, group_id: str, leaving: tuple[Leaving, ...]) -> LeaveAnswer | None:
+    async def leave(self, group_id: str, leaving: tuple[LeavingMember, ...]) -> LeaveResult | None:
         """Handles the LeaveGroup of classic members. Raises `ApiError`."""
         return await self._submit_classic(group_id, lambda draft: draft.classic.leave(leaving, self._image()))
 
-    def sync(self, group: ConsumerGroup, request: SyncRequest) -> SyncAnswer:
+    def sync(self, group: ConsumerGroup, request: SyncRequest) -> SyncResult:
         """Handles a classic member's SyncGroup. Raises `ApiError`."""
         try:
             return group.classic.sync(request, self._now(), self._image())
         finally:
-            self._watch(group.state.group_id)
+            self._update_timer(group.state.group_id)
 
     def classic_heartbeat(self, group: ConsumerGroup, member_id: str, instance_id: str | None, generation: int) -> None:
         """Handles a classic member's Heartbeat. Raises `ApiError`."""
         try:
             group.classic.heartbeat(member_id, instance_id, generation, self._now())
         finally:
-            self._watch(group.state.group_id)
+            self._update_timer(group.state.group_id)
             self._assign(group.state.group_id)
 
     async def _submit_classic(self, group_id: str, decide: Callable[[ConsumerGroup], R]) -> R | None:
@@ -160,7 +160,7 @@ class ConsumerGroupShell(HeartbeatGroups[ConsumerGroup]):
         return self._shard.new(ConsumerGroup, group_id), replaced
 
     def _is_consumer_group(self, draft: ConsumerGroup) -> bool:
-        """Returns False for a classic group that no member of the consumer protocol has joined."""
+        """Returns whether the group is already a consumer group, or this draft adds its first KIP-848 member."""
         state = draft.state
         return self._find(state.group_id) is not None or len(state.members) > state.classic_members
 
@@ -173,10 +173,10 @@ class ConsumerGroupShell(HeartbeatGroups[ConsumerGroup]):
             records += [*state.tombstones(), GroupRecord(state.group_id, draft.successor.stored)]
         return records
 
-    def _keep(self, group_id: str, draft: ConsumerGroup) -> None:
+    def _install_draft(self, group_id: str, draft: ConsumerGroup) -> None:
         if draft.successor is not None:
             del self._shard.groups[group_id]
-            self._watch(group_id)
-            self._succeed(group_id, draft.successor)
+            self._update_timer(group_id)
+            self._downgrade_to_classic(group_id, draft.successor)
         elif self._is_consumer_group(draft):
-            super()._keep(group_id, draft)
+            super()._install_draft(group_id, draft)

@@ -18,7 +18,7 @@ from sprawl.base.security.reserved_names import check_group_for_applications, ch
 from sprawl.broker.coordinators.led_partitions import LedPartitions
 from sprawl.broker.groups.classic.classic import ClassicGroup
 from sprawl.broker.groups.consumer.group import ConsumerGroup
-from sprawl.broker.groups.consumer.members import JOINING, ConsumerHeartbeat, HeartbeatAnswer
+from sprawl.broker.groups.consumer.members import JOIN_EPOCH, ConsumerHeartbeat, HeartbeatResult
 from sprawl.broker.groups.coordinator.consumer_shell import MayDescribe
 from sprawl.broker.groups.coordinator.coordinator_shard import (
     Committer,
@@ -31,14 +31,22 @@ from sprawl.broker.groups.coordinator.coordinator_shard import (
 from sprawl.broker.groups.coordinator.shard import AnyGroup, topics_of
 from sprawl.broker.groups.health.activity import GroupActivity
 from sprawl.broker.groups.offsets import CommittedOffset, GroupOffsets, TopicNamePartition
-from sprawl.broker.groups.requests import JoinAnswer, JoinRequest, LeaveAnswer, Leaving, Left, SyncAnswer, SyncRequest
-from sprawl.broker.groups.saved_offsets import SavedPlace
+from sprawl.broker.groups.requests import (
+    JoinRequest,
+    JoinResult,
+    LeaveResult,
+    LeavingMember,
+    MemberLeaveResult,
+    SyncRequest,
+    SyncResult,
+)
+from sprawl.broker.groups.saved_offsets import SavedPartition
 from sprawl.broker.groups.settings import GroupSettings
 from sprawl.broker.groups.share.group import ShareGroup
-from sprawl.broker.groups.share.members import ShareHeartbeat, ShareHeartbeatAnswer
+from sprawl.broker.groups.share.members import ShareHeartbeat, ShareHeartbeatResult
 from sprawl.broker.groups.streams.group import StreamsGroup
-from sprawl.broker.groups.streams.members import StreamsHeartbeat, StreamsHeartbeatAnswer
-from sprawl.broker.groups.subscription import SUBSCRIBING
+from sprawl.broker.groups.streams.members import StreamsHeartbeat, StreamsHeartbeatResult
+from sprawl.broker.groups.subscription import SUBSCRIBING_PROTOCOL_TYPES
 from sprawl.broker.internal_topics.keyed_log import TransactionEnd
 from sprawl.broker.partitions.waiting import Commit
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -46,7 +54,7 @@ from sprawl_protocol.text import MAX_TEXT_BYTES
 
 log: Final = logging.getLogger("sprawl.groups.coordinator")
 
-_LONGEST_ID_PREFIX: Final = 255
+_MAX_ID_PREFIX_LENGTH: Final = 255
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,11 +73,11 @@ class GroupCoordinator:
         self.activity: Final = GroupActivity()
         """Handlers record joins and leaves here, because only they know the connections."""
         self.before_first_member: Callable[[str], Awaitable[None]] | None = None
-        """Is awaited before a group without members gets one. None in clusters without links."""
+        """A hook that runs before the first member joins an empty group. None in clusters without links."""
         self.before_reset: Callable[[str, ResettingClient, Sequence[tuple[str, int]]], Awaitable[None]] | None = None
-        """Is awaited before an OffsetFetch response reports these partitions of a group as uncommitted."""
+        """A hook that runs before an OffsetFetch response reports partitions as uncommitted."""
 
-    async def _prepare(self, group_id: str) -> None:
+    async def _run_first_member_hook(self, group_id: str) -> None:
         """Runs the `before_first_member` hook if the group has no members. Raises `ApiError`."""
         listing = self.listing_of(group_id)
         if self.before_first_member is not None and (listing is None or not listing.members):
@@ -77,7 +85,7 @@ class GroupCoordinator:
 
     # Members
 
-    async def join(self, group_id: str, request: JoinRequest) -> JoinAnswer:
+    async def join(self, group_id: str, request: JoinRequest) -> JoinResult:
         """Handles a JoinGroup request.
 
         `request.fresh_id` is the prefix for a new member ID: the client ID or the `group.instance.id`.
@@ -96,59 +104,62 @@ class GroupCoordinator:
             names = (strategy.name for strategy in request.strategies)
             _check_storable(group_id, request.instance_id, request.client_id, request.protocol_type, *names)
             if self.before_first_member is not None:
-                await self._prepare(group_id)
+                await self._run_first_member_hook(group_id)
             shard = self._led.shard_of(group_id)
-            fresh_id = shard.fresh_id(request.fresh_id[:_LONGEST_ID_PREFIX])
+            fresh_id = shard.fresh_id(request.fresh_id[:_MAX_ID_PREFIX_LENGTH])
             return await shard.join(group_id, replace(request, fresh_id=fresh_id))
-        except ApiError as refusal:
-            return JoinAnswer(refusal.code, refusal.message, request.member_id)
+        except ApiError as error:
+            return JoinResult(error.code, error.message, request.member_id)
 
-    async def sync(self, group_id: str, request: SyncRequest) -> SyncAnswer:
+    async def sync(self, group_id: str, request: SyncRequest) -> SyncResult:
         try:
             _check_group_id(group_id)
             return await self._led.shard_of(group_id).sync(group_id, request)
-        except ApiError as refusal:
-            return SyncAnswer(refusal.code, refusal.message)
+        except ApiError as error:
+            return SyncResult(error.code, error.message)
 
     def heartbeat(self, group_id: str, member_id: str, instance_id: str | None, generation: int) -> None:
         """Handles a classic Heartbeat. Every heartbeat succeeds while the shard is loading. Raises `ApiError`."""
         _check_group_id(group_id)
         try:
             shard = self._led.shard_of(group_id)
-        except ApiError as refusal:
-            if refusal.code is ErrorCode.COORDINATOR_LOAD_IN_PROGRESS:
+        except ApiError as error:
+            if error.code is ErrorCode.COORDINATOR_LOAD_IN_PROGRESS:
                 return
             raise
         shard.heartbeat(group_id, member_id, instance_id, generation)
 
-    async def leave(self, group_id: str, leaving: tuple[Leaving, ...]) -> LeaveAnswer:
+    async def leave(self, group_id: str, leaving: tuple[LeavingMember, ...]) -> LeaveResult:
         try:
             _check_group_id(group_id)
             return await self._led.shard_of(group_id).leave(group_id, leaving)
-        except ApiError as refusal:
-            if refusal.code is ErrorCode.UNKNOWN_MEMBER_ID:  # the group does not exist, so none of these members does
-                left = tuple(Left(each.member_id, each.instance_id, refusal.code, refusal.message) for each in leaving)
-                return LeaveAnswer(members=left)
-            return LeaveAnswer(refusal.code, refusal.message)
+        except ApiError as error:
+            if error.code is ErrorCode.UNKNOWN_MEMBER_ID:  # the group does not exist, so none of these members does
+                results = tuple(
+                    MemberLeaveResult(member.member_id, member.instance_id, error.code, error.message)
+                    for member in leaving
+                )
+                return LeaveResult(members=results)
+            return LeaveResult(error.code, error.message)
 
     # Members of the consumer protocol
 
     async def consumer_heartbeat(
-        self, group_id: str, beat: ConsumerHeartbeat, may_describe: MayDescribe
-    ) -> HeartbeatAnswer:
+        self, group_id: str, request: ConsumerHeartbeat, may_describe: MayDescribe
+    ) -> HeartbeatResult:
         """Handles a ConsumerGroupHeartbeat.
 
         `may_describe` limits the topics that a regular expression of this member matches. Raises `ApiError`.
         """
         check_group_for_applications(group_id)
-        texts = beat.member_id, beat.instance_id, beat.rack_id, beat.client_id, beat.regex
-        _check_storable(group_id, *texts, *(beat.topics or ()))
-        if self.before_first_member is not None and beat.epoch == JOINING:
-            await self._prepare(group_id)
+        texts = request.member_id, request.instance_id, request.rack_id, request.client_id, request.regex
+        _check_storable(group_id, *texts, *(request.topics or ()))
+        if self.before_first_member is not None and request.epoch == JOIN_EPOCH:
+            await self._run_first_member_hook(group_id)
         shard = self._led.shard_of(group_id)
-        if not beat.member_id:
-            beat = replace(beat, member_id=shard.fresh_id("consumer"))
-        return await shard.consumers.heartbeat(group_id, beat, may_describe)
+        if not request.member_id:
+            request = replace(request, member_id=shard.fresh_id("consumer"))
+        return await shard.consumers.heartbeat(group_id, request, may_describe)
 
     def consumer_group(self, group_id: str) -> ConsumerGroup:
         """Returns a group that the caller must not change. Raises `ApiError`."""
@@ -157,13 +168,13 @@ class GroupCoordinator:
 
     # Share groups
 
-    async def share_heartbeat(self, group_id: str, beat: ShareHeartbeat) -> ShareHeartbeatAnswer:
+    async def share_heartbeat(self, group_id: str, request: ShareHeartbeat) -> ShareHeartbeatResult:
         """Handles a ShareGroupHeartbeat. Raises `ApiError`."""
         check_group_for_applications(group_id)
-        _check_storable(group_id, beat.member_id, beat.rack_id, beat.client_id, *(beat.topics or ()))
-        if self.before_first_member is not None and beat.epoch == JOINING:
-            await self._prepare(group_id)
-        return await self._led.shard_of(group_id).shares.heartbeat(group_id, beat)
+        _check_storable(group_id, request.member_id, request.rack_id, request.client_id, *(request.topics or ()))
+        if self.before_first_member is not None and request.epoch == JOIN_EPOCH:
+            await self._run_first_member_hook(group_id)
+        return await self._led.shard_of(group_id).shares.heartbeat(group_id, request)
 
     def share_group(self, group_id: str) -> ShareGroup:
         """Returns a group that the caller must not change. Raises `ApiError`."""
@@ -184,21 +195,23 @@ class GroupCoordinator:
         return await self._led.shard_of(group_id).shares.reset_offsets(group_id, offsets)
 
     async def delete_share_offsets(self, group_id: str, topic_ids: frozenset[UUID]) -> Mapping[UUID, ApiError | None]:
-        """Returns the result for each topic that had offsets. Raises `ApiError`."""
+        """Deletes a share group's offsets, and returns the result for each topic that had any. Raises `ApiError`."""
         self.share_group(group_id)
         return await self._led.shard_of(group_id).shares.delete_offsets(group_id, topic_ids)
 
     # Streams groups
 
-    async def streams_heartbeat(self, group_id: str, beat: StreamsHeartbeat) -> StreamsHeartbeatAnswer:
+    async def streams_heartbeat(self, group_id: str, request: StreamsHeartbeat) -> StreamsHeartbeatResult:
         """Handles a StreamsGroupHeartbeat. Raises `ApiError`."""
         check_group_for_applications(group_id)
-        _check_storable(group_id, beat.member_id, beat.instance_id, beat.rack_id, beat.client_id, beat.process_id)
-        _check_storable(*(beat.endpoint or ())[:1], *chain.from_iterable(beat.client_tags or ()))
-        _check_storable(*(() if beat.topology is None else beat.topology.texts))
-        if self.before_first_member is not None and beat.epoch == JOINING:
-            await self._prepare(group_id)
-        return await self._led.shard_of(group_id).streams.heartbeat(group_id, beat)
+        _check_storable(
+            group_id, request.member_id, request.instance_id, request.rack_id, request.client_id, request.process_id
+        )
+        _check_storable(*(request.endpoint or ())[:1], *chain.from_iterable(request.client_tags or ()))
+        _check_storable(*(() if request.topology is None else request.topology.texts))
+        if self.before_first_member is not None and request.epoch == JOIN_EPOCH:
+            await self._run_first_member_hook(group_id)
+        return await self._led.shard_of(group_id).streams.heartbeat(group_id, request)
 
     def streams_group(self, group_id: str) -> StreamsGroup:
         """Returns a group that the caller must not change. Raises `ApiError`."""
@@ -217,19 +230,21 @@ class GroupCoordinator:
                 f"offset metadata has {len(metadata)} characters, but offset.metadata.max.bytes is {limit}",
             )
 
-    async def commit(self, group_id: str, committer: Committer, offsets: Offsets, missing: ErrorCode) -> None:
+    async def commit(self, group_id: str, committer: Committer, offsets: Offsets, not_found_error: ErrorCode) -> None:
         """Commits all offsets or none. Raises `ApiError`."""
-        written = self.begin_commit(group_id, committer, offsets, missing)
-        await self._led.shard_of(group_id).in_time(written.wait())
+        written = self.begin_commit(group_id, committer, offsets, not_found_error)
+        await self._led.shard_of(group_id).wait_for_write(written.wait())
 
-    def begin_commit(self, group_id: str, committer: Committer, offsets: Offsets, missing: ErrorCode) -> Commit:
-        """Begins to commit all offsets or none, and returns their commit. The caller should wait no longer than
-        `commit_timeout_ms`. Raises `ApiError`. Accepts an empty group id, as Kafka does."""
+    def begin_commit(self, group_id: str, committer: Committer, offsets: Offsets, not_found_error: ErrorCode) -> Commit:
+        """Starts an atomic offset commit, and returns its future. Raises `ApiError`.
+
+        The caller should wait at most `commit_timeout_ms`. As in Kafka, the group ID may be empty.
+        """
         _check_storable(group_id)
         check_offsets_may_change(group_id)
-        return self._led.shard_of(group_id).commit(group_id, committer, offsets, missing)
+        return self._led.shard_of(group_id).commit(group_id, committer, offsets, not_found_error)
 
-    def moved_from_outside(self, group_id: str, offsets: Offsets, *, by_tool: bool) -> list[str]:
+    def describe_external_reset(self, group_id: str, offsets: Offsets, *, by_tool: bool) -> list[str]:
         """Describes the offsets that a commit from a non-member resets. Raises `ApiError`.
 
         `by_tool` means that the client is not a consumer. Consumers with `assign()` also commit as non-members, so for
@@ -237,15 +252,15 @@ class GroupCoordinator:
         """
         shard = self._led.shard_of(group_id)
         group = shard.groups.get(group_id)
-        any_way = by_tool or (group is not None and group.protocol_type in SUBSCRIBING)
+        includes_skips = by_tool or (group is not None and group.protocol_type in SUBSCRIBING_PROTOCOL_TYPES)
         moved = []
-        for at, committed in offsets.items():
-            before = shard.committed(group_id, at)
-            if before is not None and (committed.offset < before or (any_way and committed.offset > before)):
-                moved.append(f"{at.topic}-{at.partition} from offset {before} to {committed.offset}")
+        for key, committed in offsets.items():
+            before = shard.committed(group_id, key)
+            if before is not None and (committed.offset < before or (includes_skips and committed.offset > before)):
+                moved.append(f"{key.topic}-{key.partition} from offset {before} to {committed.offset}")
         return moved
 
-    def before_seek(self, group_id: str) -> Mapping[SavedPlace, CommittedOffset]:
+    def before_seek(self, group_id: str) -> Mapping[SavedPartition, CommittedOffset]:
         """Returns the offsets that the last external reset replaced. Raises `ApiError`."""
         return self._led.shard_of(group_id).before_seek(group_id)
 
@@ -254,12 +269,19 @@ class GroupCoordinator:
         return self._settings.commit_timeout_ms
 
     async def commit_in_transaction(
-        self, group_id: str, committer: Committer, offsets: Offsets, transaction: OffsetTransaction, missing: ErrorCode
+        self,
+        group_id: str,
+        committer: Committer,
+        offsets: Offsets,
+        transaction: OffsetTransaction,
+        not_found_error: ErrorCode,
     ) -> None:
         """Adds offsets to a producer's transaction: all or none. Raises `ApiError`."""
         _check_group_id(group_id)
         _check_storable(group_id)
-        await self._led.shard_of(group_id).commit_in_transaction(group_id, committer, offsets, transaction, missing)
+        await self._led.shard_of(group_id).commit_in_transaction(
+            group_id, committer, offsets, transaction, not_found_error
+        )
 
     def end_transaction(self, partition: int, end: TransactionEnd) -> Commit:
         """Writes a transaction marker to a partition of `__consumer_offsets`. Raises `ApiError` as its leader would.
@@ -268,8 +290,8 @@ class GroupCoordinator:
         """
         try:
             return self._led.shard(partition).end_transaction(end)
-        except ApiError as refusal:
-            raise leader_error(refusal) from None
+        except ApiError as error:
+            raise leader_error(error) from None
 
     def pending_offsets(self, group_id: str) -> Set[TopicNamePartition]:
         """Returns the partitions whose offsets were committed in a transaction that is still open. Raises
@@ -281,12 +303,12 @@ class GroupCoordinator:
         return await self._led.shard_of(group_id).offsets(group_id, stable=stable, reader=reader)
 
     async def delete_offsets(
-        self, group_id: str, asked: Collection[TopicNamePartition]
+        self, group_id: str, partitions: Collection[TopicNamePartition]
     ) -> dict[TopicNamePartition, ErrorCode]:
-        """Returns the result for each partition. Raises `ApiError` if the whole request fails."""
+        """Deletes offsets, and returns each partition's result. Raises `ApiError` if the whole request fails."""
         _check_group_id(group_id)
         check_offsets_may_change(group_id)
-        return await self._led.shard_of(group_id).delete_offsets(group_id, asked)
+        return await self._led.shard_of(group_id).delete_offsets(group_id, partitions)
 
     async def forget_topics(self, topics: Mapping[str, UUID]) -> None:
         """Deletes the offsets committed for deleted topics."""
@@ -295,8 +317,8 @@ class GroupCoordinator:
         for led, shard in self._led.loaded():
             try:
                 await shard.forget_topics(topics)
-            except ApiError as refusal:
-                log.warning("%s: cannot remove the offsets of deleted topics: %s", led.name, refusal.message)
+            except ApiError as error:
+                log.warning("%s: cannot remove the offsets of deleted topics: %s", led.name, error.message)
 
     # Administration
 
@@ -321,21 +343,21 @@ class GroupCoordinator:
         return frozenset() if group is None else topics_of(group)
 
     def listing_of(self, group_id: str) -> GroupListing | None:
-        """Returns None if the group does not exist. Raises `ApiError`."""
+        """Returns the group's ListGroups entry, or None if it does not exist. Raises `ApiError`."""
         group = self._led.shard_of(group_id).groups.get(group_id)
         return None if group is None else _listing(group_id, group)
 
     def list_groups(self) -> tuple[list[GroupListing], ErrorCode]:
-        """Returns the complete result of `each_group` in one step."""
-        groups, error = self.each_group()
+        """Returns the complete result of `iter_groups` in one step."""
+        groups, error = self.iter_groups()
         return list(groups), error
 
-    def each_group(self) -> tuple[Iterator[GroupListing], ErrorCode]:
+    def iter_groups(self) -> tuple[Iterator[GroupListing], ErrorCode]:
         """Lists the groups coordinated by this node. Other tasks may run between two groups. While shards are loading,
         lists the loaded ones and returns an error code."""
         shards = [led.shard for led in self._led.all_led()]
         error = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS if None in shards else ErrorCode.NONE
-        return chain.from_iterable(_listed(shard) for shard in shards if shard is not None), error
+        return chain.from_iterable(_shard_listings(shard) for shard in shards if shard is not None), error
 
     async def rebalance(self, group_id: str, member_id: str | None) -> None:
         """Forces a rebalance, after removing the member if one is specified. Raises `ApiError`."""
@@ -347,7 +369,7 @@ class GroupCoordinator:
         await self._led.shard_of(group_id).delete_group(group_id)
 
 
-def _listed(shard: GroupCoordinatorShard) -> Iterator[GroupListing]:
+def _shard_listings(shard: GroupCoordinatorShard) -> Iterator[GroupListing]:
     """Lists groups, except those that track delay topics, because records that are not due yet are not lag."""
     for group_id, group in tuple(shard.groups.items()):
         if not group_id.startswith(PROGRESS_GROUP):

@@ -23,7 +23,7 @@ from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.broker.coordinators.writer import CoordinatorWriter
 from sprawl.broker.groups.classic.classic import ClassicGroup
 from sprawl.broker.groups.consumer.group import ConsumerGroup
-from sprawl.broker.groups.coordinator.added_partitions import RecentAdditions, StartPositions
+from sprawl.broker.groups.coordinator.added_partitions import AddedPartitionStarts, RecentAdditions
 from sprawl.broker.groups.coordinator.consumer_shell import ConsumerGroupShell
 from sprawl.broker.groups.coordinator.group_tasks import GroupTimers
 from sprawl.broker.groups.coordinator.pause_shell import GroupPauseShell
@@ -39,19 +39,19 @@ from sprawl.broker.groups.offsets import CommittedOffset, GroupOffsets, TopicNam
 from sprawl.broker.groups.records import GroupRecord, GroupsRecord, OffsetRecord, PauseRecord, encode
 from sprawl.broker.groups.requests import (
     NO_MEMBER,
-    Answer,
     Decisions,
+    GroupResult,
     Instant,
-    JoinAnswer,
     JoinRequest,
-    LeaveAnswer,
-    Leaving,
-    SyncAnswer,
+    JoinResult,
+    LeaveResult,
+    LeavingMember,
     SyncRequest,
+    SyncResult,
     Ticket,
     WriteId,
 )
-from sprawl.broker.groups.saved_offsets import NO_OFFSET, SavedOffsetRecord, SavedPlace, SaveReason
+from sprawl.broker.groups.saved_offsets import NO_OFFSET, SavedOffsetRecord, SavedPartition, SaveReason
 from sprawl.broker.groups.settings import GroupSettings
 from sprawl.broker.groups.share.group import ShareGroup
 from sprawl.broker.groups.streams.group import StreamsGroup
@@ -65,9 +65,9 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import NO_PRODUCER_ID
 
 log: Final = logging.getLogger("sprawl.groups.coordinator_shard")
-A = TypeVar("A", bound=Answer)
+A = TypeVar("A", bound=GroupResult)
 
-_EXPECTED_REFUSALS: Final = frozenset({ErrorCode.NONE, ErrorCode.MEMBER_ID_REQUIRED, ErrorCode.REBALANCE_IN_PROGRESS})
+_ROUTINE_ERRORS: Final = frozenset({ErrorCode.NONE, ErrorCode.MEMBER_ID_REQUIRED, ErrorCode.REBALANCE_IN_PROGRESS})
 
 _STEP_GROUPS: Final = 50
 """Groups to create per step while a partition loads. A step takes a few milliseconds."""
@@ -79,13 +79,13 @@ _STEP_OFFSETS: Final = 500
 
 @dataclass(frozen=True, slots=True)
 class Committer:
-    """The sender of an offset commit. A consumer without a group has no member id and generation -1."""
+    """The sender of an offset commit. A consumer without a group has no member ID and generation -1."""
 
     member_id: str = NO_MEMBER
     instance_id: str | None = None
     generation: int = -1
     """The generation of a classic member, or the epoch of a member of the consumer protocol."""
-    knows_epochs: bool = True
+    supports_member_epoch: bool = True
     """False for requests that are older than the consumer protocol."""
     seeks: bool = False
     """True if the commit is an external offset reset, in which case the previous offsets are saved."""
@@ -93,7 +93,7 @@ class Committer:
 
 @dataclass(frozen=True, slots=True)
 class OffsetReader:
-    """The member that fetches offsets. Without a member id, the reader is not in the group."""
+    """The member that fetches offsets. Without a member ID, the reader is not in the group."""
 
     member_id: str | None = None
     epoch: int = -1
@@ -128,10 +128,10 @@ class GroupCoordinatorShard:
         self._writer = writer
         self._image = image
         self._shard = Shard(settings)
-        self._starts = StartPositions(self._shard, additions or RecentAdditions())
-        self._in_line: set[str] = set()
-        """Groups whose offsets were consistent with the deleted topics at the metadata version `_in_line_at`."""
-        self._in_line_at = -1
+        self._starts = AddedPartitionStarts(self._shard, additions or RecentAdditions())
+        self._reconciled: set[str] = set()
+        """Groups whose offsets were consistent with the deleted topics at metadata version `_reconciled_version`."""
+        self._reconciled_version = -1
         self._saving_starts: set[str] = set()
         """Groups with a queued write of member starts."""
         self.pauses: Final = GroupPauseShell(
@@ -139,24 +139,24 @@ class GroupCoordinatorShard:
             self._shard,
             image,
             settings.offsets_retention_ms,
-            self._write_found,
+            self._write_generated,
             lambda group_id, reason: self.rebalance(group_id, None, reason),
         )
         migration = GroupMigration(settings.migration_policy, settings.consumers.max_size, settings.limits.max_size)
         self.consumers: Final = ConsumerGroupShell(
-            runtime, self._shard, writer, image, self.give_way, self.succeed, migration
+            runtime, self._shard, writer, image, self.end_classic_group, self.downgrade_to_classic, migration
         )
         """Serves the groups of the consumer protocol (KIP-848)."""
         self.shares: Final = ShareGroupShell(
-            runtime, self._shard, writer, image, self.give_way, share_states, self.pauses.is_created_in_pause
+            runtime, self._shard, writer, image, self.end_classic_group, share_states, self.pauses.is_created_in_pause
         )
         """Serves the share groups (KIP-932)."""
-        self.streams: Final = StreamsGroupShell(runtime, self._shard, writer, image, self.give_way)
+        self.streams: Final = StreamsGroupShell(runtime, self._shard, writer, image, self.end_classic_group)
         """Serves the streams groups (KIP-1071)."""
         self._ended = False
-        self._tickets: dict[Ticket, tuple[ClassicGroup, asyncio.Future[Answer]]] = {}
+        self._tickets: dict[Ticket, tuple[ClassicGroup, asyncio.Future[GroupResult]]] = {}
         self._last_ticket = 0
-        self._timers = GroupTimers(lambda: self._now().monotonic_ms, self._wake)
+        self._timers = GroupTimers(lambda: self._now().monotonic_ms, self._on_timer)
 
     @property
     def groups(self) -> Mapping[str, AnyGroup]:
@@ -166,10 +166,10 @@ class GroupCoordinatorShard:
         """Returns a group of this kind. Raises `ApiError` if there is none."""
         group = self._shard.find(kind, group_id)
         if group is None:
-            present = self._shard.groups.get(group_id)
+            current = self._shard.groups.get(group_id)
             problem = "not found."  # Kafka's tools print these words
-            if present is not None:
-                problem = f"is not a {kind.group_type} group. It is a {present.group_type} group."
+            if current is not None:
+                problem = f"is not a {kind.group_type} group. It is a {current.group_type} group."
             raise ApiError(ErrorCode.GROUP_ID_NOT_FOUND, f"Group {group_id} {problem}")
         return group
 
@@ -187,7 +187,7 @@ class GroupCoordinatorShard:
         async for group in cooperatively(self._shard.loaded(self._now()), _STEP_GROUPS):
             match group:
                 case ClassicGroup():
-                    self._carry_out(group, group.rebalance_if_unfit(self._now()))
+                    self._execute(group, group.rebalance_if_needed(self._now()))
                 case ConsumerGroup():
                     self.consumers.restored(group)
                 case ShareGroup():
@@ -207,7 +207,7 @@ class GroupCoordinatorShard:
         self._ended = True
         self._timers.stop()
         for group in dict.fromkeys(group for group, _ in self._tickets.values()):
-            self._carry_out(group, group.end(error.code, error.message, self._now()))
+            self._execute(group, group.end(error.code, error.message, self._now()))
         self._writer.close(error)
         self.consumers.end()
         self.shares.end()
@@ -217,23 +217,25 @@ class GroupCoordinatorShard:
 
     # Members
 
-    async def join(self, group_id: str, request: JoinRequest) -> JoinAnswer:
+    async def join(self, group_id: str, request: JoinRequest) -> JoinResult:
         """Handles JoinGroup for a classic group or a consumer group. Raises `ApiError`."""
-        while isinstance(present := self._shard.that_commits(group_id), ModernGroup):
-            if present.is_empty:
-                await self._write_found(lambda: self._shard.dissolution_of(group_id))  # a member may come meanwhile
-            elif isinstance(present, StreamsGroup):
+        while isinstance(current := self._shard.committing_group(group_id), ModernGroup):
+            if current.is_empty:
+                await self._write_generated(
+                    lambda: self._shard.empty_group_tombstones(group_id)
+                )  # a member may come meanwhile
+            elif isinstance(current, StreamsGroup):
                 self._shard.reject(StreamsGroup, group_id, ErrorCode.INCONSISTENT_GROUP_PROTOCOL)
             elif (answer := await self.consumers.join(group_id, request)) is not None:
                 return answer
         if request.member_id != NO_MEMBER and self._shard.find(ClassicGroup, group_id) is None:
             message = f"group {group_id!r} does not exist: join without a member ID"
-            return JoinAnswer(ErrorCode.UNKNOWN_MEMBER_ID, message, request.member_id)
+            return JoinResult(ErrorCode.UNKNOWN_MEMBER_ID, message, request.member_id)
         self._shard.reject(ShareGroup, group_id, ErrorCode.INCONSISTENT_GROUP_PROTOCOL)
-        group = self._shard.group_or_new(group_id, self._now())
-        return await self._submit(JoinAnswer, group, lambda ticket: group.join(ticket, request, self._now()))
+        group = self._shard.get_or_create_classic(group_id, self._now())
+        return await self._submit(JoinResult, group, lambda ticket: group.join(ticket, request, self._now()))
 
-    async def sync(self, group_id: str, request: SyncRequest) -> SyncAnswer:
+    async def sync(self, group_id: str, request: SyncRequest) -> SyncResult:
         """Handles SyncGroup. Members of a paused group get empty assignments. Raises `ApiError`."""
         consumers = self._shard.find(ConsumerGroup, group_id)
         if consumers is not None:
@@ -241,15 +243,15 @@ class GroupCoordinatorShard:
         group = self._group(group_id)
         if self.pauses.of(group_id) is not None and request.member_id == group.leader:
             request = replace(request, assignments=tuple((member.member_id, NO_PARTITIONS) for member in group.members))
-        return await self._submit(SyncAnswer, group, lambda ticket: group.sync(ticket, request, self._now()))
+        return await self._submit(SyncResult, group, lambda ticket: group.sync(ticket, request, self._now()))
 
-    async def leave(self, group_id: str, leaving: tuple[Leaving, ...]) -> LeaveAnswer:
+    async def leave(self, group_id: str, leaving: tuple[LeavingMember, ...]) -> LeaveResult:
         """Handles LeaveGroup for a classic group or a consumer group. Raises `ApiError`."""
         while self._shard.find(ConsumerGroup, group_id) is not None:
             if (answer := await self.consumers.leave(group_id, leaving)) is not None:
                 return answer
         group = self._group(group_id)
-        return await self._submit(LeaveAnswer, group, lambda ticket: group.leave(ticket, leaving, self._now()))
+        return await self._submit(LeaveResult, group, lambda ticket: group.leave(ticket, leaving, self._now()))
 
     def heartbeat(self, group_id: str, member_id: str, instance_id: str | None, generation: int) -> None:
         """Handles Heartbeat for a classic group or a consumer group. Raises `ApiError`."""
@@ -260,43 +262,51 @@ class GroupCoordinatorShard:
         try:
             group.heartbeat(member_id, instance_id, generation, self._now())
         finally:
-            self._arm(group)
+            self._update_timer(group)
 
     # Offsets
 
-    def commit(self, group_id: str, committer: Committer, offsets: Offsets, missing: ErrorCode) -> Commit:
-        """Begins to commit all offsets or none. `missing` is the error for a member of a group that does not exist.
+    def commit(self, group_id: str, committer: Committer, offsets: Offsets, not_found_error: ErrorCode) -> Commit:
+        """Starts an atomic offset commit, and returns a future that settles once it is written. Raises `ApiError`.
 
-        The result is settled once they are written. Raises `ApiError`."""
+        `not_found_error` is the error code for a member of a group that does not exist.
+        """
         records: list[GroupsRecord] = []
 
         def build() -> list[KeyValue]:
-            self._check_commit(group_id, committer, offsets, missing, transactional=False)
-            records.extend(self._shard.displaced_by(group_id, offsets, self._image()))
+            self._check_commit(group_id, committer, offsets, not_found_error, transactional=False)
+            records.extend(self._shard.displaced_offset_records(group_id, offsets, self._image()))
             if committer.seeks:
                 records.extend(self._shard.before_seek(group_id, offsets))
             # A deletion also drops a pending offset. Without it, an open transaction would later undo this commit.
             pending = self.pending_offsets(group_id) & offsets.keys()
-            records.extend(OffsetRecord(group_id, at.topic, at.partition, None) for at in pending)
+            records.extend(OffsetRecord(group_id, key.topic, key.partition, None) for key in pending)
             records.extend(_records_of(group_id, offsets))
             return [encode(record) for record in records]
 
         return self._put_offsets(group_id, build, records)
 
     async def commit_in_transaction(
-        self, group_id: str, committer: Committer, offsets: Offsets, transaction: OffsetTransaction, missing: ErrorCode
+        self,
+        group_id: str,
+        committer: Committer,
+        offsets: Offsets,
+        transaction: OffsetTransaction,
+        not_found_error: ErrorCode,
     ) -> None:
         """Adds offsets to a producer's transaction: all or none. Raises `ApiError`."""
         await self._writer.verify(transaction.transactional_id, transaction.producer, transaction.support)
         records: list[GroupsRecord] = []
 
         def build() -> list[KeyValue]:
-            self._check_commit(group_id, committer, offsets, missing, transactional=True)
-            records.extend(self._shard.displaced_by(group_id, offsets, self._image()))  # takes effect at once
+            self._check_commit(group_id, committer, offsets, not_found_error, transactional=True)
+            records.extend(
+                self._shard.displaced_offset_records(group_id, offsets, self._image())
+            )  # takes effect at once
             records.extend(_records_of(group_id, offsets))
             return [encode(record) for record in records]
 
-        await self.in_time(self._put_offsets(group_id, build, records, transaction.producer).wait())
+        await self.wait_for_write(self._put_offsets(group_id, build, records, transaction.producer).wait())
 
     def _put_offsets(
         self,
@@ -317,44 +327,54 @@ class GroupCoordinatorShard:
         return self._writer.put(build(), apply, producer)
 
     def _check_commit(
-        self, group_id: str, committer: Committer, offsets: Offsets, missing: ErrorCode, *, transactional: bool
+        self, group_id: str, committer: Committer, offsets: Offsets, not_found_error: ErrorCode, *, transactional: bool
     ) -> None:
         self._shard.reject(ShareGroup, group_id, ErrorCode.GROUP_ID_NOT_FOUND)
         member_id, instance_id, epoch = committer.member_id, committer.instance_id, committer.generation
-        knows_epochs = committer.knows_epochs
+        supports_member_epoch = committer.supports_member_epoch
         group = self._shard.groups.get(group_id)
         if isinstance(group, ConsumerGroup):
-            ids = [(committed.topic_id, at.partition) for at, committed in offsets.items()]
+            ids = [(committed.topic_id, key.partition) for key, committed in offsets.items()]
             group.check_commit(
-                member_id, instance_id, epoch, ids, transactional=transactional, knows_epochs=knows_epochs
+                member_id,
+                instance_id,
+                epoch,
+                ids,
+                transactional=transactional,
+                supports_member_epoch=supports_member_epoch,
             )
         elif isinstance(group, StreamsGroup):
             group.check_commit(
-                member_id, instance_id, epoch, offsets, transactional=transactional, knows_epochs=knows_epochs
+                member_id,
+                instance_id,
+                epoch,
+                offsets,
+                transactional=transactional,
+                supports_member_epoch=supports_member_epoch,
             )
         elif isinstance(group, ClassicGroup):
             group.check_commit(member_id, instance_id, epoch, self._now(), transactional=transactional)
-            self._arm(group)
+            self._update_timer(group)
         elif epoch >= 0:
-            raise ApiError(missing, f"group {group_id!r} does not exist: join first")
+            raise ApiError(not_found_error, f"group {group_id!r} does not exist: join first")
         if group is not None and group_id in self._shard.pauses:
             check_late_commit(group, self._shard.pauses[group_id], member_id, transactional=transactional)
 
-    async def move_paused(self, group_id: str, offsets: Offsets) -> None:
+    async def reset_paused_offsets(self, group_id: str, offsets: Offsets) -> None:
         """Sets the offsets of a paused group, all or none. `NO_OFFSET` deletes one. Raises `ApiError`."""
 
-        def find() -> Iterator[GroupsRecord]:
-            self.pauses.check_still(group_id)
+        def generate() -> Iterator[GroupsRecord]:
+            self.pauses.check_stopped(group_id)
             stored = self._shard.pauses[group_id]
-            wanted = {at: None if new.offset == NO_OFFSET else new for at, new in offsets.items()}
-            is_there = all(self.committed(group_id, at) == (new and new.offset) for at, new in wanted.items())
+            wanted = {key: None if new.offset == NO_OFFSET else new for key, new in offsets.items()}
+            is_unchanged = all(self.committed(group_id, key) == (new and new.offset) for key, new in wanted.items())
             yield PauseRecord(group_id, with_fields(stored, has_moved=True))
-            yield from self._shard.displaced_by(group_id, offsets, self._image())
-            if not is_there:  # a repeated move must keep the offsets for an undo
+            yield from self._shard.displaced_offset_records(group_id, offsets, self._image())
+            if not is_unchanged:  # a repeated move must keep the offsets for an undo
                 yield from self._shard.before_seek(group_id, offsets)
-            yield from (OffsetRecord(group_id, at.topic, at.partition, new) for at, new in wanted.items())
+            yield from (OffsetRecord(group_id, key.topic, key.partition, new) for key, new in wanted.items())
 
-        await self._write_found(find)
+        await self._write_generated(generate)
 
     def end_transaction(self, end: TransactionEnd) -> Commit:
         """Writes a transaction marker, which commits or drops the pending offsets of a producer."""
@@ -372,14 +392,14 @@ class GroupCoordinatorShard:
         """Returns the partitions whose offsets were committed in a transaction that is still open."""
         return self._shard.pending_offsets(group_id)
 
-    def committed(self, group_id: str, at: TopicNamePartition) -> int | None:
-        commit = self._shard.offsets(group_id).get(at.topic, at.partition)
+    def committed(self, group_id: str, key: TopicNamePartition) -> int | None:
+        commit = self._shard.offsets(group_id).get(key.topic, key.partition)
         return None if commit is None else commit.offset
 
     def expiries(self, group_id: str) -> Iterator[tuple[TopicNamePartition, int]]:
         return self._shard.expiries(group_id, self._settings.offsets_retention_ms, self._image())
 
-    def before_seek(self, group_id: str) -> Mapping[SavedPlace, CommittedOffset]:
+    def before_seek(self, group_id: str) -> Mapping[SavedPartition, CommittedOffset]:
         return self._shard.saved(group_id, SaveReason.SEEK)
 
     async def offsets(self, group_id: str, *, stable: bool, reader: OffsetReader | None = None) -> GroupOffsets:
@@ -388,8 +408,8 @@ class GroupCoordinatorShard:
         if isinstance(group, ConsumerGroup | StreamsGroup) and reader is not None:
             group.check_fetch(reader.member_id, reader.epoch)
         if stable:
-            await self.in_time(self._writer.commit((), partial(self._apply, ())))
-        await self._bring_in_line(group_id)
+            await self.wait_for_write(self._writer.commit((), partial(self._apply, ())))
+        await self._reconcile_offsets(group_id)
         if reader is None:
             return self._shard.offsets(group_id)
         await self._store_starts(group_id)
@@ -420,32 +440,32 @@ class GroupCoordinatorShard:
         return group_id in self._saving_starts or bool(self._shard.member_starts(group_id))
 
     async def start_added_partitions(self) -> None:
-        """Writes the positions of all groups in partitions that were added lately. Raises `ApiError`."""
+        """Commits all groups' start offsets in recently added partitions. Raises `ApiError`."""
         async for group_id in cooperatively(self._starts.groups(self._image(), self._now()), _STEP_GROUPS):
             await self._store_starts(group_id)
 
     async def _store_starts(self, group_id: str) -> None:
         """Commits the group's missing start offsets, in batches. Raises `ApiError`."""
 
-        def find() -> list[OffsetRecord]:
+        def generate() -> list[OffsetRecord]:
             missing = self._starts.missing(group_id, self._image(), self._now())
             return list(islice(filter(self._starts.is_worth_storing, missing), _STEP_OFFSETS))
 
-        while find():
-            await self._write_found(find)
+        while generate():
+            await self._write_generated(generate)
 
-    async def _bring_in_line(self, group_id: str) -> None:
+    async def _reconcile_offsets(self, group_id: str) -> None:
         """Reconciles a group's offsets, so that consumers of an undeleted topic always find theirs.
 
         Raises `ApiError`.
         """
-        if self._in_line_at != self._image().maps_version:
-            self._in_line_at = self._image().maps_version
-            self._in_line.clear()
-        if group_id in self._in_line:
+        if self._reconciled_version != self._image().maps_version:
+            self._reconciled_version = self._image().maps_version
+            self._reconciled.clear()
+        if group_id in self._reconciled:
             return
-        while self._moves_of(group_id):
-            await self._write_found(partial(self._moves_of, group_id))
+        while self._reconciliation_records(group_id):
+            await self._write_generated(partial(self._reconciliation_records, group_id))
         saved = self._shard.saved(group_id, SaveReason.TOPIC_DELETED)
         held = self._shard.held_by_transactions(group_id, self._image())
         for topic_id in {place.topic_id for place in saved} | held:
@@ -457,14 +477,14 @@ class GroupCoordinatorShard:
                 ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
                 "the group's offsets are not available yet, because an open transaction has offsets of a renamed topic",
             )
-        if not held and group_id in self._shard.groups and self._in_line_at == self._image().maps_version:
-            self._in_line.add(group_id)
+        if not held and group_id in self._shard.groups and self._reconciled_version == self._image().maps_version:
+            self._reconciled.add(group_id)
 
-    def _moves_of(self, group_id: str) -> list[GroupsRecord]:
-        return self._shard.moves_of(group_id, self._image(), self._now(), _STEP_OFFSETS)
+    def _reconciliation_records(self, group_id: str) -> list[GroupsRecord]:
+        return self._shard.reconciliation_records(group_id, self._image(), self._now(), _STEP_OFFSETS)
 
     async def delete_offsets(
-        self, group_id: str, asked: Collection[TopicNamePartition]
+        self, group_id: str, partitions: Collection[TopicNamePartition]
     ) -> dict[TopicNamePartition, ErrorCode]:
         """Deletes committed offsets, and returns an error code for each partition.
 
@@ -472,21 +492,21 @@ class GroupCoordinatorShard:
         """
         results: dict[TopicNamePartition, ErrorCode] = {}
 
-        def find() -> Iterator[GroupsRecord]:
-            group = self._shard.that_commits(group_id)
+        def generate() -> Iterator[GroupsRecord]:
+            group = self._shard.committing_group(group_id)
             if group is None:
                 raise ApiError(ErrorCode.GROUP_ID_NOT_FOUND, f"Group {group_id} not found.")
             if isinstance(group, ClassicGroup):
                 group.check_offset_deletion()
             offsets = self._shard.offsets(group_id)
-            for at in asked:
-                subscribed = group.is_subscribed_to(at.topic)
-                results[at] = ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC if subscribed else ErrorCode.NONE
-                known = offsets.get(at.topic, at.partition) is not None or at in self.pending_offsets(group_id)
-                if known and not subscribed:
-                    yield OffsetRecord(group_id, at.topic, at.partition, None)
+            for key in partitions:
+                subscribed = group.is_subscribed_to(key.topic)
+                results[key] = ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC if subscribed else ErrorCode.NONE
+                has_offset = offsets.get(key.topic, key.partition) is not None or key in self.pending_offsets(group_id)
+                if has_offset and not subscribed:
+                    yield OffsetRecord(group_id, key.topic, key.partition, None)
 
-        await self._write_found(find)
+        await self._write_generated(generate)
         return results
 
     # Histories for verdicts
@@ -514,7 +534,9 @@ class GroupCoordinatorShard:
         shares = self._shard.find(ShareGroup, group_id)
         if shares is not None:
             await self.shares.delete_states(shares)
-        await self._write_found(lambda: [*self.pauses.starts(group_id).deletion(), *self._shard.deletion_of(group_id)])
+        await self._write_generated(
+            lambda: [*self.pauses.starts(group_id).deletion(), *self._shard.deletion_records(group_id)]
+        )
         log.info("group %s: deleted", group_id)
 
     async def rebalance(self, group_id: str, member_id: str | None, reason: str = "requested by an operator") -> None:
@@ -528,9 +550,9 @@ class GroupCoordinatorShard:
             )
             await shell.rebalance(group_id, member_id)
         elif member_id is None:
-            self._carry_out(group, group.rebalance(reason, self._now()))
+            self._execute(group, group.rebalance(reason, self._now()))
         else:
-            answer = await self.leave(group_id, (Leaving(member_id, None, "removed by an operator"),))
+            answer = await self.leave(group_id, (LeavingMember(member_id, None, "removed by an operator"),))
             if answer.error is not ErrorCode.NONE:
                 raise ApiError(answer.error, answer.message)
             if answer.members[0].error is not ErrorCode.NONE:
@@ -539,113 +561,119 @@ class GroupCoordinatorShard:
     async def expire(self) -> None:
         """Deletes offsets older than `offsets.retention.minutes`. Raises `ApiError`."""
 
-        def find(group_id: str) -> list[GroupsRecord]:
+        def generate(group_id: str) -> list[GroupsRecord]:
             now = self._now()
             retention_ms = self._settings.offsets_retention_ms
-            expired = self._shard.expiry_of(group_id, now, retention_ms, _STEP_OFFSETS, self._image())
+            expired = self._shard.expiration_records(group_id, now, retention_ms, _STEP_OFFSETS, self._image())
             if expired:
                 log.info("group %s: %d records expired", group_id, len(expired))
             expired += self.pauses.starts(group_id).expiry(_STEP_OFFSETS)
-            return expired + self._shard.expiry_of_seek(group_id, now, retention_ms, _STEP_OFFSETS)
+            return expired + self._shard.expired_seek_records(group_id, now, retention_ms, _STEP_OFFSETS)
 
         # The first and the last step find topics that were deleted while this partition was loading.
-        self._in_line.clear()
-        await self._write_in_steps(self._moves_of)
-        await self._write_in_steps(find)
-        await self.in_time(self.shares.forget_deleted_topics())
+        self._reconciled.clear()
+        await self._write_in_steps(self._reconciliation_records)
+        await self._write_in_steps(generate)
+        await self.wait_for_write(self.shares.forget_deleted_topics())
 
     async def forget_topics(self, topics: Mapping[str, UUID]) -> None:
-        """Deletes the offsets committed for deleted topics, and the share groups' states. Saves the offsets of topics
-        that are kept, and restores those of undeleted ones. Raises `ApiError`."""
+        """Deletes the offsets and share partition states of deleted topics. Raises `ApiError`.
 
-        def find(group_id: str) -> list[GroupsRecord]:
+        Offsets of soft-deleted topics are saved, and those of undeleted topics are restored.
+        """
+
+        def generate(group_id: str) -> list[GroupsRecord]:
             image = self._image()
             offsets = self._shard.offsets(group_id).topics()
-            names = {*offsets, *(at.topic for at in self.pending_offsets(group_id))} & topics.keys()
+            names = {*offsets, *(key.topic for key in self.pending_offsets(group_id))} & topics.keys()
             held = self._shard.held_by_transactions(group_id, image)
-            gone = {
+            deleted = {
                 name: topics[name]
                 for name in names
                 if topics[name] not in image.topics_by_id and topics[name] not in held
             }
-            kept = {name: topic_id for name, topic_id in gone.items() if find_kept(image, topic_id) is not None}
-            tombstones = self._shard.offsets_of_topics(group_id, gone, _STEP_OFFSETS)
-            return self._shard.saving_of(group_id, tombstones, kept) + tombstones
+            restorable = {
+                name: topic_id for name, topic_id in deleted.items() if find_kept(image, topic_id) is not None
+            }
+            tombstones = self._shard.topic_tombstones(group_id, deleted, _STEP_OFFSETS)
+            return self._shard.records_to_save(group_id, tombstones, restorable) + tombstones
 
-        await self._write_in_steps(find)
-        await self._write_in_steps(self._moves_of)
-        await self.in_time(self.shares.forget_deleted_topics())
+        await self._write_in_steps(generate)
+        await self._write_in_steps(self._reconciliation_records)
+        await self.wait_for_write(self.shares.forget_deleted_topics())
 
     # Requests and decisions of groups
 
-    async def _submit(self, kind: type[A], group: ClassicGroup, ask: Callable[[Ticket], Decisions]) -> A:
+    async def _submit(self, kind: type[A], group: ClassicGroup, handle: Callable[[Ticket], Decisions]) -> A:
         self._last_ticket += 1
         ticket = Ticket(self._last_ticket)
-        future: asyncio.Future[Answer] = asyncio.get_running_loop().create_future()
+        future: asyncio.Future[GroupResult] = asyncio.get_running_loop().create_future()
         self._tickets[ticket] = group, future
-        self._carry_out(group, ask(ticket))
+        self._execute(group, handle(ticket))
         answer = await future
         assert isinstance(answer, kind), f"the answer is no {kind.__name__}"
-        if answer.error not in _EXPECTED_REFUSALS:
+        if answer.error not in _ROUTINE_ERRORS:
             log.info("group %s: %s: %s", group.group_id, answer.error.name, answer.message)
         return answer
 
-    def _carry_out(self, group: ClassicGroup, decisions: Decisions) -> None:
+    def _execute(self, group: ClassicGroup, decisions: Decisions) -> None:
         answers = [(self._tickets.pop(ticket)[1], answer) for ticket, answer in decisions.answers]
-        _respond_in_portions(answers, max(_MIN_RESPONSES_PER_ITERATION, len(answers) // _MAX_RESPONSE_ITERATIONS + 1))
+        _respond_in_batches(answers, max(_MIN_RESPONSES_PER_ITERATION, len(answers) // _MAX_RESPONSE_ITERATIONS + 1))
         for write in decisions.writes:
             record = GroupRecord(group.group_id, write.group)
             self._writer.write_encoded(partial(encode, record), partial(self._group_written, group, write.id))
-        self._arm(group)
-        self._shard.forget_if_blank(group.group_id)
+        self._update_timer(group)
+        self._shard.remove_if_blank(group.group_id)
 
     def _group_written(self, group: ClassicGroup, write_id: WriteId, error: ApiError | None) -> None:
         if self._ended:
             return  # all waiting requests were answered
         code = None if error is None else error.code
-        self._carry_out(group, group.written(write_id, code, self._now()))
+        self._execute(group, group.written(write_id, code, self._now()))
 
-    def _arm(self, group: ClassicGroup) -> None:
+    def _update_timer(self, group: ClassicGroup) -> None:
         self._timers.arm(group.group_id, group.wake_at_ms)
 
-    def _wake(self, group_id: str) -> None:
+    def _on_timer(self, group_id: str) -> None:
         group = self._shard.find(ClassicGroup, group_id)
         if group is not None:
-            self._carry_out(group, group.tick(self._now()))
+            self._execute(group, group.tick(self._now()))
 
     # Writes of offsets and deletions
 
-    async def _write_in_steps(self, find: Callable[[str], Sequence[GroupsRecord]]) -> None:
-        """Writes the records that `find` returns for each group, `_STEP_OFFSETS` at most. Raises `ApiError`.
+    async def _write_in_steps(self, generate: Callable[[str], Sequence[GroupsRecord]]) -> None:
+        """Writes the records that `generate` returns for each group, `_STEP_OFFSETS` at most. Raises `ApiError`.
 
         Other requests are served between steps.
         """
-        await self.in_time(self._writer.commit((), partial(self._apply, ())))  # earlier commits may create groups
+        await self.wait_for_write(
+            self._writer.commit((), partial(self._apply, ()))
+        )  # earlier commits may create groups
         waiting = deque(self._shard.group_ids())
 
         def step() -> Iterator[GroupsRecord]:
-            seen = 0
-            while waiting and seen < _STEP_OFFSETS:
+            scanned = 0
+            while waiting and scanned < _STEP_OFFSETS:
                 group_id = waiting.popleft()
-                existing = find(group_id)
-                seen += 1 + len(self._shard.offsets(group_id)) + len(self._shard.member_starts(group_id))
-                yield from existing
-                if sum(map(_change_count, existing)) >= _STEP_OFFSETS:
+                records = generate(group_id)
+                scanned += 1 + len(self._shard.offsets(group_id)) + len(self._shard.member_starts(group_id))
+                yield from records
+                if sum(map(_change_count, records)) >= _STEP_OFFSETS:
                     waiting.appendleft(group_id)  # it may have more
                     return
 
         while waiting:
-            await self._write_found(step)
+            await self._write_generated(step)
 
-    async def _write_found(self, find: Callable[[], Iterable[GroupsRecord]]) -> None:
-        """Writes the records that `find` returns once all earlier ones are applied. Raises `ApiError`."""
+    async def _write_generated(self, generate: Callable[[], Iterable[GroupsRecord]]) -> None:
+        """Writes the records that `generate` returns once all earlier ones are applied. Raises `ApiError`."""
         records: list[GroupsRecord] = []
 
         def build() -> list[KeyValue]:
-            records.extend(find())
+            records.extend(generate())
             return [encode(record) for record in records]
 
-        await self.in_time(self._writer.commit_built(build, partial(self._apply, records)))
+        await self.wait_for_write(self._writer.commit_built(build, partial(self._apply, records)))
 
     def _apply(self, records: Sequence[GroupsRecord], producer: TransactionalProducer | None = None) -> None:
         now, producer_id = self._now(), NO_PRODUCER_ID if producer is None else producer.producer_id
@@ -663,30 +691,30 @@ class GroupCoordinatorShard:
             elif isinstance(record, GroupRecord) and record.stored is None:
                 self._end_deleted(record.group_id, now)
             elif isinstance(record, EPOCH_RECORDS) and record.value is None:
-                self._shard.dissolved(record.group_id, now)
+                self._shard.remove_modern_group(record.group_id, now)
 
     def _end_deleted(self, group_id: str, now: Instant) -> None:
         ended = self._shard.deleted(group_id, now)
         if ended is not None:
             message = f"group {group_id!r} was deleted"
-            self._carry_out(ended, ended.end(ErrorCode.COORDINATOR_NOT_AVAILABLE, message, now))
+            self._execute(ended, ended.end(ErrorCode.COORDINATOR_NOT_AVAILABLE, message, now))
 
     # Changes of the protocol
 
-    def give_way(self, group_id: str) -> None:
+    def end_classic_group(self, group_id: str) -> None:
         """Ends a classic group if there is one. Its waiting members join the group that takes its place."""
         group = self._shard.forget_classic(group_id)
         if group is not None:
             message = f"group {group_id!r} now uses a different protocol"
-            self._carry_out(group, group.end(ErrorCode.REBALANCE_IN_PROGRESS, message, self._now()))
+            self._execute(group, group.end(ErrorCode.REBALANCE_IN_PROGRESS, message, self._now()))
 
-    def succeed(self, group_id: str, successor: ClassicSuccessor) -> None:
-        """Begins the classic group that a consumer group has become. Its members join again."""
-        group = self._shard.succeed(group_id, successor, self._now())
-        self._carry_out(group, group.rebalance_if_unfit(self._now()))
+    def downgrade_to_classic(self, group_id: str, successor: ClassicSuccessor) -> None:
+        """Replaces a consumer group with a classic group, and starts a rebalance."""
+        group = self._shard.downgrade_to_classic(group_id, successor, self._now())
+        self._execute(group, group.rebalance_if_needed(self._now()))
 
-    async def in_time(self, written: Awaitable[None]) -> None:
-        """Waits for a write as long as clients wait. Raises `ApiError`."""
+    async def wait_for_write(self, written: Awaitable[None]) -> None:
+        """Waits for a write for at most `offsets.commit.timeout.ms`. Raises `ApiError`."""
         timeout_ms = self._settings.commit_timeout_ms
         try:
             async with asyncio.timeout(timeout_ms / 1000):
@@ -725,13 +753,13 @@ def _change_count(record: GroupsRecord) -> int:
 
 
 def _records_of(group_id: str, offsets: Offsets) -> list[OffsetRecord]:
-    return [OffsetRecord(group_id, at.topic, at.partition, committed) for at, committed in offsets.items()]
+    return [OffsetRecord(group_id, key.topic, key.partition, committed) for key, committed in offsets.items()]
 
 
-def _respond_in_portions(answers: Sequence[tuple[asyncio.Future[Answer], Answer]], size: int) -> None:
-    """Lets other requests run between the responses to a large group, which all become ready together."""
+def _respond_in_batches(answers: Sequence[tuple[asyncio.Future[GroupResult], GroupResult]], size: int) -> None:
+    """Sends `size` responses per event loop iteration, so that a large group does not block other requests."""
     for future, answer in answers[:size]:
         if not future.done():  # the request may have been cancelled
             future.set_result(answer)
     if len(answers) > size:
-        asyncio.get_running_loop().call_soon(_respond_in_portions, answers[size:], size)
+        asyncio.get_running_loop().call_soon(_respond_in_batches, answers[size:], size)

@@ -25,10 +25,10 @@ class GroupTasks:
     def begin(self, group_id: str, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Starts a group's task. The group must not have a running one."""
         task = self._tasks[group_id] = asyncio.create_task(work, name=f"group {group_id}: {self._purpose}")
-        task.add_done_callback(partial(self._ended, group_id))
+        task.add_done_callback(partial(self._on_done, group_id))
         return task
 
-    def _ended(self, group_id: str, task: asyncio.Task[None]) -> None:
+    def _on_done(self, group_id: str, task: asyncio.Task[None]) -> None:
         del self._tasks[group_id]
         if not task.cancelled() and task.exception() is not None:
             log.warning("%s failed, retrying later: %s", task.get_name(), task.exception())
@@ -42,7 +42,7 @@ class GroupTimers:
     """One timer per group, armed at the group's earliest deadline."""
 
     def __init__(self, now_ms: Callable[[], float], wake: Callable[[str], None]) -> None:
-        """Calls `wake` with the group id when a timer ends. Times are milliseconds of the monotonic clock."""
+        """Calls `wake` with the group ID when a timer ends. Times are milliseconds of the monotonic clock."""
         self._now_ms = now_ms
         self._wake = wake
         self._timers: dict[str, tuple[float, asyncio.TimerHandle]] = {}
@@ -58,7 +58,7 @@ class GroupTimers:
             del self._timers[group_id]
         if not isinf(wake_at_ms) and not self._stopped:
             delay = max(wake_at_ms - self._now_ms(), 0.0) / 1000
-            self._timers[group_id] = wake_at_ms, asyncio.get_running_loop().call_later(delay, self._end, group_id)
+            self._timers[group_id] = wake_at_ms, asyncio.get_running_loop().call_later(delay, self._fire, group_id)
 
     def stop(self) -> None:
         """Cancels all timers and arms no others."""
@@ -67,6 +67,6 @@ class GroupTimers:
             timer.cancel()
         self._timers.clear()
 
-    def _end(self, group_id: str) -> None:
+    def _fire(self, group_id: str) -> None:
         del self._timers[group_id]
         self._wake(group_id)

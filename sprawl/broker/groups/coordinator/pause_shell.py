@@ -21,7 +21,7 @@ from sprawl.base.contract.pauses import GroupPause, PauseOptions, PauseStatus
 from sprawl.base.runtime import Clock
 from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.broker.groups.classic.classic import ClassicGroup
-from sprawl.broker.groups.coordinator.pauses import has_resumed, holders, why_no_pause
+from sprawl.broker.groups.coordinator.pauses import has_resumed, holders, unpausable_reason
 from sprawl.broker.groups.coordinator.shard import AnyGroup, Shard
 from sprawl.broker.groups.coordinator.start_offsets import GroupStartOffsets, ResetTimers
 from sprawl.broker.groups.member_starts import STARTS_PER_WRITE
@@ -67,9 +67,9 @@ class GroupPauseShell:
             task.cancel()
 
     def of(self, group_id: str) -> GroupPause | None:
-        """Returns the pause in force. Members that cannot be paused may have joined since it began."""
+        """Returns the group's active pause, or None if it has none or its current members cannot be paused."""
         group = self._shard.groups.get(group_id)
-        if group is None or not self._shard.is_paused(group_id) or (not group.is_empty and why_no_pause(group)):
+        if group is None or not self._shard.is_paused(group_id) or (not group.is_empty and unpausable_reason(group)):
             return None
         return self._shard.pauses[group_id].pause
 
@@ -92,7 +92,7 @@ class GroupPauseShell:
     # Operator commands
 
     async def pause(self, group_id: str, user: str, options: PauseOptions) -> bool:
-        """Returns True if the pause has changed. Raises `ApiError`."""
+        """Pauses a group, and returns True if its stored pause changed. Raises `ApiError`."""
 
         def decide(stored: StoredPause | None) -> StoredPause | None:
             if len(group_id) > _MAX_GROUP_ID_LENGTH:
@@ -101,7 +101,7 @@ class GroupPauseShell:
                     "consumers instead"
                 )
                 raise ApiError(ErrorCode.INVALID_REQUEST, message)
-            if reason := why_no_pause(self._group(group_id)):
+            if reason := unpausable_reason(self._group(group_id)):
                 raise ApiError(ErrorCode.INVALID_REQUEST, f"group {group_id} cannot be paused: {reason}")
             if stored is not None and stored.is_paused and options.move_id:
                 if stored.move_id not in ("", options.move_id):
@@ -121,7 +121,7 @@ class GroupPauseShell:
         return await self._change(group_id, decide)
 
     async def resume(self, group_id: str, move_id: str) -> bool:
-        """Returns True if a pause has ended. Raises `ApiError`."""
+        """Resumes a group, and returns True if that ended a pause. Raises `ApiError`."""
 
         def decide(stored: StoredPause | None) -> StoredPause | None:
             if stored is None or not stored.is_paused or move_id not in ("", stored.move_id):
@@ -130,7 +130,7 @@ class GroupPauseShell:
 
         return await self._change(group_id, decide)
 
-    def check_still(self, group_id: str) -> None:
+    def check_stopped(self, group_id: str) -> None:
         """Checks that the group has stopped consuming, so that its offsets can be reset. Raises `ApiError`."""
         if not self.status(group_id).stands_still:
             message = f"group {group_id} is still consuming: pause it, and wait until no member has partitions"
@@ -139,13 +139,13 @@ class GroupPauseShell:
     async def _change(self, group_id: str, decide: Callable[[StoredPause | None], StoredPause | None]) -> bool:
         records: list[GroupsRecord] = []
 
-        def find() -> list[GroupsRecord]:
+        def generate() -> list[GroupsRecord]:
             stored = self._shard.pauses.get(group_id)
-            if (wanted := decide(stored)) != stored:
-                records.append(PauseRecord(group_id, wanted))
+            if (updated := decide(stored)) != stored:
+                records.append(PauseRecord(group_id, updated))
             return records
 
-        await self._write(find)
+        await self._write(generate)
         return bool(records)
 
     # Start offsets
@@ -155,7 +155,7 @@ class GroupPauseShell:
 
     def reading_clients(self, group_id: str) -> set[str]:
         """Returns the client IDs of the members that may have partitions."""
-        group = self._shard.that_commits(group_id)
+        group = self._shard.committing_group(group_id)
         if group is None:
             return set()
         if self._shard.is_paused(group_id):
@@ -166,13 +166,13 @@ class GroupPauseShell:
     async def hold_starts(self, group_id: str, partitions: Iterable[TopicIdPartition]) -> None:
         """Holds the start offsets of a group, if it is paused or resuming. Raises `ApiError`."""
 
-        def find(batch: list[TopicIdPartition]) -> Iterator[GroupsRecord]:
+        def generate(batch: list[TopicIdPartition]) -> Iterator[GroupsRecord]:
             return self.starts(group_id).holds(batch, self._image_at_pause.get(group_id, self._image()))
 
         if group_id in self._shard.pauses:
             starts = self.starts(group_id)
             unheld = {partition: None async for partition in cooperatively(partitions) if starts.needs_hold(partition)}
-            await self._write_in_batches(find, list(unheld))
+            await self._write_in_batches(generate, list(unheld))
 
     async def _release_starts(self, group_id: str, timers: ResetTimers) -> None:
         starts, now = self.starts(group_id), self._clock.monotonic()
@@ -185,10 +185,10 @@ class GroupPauseShell:
         await self._write_in_batches(lambda batch: self.starts(group_id).releases(batch), due)
 
     async def _write_in_batches(
-        self, find: Callable[[list[TopicIdPartition]], Iterable[GroupsRecord]], partitions: list[TopicIdPartition]
+        self, generate: Callable[[list[TopicIdPartition]], Iterable[GroupsRecord]], partitions: list[TopicIdPartition]
     ) -> None:
         for first in range(0, len(partitions), STARTS_PER_WRITE):
-            await self._write(partial(find, partitions[first : first + STARTS_PER_WRITE]))
+            await self._write(partial(generate, partitions[first : first + STARTS_PER_WRITE]))
 
     # Written records
 
@@ -196,13 +196,13 @@ class GroupPauseShell:
         was_paused = self._shard.is_paused(record.group_id)
         self._shard.apply_pause(record)
         if record.stored is None or record.stored.is_paused != was_paused:
-            self._follow(record.group_id)
+            self._restart_task(record.group_id)
 
     def loaded(self) -> None:
         for group_id in dict.fromkeys([*self._shard.pauses, *self._shard.groups_with_saved(SaveReason.PAUSED_START)]):
-            self._follow(group_id)
+            self._restart_task(group_id)
 
-    def _follow(self, group_id: str) -> None:
+    def _restart_task(self, group_id: str) -> None:
         """Replaces the group's task, because its state has changed, or was loaded."""
         if task := self._tasks.pop(group_id, None):
             task.cancel()
@@ -225,8 +225,8 @@ class GroupPauseShell:
                 has_rebalanced = True
                 await self.hold_starts(group_id, self.starts(group_id).partitions_to_hold())
                 await self._end_state_if_due(group_id)
-            except ApiError as refusal:
-                log.warning("group %s: %s, but this cannot be applied yet; retrying: %s", group_id, reason, refusal)
+            except ApiError as error:
+                log.warning("group %s: %s, but this cannot be applied yet; retrying: %s", group_id, reason, error)
             await sleep(_POLL_SECONDS)
 
     async def _run_after_pause(self, group_id: str) -> None:
@@ -249,9 +249,9 @@ class GroupPauseShell:
         now_ms = self._clock.agreed_ms()
         if stored.resumed_ms is None:
             is_due = stored.pause.until is not None and now_ms >= stored.pause.until
-            following = with_fields(stored, resumed_ms=now_ms)
+            next_state = with_fields(stored, resumed_ms=now_ms)
         else:
             is_due = group is None or has_resumed(group) or now_ms >= stored.resumed_ms + self._retention_ms
-            following = None
+            next_state = None
         if is_due:
-            await self._change(group_id, lambda present: following if present == stored else present)
+            await self._change(group_id, lambda current: next_state if current == stored else current)

@@ -18,7 +18,7 @@ from sprawl.broker.groups.classic.classic import ClassicGroup
 from sprawl.broker.groups.classic.rebalance import GroupState
 from sprawl.broker.groups.classic.roster import GroupMember
 from sprawl.broker.groups.consumer.group import ConsumerGroup
-from sprawl.broker.groups.consumer.members import LEAVING_FOR_A_WHILE
+from sprawl.broker.groups.consumer.members import STATIC_LEAVE_EPOCH
 from sprawl.broker.groups.coordinator.shard import AnyGroup
 from sprawl.broker.groups.modern_group import ModernGroup
 from sprawl.broker.groups.records import StoredPause
@@ -35,7 +35,7 @@ def is_streams(group: AnyGroup) -> bool:
     )
 
 
-def why_no_pause(group: AnyGroup) -> str | None:
+def unpausable_reason(group: AnyGroup) -> str | None:
     """Returns the reason why empty assignments would not stop the group's consumers, or would harm them."""
     if is_streams(group):
         return "it belongs to Kafka Streams, which assigns tasks with their state: stop the application instead"
@@ -99,7 +99,7 @@ def _has_partitions(group: ModernGroup[Any, Any], member_id: str) -> bool:
     if isinstance(group, ShareGroup):
         return bool(current.partitions) or member_id in group.membership.pausing
     if isinstance(group, ConsumerGroup):
-        return bool(current.assigned or current.revoking) and current.epoch != LEAVING_FOR_A_WHILE
+        return bool(current.assigned or current.revoking) and current.epoch != STATIC_LEAVE_EPOCH
     return True
 
 

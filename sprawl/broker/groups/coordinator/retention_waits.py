@@ -27,9 +27,9 @@ from sprawl_protocol.messages import OffsetFetchRequest, OffsetFetchRequestGroup
 log: Final = logging.getLogger("sprawl.groups.retention_waits")
 
 _POLL_SECONDS: Final = 10.0
-_MAX_NAMED: Final = 10
-_FILLING: Final = WAIT_FREE_PART
-_RELIEVED: Final = 0.15
+_MAX_LISTED_TOPICS: Final = 10
+_SUSPEND_FREE_FRACTION: Final = WAIT_FREE_PART
+_RESUME_FREE_FRACTION: Final = 0.15
 """Free disk fractions at which retention stops waiting, and at which it resumes waiting."""
 
 GroupPositions = Mapping[tuple[UUID, int], int]
@@ -45,21 +45,22 @@ class RetentionWaits:
         cluster: NodeChannel,
         coordinator_of: Callable[[str], int | None],
         find: Callable[[str, int], Partition | None],
-        free_part: Callable[[], float],
-        note: Callable[[str, str, str], None],
+        free_fraction: Callable[[], float],
+        record_event: Callable[[str, str, str], None],
     ) -> None:
         """Starts with no group positions.
 
-        `free_part` returns the fraction of the disk that is free, or raises `OSError`. `note` writes an event.
+        `free_fraction` returns the fraction of the disk that is free, or raises `OSError`. `record_event` writes an
+        event.
         """
         self._cluster = cluster
         self._coordinator_of = coordinator_of
         self._find = find
-        self._free_part = free_part
-        self._observe = note
+        self._free_fraction = free_fraction
+        self._record_event = record_event
         self._positions: dict[str, GroupPositions] = {}
         self._waiting: Sequence[Partition] = ()
-        self._is_filling = False
+        self._is_disk_low = False
 
     async def run(self) -> None:
         while True:
@@ -67,58 +68,61 @@ class RetentionWaits:
             await sleep(_POLL_SECONDS)
 
     async def poll(self) -> None:
-        former, self._waiting = (
+        previous, self._waiting = (
             self._waiting,
-            [partition async for partition in cooperatively(self._named_partitions())],
+            [partition async for partition in cooperatively(self._configured_partitions())],
         )
-        for partition in set(former).difference(self._waiting):
+        for partition in set(previous).difference(self._waiting):
             partition.log.retention_hold_offset = 0  # for the next setting, which may name other groups
         groups = {group for partition in self._waiting for group in partition.config.sprawl_retention_wait_groups}
         self._check_disk()
         self._positions = {group: await self._positions_of(group) for group in sorted(groups)}
         async for partition in cooperatively(self._waiting):
-            place, config = (partition.topic_id, partition.index), partition.config
-            offsets = [self._positions.get(group, {}).get(place, 0) for group in config.sprawl_retention_wait_groups]
-            gives_way = self._is_filling and not config.remote_storage_enable
-            partition.log.retention_hold_offset = None if gives_way else min(offsets, default=0)
+            key, config = (partition.topic_id, partition.index), partition.config
+            offsets = [self._positions.get(group, {}).get(key, 0) for group in config.sprawl_retention_wait_groups]
+            is_suspended = self._is_disk_low and not config.remote_storage_enable
+            partition.log.retention_hold_offset = None if is_suspended else min(offsets, default=0)
 
-    def _named_partitions(self) -> Iterator[Partition]:
+    def _configured_partitions(self) -> Iterator[Partition]:
         image: MetadataImage = self._cluster.image
-        for topic, own in topics_that_set(image, WAIT_GROUPS):
-            if own.awaited_groups:
+        for topic, settings in topics_that_set(image, WAIT_GROUPS):
+            if settings.awaited_groups:
                 yield from filter(None, (self._find(topic.name, part.index) for part in topic.partitions))
 
     def _check_disk(self) -> None:
         """Suspends waiting while the disk is nearly full, except for tiered topics, whose records leave it anyway."""
         topics = sorted({partition.topic for partition in self._waiting if not partition.config.remote_storage_enable})
         try:
-            free = self._free_part() if topics else 1.0
+            free = self._free_fraction() if topics else 1.0
         except OSError as problem:
             log.warning("free disk space is unknown, so retention keeps waiting for groups: %s", problem)
             return
-        was_filling, self._is_filling = self._is_filling, free < (_RELIEVED if self._is_filling else _FILLING)
-        if self._is_filling and not was_filling:
-            names = ", ".join(topics[:_MAX_NAMED]) + (" and others" if len(topics) > _MAX_NAMED else "")
+        was_disk_low, self._is_disk_low = (
+            self._is_disk_low,
+            free < (_RESUME_FREE_FRACTION if self._is_disk_low else _SUSPEND_FREE_FRACTION),
+        )
+        if self._is_disk_low and not was_disk_low:
+            names = ", ".join(topics[:_MAX_LISTED_TOPICS]) + (" and others" if len(topics) > _MAX_LISTED_TOPICS else "")
             reason = (
                 f"only {free:.0%} of the disk is free, so retention no longer waits for consumer groups in these "
                 f"topics: {names}"
             )
-            self._observe(STOPS_WAITING, f"node {self._cluster.node_id}", f"{reason}: free or add disk space")
+            self._record_event(STOPS_WAITING, f"node {self._cluster.node_id}", f"{reason}: free or add disk space")
 
     async def _positions_of(self, group: str) -> GroupPositions:
         """Fetches a group's offsets, or returns the previous ones if the coordinator does not respond."""
-        node, former = self._coordinator_of(group), self._positions.get(group, {})
+        node, previous = self._coordinator_of(group), self._positions.get(group, {})
         if node is None or node < 0:
-            return former
+            return previous
         request = OffsetFetchRequest(groups=[OffsetFetchRequestGroup(group_id=group, topics=None)])
         try:
-            (answer,) = (await self._cluster.ask(request, OffsetFetchResponse, node)).groups
-            check(answer.error_code, f"group {group}")
+            (response,) = (await self._cluster.ask(request, OffsetFetchResponse, node)).groups
+            check(response.error_code, f"group {group}")
         except (ApiError, ClientError) as problem:
             log.debug("group %s: cannot read its offsets, so retention uses the last known ones: %s", group, problem)
-            return former
+            return previous
         return {
             (topic.topic_id, partition.partition_index): max(partition.committed_offset, 0)
-            for topic in answer.topics
+            for topic in response.topics
             for partition in topic.partitions
         }

@@ -40,7 +40,7 @@ from sprawl.broker.groups.records import (
     encode,
 )
 from sprawl.broker.groups.requests import Instant, StoredGroup
-from sprawl.broker.groups.saved_offsets import NO_OFFSET, SavedOffsetRecord, SavedPlace, SaveReason
+from sprawl.broker.groups.saved_offsets import NO_OFFSET, SavedOffsetRecord, SavedPartition, SaveReason
 from sprawl.broker.groups.settings import GroupSettings
 from sprawl.broker.groups.share.group import ShareGroup
 from sprawl.broker.groups.share.records import ShareEpochRecord, ShareGroupRecord
@@ -81,7 +81,7 @@ class Shard:
             StreamsGroup: settings.streams,
         }
         self._offsets: dict[str, GroupOffsets] = {}
-        self._saved: dict[str, dict[SavedPlace, CommittedOffset]] = {}
+        self._saved: dict[str, dict[SavedPartition, CommittedOffset]] = {}
         """Saved offsets of all reasons except `MEMBER_START`."""
         self._member_starts: dict[str, dict[TopicIdPartition, MemberStart]] = {}
         self.verdict_histories: dict[str, GroupHistory] = {}
@@ -100,7 +100,7 @@ class Shard:
     def replay(self, key: bytes, value: bytes | None, producer_id: int = NO_PRODUCER_ID) -> bool:
         """Replays one record of the log. Returns False if its kind is unknown or it is damaged.
 
-        With a producer id, the record belongs to a transaction of that producer.
+        With a producer ID, the record belongs to a transaction of that producer.
         """
         try:
             record = decode(key, value)
@@ -157,8 +157,8 @@ class Shard:
                 self.groups[group_id] = group
                 yield group
         for group_id, stored in self._replayed.items():
-            past = self._histories[group_id]
-            self.groups[group_id] = ClassicGroup.restore(group_id, self._limits, stored, now, past)
+            history = self._histories[group_id]
+            self.groups[group_id] = ClassicGroup.restore(group_id, self._limits, stored, now, history)
             yield self.groups[group_id]
         for group_id in (*self._offsets, *self._transactional.groups()):
             if group_id not in self.groups:
@@ -178,7 +178,7 @@ class Shard:
         return group if isinstance(group, kind) else None
 
     def new(self, kind: type[M], group_id: str) -> M:
-        """Returns a group of a newer protocol that has no records yet."""
+        """Creates an empty consumer, share or streams group, which has no records yet."""
         return kind.of(kind.state_type(group_id), self._settings[kind])
 
     def reject(self, kind: type[AnyGroup], group_id: str, code: ErrorCode) -> None:
@@ -194,7 +194,7 @@ class Shard:
                 "members and delete the group",
             )
 
-    def group_or_new(self, group_id: str, now: Instant) -> ClassicGroup:
+    def get_or_create_classic(self, group_id: str, now: Instant) -> ClassicGroup:
         """Returns a classic group, creating it if necessary. No group of another type may have this ID."""
         group = self.find(ClassicGroup, group_id)
         if group is None:
@@ -206,13 +206,13 @@ class Shard:
         """Returns the group's offsets, or an empty object if it has none. The caller must not change them."""
         return self._offsets.get(group_id) or GroupOffsets()
 
-    def saved(self, group_id: str, reason: SaveReason) -> dict[SavedPlace, CommittedOffset]:
+    def saved(self, group_id: str, reason: SaveReason) -> dict[SavedPartition, CommittedOffset]:
         return {place: offset for place, offset in self._saved.get(group_id, {}).items() if place.reason is reason}
 
     def has_saved(self, group_id: str) -> bool:
         return group_id in self._saved
 
-    def saved_at(self, group_id: str, place: SavedPlace) -> CommittedOffset | None:
+    def saved_at(self, group_id: str, place: SavedPartition) -> CommittedOffset | None:
         return self._saved.get(group_id, {}).get(place)
 
     def saved_partitions(self, group_id: str, reason: SaveReason) -> list[tuple[UUID, int]]:
@@ -231,8 +231,8 @@ class Shard:
         """Returns the partitions whose offsets were committed in a transaction that is still open."""
         return self._transactional.partitions(group_id)
 
-    def forget_if_blank(self, group_id: str) -> None:
-        """Drops a group that was only looked up, or whose first member never returned with its id."""
+    def remove_if_blank(self, group_id: str) -> None:
+        """Drops a group that was only looked up, or whose first member never returned with its ID."""
         group = self.find(ClassicGroup, group_id)
         if group_id in self._tentative and group is not None and group.is_blank:
             self._forget(group_id)
@@ -242,11 +242,11 @@ class Shard:
     def apply(self, record: OffsetRecord, now: Instant, producer_id: int = NO_PRODUCER_ID) -> None:
         """Applies an offset that is now in the log. The first commit of a consumer without a group creates the group.
 
-        With a producer id, the offset is pending until the transaction of that producer ends.
+        With a producer ID, the offset is pending until the transaction of that producer ends.
         """
         self._apply_offset(record, producer_id)
         if record.committed is not None:
-            self._keep_offsets(record.group_id, now)
+            self._ensure_group(record.group_id, now)
 
     def apply_saved(self, record: SavedOffsetRecord) -> None:
         if record.place.reason is SaveReason.MEMBER_START:
@@ -283,24 +283,24 @@ class Shard:
     def apply_pause(self, record: PauseRecord) -> None:
         put_or_delete(self.pauses, record.group_id, record.stored)
 
-    def _keep_offsets(self, group_id: str, now: Instant) -> None:
+    def _ensure_group(self, group_id: str, now: Instant) -> None:
         """Creates a classic group for offsets that belong to no group."""
         if not isinstance(self.groups.get(group_id), ModernGroup):
-            self.group_or_new(group_id, now)
+            self.get_or_create_classic(group_id, now)
             self._tentative.discard(group_id)
 
-    def dissolved(self, group_id: str, now: Instant) -> None:
-        """Handles the written tombstones of a group of a newer protocol. The group may leave its offsets."""
+    def remove_modern_group(self, group_id: str, now: Instant) -> None:
+        """Removes a modern group whose tombstones are written. Any remaining offsets move to a classic group."""
         if isinstance(self.groups.get(group_id), ModernGroup):
             del self.groups[group_id]
         if group_id in self._offsets or self.pending_offsets(group_id):
-            self._keep_offsets(group_id, now)
+            self._ensure_group(group_id, now)
 
     def end_transaction(self, producer_id: int, *, commit: bool) -> None:
         """Applies a transaction marker that is now in the log."""
-        for (group_id, at), committed in self._transactional.end(producer_id, commit=commit).items():
+        for (group_id, key), committed in self._transactional.end(producer_id, commit=commit).items():
             if commit:
-                self._apply_offset(OffsetRecord(group_id, at.topic, at.partition, committed), NO_PRODUCER_ID)
+                self._apply_offset(OffsetRecord(group_id, key.topic, key.partition, committed), NO_PRODUCER_ID)
 
     def deleted(self, group_id: str, now: Instant) -> ClassicGroup | None:
         """Handles the written tombstones of a group. Returns the group if it has to be ended.
@@ -308,8 +308,8 @@ class Shard:
         Members may have joined during the write. The group then lives on, and its next generation is written again.
         """
         self._offsets.pop(group_id, None)
-        for at in tuple(self.pending_offsets(group_id)):
-            self._transactional.forget(group_id, at)
+        for key in tuple(self.pending_offsets(group_id)):
+            self._transactional.forget(group_id, key)
         group = self.find(ClassicGroup, group_id)
         if group is None:
             return None
@@ -343,28 +343,28 @@ class Shard:
                 offsets = self._offsets[group_id] = GroupOffsets()
             offsets.put(record.topic, record.partition, committed)
 
-    def _forget_offset(self, group_id: str, at: TopicNamePartition) -> None:
-        self._transactional.forget(group_id, at)
+    def _forget_offset(self, group_id: str, key: TopicNamePartition) -> None:
+        self._transactional.forget(group_id, key)
         offsets = self._offsets.get(group_id)
         if offsets is not None:
-            offsets.remove(at.topic, at.partition)
+            offsets.remove(key.topic, key.partition)
             if not len(offsets):
                 del self._offsets[group_id]
 
-    def that_commits(self, group_id: str) -> AnyGroup | None:
+    def committing_group(self, group_id: str) -> AnyGroup | None:
         """Returns the group if it is of a kind that commits offsets."""
         group = self.groups.get(group_id)
         return None if isinstance(group, ShareGroup) else group
 
     # Changes of the protocol
 
-    def dissolution_of(self, group_id: str) -> list[GroupsRecord]:
+    def empty_group_tombstones(self, group_id: str) -> list[GroupsRecord]:
         """Returns records that delete a group but keep its offsets, unless it has members or is a classic one."""
         group = self.groups.get(group_id)
         return list(group.state.tombstones()) if isinstance(group, ModernGroup) and group.is_empty else []
 
-    def succeed(self, group_id: str, successor: ClassicSuccessor, now: Instant) -> ClassicGroup:
-        """Returns the classic group that a consumer group has become."""
+    def downgrade_to_classic(self, group_id: str, successor: ClassicSuccessor, now: Instant) -> ClassicGroup:
+        """Replaces a consumer group with a classic group, and returns it."""
         group = ClassicGroup.restore(group_id, self._limits, successor.stored, now, roster=successor.roster)
         self.groups[group_id] = group
         return group
@@ -373,18 +373,16 @@ class Shard:
 
     def before_seek(self, group_id: str, offsets: Mapping[TopicNamePartition, CommittedOffset]) -> list[GroupsRecord]:
         """Returns records that save the offsets which a seek replaces, overwriting those saved by the previous seek."""
-        saved: dict[SavedPlace, CommittedOffset | None] = dict.fromkeys(self.saved(group_id, SaveReason.SEEK))
-        for at, new in offsets.items():
-            present = self.offsets(group_id).get(at.topic, at.partition, new.topic_id)
-            former = present or CommittedOffset(NO_OFFSET, -1, "", new.committed_ms)
-            place = SavedPlace(SaveReason.SEEK, new.topic_id, at.partition)
-            saved[place] = replace(former, committed_ms=new.committed_ms, expires_ms=None)
+        saved: dict[SavedPartition, CommittedOffset | None] = dict.fromkeys(self.saved(group_id, SaveReason.SEEK))
+        for key, new in offsets.items():
+            current = self.offsets(group_id).get(key.topic, key.partition, new.topic_id)
+            previous = current or CommittedOffset(NO_OFFSET, -1, "", new.committed_ms)
+            place = SavedPartition(SaveReason.SEEK, new.topic_id, key.partition)
+            saved[place] = replace(previous, committed_ms=new.committed_ms, expires_ms=None)
         return [SavedOffsetRecord(group_id, place, offset) for place, offset in saved.items()]
 
-    def expiry_of_seek(self, group_id: str, now: Instant, retention_ms: int, maximum: int) -> list[GroupsRecord]:
-        """Returns tombstones for at most `maximum` offsets that were saved for a seek long ago, or whose group
-        is gone.
-        """
+    def expired_seek_records(self, group_id: str, now: Instant, retention_ms: int, maximum: int) -> list[GroupsRecord]:
+        """Returns up to `maximum` tombstones for offsets saved by a seek, if they expired or the group was deleted."""
         expired = (
             place
             for place, offset in self.saved(group_id, SaveReason.SEEK).items()
@@ -394,7 +392,7 @@ class Shard:
 
     # Records for deletion and expiry
 
-    def deletion_of(self, group_id: str) -> list[GroupsRecord]:
+    def deletion_records(self, group_id: str) -> list[GroupsRecord]:
         """Returns tombstones for all of a group but its member starts, which `GroupStartOffsets.deletion` covers.
 
         Raises `ApiError` if the group does not exist or has members.
@@ -405,26 +403,26 @@ class Shard:
         if not group.is_empty:
             members = len(group.members)
             raise ApiError(ErrorCode.NON_EMPTY_GROUP, f"group {group_id!r} has {members} members: stop them first")
-        unsaved = (SavedOffsetRecord(group_id, place, None) for place in self._saved.get(group_id, ()))
-        unpaused = [PauseRecord(group_id, None)] if group_id in self.pauses else []
+        saved_tombstones = (SavedOffsetRecord(group_id, place, None) for place in self._saved.get(group_id, ()))
+        pause_tombstones = [PauseRecord(group_id, None)] if group_id in self.pauses else []
         return [
-            *unsaved,
-            *unpaused,
-            *self._without_offsets(group_id),
-            *self._without_history(group_id),
+            *saved_tombstones,
+            *pause_tombstones,
+            *self._offset_tombstones(group_id),
+            *self._history_tombstones(group_id),
             *_tombstones(group),
         ]
 
-    def _without_history(self, group_id: str) -> list[GroupsRecord]:
+    def _history_tombstones(self, group_id: str) -> list[GroupsRecord]:
         return [HistoryRecord(group_id, None)] if group_id in self.verdict_histories else []
 
-    def _without_offsets(self, group_id: str) -> list[GroupsRecord]:
+    def _offset_tombstones(self, group_id: str) -> list[GroupsRecord]:
         """Returns records that delete a group's offsets. A share group may get offsets while it is created."""
-        known = dict.fromkeys([*(at for at, _ in self.offsets(group_id)), *self.pending_offsets(group_id)])
-        return [OffsetRecord(group_id, at.topic, at.partition, None) for at in known]
+        partitions = dict.fromkeys([*(key for key, _ in self.offsets(group_id)), *self.pending_offsets(group_id)])
+        return [OffsetRecord(group_id, key.topic, key.partition, None) for key in partitions]
 
     def group_ids(self) -> Iterator[str]:
-        """Returns the groups that may have offsets. They may change meanwhile."""
+        """Returns the IDs of the groups that may have offsets. The shard may change during the iteration."""
         committing = (group_id for group_id, group in self.groups.items() if not isinstance(group, ShareGroup))
         return iter(dict.fromkeys(chain(committing, self._saved, self._member_starts)))
 
@@ -436,7 +434,7 @@ class Shard:
         An offset does not expire while an open transaction has another one for its partition, while its topic waits
         for the group, or in a pause. The progress of a delay topic never does, because its records may wait for years.
         """
-        group, offsets = self.that_commits(group_id), self.offsets(group_id)
+        group, offsets = self.committing_group(group_id), self.offsets(group_id)
         if group is None or group_id.startswith(PROGRESS_GROUP) or group_id in self.pauses:
             return iter(())
         if isinstance(group, ClassicGroup):
@@ -445,26 +443,26 @@ class Shard:
             times = offsets.expiries_since(None, group.state.subscribed_topics().__contains__, retention_ms)
         pending = self.pending_offsets(group_id)
         waiting = {topic for topic in offsets.topics() if is_awaited(image, topic, group_id)}
-        return ((at, at_ms) for at, at_ms in times if at not in pending and at.topic not in waiting)
+        return ((key, at_ms) for key, at_ms in times if key not in pending and key.topic not in waiting)
 
-    def expiry_of(
+    def expiration_records(
         self, group_id: str, now: Instant, retention_ms: int, maximum: int, image: MetadataImage
     ) -> list[GroupsRecord]:
         """Returns tombstones for at most `maximum` expired offsets, and for a group that is empty and keeps no
         offsets.
         """
         offsets, pending = self.offsets(group_id), self.pending_offsets(group_id)
-        group = self.that_commits(group_id)
+        group = self.committing_group(group_id)
         if group is None or group_id in self.pauses:
             return []
         times = self.expiries(group_id, retention_ms, image)
-        expired = islice((at for at, at_ms in times if at_ms <= now.wall_ms), maximum)
-        records: list[GroupsRecord] = [OffsetRecord(group_id, at.topic, at.partition, None) for at in expired]
+        expired = islice((key for key, at_ms in times if at_ms <= now.wall_ms), maximum)
+        records: list[GroupsRecord] = [OffsetRecord(group_id, key.topic, key.partition, None) for key in expired]
         if len(records) == len(offsets) and not pending and group.is_empty and not group.pending_members:
-            records += [*self._without_history(group_id), *_tombstones(group)]
+            records += [*self._history_tombstones(group_id), *_tombstones(group)]
         return records
 
-    def offsets_of_topics(self, group_id: str, topics: Mapping[str, UUID], maximum: int) -> list[GroupsRecord]:
+    def topic_tombstones(self, group_id: str, topics: Mapping[str, UUID], maximum: int) -> list[GroupsRecord]:
         """Returns tombstones for at most `maximum` offsets committed for deleted topics, also in open transactions.
 
         A tombstone deletes all offsets of a partition. So the latest one decides whether they belong to a deleted topic
@@ -478,45 +476,49 @@ class Shard:
             for partition in offsets.partitions(topic)
         )
         pending = (
-            at
-            for at in self.pending_offsets(group_id)
-            if at.topic in topics and offsets.get(at.topic, at.partition) is None
+            key
+            for key in self.pending_offsets(group_id)
+            if key.topic in topics and offsets.get(key.topic, key.partition) is None
         )
-        partitions = (at for at in chain(committed, pending) if self._is_of(group_id, at, topics[at.topic]))
-        return [OffsetRecord(group_id, at.topic, at.partition, None) for at in islice(partitions, maximum)]
+        partitions = (
+            key for key in chain(committed, pending) if self._belongs_to_topic(group_id, key, topics[key.topic])
+        )
+        return [OffsetRecord(group_id, key.topic, key.partition, None) for key in islice(partitions, maximum)]
 
-    def _is_of(self, group_id: str, at: TopicNamePartition, topic_id: UUID) -> bool:
+    def _belongs_to_topic(self, group_id: str, key: TopicNamePartition, topic_id: UUID) -> bool:
         """Returns whether the latest offset of a partition was committed for this topic."""
-        latest = self._transactional.latest(group_id, at) or self.offsets(group_id).get(at.topic, at.partition)
-        return latest is not None and latest.is_of(topic_id)
+        latest = self._transactional.latest(group_id, key) or self.offsets(group_id).get(key.topic, key.partition)
+        return latest is not None and latest.belongs_to(topic_id)
 
-    # Records for deleted topics that can come back
+    # Records for soft-deleted topics
 
-    def saving_of(
-        self, group_id: str, tombstones: Iterable[GroupsRecord], kept: Mapping[str, UUID]
+    def records_to_save(
+        self, group_id: str, tombstones: Iterable[GroupsRecord], restorable: Mapping[str, UUID]
     ) -> list[GroupsRecord]:
-        """Returns records that save the offsets which `tombstones` delete, as far as their topics are `kept`."""
+        """Returns records that save the offsets that `tombstones` delete from `restorable` topics."""
         records: list[GroupsRecord] = []
         for tombstone in tombstones:
-            if isinstance(tombstone, OffsetRecord) and (topic_id := kept.get(tombstone.topic)) is not None:
+            if isinstance(tombstone, OffsetRecord) and (topic_id := restorable.get(tombstone.topic)) is not None:
                 committed = self.offsets(group_id).get(tombstone.topic, tombstone.partition, topic_id)
                 if committed is not None:
-                    place = SavedPlace(SaveReason.TOPIC_DELETED, topic_id, tombstone.partition)
+                    place = SavedPartition(SaveReason.TOPIC_DELETED, topic_id, tombstone.partition)
                     records.append(SavedOffsetRecord(group_id, place, committed))
         return records
 
-    def displaced_by(
+    def displaced_offset_records(
         self, group_id: str, offsets: Mapping[TopicNamePartition, CommittedOffset], image: MetadataImage
     ) -> Iterator[GroupsRecord]:
         """Yields records that save offsets of a former topic, before a commit for its successor replaces them."""
-        present = self.offsets(group_id)
-        for at, new in offsets.items():
-            former = present.get(at.topic, at.partition)
-            if former is not None and former.topic_id != new.topic_id and is_live_or_kept(image, former.topic_id):
-                place = SavedPlace(SaveReason.TOPIC_DELETED, former.topic_id, at.partition)
-                yield SavedOffsetRecord(group_id, place, former)
+        current = self.offsets(group_id)
+        for key, new in offsets.items():
+            previous = current.get(key.topic, key.partition)
+            if previous is not None and previous.topic_id != new.topic_id and is_live_or_kept(image, previous.topic_id):
+                place = SavedPartition(SaveReason.TOPIC_DELETED, previous.topic_id, key.partition)
+                yield SavedOffsetRecord(group_id, place, previous)
 
-    def moves_of(self, group_id: str, image: MetadataImage, now: Instant, maximum: int) -> list[GroupsRecord]:
+    def reconciliation_records(
+        self, group_id: str, image: MetadataImage, now: Instant, maximum: int
+    ) -> list[GroupsRecord]:
         """Returns records that reconcile roughly `maximum` offsets with deleted, undeleted and purged topics.
 
         They depend only on the current state, so a coordinator that missed a change catches up. Repeat the call until
@@ -527,20 +529,20 @@ class Shard:
         return list(chain.from_iterable(moves))
 
     def _to_save(self, group_id: str, image: MetadataImage) -> Iterator[Sequence[GroupsRecord]]:
-        """Finds misplaced offsets. Leaves partitions with a pending offset alone, because a tombstone would drop it."""
-        for at, committed in self.offsets(group_id):
-            if _is_misplaced(image, at, committed) and at not in self.pending_offsets(group_id):
-                place = SavedPlace(SaveReason.TOPIC_DELETED, committed.topic_id, at.partition)
-                tombstone = OffsetRecord(group_id, at.topic, at.partition, None)
+        """Yields records that save misplaced offsets, except where their tombstone would drop a pending offset."""
+        for key, committed in self.offsets(group_id):
+            if _is_misplaced(image, key, committed) and key not in self.pending_offsets(group_id):
+                place = SavedPartition(SaveReason.TOPIC_DELETED, committed.topic_id, key.partition)
+                tombstone = OffsetRecord(group_id, key.topic, key.partition, None)
                 yield SavedOffsetRecord(group_id, place, committed), tombstone
 
     def held_by_transactions(self, group_id: str, image: MetadataImage) -> set[UUID]:
-        """Returns the kept and renamed topics whose offsets cannot move yet, because an open transaction has some."""
-        pending = ((at, self._transactional.latest(group_id, at)) for at in self.pending_offsets(group_id))
-        return {offset.topic_id for at, offset in pending if offset is not None and _is_misplaced(image, at, offset)}
+        """Returns the soft-deleted or renamed topics whose offsets are blocked by an open transaction."""
+        pending = ((key, self._transactional.latest(group_id, key)) for key in self.pending_offsets(group_id))
+        return {offset.topic_id for key, offset in pending if offset is not None and _is_misplaced(image, key, offset)}
 
     def _to_restore(self, group_id: str, image: MetadataImage, now: Instant) -> Iterator[Sequence[GroupsRecord]]:
-        """Finds saved offsets whose topics are back, or gone for good."""
+        """Yields records that restore the saved offsets of undeleted topics, and delete those of purged topics."""
         commits = not isinstance(self.groups.get(group_id), ShareGroup)
         for place, saved in self.saved(group_id, SaveReason.TOPIC_DELETED).items():
             live = image.topics_by_id.get(place.topic_id)
@@ -568,7 +570,7 @@ class Shard:
         Commit times do not count, because a restore resets them.
         """
         classic = (group.stored if isinstance(group, ClassicGroup) else None for group in self.groups.values())
-        return *classic, *(offsets.last_move for offsets in self._offsets.values())
+        return *classic, *(offsets.last_change for offsets in self._offsets.values())
 
     def _parts(self) -> Iterator[Sequence[KeyValue]]:
         for group_id in tuple({**self.groups, **self._offsets, **self._saved, **self.pauses}):
@@ -577,7 +579,7 @@ class Shard:
                 yield from self._consumer_parts(group.state)
             elif isinstance(group, ModernGroup):
                 yield [encode(record) for record in group.state.records()]
-            for record in self._live(group_id):
+            for record in self._live_records(group_id):
                 yield [encode(record)]
 
     def _member_start_parts(self, *, packed: bool) -> Iterator[Sequence[KeyValue]]:
@@ -600,7 +602,7 @@ class Shard:
             if live.state is state or live.state.has(record):
                 yield [encode(record)]
 
-    def _live(self, group_id: str) -> Iterator[GroupsRecord]:
+    def _live_records(self, group_id: str) -> Iterator[GroupsRecord]:
         group = self.find(ClassicGroup, group_id)
         if group is not None and group.stored is not None:
             yield GroupRecord(group_id, group.stored)
@@ -619,10 +621,10 @@ class Shard:
                 yield SavedOffsetRecord(group_id, place, committed)
 
 
-def _is_misplaced(image: MetadataImage, at: TopicNamePartition, offset: CommittedOffset) -> bool:
-    """Returns whether an offset has the name of a kept topic, or the former name of an undeleted one."""
+def _is_misplaced(image: MetadataImage, key: TopicNamePartition, offset: CommittedOffset) -> bool:
+    """Returns whether an offset's topic is soft-deleted, or was undeleted under another name."""
     live = image.topics_by_id.get(offset.topic_id)
-    return find_kept(image, offset.topic_id) is not None if live is None else live.name != at.topic
+    return find_kept(image, offset.topic_id) is not None if live is None else live.name != key.topic
 
 
 def _tombstones(group: AnyGroup) -> Iterable[GroupsRecord]:

@@ -23,13 +23,13 @@ from weakref import WeakValueDictionary
 from sprawl.base.runtime import Runtime
 from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.broker.coordinators.writer import CoordinatorWriter
-from sprawl.broker.groups.consumer.members import JOINING
+from sprawl.broker.groups.consumer.members import JOIN_EPOCH
 from sprawl.broker.groups.coordinator.group_tasks import GroupTasks
 from sprawl.broker.groups.coordinator.heartbeat_groups import HeartbeatGroups
 from sprawl.broker.groups.coordinator.shard import Shard
 from sprawl.broker.groups.records import GroupsRecord
-from sprawl.broker.groups.share.group import UNCHOSEN_OFFSET, ShareGroup
-from sprawl.broker.groups.share.members import ShareHeartbeat, ShareHeartbeatAnswer
+from sprawl.broker.groups.share.group import UNINITIALIZED_OFFSET, ShareGroup
+from sprawl.broker.groups.share.members import ShareHeartbeat, ShareHeartbeatResult
 from sprawl.cluster.metadata.deleted_topics import is_live_or_kept
 from sprawl.cluster.metadata.image import MetadataImage, TopicIdPartition
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -52,7 +52,7 @@ class StateSummary(Protocol):
 
 
 class ShareCoordinators(Protocol):
-    """The share coordinators, as a group coordinator asks them (`sprawl.broker.share.state_client`)."""
+    """The group coordinator's client for the share coordinators (`sprawl.broker.share.state_client`)."""
 
     async def initialize(
         self, group_id: str, state_epoch: int, start_offsets: Mapping[TopicIdPartition, int]
@@ -76,11 +76,11 @@ class ShareGroupShell(HeartbeatGroups[ShareGroup]):
         shard: Shard,
         writer: CoordinatorWriter,
         image: Callable[[], MetadataImage],
-        give_way: Callable[[str], None],
+        end_classic_group: Callable[[str], None],
         states: ShareCoordinators,
         is_created_in_pause: Callable[[str, UUID], bool],
     ) -> None:
-        super().__init__(runtime, shard, writer, image, give_way)
+        super().__init__(runtime, shard, writer, image, end_classic_group)
         self._states = states
         self._is_created_in_pause = is_created_in_pause
         self._initializing = GroupTasks("states of its share partitions")
@@ -96,21 +96,21 @@ class ShareGroupShell(HeartbeatGroups[ShareGroup]):
 
     # Heartbeats
 
-    async def heartbeat(self, group_id: str, beat: ShareHeartbeat) -> ShareHeartbeatAnswer:
+    async def heartbeat(self, group_id: str, request: ShareHeartbeat) -> ShareHeartbeatResult:
         """Handles a heartbeat, and starts the work on the group's states that is due. Raises `ApiError`."""
         group = self._find(group_id)
         self._verify_if_due(group_id)
 
-        quiet = None if group is None else group.quiet_answer(beat, self._now(), self._image())
-        if quiet is not None and group is not None and not group.state.states.initializing:
-            return quiet
-        answer: ShareHeartbeatAnswer = quiet or await self._submit(group_id, partial(self._decide, beat))
+        unchanged = None if group is None else group.respond_if_unchanged(request, self._now(), self._image())
+        if unchanged is not None and group is not None and not group.state.states.initializing:
+            return unchanged
+        answer: ShareHeartbeatResult = unchanged or await self._submit(group_id, partial(self._decide, request))
         initializing = self._initialize(group_id)
-        if initializing is not None and beat.epoch == JOINING:
+        if initializing is not None and request.epoch == JOIN_EPOCH:
             await asyncio.wait({initializing})
-            if (others := self._initialize(group_id)) is not None:  # the first task may have been for another member
-                await asyncio.wait({others})
-            answer = await self._submit(group_id, partial(self._decide, replace(beat, epoch=answer.epoch)))
+            if (next_task := self._initialize(group_id)) is not None:  # the first task may have been for another member
+                await asyncio.wait({next_task})
+            answer = await self._submit(group_id, partial(self._decide, replace(request, epoch=answer.epoch)))
         return answer
 
     # States of share partitions
@@ -120,18 +120,18 @@ class ShareGroupShell(HeartbeatGroups[ShareGroup]):
         return self._locks.setdefault(group_id, asyncio.Lock())
 
     def _initialize(self, group_id: str) -> asyncio.Task[None] | None:
-        """Begins to ask for the states that the group needs. Returns None if it has them all."""
+        """Starts initializing the group's missing share partitions. Returns the task, or None if none is missing."""
         group = self._find(group_id)
         running = self._initializing.running(group_id)
         if group is None or running is not None:
             return running
         wanted = {
             (topic_id, index): 0 if self._is_created_in_pause(group_id, topic_id) else offset
-            for (topic_id, index), offset in group.wanted_states(self._now(), self._image()).items()
+            for (topic_id, index), offset in group.partitions_to_initialize(self._now(), self._image()).items()
         }
-        return self._initializing.begin(group_id, self._ask_for_states(group_id, wanted)) if wanted else None
+        return self._initializing.begin(group_id, self._initialize_states(group_id, wanted)) if wanted else None
 
-    async def _ask_for_states(self, group_id: str, wanted: Mapping[TopicIdPartition, int]) -> None:
+    async def _initialize_states(self, group_id: str, wanted: Mapping[TopicIdPartition, int]) -> None:
         """Adopts the wanted states that exist, and initializes the others. Raises `ApiError`."""
 
         def begin(draft: ShareGroup) -> tuple[int, frozenset[UUID]]:
@@ -165,10 +165,10 @@ class ShareGroupShell(HeartbeatGroups[ShareGroup]):
     async def _store_offsets(
         self, group_id: str, epoch: int, offsets: Mapping[TopicIdPartition, int]
     ) -> Mapping[TopicIdPartition, ApiError | None]:
-        """Returns the result for each partition. Raises `ApiError`."""
+        """Initializes share partitions at these offsets, and returns the result for each. Raises `ApiError`."""
         results = await self._states.initialize(group_id, epoch, offsets)
-        done = frozenset(partition for partition, refusal in results.items() if refusal is None)
-        failed = {partition: refusal for partition, refusal in results.items() if refusal is not None}
+        done = frozenset(partition for partition, error in results.items() if error is None)
+        failed = {partition: error for partition, error in results.items() if error is not None}
         if failed:
             _log_failures(group_id, failed)
 
@@ -235,9 +235,9 @@ class ShareGroupShell(HeartbeatGroups[ShareGroup]):
         self,
         group_id: str,
         offsets: Mapping[TopicIdPartition, int],
-        check: Callable[[ShareGroup], None] = ShareGroup.must_be_empty,
+        check: Callable[[ShareGroup], None] = ShareGroup.check_empty,
     ) -> Mapping[TopicIdPartition, ApiError | None]:
-        """Sets start offsets, also of a group that does not exist yet. `check` raises `ApiError` if members read."""
+        """Sets start offsets, and creates the group if needed. `check` raises `ApiError` if it is still consuming."""
 
         def decide(draft: ShareGroup) -> int:
             check(draft)
@@ -249,8 +249,8 @@ class ShareGroupShell(HeartbeatGroups[ShareGroup]):
         """Deletes the states of topics. Returns the result for each topic that had one. Raises `ApiError`."""
         results: dict[UUID, ApiError | None] = {}
         async with self._lock(group_id):
-            gone = await self._submit(group_id, lambda draft: draft.deleting(topic_ids, self._image()))
-            for (topic_id, _), error in (await self._states.delete(group_id, gone)).items():
+            partitions = await self._submit(group_id, lambda draft: draft.deleting(topic_ids, self._image()))
+            for (topic_id, _), error in (await self._states.delete(group_id, partitions)).items():
                 results[topic_id] = results.get(topic_id) or error
             deleted = frozenset(topic_id for topic_id, error in results.items() if error is None)
             await self._submit(group_id, lambda draft: draft.deleted(deleted, self._image()))
@@ -259,9 +259,9 @@ class ShareGroupShell(HeartbeatGroups[ShareGroup]):
     async def delete_states(self, group: ShareGroup) -> None:
         """Deletes all states of a group that is about to be deleted. Raises `ApiError`."""
         topic_ids = group.state.topics_with_states()
-        for refusal in (await self.delete_offsets(group.state.group_id, topic_ids)).values():
-            if refusal is not None:
-                raise refusal
+        for error in (await self.delete_offsets(group.state.group_id, topic_ids)).values():
+            if error is not None:
+                raise error
 
     async def forget_deleted_topics(self) -> None:
         """Forgets the states of topics that were deleted, in all groups. Raises `ApiError`."""
@@ -289,4 +289,4 @@ def _log_failures(group_id: str, failed: Mapping[TopicIdPartition, ApiError]) ->
 def _is_missing(summary: StateSummary | ApiError) -> bool:
     if isinstance(summary, ApiError):
         return False
-    return summary.state_epoch == _NO_STATE_EPOCH and summary.start_offset == UNCHOSEN_OFFSET
+    return summary.state_epoch == _NO_STATE_EPOCH and summary.start_offset == UNINITIALIZED_OFFSET

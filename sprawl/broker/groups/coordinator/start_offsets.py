@@ -22,7 +22,7 @@ from typing import Final
 
 from sprawl.base.contract.pauses import StartOffset
 from sprawl.broker.groups.classic.classic import ClassicGroup
-from sprawl.broker.groups.coordinator.pauses import has_resumed, why_no_pause
+from sprawl.broker.groups.coordinator.pauses import has_resumed, unpausable_reason
 from sprawl.broker.groups.coordinator.shard import Shard, topics_of
 from sprawl.broker.groups.member_starts import (
     MemberStart,
@@ -32,7 +32,7 @@ from sprawl.broker.groups.member_starts import (
     start_records,
 )
 from sprawl.broker.groups.offsets import CommittedOffset
-from sprawl.broker.groups.saved_offsets import NO_OFFSET, SavedOffsetRecord, SavedPlace, SaveReason
+from sprawl.broker.groups.saved_offsets import NO_OFFSET, SavedOffsetRecord, SavedPartition, SaveReason
 from sprawl.cluster.metadata.deleted_topics import find_kept, is_live_or_kept
 from sprawl.cluster.metadata.image import MetadataImage, TopicIdPartition
 
@@ -48,7 +48,7 @@ class GroupStartOffsets:
         self._shard = shard
         self._group_id = group_id
         self._image = image
-        self._group = shard.that_commits(group_id)
+        self._group = shard.committing_group(group_id)
         self._offsets = shard.offsets(group_id)
 
     # While the group runs
@@ -57,8 +57,8 @@ class GroupStartOffsets:
         return any(self._needing_log_end([partition]))
 
     def _needing_log_end(self, partitions: Iterable[TopicIdPartition]) -> Iterator[TopicIdPartition]:
-        """Yields the partitions without a start for the current generation, or for a pause."""
-        if self._group is None or why_no_pause(self._group) or self._group_id in self._shard.pauses:
+        """Yields the partitions that have neither a start for the current generation nor a held start."""
+        if self._group is None or unpausable_reason(self._group) or self._group_id in self._shard.pauses:
             return
 
         generation = self._generation()
@@ -87,7 +87,7 @@ class GroupStartOffsets:
             return []
 
         generation = self._generation()
-        starts = {at: MemberStart(ends[at], generation, now_ms) for at in self._needing_log_end(partitions)}
+        starts = {key: MemberStart(ends[key], generation, now_ms) for key in self._needing_log_end(partitions)}
         return start_records(self._group_id, starts, packed=can_pack_starts(self._image))
 
     # During a pause
@@ -140,7 +140,7 @@ class GroupStartOffsets:
         return self._group is None or not (is_kept or self.is_uncommitted(partition))
 
     def can_reset(self, partition: TopicIdPartition) -> bool:
-        """Returns True if a member should have the partition, and can ask its leader."""
+        """Returns True if members can reset their position, because the group is stable and the partition is online."""
         topic = self._image.topics_by_id.get(partition[0])
         return (
             self._group_id not in self._shard.pauses
@@ -165,7 +165,7 @@ class GroupStartOffsets:
     # Cleanup
 
     def expiry(self, limit: int) -> list[StartRecord]:
-        """Returns records that delete the starts that no member has as its position. They list at most `limit`."""
+        """Returns records that delete obsolete member starts. They list at most `limit` partitions."""
         starts = self._shard.member_starts(self._group_id)
         if not starts or self._group_id in self._shard.pauses:
             return []
@@ -190,7 +190,7 @@ class GroupStartOffsets:
         return self._shard.saved_partitions(self._group_id, kind)
 
     def is_uncommitted(self, partition: TopicIdPartition) -> bool:
-        """Returns False if the topic does not exist."""
+        """Returns True if the topic exists, and the group has no committed offset in the partition."""
         topic = self._image.topics_by_id.get(partition[0])
         return topic is not None and self._offsets.get(topic.name, partition[1], topic.id) is None
 
@@ -204,10 +204,10 @@ class GroupStartOffsets:
         return str(self._group.generation if isinstance(self._group, ClassicGroup) else self._group.state.epoch)
 
     def _paused_start(self, partition: TopicIdPartition) -> CommittedOffset | None:
-        return self._shard.saved_at(self._group_id, SavedPlace(SaveReason.PAUSED_START, *partition))
+        return self._shard.saved_at(self._group_id, SavedPartition(SaveReason.PAUSED_START, *partition))
 
-    def _record(self, kind: SaveReason, at: TopicIdPartition, start: CommittedOffset | None) -> SavedOffsetRecord:
-        return SavedOffsetRecord(self._group_id, SavedPlace(kind, *at), start)
+    def _record(self, kind: SaveReason, key: TopicIdPartition, start: CommittedOffset | None) -> SavedOffsetRecord:
+        return SavedOffsetRecord(self._group_id, SavedPartition(kind, *key), start)
 
 
 def _is_new(partition: TopicIdPartition, image_at_pause: MetadataImage) -> bool:

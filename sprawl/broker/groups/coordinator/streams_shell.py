@@ -14,19 +14,19 @@ from sprawl.broker.groups.classic.classic import ClassicGroup
 from sprawl.broker.groups.coordinator.heartbeat_groups import HeartbeatGroups
 from sprawl.broker.groups.records import GroupRecord, GroupsRecord
 from sprawl.broker.groups.streams.group import StreamsGroup
-from sprawl.broker.groups.streams.members import StreamsHeartbeat, StreamsHeartbeatAnswer
+from sprawl.broker.groups.streams.members import StreamsHeartbeat, StreamsHeartbeatResult
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 
 class StreamsGroupShell(HeartbeatGroups[StreamsGroup]):
     kind = StreamsGroup
 
-    async def heartbeat(self, group_id: str, beat: StreamsHeartbeat) -> StreamsHeartbeatAnswer:
+    async def heartbeat(self, group_id: str, request: StreamsHeartbeat) -> StreamsHeartbeatResult:
         """Handles a StreamsGroupHeartbeat. Raises `ApiError`."""
         group = self._find(group_id)
-        answer = None if group is None else group.quiet_answer(beat, self._now(), self._image())
+        answer = None if group is None else group.respond_if_unchanged(request, self._now(), self._image())
         if answer is None:
-            answer = await self._submit(group_id, partial(self._decide, beat))
+            answer = await self._submit(group_id, partial(self._decide, request))
         self._assign(group_id)
         return answer
 
@@ -35,13 +35,13 @@ class StreamsGroupShell(HeartbeatGroups[StreamsGroup]):
 
         Raises `ApiError` if any other group has this ID.
         """
-        present = self._shard.groups.get(group_id)
-        if present is None:
+        existing = self._shard.groups.get(group_id)
+        if existing is None:
             return self._shard.new(StreamsGroup, group_id), ()
-        if not isinstance(present, ClassicGroup) or not present.is_empty or present.pending_members:
+        if not isinstance(existing, ClassicGroup) or not existing.is_empty or existing.pending_members:
             raise ApiError(
                 ErrorCode.GROUP_ID_NOT_FOUND,
                 f"group {group_id!r} is not a streams group: stop its members first, or choose another application.id",
             )
-        replaced = () if present.stored is None else (GroupRecord(group_id, None),)
+        replaced = () if existing.stored is None else (GroupRecord(group_id, None),)
         return self._shard.new(StreamsGroup, group_id), replaced

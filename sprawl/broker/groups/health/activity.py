@@ -10,7 +10,7 @@ from sprawl.base.contract.client_facts import ClientName
 from sprawl.base.reporting.client_counters import ClientCounters
 from sprawl.broker.groups.classic.classic import ClassicGroup
 from sprawl.broker.groups.consumer.group import ConsumerGroup
-from sprawl.broker.groups.consumer.members import JOINING, ConsumerHeartbeat
+from sprawl.broker.groups.consumer.members import JOIN_EPOCH, ConsumerHeartbeat
 from sprawl.broker.groups.coordinator.shard import AnyGroup
 from sprawl.broker.groups.deadlines import session_of
 from sprawl.broker.groups.health.facts import (
@@ -29,7 +29,7 @@ from sprawl.broker.groups.subscription import assigned_partitions, topics_of
 from sprawl.cluster.metadata.image import MetadataImage, TopicIdPartition
 
 _MAX_EVENTS: Final = 10_000
-_LONGEST_TEXT: Final = 250
+_MAX_TEXT_LENGTH: Final = 250
 _SILENT_MS: Final = 60_000
 
 
@@ -49,24 +49,24 @@ class GroupActivity:
         self._now = now
 
     def joined(self, group_id: str, connection: int, member_id: str, client: str, host: str, timeout_ms: int) -> None:
-        member = MemberFacts(member_id, client[:_LONGEST_TEXT], host, timeout_ms / 1000)
+        member = MemberFacts(member_id, client[:_MAX_TEXT_LENGTH], host, timeout_ms / 1000)
         self._events.append((group_id, MemberJoined(self._now(), connection, member)))
 
     def left(self, group_id: str, connection: int, member_id: str, reason: str = "") -> None:
-        self._events.append((group_id, MemberLeft(self._now(), connection, member_id, reason[:_LONGEST_TEXT])))
+        self._events.append((group_id, MemberLeft(self._now(), connection, member_id, reason[:_MAX_TEXT_LENGTH])))
 
     def heartbeat(
         self,
         group_id: str,
         connection: int,
         member_id: str,
-        beat: ConsumerHeartbeat | StreamsHeartbeat | ShareHeartbeat,
+        request: ConsumerHeartbeat | StreamsHeartbeat | ShareHeartbeat,
     ) -> None:
         """Records an accepted heartbeat by which a member joins or leaves."""
-        if beat.epoch == JOINING:
-            timeout_ms = 0 if isinstance(beat, ShareHeartbeat) else beat.rebalance_timeout_ms or 0
-            self.joined(group_id, connection, member_id, beat.client_id, beat.client_host, timeout_ms)
-        elif beat.epoch < JOINING:
+        if request.epoch == JOIN_EPOCH:
+            timeout_ms = 0 if isinstance(request, ShareHeartbeat) else request.rebalance_timeout_ms or 0
+            self.joined(group_id, connection, member_id, request.client_id, request.client_host, timeout_ms)
+        elif request.epoch < JOIN_EPOCH:
             self.left(group_id, connection, member_id)
 
     def fetched_offsets(self, group_id: str, connection: int) -> None:
@@ -77,7 +77,7 @@ class GroupActivity:
 
     def committed_without_member(self, group_id: str, client: str, host: str) -> None:
         if len(self._committers) < (self._events.maxlen or 0):
-            self._committers[group_id, client[:_LONGEST_TEXT], host] = None
+            self._committers[group_id, client[:_MAX_TEXT_LENGTH], host] = None
 
     def take_committers(self) -> Mapping[str, Sequence[ClientName]]:
         """Returns the consumers with `assign()` that have committed since the last call, by group."""

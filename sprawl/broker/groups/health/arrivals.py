@@ -15,7 +15,7 @@ from typing import Final
 
 HOUR: Final = 3600.0
 _HOURS: Final = 24
-_ALIKE: Final = 2.0
+_SIMILARITY_FACTOR: Final = 2.0
 """Factor within which the last hour must resemble the same hour of yesterday."""
 
 
@@ -40,18 +40,18 @@ class ExpectedArrivals:
         per_cycle = sum(self.rates) * HOUR
         if records <= 0 or per_cycle <= 0:
             return 0.0 if records <= 0 else inf
-        cycles, left = divmod(records + self.rates[0] * self.elapsed, per_cycle)
+        cycles, remaining = divmod(records + self.rates[0] * self.elapsed, per_cycle)
         seconds = cycles * len(self.rates) * HOUR - self.elapsed
         for rate in self.rates:
-            if left < rate * HOUR:
-                return seconds + left / rate
-            left -= rate * HOUR
+            if remaining < rate * HOUR:
+                return seconds + remaining / rate
+            remaining -= rate * HOUR
             seconds += HOUR
         return seconds
 
 
 class HourlyEnds:
-    """The end of a partition at each of the last hours."""
+    """Hourly samples of a partition's log end offset."""
 
     __slots__ = ("_ends", "_hour_began", "_yesterday")
 
@@ -71,8 +71,11 @@ class HourlyEnds:
     def arrivals(self, now: float, recent_rate: float, latest: float = 0.0) -> ExpectedArrivals:
         ends = self._ends
         if len(ends) == _HOURS + 2:
-            then, last = ends[1] - ends[0], ends[-1] - ends[-2]
-            if max(last, recent_rate * HOUR) <= _ALIKE * max(then, ends[2] - ends[1]) and then <= _ALIKE * last:
+            yesterday, last = ends[1] - ends[0], ends[-1] - ends[-2]
+            if (
+                max(last, recent_rate * HOUR) <= _SIMILARITY_FACTOR * max(yesterday, ends[2] - ends[1])
+                and yesterday <= _SIMILARITY_FACTOR * last
+            ):
                 self._yesterday = self._yesterday or tuple((end - begin) / HOUR for begin, end in pairwise(ends[1:]))
                 return ExpectedArrivals(self._yesterday, now - self._hour_began, latest)
         return ExpectedArrivals((recent_rate,), latest=latest)

@@ -33,8 +33,8 @@ from sprawl.broker.groups.health.facts import BEHIND_SECONDS, NEAR_OFFSETS, Grou
 from sprawl.broker.groups.health.known_causes import KnownCauses
 from sprawl.broker.groups.health.member_stays import MemberStays, slow_window
 from sprawl.broker.groups.health.progress import (
-    BUSY_PART,
-    STILL_SECONDS,
+    STALL_SECONDS,
+    TARGET_UTILIZATION,
     PartitionProgress,
     ReadingRates,
     TopicProgress,
@@ -44,15 +44,15 @@ from sprawl.broker.groups.health.symptom import FAULTS, TopicSymptom
 
 _POLL_SECONDS: Final = 15.0
 """Time by which a poll may notice a commit later than it happened."""
-REPEATED: Final = 3
+MIN_REPEATS: Final = 3
 RESTART_SECONDS: Final = 600.0
 """Longest pause between two starts of a crash loop. Kubernetes waits up to five minutes."""
 _START_SECONDS: Final = 200.0
 """Time that a member may take until its first commit."""
 _RESTORE_SECONDS: Final = 1800.0
 """Time that a task of Kafka Streams may take to restore its state."""
-_FAR_SECONDS: Final = 60.0
-_CATCHES_UP: Final = 1.05
+_GRACE_SECONDS: Final = 60.0
+_CATCH_UP_RATIO: Final = 1.05
 """Minimum ratio of consumed to produced records at which lag counts as shrinking."""
 _HOT_KEY_SHARE: Final = 0.5
 _SUSPECT_RECORDS: Final = 500
@@ -94,23 +94,23 @@ class TopicCase:
         self._key: str | None = None
         self._transactional_id: str | None = None
         self.wanted_keys: list[tuple[str, int]] = []
-        """Partitions that stand out. The next poll should have a sample of their keys."""
+        """Hot partitions, whose keys the next poll should sample."""
         self.partitions = [progress.partitions[lag.partition] for lag in facts.partitions.get(topic, ())]
         self.behind = sorted(filter(self._is_behind, self.partitions), key=lambda part: -(part.lag.seconds or 0.0))
-        """The partition with the oldest unread record comes first."""
+        """The lagging partitions, the one with the oldest unread record first."""
         self.members = facts.members if topic in facts.subscribed else ()
-        may_read = bool(self.members) or facts.chooses_partitions or self.now - stays.changed_at < BEHIND_SECONDS
+        may_read = bool(self.members) or facts.uses_manual_assignment or self.now - stays.changed_at < BEHIND_SECONDS
         self.is_moving = may_read and any(part.is_moving(self.now) for part in self.partitions)
         self.rates = progress.rates() if self.behind and self.is_moving else None
         self._records = sum(part.lag.records for part in self.partitions)
         self.age = (self.behind[0].lag.seconds or 0.0) if self.behind else 0.0
-        self._known = KnownCauses(group, topic, facts, self._still_seconds()) if facts.counters else None
-        self._refusals: list[VerdictCause] = []
+        self._known = KnownCauses(group, topic, facts, self._stalled_seconds()) if facts.counters else None
+        self._rejections: list[VerdictCause] = []
         # After a switch of topics, a group-level rejection applies only to the current ones.
         if self._known and self.behind and (not symptom.history.has_moved or self._known.is_topic_denied):
-            self._refusals = list(self._known.refusals())
-        self.has_moved = symptom.history.has_moved and not self._refusals
-        self.is_retired = symptom.is_retired(facts) and not self._refusals
+            self._rejections = list(self._known.rejections())
+        self.has_moved = symptom.history.has_moved and not self._rejections
+        self.is_retired = symptom.is_retired(facts) and not self._rejections
         """True if no consumer is expected. A consumer that is rejected often closes cleanly, too."""
         self._limit = None if self.is_retired else symptom.limit(facts)
 
@@ -123,15 +123,15 @@ class TopicCase:
         if not lag.records or (lag.seconds or 0.0) < BEHIND_SECONDS or _has_only_aborted(lag):
             return False
         position = self.facts.positions.get((self.topic, lag.partition))
-        is_fetched = position is not None and position.offset >= lag.end and position.idle_seconds < _FAR_SECONDS
+        is_fetched = position is not None and position.offset >= lag.end and position.idle_seconds < _GRACE_SECONDS
         return lag.records > 1 or (lag.unread is not None and not is_fetched)
 
-    def _still_seconds(self) -> float:
+    def _stalled_seconds(self) -> float:
         """Returns the longest time without progress in a partition, also before this coordinator's first poll."""
         since_move = max((self.now - part.moves[-1] for part in self.behind), default=0.0)
         return min(since_move, self.age + RESTART_SECONDS)
 
-    def says(
+    def build_verdict(
         self, kind: VerdictKind, level: Level, cause: str, step: str | None = None, command: str | None = None
     ) -> Verdict:
         """Builds a verdict. `cause` begins with a verb, because the group's name is prepended to it."""
@@ -162,13 +162,13 @@ class TopicCase:
         if self.facts.pause is not None:
             cause = f"is {self.facts.pause}" + (f": {self._backlog()}" if self.behind else "")
             step = "resume the group when its consumers can continue"
-            return self.says(VerdictKind.PAUSED_BY_OPERATOR, Level.ADVICE, cause, step, self.command("resume"))
+            return self.build_verdict(VerdictKind.PAUSED_BY_OPERATOR, Level.ADVICE, cause, step, self.command("resume"))
         is_late = self._limit is not None and self._symptom.delay > self._limit
         causes = self._all_causes(is_late) if self.behind else self._causes_without_commits()
         is_loss = False
-        if self._known is not None and (given_up := self._known.given_up()):
-            causes.insert(0, given_up[0])
-            is_loss = given_up[1] and self.facts.limit_seconds is not None
+        if self._known is not None and (dropped := self._known.dropped_records()):
+            causes.insert(0, dropped[0])
+            is_loss = dropped[1] and self.facts.limit_seconds is not None
         if causes:
             self._causes = tuple(causes)
             self._symptom.had_fault |= any(cause.kind in _FAULT_KINDS for cause in causes)
@@ -191,7 +191,7 @@ class TopicCase:
         unanswered = self.facts.unanswered.get(self.topic)
         if unanswered and verdict.level is not Level.WARNING:
             cause = f"has an unknown lag in {unanswered} partitions of {self.topic}: their leaders do not respond"
-            return self.says(
+            return self.build_verdict(
                 VerdictKind.UNKNOWN, Level.UNKNOWN, cause, "check the brokers", "sprawl-admin cluster doctor"
             )
         return verdict
@@ -202,52 +202,54 @@ class TopicCase:
         text = ". It also ".join(cause.cause for cause in causes) + (f". {self._backlog()}" if self.behind else "")
         leading = next((cause for cause in causes if cause.command), causes[-1])
         steps = [*(cause.step for cause in causes if cause is not leading), leading.step]
-        return self.says(causes[0].kind, level, text, ". Also ".join(filter(None, steps)), leading.command)
+        return self.build_verdict(causes[0].kind, level, text, ". Also ".join(filter(None, steps)), leading.command)
 
     def _unexplained(self, is_late: bool) -> Verdict:
         if not self.behind and not self.is_retired and self._symptom.history.waits_since_ms is not None:
-            return self.says(
+            return self.build_verdict(
                 VerdictKind.UNKNOWN, Level.OK, f"was lagging on {self.topic}, and its delay is not known yet"
             )
         if not self.members and not self.is_moving and not is_late:
             return self._idle()
-        is_absent = not self.members and not self.facts.chooses_partitions
+        is_absent = not self.members and not self.facts.uses_manual_assignment
         kept_up = f"kept up with {self.topic} at its latest commit"
         if is_absent:
             kept_up += ", but has no consumer there now"
         if not self.behind:
             if self._has_no_position():
                 cause = f"has committed no offset in {self.topic}, and no fetch was seen: its progress is unknown"
-                return self.says(VerdictKind.UNKNOWN, Level.OK, cause)
-            return self.says(VerdictKind.WELL, Level.OK, kept_up if is_absent else f"is keeping up with {self.topic}")
+                return self.build_verdict(VerdictKind.UNKNOWN, Level.OK, cause)
+            return self.build_verdict(
+                VerdictKind.WELL, Level.OK, kept_up if is_absent else f"is keeping up with {self.topic}"
+            )
         if not is_late and self.is_moving and all(self._waits_for_commit(part) for part in self.behind):
-            return self.says(VerdictKind.WELL, Level.OK, kept_up)
+            return self.build_verdict(VerdictKind.WELL, Level.OK, kept_up)
         if self.rates is not None and self._is_catching_up():
             seconds = self._records / (self.rates.total_read - self.rates.total_arrived)
             cause = f"is catching up on {self.topic} (about {duration_text(seconds)} left): {self._backlog()}"
-            return with_fields(self.says(VerdictKind.CATCHING_UP, Level.OK, cause), done_in_seconds=seconds)
-        return self.says(
+            return with_fields(self.build_verdict(VerdictKind.CATCHING_UP, Level.OK, cause), done_in_seconds=seconds)
+        return self.build_verdict(
             VerdictKind.UNKNOWN, Level.OK, f"is lagging on {self.topic} for an unknown reason: {self._backlog()}"
         )
 
     def _idle(self) -> Verdict:
         cause = f"has moved from {self.topic} to other topics" if self.has_moved else f"is not consuming {self.topic}"
         if not self.behind:
-            return self.says(VerdictKind.IDLE, Level.OK, cause)
+            return self.build_verdict(VerdictKind.IDLE, Level.OK, cause)
         cause += f": {self._backlog()}"
         limit = self._symptom.limit(self.facts)
         if limit is None or self._symptom.delay <= limit or is_console_tool(self.group, self._symptom.history):
-            return self.says(VerdictKind.IDLE, Level.OK, cause)
+            return self.build_verdict(VerdictKind.IDLE, Level.OK, cause)
         cause += f". This exceeds the limit of {duration_text(limit)}, but raises no warning because "
         if self.has_moved:
             cause += "the group reads other topics"
         else:
             cause += f"the group has only run briefly, and does not set {MAX_DELAY}"
         if not any(part.lag.arrivals is not None and part.lag.arrivals.rates[0] for part in self.behind):
-            return self.says(VerdictKind.IDLE, Level.OK, cause)
+            return self.build_verdict(VerdictKind.IDLE, Level.OK, cause)
         step = f"start a consumer of {self.topic}, which still receives records, or delete the group if it is unused"
         level = Level.OK if self.has_moved or has_generated_id(self.group) else Level.ADVICE
-        return self.says(VerdictKind.IDLE, level, cause, step)
+        return self.build_verdict(VerdictKind.IDLE, level, cause, step)
 
     def _has_no_position(self) -> bool:
         return bool(self.members and self._records) and all(part.done is None for part in self.partitions)
@@ -257,18 +259,18 @@ class TopicCase:
             return []
         for part in self.partitions:
             unread = part.lag.unread
-            if unread and unread.transaction and unread.transaction.age_seconds >= STILL_SECONDS:
-                return [self._behind_transaction(part)]
-        starts = self._stays.restarts(self.now - REPEATED * RESTART_SECONDS)
+            if unread and unread.transaction and unread.transaction.age_seconds >= STALL_SECONDS:
+                return [self._blocked_by_transaction(part)]
+        starts = self._stays.restarts(self.now - MIN_REPEATS * RESTART_SECONDS)
         waiting = [part for part in self.partitions if part.lag.records]
-        return [self._restarts(len(starts), waiting)] if len(starts) >= REPEATED else []
+        return [self._restarts(len(starts), waiting)] if len(starts) >= MIN_REPEATS else []
 
     def _all_causes(self, is_late: bool) -> list[VerdictCause]:
         """Collects the causes, omitting a guess where a known cause explains the same partitions."""
         if self.has_moved:
             return []
         slowdowns = list(self._known.slowdowns()) if self._known else []
-        faults = [*filter(None, (self._slow_poll(), self._lost_sessions())), *self._refusals]
+        faults = [*filter(None, (self._slow_poll(), self._lost_sessions())), *self._rejections]
         held = [part for part in self.behind if self._waits_for_transaction(part)]
         retried = [part for part in self.behind if self._repeated_offset(part) is not None]
         misassigned = self._without_subscriber()
@@ -279,7 +281,7 @@ class TopicCase:
         stalled = [] if faults or slowdowns else self._stalled(rest)
         causes = [*faults, *slowdowns]
         if held:
-            causes.append(self._behind_transaction(held[0]))
+            causes.append(self._blocked_by_transaction(held[0]))
         if retried and not faults:
             causes.append(self._retrying(retried))
         if misassigned:
@@ -289,8 +291,8 @@ class TopicCase:
         stuck.update(part.lag.partition for part in stalled)
         if not faults:
             causes += self._growth(stuck, is_slowed=bool(slowdowns))
-        has_gone = not self.members and self.now - self._stays.changed_at > RESTART_SECONDS / 2
-        if (not causes or (has_gone and not self.facts.chooses_partitions)) and (
+        is_long_empty = not self.members and self.now - self._stays.changed_at > RESTART_SECONDS / 2
+        if (not causes or (is_long_empty and not self.facts.uses_manual_assignment)) and (
             standstill := self._standstill(is_late)
         ):
             causes.append(standstill)
@@ -319,8 +321,8 @@ class TopicCase:
             return None
         if not self.members:
             return self._stopped(is_late) if self.now - self._stays.changed_at >= BEHIND_SECONDS else None
-        has_just_begun = self.now - self._stays.changed_at < _FAR_SECONDS
-        if has_just_begun or not any(part.is_still(self.now) for part in self.behind):
+        has_just_begun = self.now - self._stays.changed_at < _GRACE_SECONDS
+        if has_just_begun or not any(part.is_stalled(self.now) for part in self.behind):
             return None
         suspects = self._suspects(VerdictKind.PAUSED, self.behind)
         cause = (
@@ -364,10 +366,12 @@ class TopicCase:
 
     def _guess_at_records(self, kind: VerdictKind, evidence: str, parts: Sequence[PartitionProgress]) -> VerdictCause:
         suspects = self._suspects(kind, parts)
-        stuck_at = self.now - min(part.still_for(self.now) for part in parts)
-        works = any(part.is_moving(self.now) and part.moves[-1] > stuck_at + _POLL_SECONDS for part in self.partitions)
+        stuck_at = self.now - min(part.stalled_for(self.now) for part in parts)
+        others_advance = any(
+            part.is_moving(self.now) and part.moves[-1] > stuck_at + _POLL_SECONDS for part in self.partitions
+        )
         cause = f"{evidence}. Probable cause: "
-        cause += "" if works else "a system that the consumer depends on is down, or "
+        cause += "" if others_advance else "a system that the consumer depends on is down, or "
         cause += f"the consumer fails at a record among {self._ranges(suspects)}"
         step = "check the consumer's log for the error"
         if len(suspects) > 1:
@@ -379,7 +383,7 @@ class TopicCase:
 
     def _repeated_offset(self, part: PartitionProgress) -> int | None:
         position = self.facts.positions.get((self.topic, part.lag.partition))
-        if position is None or not position.is_repeated or part.still_for(self.now) < BEHIND_SECONDS:
+        if position is None or not position.is_repeated or part.stalled_for(self.now) < BEHIND_SECONDS:
             return None
         return position.offset
 
@@ -390,7 +394,7 @@ class TopicCase:
     def _rewinding(self, parts: Sequence[PartitionProgress]) -> VerdictCause | None:
         for part in parts:
             rewinds = part.rewinds
-            if rewinds is None or rewinds.count < REPEATED or self.now - rewinds.at > RESTART_SECONDS:
+            if rewinds is None or rewinds.count < MIN_REPEATS or self.now - rewinds.at > RESTART_SECONDS:
                 continue
             if self._is_catching_up() and part.lag.next_offset > rewinds.reached:
                 continue
@@ -404,12 +408,12 @@ class TopicCase:
         unread, offset = part.lag.unread, part.lag.next_offset
         if unread is None or unread.open_producer is None or not 0 <= unread.stable - offset <= NEAR_OFFSETS:
             return False
-        if not self.members and not (self.facts.chooses_partitions and self.idle_seconds() < 3600):
+        if not self.members and not (self.facts.uses_manual_assignment and self.idle_seconds() < 3600):
             return False
         has_readable = unread.next_record is not None and unread.next_record.offset < unread.stable
-        return not has_readable and part.still_for(self.now) >= BEHIND_SECONDS
+        return not has_readable and part.stalled_for(self.now) >= BEHIND_SECONDS
 
-    def _behind_transaction(self, part: PartitionProgress) -> VerdictCause:
+    def _blocked_by_transaction(self, part: PartitionProgress) -> VerdictCause:
         assert part.lag.unread is not None
         kind, transaction = VerdictKind.OPEN_TRANSACTION, part.lag.unread.transaction
         place = f"cannot read committed records of {self._name(part)} from offset {part.lag.unread.stable} on"
@@ -427,7 +431,7 @@ class TopicCase:
 
     def _lost_sessions(self) -> VerdictCause | None:
         stays = self._stays.lost_sessions(self.now - RESTART_SECONDS)
-        if len(stays) < 2 or (self._is_catching_up() and self.now - stays[-1].ended > _FAR_SECONDS):
+        if len(stays) < 2 or (self._is_catching_up() and self.now - stays[-1].ended > _GRACE_SECONDS):
             return None
         cause = f"has lost {len(stays)} sessions in {duration_text(RESTART_SECONDS)}: {stays[-1].member} "
         cause += "missed its heartbeats or a rebalance, although its process was still running"
@@ -443,10 +447,10 @@ class TopicCase:
         if self._is_catching_up() and self.now - latest.ended > 2 * limit:
             return None
         by_process = Counter(stay.connection for stay in stays if stay.is_proven_slow)
-        repeats = len(stays) >= REPEATED and max(by_process.values(), default=0) > 1
+        repeats = len(stays) >= MIN_REPEATS and max(by_process.values(), default=0) > 1
         is_evident = len(stays) > 1 or (latest.is_proven_slow and latest.has_left)
-        stands = any(part.still_for(self.now) >= max(STILL_SECONDS, 0.9 * limit) for part in self.behind)
-        if not repeats and not (is_evident and stands):
+        is_stalled = any(part.stalled_for(self.now) >= max(STALL_SECONDS, 0.9 * limit) for part in self.behind)
+        if not repeats and not (is_evident and is_stalled):
             return None
         count = "1 rebalance" if len(stays) == 1 else f"{len(stays)} rebalances"
         cause = (
@@ -462,8 +466,12 @@ class TopicCase:
             return None
         counts = {}
         for part in parts:
-            starts = self._starts_at(part) if part.still_for(self.now) >= _FAR_SECONDS and _has_record(part.lag) else []
-            is_repeated = len(starts) >= REPEATED and self.now - starts[-REPEATED] <= REPEATED * RESTART_SECONDS
+            starts = (
+                self._starts_at(part) if part.stalled_for(self.now) >= _GRACE_SECONDS and _has_record(part.lag) else []
+            )
+            is_repeated = (
+                len(starts) >= MIN_REPEATS and self.now - starts[-MIN_REPEATS] <= MIN_REPEATS * RESTART_SECONDS
+            )
             if is_repeated and self.now - starts[-1] <= RESTART_SECONDS:
                 counts[part] = len(starts)
         return self._restarts(max(counts.values()), list(counts)) if counts else None
@@ -477,15 +485,15 @@ class TopicCase:
         """Returns the times at which consumers have come and gone without progress in a partition.
 
         Monitoring tools ask for offsets as `assign()` does. They do not fetch, so the leader must have seen it too."""
-        since = self.now - part.still_for(self.now) - _POLL_SECONDS
-        if not self.facts.chooses_partitions:
+        since = self.now - part.stalled_for(self.now) - _POLL_SECONDS
+        if not self.facts.uses_manual_assignment:
             return [stay.ended for stay in self._stays.restarts(since)]
         fetches = 0 if part.lag.unread is None else part.lag.unread.starts
-        return self._stays.outsiders(since) if fetches >= REPEATED else []
+        return self._stays.offset_fetch_times(since) if fetches >= MIN_REPEATS else []
 
     def _stalled(self, parts: Sequence[PartitionProgress]) -> list[PartitionProgress]:
-        still = [part for part in parts if part.is_still(self.now) and _has_record(part.lag)]
-        if not still or not self.is_moving or not (self.members or self.facts.chooses_partitions):
+        stalled = [part for part in parts if part.is_stalled(self.now) and _has_record(part.lag)]
+        if not stalled or not self.is_moving or not (self.members or self.facts.uses_manual_assignment):
             return []
         owners = self._owners()
         third_last_move = max(part.moves[0] for part in self.partitions)
@@ -494,8 +502,8 @@ class TopicCase:
         busy = {getattr(owners.get(part.lag.partition), "id", None) for part in working}
         return [
             part
-            for part in still
-            if third_last_move > self.now - part.still_for(self.now)
+            for part in stalled
+            if third_last_move > self.now - part.stalled_for(self.now)
             and getattr(owners.get(part.lag.partition), "id", None) not in busy
         ]
 
@@ -506,10 +514,10 @@ class TopicCase:
             for member in self.members
             if member.subscribed is not None and self.topic not in member.subscribed
         }
-        if not others or self.now - self._stays.changed_at < _FAR_SECONDS:
+        if not others or self.now - self._stays.changed_at < _GRACE_SECONDS:
             return []
         served = {index for index, owner in self._owners().items() if owner.id not in others}
-        return [part for part in self.behind if part.lag.partition not in served and part.is_still(self.now)]
+        return [part for part in self.behind if part.lag.partition not in served and part.is_stalled(self.now)]
 
     def _misassigned(self, parts: Sequence[PartitionProgress]) -> VerdictCause:
         cause = f"has not assigned {some_names([self._name(part) for part in parts])} to a member that subscribes to "
@@ -518,7 +526,7 @@ class TopicCase:
         return VerdictCause(VerdictKind.STALLED_PARTITION, cause, step, self.command("describe", "--members"))
 
     def _is_starting(self, part: PartitionProgress) -> bool:
-        """Returns True if a member may have got the partition lately, and prepares to read it."""
+        """Returns True if the partition may have a new owner that is still starting."""
         allowed = _RESTORE_SECONDS if self.facts.is_streams else _START_SECONDS
         changed_at = self._stays.changed_at
         return changed_at >= part.moved_at - _POLL_SECONDS and self.now - changed_at < allowed
@@ -555,7 +563,7 @@ class TopicCase:
     # Groups that read
 
     def _is_catching_up(self) -> bool:
-        return self.rates is not None and _CATCHES_UP * self.rates.total_arrived < self.rates.total_read
+        return self.rates is not None and _CATCH_UP_RATIO * self.rates.total_arrived < self.rates.total_read
 
     def _growth(self, stuck: set[int], *, is_slowed: bool) -> list[VerdictCause]:
         """Explains growing lag in the partitions that are not `stuck`. Blames no consumers if the group `is_slowed`."""
@@ -572,14 +580,14 @@ class TopicCase:
             return []
         hottest = max(behind, key=lambda part: rates.arrived.get(part.lag.partition, 0.0))
         arrived, total = rates.arrived.get(hottest.lag.partition, 0.0), self.rates.total_arrived
-        stands_out = (
+        is_hot = (
             not self.facts.is_share and arrived > 0 and arrived * (len(self.partitions) - 1) >= 2 * (total - arrived)
         )
-        if stands_out:
+        if is_hot:
             self.wanted_keys.append((self.topic, hottest.lag.partition))
         if self._progress.growing_since is None or is_slowed:
             return []
-        causes = self._with_skew(hottest, behind, rates, arrived / total) if stands_out else []
+        causes = self._with_skew(hottest, behind, rates, arrived / total) if is_hot else []
         first, *others = causes or [self._too_slow(behind, rates)]
         evidence = (
             f"is lagging on {self.topic}: it consumes {_rate_text(rates.total_read)} records/s, "
@@ -590,8 +598,10 @@ class TopicCase:
     def _with_skew(
         self, hottest: PartitionProgress, behind: Sequence[PartitionProgress], rates: ReadingRates, share: float
     ) -> list[VerdictCause]:
-        """Orders skew and consumer capacity by the lag that each adds. Skew accounts only for the records that a
-        consumer of its own could not read, and the consumers account for the rest."""
+        """Returns skew and consumer capacity as causes, ordered by the lag that each adds.
+
+        Skew accounts only for the records that a dedicated consumer could not read, and capacity for the rest.
+        """
         index = hottest.lag.partition
         owner = self._owners().get(index)
         pace = sum(rates.read.get(owned, 0.0) for owned in (owner.assigned[self.topic] if owner else [index]))
@@ -603,12 +613,14 @@ class TopicCase:
         elif others:
             capacity = self._too_slow(others, rates)
         arrived = rates.arrived[index]
-        if capacity is not None and arrived <= BUSY_PART * pace:
+        if capacity is not None and arrived <= TARGET_UTILIZATION * pace:
             return [capacity]
-        usual = (rates.total_arrived - arrived) / max(len(rates.arrived) - 1, 1)
-        room = max(BUSY_PART * pace - usual, pace / 4)
+        average_rate = (rates.total_arrived - arrived) / max(len(rates.arrived) - 1, 1)
+        spare_rate = max(TARGET_UTILIZATION * pace - average_rate, pace / 4)
         is_only_cause = not others and (self._consumers_wanted or 0) <= len(self.members)
-        skew = self._skew(hottest, share, ceil((arrived - usual) / room) if room else 2, is_only_cause)
+        skew = self._skew(
+            hottest, share, ceil((arrived - average_rate) / spare_rate) if spare_rate else 2, is_only_cause
+        )
         is_skew_larger = arrived - pace >= (rates.total_arrived - rates.total_read) / 2
         return list(filter(None, (skew, capacity) if is_skew_larger else (capacity, skew)))
 
@@ -671,7 +683,7 @@ class TopicCase:
         """Returns `consumers_wanted`, or an estimate until that has been measured."""
         if self._consumers_wanted is not None:
             return self._consumers_wanted
-        arrivals, members = [rate / BUSY_PART for rate in rates.arrived.values()], len(self.members)
+        arrivals, members = [rate / TARGET_UTILIZATION for rate in rates.arrived.values()], len(self.members)
         if not pace:
             return members + 1
         needed = (

@@ -20,7 +20,7 @@ class ClientIndex:
         self._facts[entry.fact.group or entry.fact.client].append(entry)
 
     def add_position(self, position: FetchPosition) -> None:
-        _keep_telling(self._positions[position.client, position.topic], position)
+        _merge_position(self._positions[position.client, position.topic], position)
 
     def counters(self, group: str, clients: Collection[ClientName]) -> list[CountedFact]:
         """Returns a group's counters, omitting unrelated clients that were denied access to it.
@@ -41,15 +41,15 @@ class ClientIndex:
         for topic in topics:
             for client in clients:
                 for position in self._positions.get((client, topic), {}).values():
-                    _keep_telling(positions, position)
+                    _merge_position(positions, position)
         return positions
 
 
-def _keep_telling(positions: dict[tuple[str, int], FetchPosition], position: FetchPosition) -> None:
+def _merge_position(positions: dict[tuple[str, int], FetchPosition], position: FetchPosition) -> None:
     """Keeps the lowest position of live sessions, or else the latest one, because sessions outlive their clients."""
     key = position.topic, position.partition
-    known = positions.setdefault(key, position)
-    if known is not position and _rank(position) < _rank(known):
+    current = positions.setdefault(key, position)
+    if current is not position and _rank(position) < _rank(current):
         positions[key] = position
 
 

@@ -27,10 +27,10 @@ from sprawl.base.contract.fields import with_fields
 from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.groups.coordinator.coordinator import GroupCoordinator, GroupListing
-from sprawl.broker.groups.health.resting import OFFSETS_PER_POLL, RestingGroups, TopicEnds
+from sprawl.broker.groups.health.resting import OFFSETS_PER_POLL, IdleGroupSelector, TopicEnds
 from sprawl.broker.groups.offsets import GroupOffsets
 from sprawl.broker.groups.share.group import ShareGroup
-from sprawl.broker.groups.subscription import SUBSCRIBING
+from sprawl.broker.groups.subscription import SUBSCRIBING_PROTOCOL_TYPES
 from sprawl.broker.internal_topics.common_topic import NodeChannel, TopicDependencies
 from sprawl.broker.partitions.partition import Partition
 from sprawl.cluster.metadata.image import TopicIdPartition
@@ -53,7 +53,7 @@ class NextRead(Struct, frozen=True, gc=False):
     partition: int
     offset: int
     finished: int = 0
-    """Records after `offset` that a share group has finished already."""
+    """Number of records past `offset` that a share group has already finished."""
     begun: bool = True
     """False if the group has committed nothing: it would begin at `offset`."""
     committed_ms: int | None = None
@@ -72,7 +72,7 @@ class LagMeasurement:
     at: float
     """Time of the measurement."""
     members: Sequence[tuple[str, int]]
-    """Group id and number of members."""
+    """Group ID and number of members."""
     reads: Sequence[NextRead]
     """Partitions whose lag is known."""
     ends: Mapping[PartitionKey, int]
@@ -99,14 +99,14 @@ class FinishedRecords:
         """Returns the reads with their offsets past the records that are known to be finished."""
         until = {}
         moved = list(reads)
-        async for place, read in cooperatively(enumerate(reads)):
+        async for position, read in cooperatively(enumerate(reads)):
             if not read.finished:
                 continue
             counted = read.offset + read.finished
             known = counted if counted >= ends[read.key] else self._until.get((read.group, read.key), 0)
             if read.offset < known <= counted:  # above `counted`, an operator has moved the group back
                 until[read.group, read.key] = known
-                moved[place] = with_fields(read, offset=known, finished=counted - known)
+                moved[position] = with_fields(read, offset=known, finished=counted - known)
         self._until = until
         return moved
 
@@ -133,22 +133,22 @@ class ConsumerLag:
         self._now = now
         self._latest: LagMeasurement | None = None
         self._finished = FinishedRecords()
-        self._resting = RestingGroups()
+        self._resting = IdleGroupSelector()
 
     async def measure_changes(self) -> LagMeasurement:
         """Measures lag, skipping idle groups. Only one caller may use it, and must keep the earlier measurements."""
         unused: dict[str, GroupOffsets] = {}
-        async for group in cooperatively(self._coordinator.each_group()[0], _GROUPS_PER_ITERATION):
+        async for group in cooperatively(self._coordinator.iter_groups()[0], _GROUPS_PER_ITERATION):
             with contextlib.suppress(ApiError):  # moved away, or deleted, meanwhile
                 if not group.members and (offsets := await self._coordinator.offsets(group.group_id, stable=False)):
                     unused[group.group_id] = offsets
         if sum(map(len, unused.values())) <= OFFSETS_PER_POLL:
-            self._resting = RestingGroups()
+            self._resting = IdleGroupSelector()
             return await self.measure()
         known = self._cluster.image.topics
         names = {name: None for offsets in unused.values() for name in offsets.topics() if name in known}
         keys = {name: [(name, index) for index in range(len(known[name].partitions))] for name in names}
-        ends = await self.ends(key for of_topic in keys.values() for key in of_topic)
+        ends = await self.ends(key for topic_keys in keys.values() for key in topic_keys)
         topics = {name: TopicEnds(known[name].id, tuple(map(ends.get, keys[name]))) for name in names}
         measured = await self.measure(self._resting.choose(unused, topics, self._now()))
         behind = {read.group async for read in cooperatively(measured.reads) if read.offset != measured.ends[read.key]}
@@ -160,8 +160,8 @@ class ConsumerLag:
         members: list[tuple[str, int]] = []
         share_groups: list[str] = []
         reads: list[NextRead] = []
-        new: list[tuple[str, PartitionKey, int | None]] = []
-        async for group in cooperatively(self._coordinator.each_group()[0], _GROUPS_PER_ITERATION):
+        uncommitted: list[tuple[str, PartitionKey, int | None]] = []
+        async for group in cooperatively(self._coordinator.iter_groups()[0], _GROUPS_PER_ITERATION):
             with contextlib.suppress(ApiError):  # moved away, or deleted, meanwhile
                 members.append((group.group_id, group.members))
                 if group.group_id in resting:
@@ -177,26 +177,26 @@ class ConsumerLag:
                         reads.append(
                             NextRead(group.group_id, topic, partition, commit.offset, 0, True, commit.committed_ms)
                         )
-                new += [
+                uncommitted += [
                     (group.group_id, key, EARLIEST) async for key in cooperatively(self._without_commit(group, offsets))
                 ]
         progress = await asyncio.gather(*map(self._share_progress, share_groups))
         for group_id, states in zip(share_groups, progress, strict=True):
             for key, state in states:
                 if isinstance(state, ApiError):  # the share coordinator did not respond
-                    new.append((group_id, key, None))
+                    uncommitted.append((group_id, key, None))
                 elif state.start_offset >= 0:
                     reads.append(NextRead(group_id, *key, state.start_offset, max(state.finished_records, 0)))
                 else:  # no member has read from the partition yet
-                    new.append((group_id, key, self._begins_at(group_id)))
-        ends = await self.ends(dict.fromkeys([*(read.key for read in reads), *(key for _, key, _ in new)]))
+                    uncommitted.append((group_id, key, self._begins_at(group_id)))
+        ends = await self.ends(dict.fromkeys([*(read.key for read in reads), *(key for _, key, _ in uncommitted)]))
         lagging = [read.key async for read in cooperatively(reads) if read.offset < ends.get(read.key, 0)]
-        from_start = (key for _, key, begins in new if begins == EARLIEST and key in ends)
+        from_start = (key for _, key, reset in uncommitted if reset == EARLIEST and key in ends)
         starts = await self._offsets(dict.fromkeys([*lagging, *from_start]), EARLIEST)
-        places: Mapping[int | None, Mapping[PartitionKey, int]] = {EARLIEST: starts, LATEST: ends}
+        offsets_by_reset: Mapping[int | None, Mapping[PartitionKey, int]] = {EARLIEST: starts, LATEST: ends}
         unknown: defaultdict[str, set[PartitionKey]] = defaultdict(set)
-        async for group_id, (topic, partition), begins in cooperatively(new):
-            offset = places.get(begins, {}).get((topic, partition))
+        async for group_id, (topic, partition), reset in cooperatively(uncommitted):
+            offset = offsets_by_reset.get(reset, {}).get((topic, partition))
             if offset is None:
                 unknown[group_id].add((topic, partition))
             else:
@@ -240,7 +240,7 @@ class ConsumerLag:
         if group.members:
             topics: Iterable[str] = sorted(self._coordinator.subscribed_topics(group.group_id))
         else:
-            topics = offsets.topics() if group.protocol_type in SUBSCRIBING else ()
+            topics = offsets.topics() if group.protocol_type in SUBSCRIBING_PROTOCOL_TYPES else ()
         for name in topics:
             topic = self._cluster.image.topics.get(name)
             if topic is not None and len(offsets.partitions(name)) < len(topic.partitions):
@@ -251,18 +251,18 @@ class ConsumerLag:
                 )
 
     async def lags(self, age: float) -> dict[tuple[UUID, int], int]:
-        """Returns the largest lag of any group that has begun, by topic id and partition.
+        """Returns the largest lag of any group that has begun, by topic ID and partition.
 
         Reuses a measurement younger than `age` seconds. Leaves out idle groups.
         """
         latest = self._latest
         if latest is None or self._now() - latest.at >= age:
-            latest = await self.measure(self._resting.quiet)
+            latest = await self.measure(self._resting.idle)
         topics = self._cluster.image.topics
         lags: dict[tuple[UUID, int], int] = {}
         async for read in cooperatively(latest.reads):
             topic = topics.get(read.topic)
-            if topic is not None and read.begun and read.group not in self._resting.quiet:
+            if topic is not None and read.begun and read.group not in self._resting.idle:
                 key = topic.id, read.partition
                 lags[key] = max(lags.get(key, 0), read.lag(latest.ends[read.key], latest.starts.get(read.key, 0)))
         return lags
@@ -278,7 +278,7 @@ class ConsumerLag:
     async def _offsets(self, keys: Iterable[PartitionKey], at: int, *, stable: bool = False) -> dict[PartitionKey, int]:
         """Returns log start or end offsets. Omits partitions whose leader did not respond."""
         offsets: dict[PartitionKey, int] = {}
-        elsewhere: dict[PartitionKey, Leader] = {}
+        remote: dict[PartitionKey, Leader] = {}
         topics = self._cluster.image.topics
         async for topic, index in cooperatively(keys):
             partition = self._find(topic, index)
@@ -287,10 +287,12 @@ class ConsumerLag:
                 end = partition.last_stable_offset if stable else partition.high_watermark
                 offsets[(topic, index)] = partition.log.log_start_offset if at == EARLIEST else end
             elif known is not None and 0 <= index < len(known.partitions):
-                elsewhere[topic, index] = Leader(known.partitions[index].leader)
-        answers = await offsets_of(self._cluster, elsewhere, at, committed=stable, unless=(ApiError, ClientError))
+                remote[topic, index] = Leader(known.partitions[index].leader)
+        answers = await offsets_of(self._cluster, remote, at, committed=stable, unless=(ApiError, ClientError))
         offsets.update(
-            (place, answer.offset) for place, answer in answers.items() if not answer.error_code and answer.offset >= 0
+            (position, answer.offset)
+            for position, answer in answers.items()
+            if not answer.error_code and answer.offset >= 0
         )
         return offsets
 

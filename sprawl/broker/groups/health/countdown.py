@@ -49,19 +49,19 @@ def retention_facts(
     closes_ms: int,
     wait: RetentionHold | None = None,
 ) -> RetentionFacts | None:
-    """Returns None if retention never deletes the record at `offset`.
+    """Collects the inputs of a retention countdown, or returns None if the record at `offset` is never deleted.
 
     `segments` are those of the cloud tier and the disk, from the offset `start` on. The last one is the active one,
     which closes at `closes_ms`."""
-    place = next((place for place, segment in enumerate(segments) if segment.next_offset > offset), None)
-    if place is None or not config.deletes or (config.retention_ms < 0 and config.retention_bytes < 0):
+    index = next((index for index, segment in enumerate(segments) if segment.next_offset > offset), None)
+    if index is None or not config.deletes or (config.retention_ms < 0 and config.retention_bytes < 0):
         return None
-    segment, is_active = segments[place], place == len(segments) - 1
+    segment, is_active = segments[index], index == len(segments) - 1
     newest_from = segments[-3].next_offset if len(segments) > 2 else start
     return RetentionFacts(
         segment_end=segment.next_offset,
         newest_ms=segment.newest_ms,
-        later_bytes=sum(later.size for later in segments[place + 1 :]),
+        later_bytes=sum(later.size for later in segments[index + 1 :]),
         segment_bytes=segment.size,
         record_bytes=sum(newest.size for newest in segments[-2:]) / max(segments[-1].next_offset - newest_from, 1),
         retention_ms=config.retention_ms,
@@ -73,11 +73,11 @@ def retention_facts(
     )
 
 
-def of_later_record(facts: RetentionFacts, offset: int, arrived_ms: int, end: int) -> RetentionFacts:
-    """Estimates the facts of a record past the one that the leader was asked about, as if it ended its segment."""
+def estimate_for_later_offset(facts: RetentionFacts, offset: int, arrived_ms: int, candidate: int) -> RetentionFacts:
+    """Estimates the retention facts of a later offset than the queried one, assuming that it ends its segment."""
     if offset < facts.segment_end or facts.closes_ms is not None:
         return facts
-    later_bytes = int((end - offset) * facts.record_bytes)
+    later_bytes = int((candidate - offset) * facts.record_bytes)
     return replace(facts, segment_end=offset + 1, newest_ms=arrived_ms, later_bytes=later_bytes, segment_bytes=0)
 
 
@@ -100,15 +100,21 @@ def _countdown(facts: RetentionFacts, now_ms: int, arrivals: ExpectedArrivals, g
     if facts.closes_ms is not None and any(arrivals.rates):
         closing = max(min((facts.closes_ms - now_ms) / 1000, until_arrived(facts.room_bytes)), 0.0)
     in_segment = min(arrivals.records_in(closing) * facts.record_bytes, facts.room_bytes)
-    ends = []
+    candidates = []
     if facts.retention_ms >= 0:
         span = facts.retention_ms / 1000
-        ends.append(Countdown(max(newest + span, 0.0), notice_for(span), "retention.ms"))
+        candidates.append(Countdown(max(newest + span, 0.0), notice_for(span), "retention.ms"))
     if facts.retention_bytes >= 0:
         seconds = max(closing, until_arrived(in_segment + facts.retention_bytes - facts.later_bytes))
-        ends.append(Countdown(seconds, notice_for(until_arrived(facts.retention_bytes)), "retention.bytes"))
+        candidates.append(Countdown(seconds, notice_for(until_arrived(facts.retention_bytes)), "retention.bytes"))
     if group in facts.waits_for and facts.wait_bytes is not None:
         seconds = until_arrived(facts.wait_bytes - facts.later_bytes - facts.segment_bytes)
-        if any(seconds > end.seconds for end in ends):
-            ends = [Countdown(seconds, notice_for(until_arrived(facts.wait_bytes)), "sprawl.retention.wait.bytes")]
-    return min((end for end in ends if end.seconds < inf), key=lambda end: end.seconds, default=None)
+        if any(seconds > candidate.seconds for candidate in candidates):
+            candidates = [
+                Countdown(seconds, notice_for(until_arrived(facts.wait_bytes)), "sprawl.retention.wait.bytes")
+            ]
+    return min(
+        (candidate for candidate in candidates if candidate.seconds < inf),
+        key=lambda candidate: candidate.seconds,
+        default=None,
+    )

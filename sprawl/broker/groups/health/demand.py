@@ -18,37 +18,37 @@ from sprawl.base.contract.fields import with_fields
 from sprawl.base.contract.verdicts import Verdict, VerdictKind
 from sprawl.broker.groups.health.causes import TopicCase
 from sprawl.broker.groups.health.facts import BEHIND_SECONDS, GroupFacts
-from sprawl.broker.groups.health.progress import BUSY_PART, PartitionProgress, members_for
+from sprawl.broker.groups.health.progress import TARGET_UTILIZATION, PartitionProgress, members_for
 from sprawl.broker.groups.history import MemberPace
 
 _STEP_SECONDS: Final = 55.0
 _CATCH_UP_SECONDS: Final = 300.0
-_UNSURE_SECONDS: Final = 180.0
+_FAILOVER_HOLD_SECONDS: Final = 180.0
 """How long after a failover the estimate cannot decrease, because ages, members and arrivals may be missing."""
-_DOUBLES_MS: Final = 4 * 86_400_000
+_PACE_DOUBLING_MS: Final = 4 * 86_400_000
 """Age at which a measured rate counts double. Otherwise one slow hour would keep a group oversized, so that it is never
 busy again."""
-_RENEWED_MS: Final = 3_600_000
-_SAME_PACE: Final = 0.1
-_SAME_AGE_SECONDS: Final = 15.0
-_SLOW_MEMBER: Final = 0.8
+_PACE_REFRESH_MS: Final = 3_600_000
+_PACE_TOLERANCE: Final = 0.1
+_AGE_TOLERANCE_SECONDS: Final = 15.0
+_SLOW_MEMBER_RATIO: Final = 0.8
 _MIN_GAIN: Final = 0.25
 """Part of the expected gain that added members must bring."""
 _MAX_SHARE_MEMBERS: Final = 200
 """The default of `group.share.max.size`."""
-_CAUSES_OF_PACE: Final = frozenset({VerdictKind.TOO_FEW_CONSUMERS, VerdictKind.TOO_SLOW, VerdictKind.SLOW_MEMBER})
+_CAPACITY_CAUSES: Final = frozenset({VerdictKind.TOO_FEW_CONSUMERS, VerdictKind.TOO_SLOW, VerdictKind.SLOW_MEMBER})
 """The only causes that more consumers can fix. A member also counts as slow if it has one extra partition."""
 _SKEW: Final = frozenset({VerdictKind.HOT_KEY, VerdictKind.HOT_PARTITION})
 
 
 @dataclass(frozen=True, slots=True)
-class _ReaderMark:
+class _CommitSample:
     """The latest commit of a member, or of a whole share group."""
 
     at: float
     done: Mapping[PartitionProgress, int]
     age: float
-    """Age of the records that it left unread. Stays until it has changed clearly, so that a slow drift adds up."""
+    """Age of the unread records. It is updated only after a significant change, so that slow drift accumulates."""
 
 
 class _Throughput(NamedTuple):
@@ -61,19 +61,19 @@ class ConsumerDemand:
         """Resumes from the previous coordinator's `pace` and `wanted`, if any."""
         self.pace = pace
         self.wanted = wanted
-        """None until a member has been busy."""
+        """The number of consumers needed, or None until a member has been busy."""
         self._has_taken_over = pace is not None
-        self._unsure_until = -inf
+        self._hold_until = -inf
         self._observed_at = -inf
         self._ends: dict[PartitionProgress, int] = {}
-        self._marks: dict[str, _ReaderMark] = {}
+        self._samples: dict[str, _CommitSample] = {}
         self._before_growth: _Throughput | None = None
         """Throughput in the present backlog, before the latest members joined."""
 
     def observe(self, facts: GroupFacts, cases: Sequence[TopicCase], verdicts: Sequence[Verdict]) -> None:
         if self._has_taken_over or any(facts.unanswered.values()):
             self._has_taken_over = False
-            self._unsure_until = facts.now + _UNSURE_SECONDS
+            self._hold_until = facts.now + _FAILOVER_HOLD_SECONDS
         seconds = facts.now - self._observed_at
         if seconds < _STEP_SECONDS or (self.pace is None and not any(case.behind for case in cases)):
             return
@@ -84,12 +84,12 @@ class ConsumerDemand:
         ends_before = self._ends
         self._ends = {part: part.lag.end for case in cases for part in case.partitions}
         self._observed_at = facts.now
-        is_hindered = any(_is_hindered(verdict) for verdict in verdicts if verdict.topic in facts.subscribed)
-        if facts.pause or is_hindered or any(facts.unanswered.values()) or not self._ends:
-            self._marks = {}
+        has_other_cause = any(_has_other_cause(verdict) for verdict in verdicts if verdict.topic in facts.subscribed)
+        if facts.pause or has_other_cause or any(facts.unanswered.values()) or not self._ends:
+            self._samples = {}
             return
         if seconds > 2 * _STEP_SECONDS:
-            self._marks, ends_before = {}, {}
+            self._samples, ends_before = {}, {}
         waiting = {
             part for case in cases for part in case.behind if _left_old_records(part) or not part.is_moving(facts.now)
         }
@@ -99,26 +99,26 @@ class ConsumerDemand:
         if self.pace is None or ends_before.keys() != self._ends.keys():
             return
         rates = [
-            (end - ends_before[part]) / seconds / BUSY_PART
+            (end - ends_before[part]) / seconds / TARGET_UTILIZATION
             + (part.lag.records / _CATCH_UP_SECONDS if part in waiting else 0.0)
             for part, end in self._ends.items()
         ]
-        pace = self.pace.rate * (1 + max(facts.wall_ms - self.pace.measured_ms, 0) / _DOUBLES_MS)
+        pace = self.pace.rate * (1 + max(facts.wall_ms - self.pace.measured_ms, 0) / _PACE_DOUBLING_MS)
         maximum = _MAX_SHARE_MEMBERS if facts.is_share else max(len(case.partitions) for case in cases)
         wanted = ceil(sum(rates) / pace) if facts.is_share else members_for(rates, pace, maximum)
-        present = self.wanted or len(facts.members)
+        current = self.wanted or len(facts.members)
         if not may_rise:
-            wanted = present
+            wanted = current
         elif waiting:
-            wanted = max(wanted, min(present, len(facts.members)))
+            wanted = max(wanted, min(current, len(facts.members)))
         wanted = max(min(wanted, maximum), 1)
-        if facts.now >= self._unsure_until or (self.wanted is not None and wanted > self.wanted):
+        if facts.now >= self._hold_until or (self.wanted is not None and wanted > self.wanted):
             self.wanted = wanted
 
     def added_to(self, verdict: Verdict, facts: GroupFacts) -> Verdict:
         """Returns the verdict with the numbers of present and wanted consumers."""
         members, cause = len(facts.members), verdict.cause
-        is_relevant = verdict.topic in facts.subscribed and not _is_hindered(verdict)
+        is_relevant = verdict.topic in facts.subscribed and not _has_other_cause(verdict)
         if self.wanted is not None and self.pace is not None and is_relevant:
             cause += f". Consumers needed: {self.wanted} (the group has {members}; "
             cause += f"a busy consumer reads {self.pace.rate:,.10g} records/s)"
@@ -126,70 +126,74 @@ class ConsumerDemand:
 
     def _measure(self, facts: GroupFacts, cases: Sequence[TopicCase]) -> bool:
         """Updates the pace. Returns True if members are busy, and more of them would read more."""
-        marks_before, self._marks = self._marks, dict(_reader_marks(facts, cases))
+        previous_samples, self._samples = self._samples, dict(_commit_samples(facts, cases))
         busy: list[float] = []
         others: list[float] = []
-        for reader, mark in self._marks.items():
-            before = marks_before.get(reader)
-            if before is not None and before.done.keys() == mark.done.keys() and mark.at > before.at:
-                rate = (sum(mark.done.values()) - sum(before.done.values())) / (mark.at - before.at)
-                is_behind = min(before.age, mark.age) >= BEHIND_SECONDS
-                is_steady = abs(mark.age - before.age) < _SAME_AGE_SECONDS
+        for reader, sample in self._samples.items():
+            before = previous_samples.get(reader)
+            if before is not None and before.done.keys() == sample.done.keys() and sample.at > before.at:
+                rate = (sum(sample.done.values()) - sum(before.done.values())) / (sample.at - before.at)
+                is_behind = min(before.age, sample.age) >= BEHIND_SECONDS
+                is_steady = abs(sample.age - before.age) < _AGE_TOLERANCE_SECONDS
                 if is_behind and is_steady:
-                    self._marks[reader] = replace(mark, age=before.age)
+                    self._samples[reader] = replace(sample, age=before.age)
                 (busy if is_behind and not is_steady and rate > 0 else others).append(rate)
-        if not busy or median(busy) < _SLOW_MEMBER * max(others, default=0.0):
+        if not busy or median(busy) < _SLOW_MEMBER_RATIO * max(others, default=0.0):
             return False
-        members = len(facts.members) if facts.is_share else len(self._marks)
+        members = len(facts.members) if facts.is_share else len(self._samples)
         pace = median(busy) / members if facts.is_share else median(busy)
         # A single acquired record gives a share group a high lag age, but does not make it busy.
         if facts.is_share and sum(part.lag.records for part in self._ends) < members * max(
             pace * BEHIND_SECONDS / 2, 2
         ):
             return False
-        if not self._has_gained(_Throughput(members, members * pace)):
+        if not self._scaling_has_helped(_Throughput(members, members * pace)):
             return False
-        known = self.pace  # each change is written to the group's history
-        if known is None or abs(pace / known.rate - 1) > _SAME_PACE or facts.wall_ms - known.measured_ms > _RENEWED_MS:
+        stored = self.pace  # each change is written to the group's history
+        if (
+            stored is None
+            or abs(pace / stored.rate - 1) > _PACE_TOLERANCE
+            or facts.wall_ms - stored.measured_ms > _PACE_REFRESH_MS
+        ):
             self.pace = MemberPace(float(f"{pace:.2g}"), facts.wall_ms)
         return True
 
-    def _has_gained(self, present: _Throughput) -> bool:
+    def _scaling_has_helped(self, current: _Throughput) -> bool:
         """Returns False if added members have only slowed the others, as when all wait for one database."""
         before = self._before_growth
-        if before is not None and present.members > before.members:
-            expected_gain = before.rate * (present.members / before.members - 1)
-            if present.rate - before.rate < _MIN_GAIN * expected_gain:
+        if before is not None and current.members > before.members:
+            expected_gain = before.rate * (current.members / before.members - 1)
+            if current.rate - before.rate < _MIN_GAIN * expected_gain:
                 return False
-        self._before_growth = present
+        self._before_growth = current
         return True
 
 
-def _is_hindered(verdict: Verdict) -> bool:
+def _has_other_cause(verdict: Verdict) -> bool:
     """Returns whether the lag has a cause that more consumers cannot fix.
 
     Skew is ignored if capacity is also a cause, because more consumers still relieve the other partitions.
     """
     kinds = {cause.kind for cause in verdict.causes}
-    return bool(kinds - _CAUSES_OF_PACE - (_SKEW if kinds & _CAUSES_OF_PACE else frozenset()))
+    return bool(kinds - _CAPACITY_CAUSES - (_SKEW if kinds & _CAPACITY_CAUSES else frozenset()))
 
 
 def _left_old_records(part: PartitionProgress) -> bool:
     return part.age_at_move >= BEHIND_SECONDS
 
 
-def _reader_marks(facts: GroupFacts, cases: Sequence[TopicCase]) -> Iterator[tuple[str, _ReaderMark]]:
+def _commit_samples(facts: GroupFacts, cases: Sequence[TopicCase]) -> Iterator[tuple[str, _CommitSample]]:
     parts = {(case.topic, part.lag.partition): part for case in cases for part in case.partitions}
     if facts.is_share:
-        yield f"{len(facts.members)} members", _mark(list(parts.values()))
+        yield f"{len(facts.members)} members", _sample(list(parts.values()))
         return
     for member in facts.members:
         keys = [(topic, index) for topic, indexes in member.assigned.items() for index in indexes]
         if owned := [parts[key] for key in keys if key in parts]:
-            yield member.id, _mark(owned)
+            yield member.id, _sample(owned)
 
 
-def _mark(parts: Sequence[PartitionProgress]) -> _ReaderMark:
+def _sample(parts: Sequence[PartitionProgress]) -> _CommitSample:
     at = max(part.moved_at for part in parts)
     age = max(part.age_at_move for part in parts if part.moved_at == at)
-    return _ReaderMark(at, {part: part.lag.next_offset for part in parts}, age)
+    return _CommitSample(at, {part: part.lag.next_offset for part in parts}, age)

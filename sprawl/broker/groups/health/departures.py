@@ -19,7 +19,7 @@ _FINAL_COMMIT_MS: Final = 500
 """A commit this shortly before the leave is part of the close. Records past it were only fetched ahead."""
 _KEPT_UP_MS: Final = 150_000
 _CONNECT_TASK: Final = "connector-consumer-"
-"""Start of the client id of a sink task. A task is always a service, and commits even when it fails."""
+"""Start of the client ID of a sink task. A task is always a service, and commits even when it fails."""
 _CONSOLE_TOOL: Final = re.compile(r"(consumer-)?(console|perf)-(share-)?consumer\b|(kcat|kafkacat|sprawl-admin)$")
 _GENERATED: Final = re.compile(r"(?<![0-9a-z])[0-9a-f]{8,}(?![0-9a-z])", re.IGNORECASE)
 
@@ -30,7 +30,7 @@ def is_console_tool(group: str, history: TopicHistory) -> bool:
 
 
 def has_generated_id(group: str) -> bool:
-    """Returns True for an id with a UUID, a random number or a timestamp. Its application returns under another id."""
+    """Returns True for an ID with a UUID, a random number or a timestamp. Its application returns under another ID."""
     return not group.startswith("connect-") and _GENERATED.search(group) is not None
 
 

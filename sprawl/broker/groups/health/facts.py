@@ -17,9 +17,9 @@ from sprawl.broker.groups.health.arrivals import ExpectedArrivals
 from sprawl.broker.groups.offsets import TopicNamePartition
 
 BEHIND_SECONDS: Final = 30.0
-"""Age of the next record from which a group is behind. Below it, no leader is asked about the group."""
+"""Lag age at which a group counts as lagging. Below it, the partition leaders are not queried."""
 NEAR_OFFSETS: Final = 100
-"""Offsets of markers and aborted records that may lie between a commit and the open transaction that holds it up."""
+"""Maximum distance between a commit and the open transaction that blocks it, for markers and aborted records."""
 
 
 class PartitionLag(Struct, frozen=True, gc=False):
@@ -42,7 +42,7 @@ class PartitionLag(Struct, frozen=True, gc=False):
     unread: UnreadFacts | None = None
     """None if the leader was not asked, or has not answered."""
     arrivals: ExpectedArrivals | None = None
-    """Known only with `unread`."""
+    """The predicted produce rate. Set only together with `unread`."""
     is_fetched: bool = False
     """True if `committed` is the fetch position of a group that does not commit."""
 
@@ -61,9 +61,9 @@ class MemberFacts:
     is_silent: bool = False
     """True if the member sends no heartbeats, as a static member while it restarts."""
     assigned: Mapping[str, Sequence[int]] = field(default_factory=dict)
-    """Known only while the group is behind."""
+    """The member's partitions by topic. Set only while the group is lagging."""
     subscribed: frozenset[str] | None = None
-    """Known with `assigned`, and only in classic groups, whose clients compute the assignment."""
+    """The member's topics. Set together with `assigned`, but only in classic groups, whose clients assign."""
 
     def __str__(self) -> str:
         return f"member {self.id} (client {self.client} on {self.host.lstrip('/')})"
@@ -142,10 +142,10 @@ class GroupFacts:
     """Events since the last poll."""
     is_share: bool = False
     is_streams: bool = False
-    chooses_partitions: bool = False
+    uses_manual_assignment: bool = False
     """True for consumers that call `assign()`. They commit, but are not members."""
     limit_seconds: float | None = 900.0
-    """The longest delay that the settings allow; None: any."""
+    """The maximum delay that the settings allow, or None if there is no limit."""
     has_own_limit: bool = False
     committers: Sequence[ClientName] = ()
     """Consumers that have committed since the last poll without being members."""

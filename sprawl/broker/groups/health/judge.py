@@ -15,7 +15,7 @@ from typing import Final
 from sprawl.base.contract.client_facts import ClientName
 from sprawl.base.contract.fields import with_fields
 from sprawl.base.contract.verdicts import GroupMemberChange, MarkerRange, MemberChangeKind, Verdict
-from sprawl.broker.groups.health.causes import REPEATED, RESTART_SECONDS, TopicCase
+from sprawl.broker.groups.health.causes import MIN_REPEATS, RESTART_SECONDS, TopicCase
 from sprawl.broker.groups.health.demand import ConsumerDemand
 from sprawl.broker.groups.health.departures import failed_at
 from sprawl.broker.groups.health.facts import (
@@ -38,7 +38,7 @@ _MAX_CLIENTS: Final = 128
 _MAX_TOPICS: Final = 500
 """Limits of the stored history."""
 _TWO_POLLS_SECONDS: Final = 20.0
-_STILL_SECONDS: Final = 5.0
+_MIN_HANG_SECONDS: Final = 5.0
 
 
 @dataclass(slots=True)
@@ -47,7 +47,7 @@ class Judgement:
     losses: list[UnreadLoss] = field(default_factory=list)
     """Losses that were not reported before."""
     wanted_keys: list[tuple[str, int]] = field(default_factory=list)
-    """Partitions that stand out. The next poll should have a sample of their keys."""
+    """Hot partitions, whose keys the next poll should sample."""
 
 
 @dataclass(slots=True)
@@ -132,10 +132,10 @@ class GroupJudge:
         if not facts.events and not facts.committers and facts.now > self._began_at:
             return
         members = [*(event.member for event in facts.events if isinstance(event, MemberJoined)), *facts.members]
-        present = dict.fromkeys([*facts.committers, *(ClientName.of(member.client, member.host) for member in members)])
-        if not present.keys() <= self.clients.keys():
-            earlier = [] if members else [client for client in self.clients if client not in present]
-            self.clients = dict.fromkeys(earlier[-_MAX_CLIENTS:]) | present
+        current = dict.fromkeys([*facts.committers, *(ClientName.of(member.client, member.host) for member in members)])
+        if not current.keys() <= self.clients.keys():
+            earlier = [] if members else [client for client in self.clients if client not in current]
+            self.clients = dict.fromkeys(earlier[-_MAX_CLIENTS:]) | current
 
     def _memory_of(self, topic: str, facts: GroupFacts) -> _TopicMemory:
         memory = self._topics.get(topic)
@@ -149,14 +149,14 @@ class GroupJudge:
         is_settling = facts.now - self._began_at < SETTLING_SECONDS
         lags = facts.partitions.get(topic, ())
         if not memory.symptom.history.commits:
-            lags = self._by_positions(topic, memory, facts)
+            lags = self._lags_by_position(topic, memory, facts)
             if is_settling and memory.symptom.history.fetches_ahead:  # its commits would look like a delay, or a loss
                 known = [lag for lag in lags if lag.is_fetched or (lag.seconds or 0.0) < BEHIND_SECONDS]
                 unknown = facts.unanswered.get(topic, 0) + len(lags) - len(known)
                 facts = replace(facts, partitions={topic: known}, unanswered={topic: unknown})
                 lags = known
         memory.progress.observe(lags, facts.now)
-        if facts.chooses_partitions:
+        if facts.uses_manual_assignment:
             self._record_run_without_members(memory, facts)
         else:
             self._record_run(topic, memory, facts)
@@ -167,32 +167,32 @@ class GroupJudge:
         memory.symptom.observe_age(case.age, facts, is_certain=not lacks_ages and not facts.unanswered.get(topic))
         return case
 
-    def _by_positions(self, topic: str, memory: _TopicMemory, facts: GroupFacts) -> Sequence[PartitionLag]:
+    def _lags_by_position(self, topic: str, memory: _TopicMemory, facts: GroupFacts) -> Sequence[PartitionLag]:
         """Returns the lags of a group that is not known to commit."""
         positions, symptom, lags = memory.positions, memory.symptom, facts.partitions.get(topic, ())
         positions.observe(lags, facts)
         if positions.commits_promptly:
             symptom.history = with_fields(symptom.history, commits=True, fetches_ahead=False)
             return lags
-        if self._fails(topic, facts, positions.committed_at):
+        if self._consumers_are_failing(topic, facts, positions.committed_at):
             return [positions.without_fetches(lag, facts) for lag in lags]
         lags = [positions.by_fetches(lag, facts) for lag in lags]
         if positions.fetches_ahead and not symptom.history.fetches_ahead:
             symptom.history = with_fields(symptom.history, fetches_ahead=True)
         return lags
 
-    def _fails(self, topic: str, facts: GroupFacts, committed_at: float) -> bool:
+    def _consumers_are_failing(self, topic: str, facts: GroupFacts, committed_at: float) -> bool:
         """Returns True if the consumers lack commits because they fail. Tools that never commit close cleanly."""
-        if facts.counters and any(KnownCauses(self._group, topic, facts, SETTLING_SECONDS).refusals()):
+        if facts.counters and any(KnownCauses(self._group, topic, facts, SETTLING_SECONDS).rejections()):
             return True
         latest = self.stays.latest
         if latest is None or facts.now - latest.ended > RESTART_SECONDS:
             return False
-        since = max(committed_at - _TWO_POLLS_SECONDS, facts.now - REPEATED * RESTART_SECONDS)
+        since = max(committed_at - _TWO_POLLS_SECONDS, facts.now - MIN_REPEATS * RESTART_SECONDS)
         has_commit = any(lag.committed is not None for lag in facts.partitions.get(topic, ()))
         failures = [stay for stay in self.stays.restarts(since) if has_commit or not stay.has_left]
         failures += [stay for stay in self.stays.slow(facts.now) if stay.is_proven_slow and stay.ended >= since]
-        return len(failures) + len(self.stays.lost_sessions(since)) >= REPEATED
+        return len(failures) + len(self.stays.lost_sessions(since)) >= MIN_REPEATS
 
     def _record_run(self, topic: str, memory: _TopicMemory, facts: GroupFacts) -> None:
         symptom = memory.symptom
@@ -214,7 +214,7 @@ class GroupJudge:
         if stay is None or (facts.members and stay.ended < self._polled_at - SETTLING_SECONDS):
             return GroupMemberChange(MemberChangeKind.UNKNOWN, facts.wall_ms)
         if stay.has_left and 0 < 0.9 * stay.member.poll_seconds <= stay.ended - stay.began:
-            stay.blames_poll |= _has_hung(memory, stay.member.poll_seconds, facts.now)
+            stay.exceeded_poll_interval |= _has_hung(memory, stay.member.poll_seconds, facts.now)
         return stay.departure(facts.now, facts.wall_ms)
 
     def _record_run_without_members(self, memory: _TopicMemory, facts: GroupFacts) -> None:
@@ -235,11 +235,11 @@ class GroupJudge:
 def _has_hung(memory: _TopicMemory, poll_seconds: float, now: float) -> bool:
     """Returns True if a member seems to have left by `max.poll.interval.ms`. librdkafka does not report this reason,
     and keeps fetching until it leaves."""
-    minimum = max(poll_seconds - _TWO_POLLS_SECONDS, _STILL_SECONDS)
+    minimum = max(poll_seconds - _TWO_POLLS_SECONDS, _MIN_HANG_SECONDS)
     parts = memory.progress.partitions.values()
     if any(part.lag.is_fetched for part in parts):
         return minimum <= now - memory.positions.committed_at <= poll_seconds + _TWO_POLLS_SECONDS
-    return min((part.still_for(now) for part in parts if part.lag.records), default=0.0) >= minimum
+    return min((part.stalled_for(now) for part in parts if part.lag.records), default=0.0) >= minimum
 
 
 def _markers(lags: Iterable[PartitionLag]) -> Iterator[MarkerRange]:

@@ -21,7 +21,7 @@ from sprawl.base.runtime.durations import duration_text
 from sprawl.broker.groups.health.causes import TopicCase
 from sprawl.broker.groups.health.countdown import OFFSETS_EXPIRY, TOMBSTONES_EXPIRY, Countdown, countdowns, notice_for
 from sprawl.broker.groups.health.facts import BEHIND_SECONDS, LossReason, UnreadLoss
-from sprawl.broker.groups.health.progress import STILL_SECONDS, PartitionProgress
+from sprawl.broker.groups.health.progress import STALL_SECONDS, PartitionProgress
 from sprawl.broker.groups.offsets import TopicNamePartition
 
 _DAY: Final = 86_400.0
@@ -32,14 +32,14 @@ _SKIPPED_SECONDS: Final = 1800.0
 """How long a loss remains the verdict after the group has moved past it."""
 _REPORT_SECONDS: Final = 600.0
 """Minimum time between two reports of deleted records, because retention deletes more with each segment."""
-_THREATS: Final = {OFFSETS_EXPIRY: "deletes its offset in", TOMBSTONES_EXPIRY: "removes unread tombstones of"}
+_LOSS_PHRASES: Final = {OFFSETS_EXPIRY: "deletes its offset in", TOMBSTONES_EXPIRY: "removes unread tombstones of"}
 
 
 @dataclass(slots=True)
 class LossMemory:
     """The losses of one group and topic that were reported."""
 
-    passed: dict[int, tuple[float, UnreadLoss]] = field(default_factory=dict)
+    skipped: dict[int, tuple[float, UnreadLoss]] = field(default_factory=dict)
     """Time and offsets of the latest loss that a consumer does not notice, by partition."""
     rewound_at: dict[int, float] = field(default_factory=dict)
     reported_at: float = -inf
@@ -57,39 +57,41 @@ class LossCase:
         """Losses that were not reported before."""
         self._now = case.now
 
-    def verdict(self, behind: Verdict) -> Verdict:
+    def verdict(self, lag_verdict: Verdict) -> Verdict:
         case = self._case
         self._observe_skips()
         deleted = [part for part in case.partitions if part.deleted]
-        if not (deleted or case.behind or self._memory.passed):
-            return behind
+        if not (deleted or case.behind or self._memory.skipped):
+            return lag_verdict
         if (deleted or case.behind) and self._is_abandoned(deleted):
             cause = f"has not read {case.topic} for {duration_text(case.idle_seconds())}, and seems abandoned"
             step = "if the group no longer needs the topic, delete the group's offsets for that topic"
-            return case.says(VerdictKind.IDLE, Level.OK, cause, step, case.command("delete", "--topic", case.topic))
+            return case.build_verdict(
+                VerdictKind.IDLE, Level.OK, cause, step, case.command("delete", "--topic", case.topic)
+            )
         self._mark_tombstones()
-        loss = self._lost(deleted) or self._passed() or self._foreseen(behind)
+        loss = self._deleted_loss(deleted) or self._skipped_loss() or self._predicted_loss(lag_verdict)
         if loss is None:
-            return behind
-        if loss.kind is behind.kind or behind.step is None or behind.level is Level.OK:
+            return lag_verdict
+        if loss.kind is lag_verdict.kind or lag_verdict.step is None or lag_verdict.level is Level.OK:
             return loss
         return with_fields(
-            behind,
+            lag_verdict,
             kind=loss.kind,
-            level=min(loss.level, behind.level, key=lambda level: level.rank),
-            cause=f"{loss.cause}. It {behind.cause}",
-            step=_joined_steps(loss, behind),
-            command=loss.command or behind.command,
+            level=min(loss.level, lag_verdict.level, key=lambda level: level.rank),
+            cause=f"{loss.cause}. It {lag_verdict.cause}",
+            step=_joined_steps(loss, lag_verdict),
+            command=loss.command or lag_verdict.command,
             cures=loss.cures,
             loses_in_seconds=loss.loses_in_seconds,
         )
 
-    def _says(self, kind: VerdictKind, cause: str, step: str, *cures: Cure) -> Verdict:
+    def _build_verdict(self, kind: VerdictKind, cause: str, step: str, *cures: Cure) -> Verdict:
         """Builds a warning; or advice, if the group is not expected to read the records."""
         case = self._case
-        is_unconcerned = case.is_retired or (case.facts.has_own_limit and case.facts.limit_seconds is None)
-        verdict = case.says(
-            kind, Level.ADVICE if is_unconcerned and not self._is_awaited else Level.WARNING, cause, step
+        is_exempt = case.is_retired or (case.facts.has_own_limit and case.facts.limit_seconds is None)
+        verdict = case.build_verdict(
+            kind, Level.ADVICE if is_exempt and not self._is_awaited else Level.WARNING, cause, step
         )
         if not cures:
             return verdict
@@ -98,7 +100,7 @@ class LossCase:
             command += " --yes"
         return with_fields(verdict, command=command, cures=(*cures, *verdict.cures))
 
-    def _keeping(self, part: PartitionProgress) -> tuple[Cure, ...]:
+    def _keep_fixes(self, part: PartitionProgress) -> tuple[Cure, ...]:
         """Returns the fix `keep`, unless the topic waits for the group already, or cannot."""
         case = self._case
         has_no_effect = self._is_awaited or "," in case.group or case.facts.is_share or part.lag.is_fetched
@@ -138,7 +140,7 @@ class LossCase:
                 continue
             if done < part.done_before:
                 memory.rewound_at[part.lag.partition] = self._now
-                memory.passed.pop(part.lag.partition, None)
+                memory.skipped.pop(part.lag.partition, None)
             for reset in part.lag.unread.resets if part.lag.unread else ():
                 is_member = any(member.client == reset.client for member in case.members)
                 has_followed = not case.members and done >= reset.resumed
@@ -146,7 +148,7 @@ class LossCase:
                     part.reported_until = reset.resumed
                     skips.append(self._loss(part, reset.offset, reset.resumed - 1, LossReason.RESET))
         for skip in skips:
-            memory.passed[skip.partition] = self._now, skip
+            memory.skipped[skip.partition] = self._now, skip
             self.losses.append(skip)
 
     def _mark_tombstones(self) -> None:
@@ -156,7 +158,7 @@ class LossCase:
             for span in self._needed_tombstones(part)
             if span.is_removed
         ]
-        self._memory.passed |= {loss.partition: (self._now, loss) for loss in missed}
+        self._memory.skipped |= {loss.partition: (self._now, loss) for loss in missed}
         self._report(missed)
 
     def _needed_tombstones(self, part: PartitionProgress) -> list[TombstoneSpan]:
@@ -164,9 +166,9 @@ class LossCase:
         lag = part.lag
         if lag.unread is None or lag.unread.tombstones is None or not part.done:
             return []
-        reads_for = self._now - self._memory.rewound_at.get(lag.partition, part.seen_at)
+        reading_seconds = self._now - self._memory.rewound_at.get(lag.partition, part.seen_at)
         began_ms = min(
-            self._case.facts.wall_ms - reads_for * 1000, inf if lag.committed_ms is None else lag.committed_ms
+            self._case.facts.wall_ms - reading_seconds * 1000, inf if lag.committed_ms is None else lag.committed_ms
         )
         return [
             span for span in lag.unread.tombstones.spans if span.dated_ms > began_ms and span.last_offset >= part.done
@@ -180,29 +182,29 @@ class LossCase:
             memory.reported_ends |= {loss.partition: loss.last for loss in new}
             self.losses += new
 
-    def _passed(self) -> Verdict | None:
+    def _skipped_loss(self) -> Verdict | None:
         case, memory = self._case, self._memory
-        memory.passed = {
-            index: past for index, past in memory.passed.items() if self._now - past[0] <= _SKIPPED_SECONDS
+        memory.skipped = {
+            index: past for index, past in memory.skipped.items() if self._now - past[0] <= _SKIPPED_SECONDS
         }
-        if not memory.passed:
+        if not memory.skipped:
             return None
-        at, latest = max(memory.passed.values(), key=lambda past: past[0])
-        alike = [loss for _, loss in memory.passed.values() if loss.reason is latest.reason]
-        cause = latest.reason.sentence(alike)
+        at, latest = max(memory.skipped.values(), key=lambda past: past[0])
+        same_reason = [loss for _, loss in memory.skipped.values() if loss.reason is latest.reason]
+        cause = latest.reason.sentence(same_reason)
         if latest.reason is LossReason.COMPACTED:
             step = f"stateful consumers may still hold the deleted keys: clear their state, and reread {case.topic}"
-            return self._says(VerdictKind.LOST, cause, step)
+            return self._build_verdict(VerdictKind.LOST, cause, step)
         cause += f", {duration_text(self._now - at)} ago"
         starts = {part.lag.partition: part.lag.start for part in case.partitions}
-        left = [loss for loss in alike if loss.last >= max(starts.get(loss.partition, 0), loss.first)]
-        if not left:
-            return self._says(VerdictKind.SKIPPED, cause, "extend retention, or process records faster")
-        skipped = tuple(SkippedOffsets(loss.partition, loss.first, loss.last) for loss in left)
+        recoverable = [loss for loss in same_reason if loss.last >= max(starts.get(loss.partition, 0), loss.first)]
+        if not recoverable:
+            return self._build_verdict(VerdictKind.SKIPPED, cause, "extend retention, or process records faster")
+        skipped = tuple(SkippedOffsets(loss.partition, loss.first, loss.last) for loss in recoverable)
         step = "if the group needs these records, stop its consumers and rewind to those that still exist"
-        return self._says(VerdictKind.SKIPPED, cause, step, Cure(CureKind.REWIND, case.topic, skipped=skipped))
+        return self._build_verdict(VerdictKind.SKIPPED, cause, step, Cure(CureKind.REWIND, case.topic, skipped=skipped))
 
-    def _lost(self, deleted: list[PartitionProgress]) -> Verdict | None:
+    def _deleted_loss(self, deleted: list[PartitionProgress]) -> Verdict | None:
         """Diagnoses unread records that were deleted. A consumer that makes progress may have fetched them earlier."""
         case = self._case
         lost = [
@@ -215,71 +217,77 @@ class LossCase:
         self._report(lost)
         cause = LossReason.DELETED.sentence(lost)
         if case.members or case.facts.is_share or case.has_moved:
-            return self._says(VerdictKind.LOST, cause, "extend retention if the group needs these records")
-        keeping = self._keeping(deleted[0])
-        step = "stop further losses with `group cure keep`. Then, " if keeping else ""
+            return self._build_verdict(VerdictKind.LOST, cause, "extend retention if the group needs these records")
+        keep_fixes = self._keep_fixes(deleted[0])
+        step = "stop further losses with `group cure keep`. Then, " if keep_fixes else ""
         step += (
             "before you start its consumers, reset the group to the oldest record, so that auto.offset.reset does "
             "not skip more records"
         )
-        return self._says(VerdictKind.LOST, cause, step, Cure(CureKind.RESUME, case.topic), *keeping)
+        return self._build_verdict(VerdictKind.LOST, cause, step, Cure(CureKind.RESUME, case.topic), *keep_fixes)
 
     def _may_have_fetched(self, part: PartitionProgress) -> bool:
         case = self._case
         if case.members:
-            return self._now - part.moved_at < STILL_SECONDS
-        return case.facts.chooses_partitions and case.idle_seconds() < BEHIND_SECONDS
+            return self._now - part.moved_at < STALL_SECONDS
+        return case.facts.uses_manual_assignment and case.idle_seconds() < BEHIND_SECONDS
 
     # The countdown
 
-    def _foreseen(self, behind: Verdict) -> Verdict | None:
+    def _predicted_loss(self, lag_verdict: Verdict) -> Verdict | None:
         """Returns a warning if a loss is imminent, and otherwise the cause with the remaining time."""
         case = self._case
-        ends = [(end, part) for part in case.behind for end in self._countdowns(part)]
-        if not ends or case.has_moved:
+        candidates = [(countdown, part) for part in case.behind for countdown in self._countdowns(part)]
+        if not candidates or case.has_moved:
             return None
-        end, part = min(ends, key=lambda pair: pair[0].seconds)
-        if not end.is_near:  # a later loss may have a longer notice
-            near = (pair for pair in ends if pair[0].is_near)
-            end, part = min(near, key=lambda pair: pair[0].seconds, default=(end, part))
-        soonest = min(other.seconds for other, _ in ends)
-        when = f"in {duration_text(end.seconds)} at the earliest" if end.seconds >= 1 else "at any moment"
-        threat = f"{end.setting} {_THREATS.get(end.setting, 'deletes unread records of')} "
+        countdown, part = min(candidates, key=lambda pair: pair[0].seconds)
+        if not countdown.is_near:  # a later loss may have a longer notice
+            near = (pair for pair in candidates if pair[0].is_near)
+            countdown, part = min(near, key=lambda pair: pair[0].seconds, default=(countdown, part))
+        soonest = min(other.seconds for other, _ in candidates)
+        when = f"in {duration_text(countdown.seconds)} at the earliest" if countdown.seconds >= 1 else "at any moment"
+        threat = f"{countdown.setting} {_LOSS_PHRASES.get(countdown.setting, 'deletes unread records of')} "
         threat += f"{case.topic}-{part.lag.partition} {when}"
-        if not end.is_near:
-            outlook = f". At this rate, {threat}" if end.seconds < _OUTLOOK_SECONDS else ""
-            return with_fields(behind, cause=behind.cause + outlook, loses_in_seconds=soonest)
+        if not countdown.is_near:
+            outlook = f". At this rate, {threat}" if countdown.seconds < _OUTLOOK_SECONDS else ""
+            return with_fields(lag_verdict, cause=lag_verdict.cause + outlook, loses_in_seconds=soonest)
         step = "process records faster" if case.members or case.is_moving else "start its consumers"
-        step += f", or raise {end.setting}"
-        if keeping := self._keeping(part):
+        step += f", or raise {countdown.setting}"
+        if keep_fixes := self._keep_fixes(part):
             step += ", or make retention wait for the group"
-        verdict = self._says(VerdictKind.ABOUT_TO_LOSE, f"is about to lose records: {threat}", step, *keeping)
+        verdict = self._build_verdict(
+            VerdictKind.ABOUT_TO_LOSE, f"is about to lose records: {threat}", step, *keep_fixes
+        )
         return with_fields(verdict, loses_in_seconds=soonest)
 
     def _countdowns(self, part: PartitionProgress) -> Iterator[Countdown]:
-        """Yields nothing if the group gains on the producers, or if its pace is not known yet."""
+        """Yields a partition's countdowns, unless the group is catching up or its rate is still unknown."""
         case, lag = self._case, part.lag
         if part.done is None:
             return
         if not case.is_moving or not part.is_moving(self._now):
-            waits_for_turn = (case.members or case.is_moving) and not part.is_still(self._now)
+            waits_for_turn = (case.members or case.is_moving) and not part.is_stalled(self._now)
             if not waits_for_turn:
-                yield from (end for end, _ in self._deletions(part))
+                yield from (countdown for countdown, _ in self._deletions(part))
                 yield from self._expiry(part)
             return
         if case.rates is None:
             return
         read, arrived = case.rates.read.get(lag.partition, 0.0), case.rates.arrived.get(lag.partition, 0.0)
-        for end, until in self._deletions(part) if read < arrived else ():
-            is_overtaken = until - lag.next_offset > read * end.seconds
-            yield end if is_overtaken else dataclasses.replace(end, seconds=end.seconds / (1 - read / arrived))
+        for countdown, until in self._deletions(part) if read < arrived else ():
+            is_overtaken = until - lag.next_offset > read * countdown.seconds
+            yield (
+                countdown
+                if is_overtaken
+                else dataclasses.replace(countdown, seconds=countdown.seconds / (1 - read / arrived))
+            )
 
     def _deletions(self, part: PartitionProgress) -> Iterator[tuple[Countdown, int]]:
         """Yields each countdown with the offset that the group must reach before its end."""
         case, lag, unread = self._case, part.lag, part.lag.unread
         if unread is not None and unread.retention is not None and lag.arrivals is not None:
-            for end in countdowns(unread.retention, case.facts.wall_ms, lag.arrivals, case.group):
-                yield end, unread.retention.segment_end
+            for countdown in countdowns(unread.retention, case.facts.wall_ms, lag.arrivals, case.group):
+                yield countdown, unread.retention.segment_end
         if unread is not None and unread.tombstones is not None and not unread.tombstones.are_kept and part.done:
             kept_for = unread.tombstones.retention_ms / 1000
             yield Countdown(kept_for, -inf, TOMBSTONES_EXPIRY), lag.end  # compaction has not seen the newest records
@@ -295,11 +303,11 @@ class LossCase:
             yield Countdown(max(at_ms - facts.wall_ms, 0) / 1000, notice, OFFSETS_EXPIRY)
 
 
-def _joined_steps(loss: Verdict, behind: Verdict) -> str | None:
+def _joined_steps(loss: Verdict, lag_verdict: Verdict) -> str | None:
     """Puts the step with the command last. A stopped group gets only its fix, which must precede a restart."""
     if loss.command is None:
-        return f"{loss.step}. Also {behind.step}"
-    if any(cause.kind is VerdictKind.STOPPED for cause in behind.causes):
+        return f"{loss.step}. Also {lag_verdict.step}"
+    if any(cause.kind is VerdictKind.STOPPED for cause in lag_verdict.causes):
         return loss.step
     order = "Also" if loss.kind is VerdictKind.ABOUT_TO_LOSE else "But first,"
-    return f"{behind.step_with_command}. {order} {loss.step}"
+    return f"{lag_verdict.step_with_command}. {order} {loss.step}"

@@ -16,10 +16,10 @@ from sprawl.base.contract.verdicts import GroupMemberChange, MemberChangeKind
 from sprawl.broker.groups.health.facts import GroupFacts, MemberFacts, MemberJoined, MemberLeft, OffsetsFetched
 
 _MAX_STAYS: Final = 100
-_KEPT_SECONDS: Final = 6 * 3600.0
-_SHORT_SECONDS: Final = 600.0
-_NOTICED_SECONDS: Final = 20.0
-_APART_SECONDS: Final = 5.0
+_RETENTION_SECONDS: Final = 6 * 3600.0
+_SHORT_STAY_SECONDS: Final = 600.0
+_DETECTION_DELAY_SECONDS: Final = 20.0
+_MIN_RESTART_SECONDS: Final = 5.0
 _POLL_REASON: Final = "poll timeout"
 """Words in the reason that Java's consumer gives when it exceeds `max.poll.interval.ms`."""
 
@@ -28,19 +28,21 @@ _POLL_REASON: Final = "poll timeout"
 class MemberStay:
     member: MemberFacts
     began: float
-    """-inf if this coordinator has not answered a join of the member."""
+    """The time of the join, or -inf if the member joined at an earlier coordinator."""
     connection: int | None
     ended: float = inf
     has_left: bool = False
     """True if the member left by a request, False if the coordinator removed it."""
-    blames_poll: bool = False
+    exceeded_poll_interval: bool = False
     has_returned: bool = False
     """True if the same process has joined again."""
 
     @property
     def is_proven_slow(self) -> bool:
         has_rejoined = self.has_left and self.has_returned
-        return self.blames_poll or (has_rejoined and self.ended - self.began >= 0.9 * self.member.poll_seconds)
+        return self.exceeded_poll_interval or (
+            has_rejoined and self.ended - self.began >= 0.9 * self.member.poll_seconds
+        )
 
     @property
     def is_slow(self) -> bool:
@@ -55,7 +57,7 @@ class MemberStay:
 
     def follows(self, earlier: MemberStay) -> bool:
         """Returns whether this stay follows another. A crashed process often restarts before its session expires."""
-        return self.began >= (earlier.ended if earlier.has_left else earlier.began + _APART_SECONDS)
+        return self.began >= (earlier.ended if earlier.has_left else earlier.began + _MIN_RESTART_SECONDS)
 
     def departure(self, now: float, wall_ms: int) -> GroupMemberChange:
         kind = MemberChangeKind.LEFT if self.has_left else MemberChangeKind.TIMED_OUT
@@ -72,7 +74,7 @@ class MemberStays:
     def __init__(self) -> None:
         self._present: dict[str, MemberStay] = {}
         self._past: deque[MemberStay] = deque(maxlen=_MAX_STAYS)
-        self._outsiders: dict[int, float] = {}
+        self._offset_fetches: dict[int, float] = {}
         """Time at which each connection first asked for the group's offsets, the oldest first."""
         self.changed_at = -inf
         """Time of the latest join or removal."""
@@ -84,26 +86,29 @@ class MemberStays:
             elif isinstance(event, MemberLeft):
                 self._left(event)
             elif isinstance(event, OffsetsFetched):
-                self._outsiders.setdefault(event.connection, event.at)
-                if len(self._outsiders) > _MAX_STAYS:
-                    del self._outsiders[next(iter(self._outsiders))]
+                self._offset_fetches.setdefault(event.connection, event.at)
+                if len(self._offset_fetches) > _MAX_STAYS:
+                    del self._offset_fetches[next(iter(self._offset_fetches))]
         members = {member.id: member for member in facts.members}
         for member_id in [member_id for member_id in self._present if member_id not in members]:
             self._end(member_id, facts.now)
         for member_id, member in members.items():
             if member_id not in self._present:
                 self._present[member_id] = MemberStay(member, -inf, None)
-        while self._past and facts.now - self._past[0].ended > _KEPT_SECONDS:
+        while self._past and facts.now - self._past[0].ended > _RETENTION_SECONDS:
             self._past.popleft()
 
     @property
     def latest(self) -> MemberStay | None:
-        """Returns the stay that has ended last. Only a poll notices a removal, so a successor may have left before."""
+        """Returns the stay that ended last.
+
+        A removal is detected only at the next poll, by which time the member's successor may already have left.
+        """
         if not self._past:
             return None
         last = self._past[-1]
         before = self._past[-2] if len(self._past) > 1 else last
-        is_succeeded = not last.has_left and before.began > max(last.began, last.ended - _NOTICED_SECONDS)
+        is_succeeded = not last.has_left and before.began > max(last.began, last.ended - _DETECTION_DELAY_SECONDS)
         return before if is_succeeded else last
 
     def changes(self, now: float, wall_ms: int) -> list[GroupMemberChange]:
@@ -125,20 +130,20 @@ class MemberStays:
         chain: list[MemberStay] = []
         for stay in self._past:
             follows = stay.follows(chain[-1]) if chain else stay.began >= since
-            has_lived_on = stay.is_proven_slow or stay.has_lost_session
-            if follows and stay.ended - stay.began <= _SHORT_SECONDS and not has_lived_on:
+            process_survived = stay.is_proven_slow or stay.has_lost_session
+            if follows and stay.ended - stay.began <= _SHORT_STAY_SECONDS and not process_survived:
                 chain.append(stay)
         return chain
 
-    def outsiders(self, since: float) -> list[float]:
+    def offset_fetch_times(self, since: float) -> list[float]:
         """Returns the times at which new connections asked for the group's offsets."""
-        return [at for at in self._outsiders.values() if at >= since]
+        return [at for at in self._offset_fetches.values() if at >= since]
 
     def _joined(self, event: MemberJoined) -> None:
-        known = self._present.get(event.member.id)
-        if known is not None:
-            known.began = event.at if known.connection is None else known.began
-            known.connection = event.connection
+        existing = self._present.get(event.member.id)
+        if existing is not None:
+            existing.began = event.at if existing.connection is None else existing.began
+            existing.connection = event.connection
         else:
             for stay in _of_connection(self._present.values(), event.connection):
                 self._end(stay.member.id, event.at)
@@ -151,7 +156,7 @@ class MemberStays:
         stay = self._present.get(event.member_id)
         if stay is not None:
             stay.has_left = True
-            stay.blames_poll = _POLL_REASON in event.reason
+            stay.exceeded_poll_interval = _POLL_REASON in event.reason
             stay.connection = event.connection if stay.connection is None else stay.connection
             self._end(event.member_id, event.at)
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from sprawl.base.contract.fields import with_fields
-from sprawl.broker.groups.health.countdown import of_later_record
+from sprawl.broker.groups.health.countdown import estimate_for_later_offset
 from sprawl.broker.groups.health.facts import BEHIND_SECONDS, GroupFacts, PartitionLag
 
 _PROMPT_COMMITS: Final = 2
@@ -30,7 +30,7 @@ class _PartitionPosition:
 
 
 class ReadPositions:
-    """Follows a group until it is known to commit."""
+    """Tracks a group's commits and fetch positions until it is known to commit promptly."""
 
     def __init__(self, now: float) -> None:
         self._partitions: dict[int, _PartitionPosition] = {}
@@ -41,20 +41,20 @@ class ReadPositions:
 
     def observe(self, lags: Sequence[PartitionLag], facts: GroupFacts) -> None:
         for lag in lags:
-            known = self._partitions.get(lag.partition)
-            if known is None or lag.end < known.lag.end:  # a new topic of the same name
-                known = self._partitions[lag.partition] = _PartitionPosition(lag, lag.end, facts.now)
-            if lag.committed != known.lag.committed:
-                waited = min(facts.now - known.committed_at, known.lag.seconds or 0.0)
+            tracked = self._partitions.get(lag.partition)
+            if tracked is None or lag.end < tracked.lag.end:  # a new topic of the same name
+                tracked = self._partitions[lag.partition] = _PartitionPosition(lag, lag.end, facts.now)
+            if lag.committed != tracked.lag.committed:
+                waited = min(facts.now - tracked.committed_at, tracked.lag.seconds or 0.0)
                 is_slow = (lag.seconds or 0.0) >= _PROMPT_SECONDS  # a checkpoint would be near the log's end
-                known.prompt_commits = known.prompt_commits + 1 if waited < _PROMPT_SECONDS or is_slow else 0
-                known.committed_at = self.committed_at = facts.now
-                known.fetched = None
-                self.commits_promptly |= known.prompt_commits >= _PROMPT_COMMITS
-            known.lag = lag
+                tracked.prompt_commits = tracked.prompt_commits + 1 if waited < _PROMPT_SECONDS or is_slow else 0
+                tracked.committed_at = self.committed_at = facts.now
+                tracked.fetched = None
+                self.commits_promptly |= tracked.prompt_commits >= _PROMPT_COMMITS
+            tracked.lag = lag
             position = facts.positions.get((lag.topic, lag.partition))
             if position is not None:
-                known.fetched = position.offset
+                tracked.fetched = position.offset
 
     def by_fetches(self, lag: PartitionLag, facts: GroupFacts) -> PartitionLag:
         """Returns the lag as if the fetch position were committed. Returns it unchanged if there is none."""
@@ -67,13 +67,13 @@ class ReadPositions:
         unread = lag.unread
         if unread is not None:  # the leader was asked about the commit
             arrived_ms = facts.wall_ms - int(seconds * 1000)
-            retention = unread.retention and of_later_record(unread.retention, offset, arrived_ms, lag.end)
+            retention = unread.retention and estimate_for_later_offset(unread.retention, offset, arrived_ms, lag.end)
             unread = replace(unread, retention=retention, next_record=None)
         records = max(lag.end - offset, 0)
         return with_fields(lag, committed=fetched, records=records, seconds=seconds, unread=unread, is_fetched=True)
 
     def without_fetches(self, lag: PartitionLag, facts: GroupFacts) -> PartitionLag:
-        """Returns the lag of a group that fails, whose fetches prove nothing. Records wait even without a commit."""
+        """Returns the lag of a failing group, whose fetches are not progress. Its age grows even without a commit."""
         if lag.seconds is not None:
             return lag
         offset = min(self._partitions[lag.partition].first_end, lag.end - 1)

@@ -15,19 +15,19 @@ from typing import Final
 from sprawl.base.contract.verdicts import VerdictKind
 from sprawl.broker.groups.health.facts import BEHIND_SECONDS, PartitionLag
 
-BUSY_PART: Final = 0.85
-"""Fraction of its pace that a member should need for the incoming records."""
-STILL_SECONDS: Final = 120.0
+TARGET_UTILIZATION: Final = 0.85
+"""Target utilization of a member, as a fraction of its maximum rate."""
+STALL_SECONDS: Final = 120.0
 """Time without progress after which a partition counts as stalled, unless its consumer commits more rarely."""
-_MARK_SECONDS: Final = 55.0
-_MARKS: Final = 3
-_KEEPS_UP: Final = 0.95
+_SAMPLE_SECONDS: Final = 55.0
+_MAX_SAMPLES: Final = 3
+_KEEP_UP_RATIO: Final = 0.95
 """Fraction of the arriving records that a group must read, so that its lag does not count as growing."""
 
 
 @dataclass(frozen=True, slots=True)
 class CommitRewinds:
-    """Commits that have gone back into the same records, while the group was behind."""
+    """Repeated rewinds of the committed offset over the same records, while the group was lagging."""
 
     reached: int
     """The commit before the first rewind."""
@@ -45,7 +45,7 @@ class PartitionProgress:
         self.moves = (-inf, -inf, -inf)
         """Times of the last three polls that found a new offset, the latest last."""
         self.gap = 0.0
-        """Seconds for which records had waited for the latest move."""
+        """Seconds for which records had been waiting when the offset last changed."""
         self.age_at_move = 0.0
         """Age of the next record after the latest move."""
         self.first_record: int | None = None
@@ -124,19 +124,19 @@ class PartitionProgress:
             self._failure, self._end_at_failure = (kind, offset), self.lag.end
         return self._end_at_failure
 
-    def still_for(self, now: float) -> float:
+    def stalled_for(self, now: float) -> float:
         """Returns the seconds for which records have been seen waiting without any progress."""
         return min(now - self.moved_at, self.lag.seconds or 0.0)
 
-    def is_still(self, now: float) -> bool:
-        return self.still_for(now) >= max(STILL_SECONDS, 3 * self.gap)
+    def is_stalled(self, now: float) -> bool:
+        return self.stalled_for(now) >= max(STALL_SECONDS, 3 * self.gap)
 
     def is_moving(self, now: float) -> bool:
-        return now - self.moves[-1] < max(STILL_SECONDS, 3 * self.gap)
+        return now - self.moves[-1] < max(STALL_SECONDS, 3 * self.gap)
 
 
 @dataclass(frozen=True, slots=True)
-class ProgressMark:
+class ProgressSample:
     at: float
     age: float
     """The largest age of a next record in the partitions that have just moved."""
@@ -165,7 +165,7 @@ class ReadingRates:
 class TopicProgress:
     def __init__(self) -> None:
         self.partitions: dict[int, PartitionProgress] = {}
-        self._marks: list[ProgressMark] = []
+        self._samples: list[ProgressSample] = []
         self.growing_since: float | None = None
         """Time since which the lag has grown in each minute, in records and in seconds."""
 
@@ -177,48 +177,48 @@ class TopicProgress:
             if progress is None or lag.end < progress.lag.end:  # a new topic of the same name
                 self.partitions[lag.partition] = PartitionProgress(lag, now)
                 continue
-            went_back = (lag.committed or 0) < (progress.lag.committed or 0)
+            has_rewound = (lag.committed or 0) < (progress.lag.committed or 0)
             if progress.observe(lag, now):
                 moved.append(progress)
-            was_moving = was_moving and not went_back
+            was_moving = was_moving and not has_rewound
         if not was_moving:
             self.forget_rates()
-        if moved and (not self._marks or now - self._marks[-1].at >= _MARK_SECONDS):
+        if moved and (not self._samples or now - self._samples[-1].at >= _SAMPLE_SECONDS):
             places = {lag.partition: (lag.next_offset, lag.end) for lag in lags}
             age = max(progress.age_at_move for progress in moved)
-            self._mark(ProgressMark(now, age, sum(lag.seconds or 0.0 for lag in lags), places))
+            self._add_sample(ProgressSample(now, age, sum(lag.seconds or 0.0 for lag in lags), places))
 
     def forget_rates(self) -> None:
-        self._marks.clear()
+        self._samples.clear()
         self.growing_since = None
 
-    def _mark(self, mark: ProgressMark) -> None:
-        self._marks = marks = [*self._marks[1 - _MARKS :], mark]
-        if len(marks) < _MARKS or not all(_has_grown(*pair) for pair in pairwise(marks)):
+    def _add_sample(self, sample: ProgressSample) -> None:
+        self._samples = samples = [*self._samples[1 - _MAX_SAMPLES :], sample]
+        if len(samples) < _MAX_SAMPLES or not all(_has_grown(*pair) for pair in pairwise(samples)):
             self.growing_since = None
         elif self.growing_since is None:
-            self.growing_since = marks[0].at
+            self.growing_since = samples[0].at
 
     @property
     def age(self) -> float:
         """Returns the age of the next record after the latest commits."""
-        return self._marks[-1].age if self._marks else 0.0
+        return self._samples[-1].age if self._samples else 0.0
 
     def rates(self) -> ReadingRates | None:
         """Returns the rates of the last minutes; None before the group has read for a minute."""
-        return _rates(self._marks[0], self._marks[-1]) if len(self._marks) > 1 else None
+        return _rates(self._samples[0], self._samples[-1]) if len(self._samples) > 1 else None
 
 
-def _rates(earlier: ProgressMark, later: ProgressMark) -> ReadingRates:
+def _rates(earlier: ProgressSample, later: ProgressSample) -> ReadingRates:
     seconds = later.at - earlier.at
-    both = {index: (earlier.places[index], place) for index, place in later.places.items() if index in earlier.places}
+    pairs = {index: (earlier.places[index], place) for index, place in later.places.items() if index in earlier.places}
     return ReadingRates(
-        {index: (after[0] - before[0]) / seconds for index, (before, after) in both.items()},
-        {index: (after[1] - before[1]) / seconds for index, (before, after) in both.items()},
+        {index: (after[0] - before[0]) / seconds for index, (before, after) in pairs.items()},
+        {index: (after[1] - before[1]) / seconds for index, (before, after) in pairs.items()},
     )
 
 
-def _has_grown(earlier: ProgressMark, later: ProgressMark) -> bool:
+def _has_grown(earlier: ProgressSample, later: ProgressSample) -> bool:
     """Returns whether the lag has grown between two samples.
 
     One partition is enough, because the others may hide it in the sum. Its age must grow too: a consumer that delays
@@ -226,8 +226,8 @@ def _has_grown(earlier: ProgressMark, later: ProgressMark) -> bool:
     """
     rates = _rates(earlier, later)
     backlog = rates.total_arrived - rates.total_read
-    grows = backlog > (1 - _KEEPS_UP) * max(rates.arrived.values(), default=0.0)
-    return grows and later.total_age - earlier.total_age > (1 - _KEEPS_UP) * (later.at - earlier.at)
+    grows = backlog > (1 - _KEEP_UP_RATIO) * max(rates.arrived.values(), default=0.0)
+    return grows and later.total_age - earlier.total_age > (1 - _KEEP_UP_RATIO) * (later.at - earlier.at)
 
 
 def members_for(rates: Sequence[float], pace: float, partitions: int) -> int:

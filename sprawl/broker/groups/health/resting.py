@@ -33,18 +33,18 @@ class _UnusedGroup:
     """The topics' end offsets before the group's last measurement, or None if it has had none."""
     is_behind: bool = True
 
-    def may_rest(self, topics: list[TopicEnds], now: float) -> bool:
+    def is_idle(self, topics: list[TopicEnds], now: float) -> bool:
         if self.topics is None or [topic.topic_id for topic in topics] != [topic.topic_id for topic in self.topics]:
             return False
         return now - self.since >= _ABANDONED_SECONDS or (not self.is_behind and topics == self.topics)
 
 
-class RestingGroups:
+class IdleGroupSelector:
     def __init__(self) -> None:
         self._unused: dict[str, _UnusedGroup] = {}
         """The group with the oldest measurement comes first."""
         self._measuring: dict[str, list[TopicEnds]] = {}
-        self.quiet: Set[str] = frozenset()
+        self.idle: Set[str] = frozenset()
         """The idle groups, including those that are being measured in rotation."""
 
     def choose(
@@ -59,17 +59,17 @@ class RestingGroups:
         for name, offsets in without_members.items():
             self._unused.setdefault(name, _UnusedGroup(offsets.last_commit, now))
         self._measuring = {}
-        quiet, room = set(), OFFSETS_PER_POLL
+        idle, budget = set(), OFFSETS_PER_POLL
         for name, group in self._unused.items():
             topics = [ends.get(topic, TopicEnds(None, ())) for topic in without_members[name].topics()]
-            if group.may_rest(topics, now):
-                quiet.add(name)
-                if room <= 0:
+            if group.is_idle(topics, now):
+                idle.add(name)
+                if budget <= 0:
                     continue
-                room -= len(without_members[name])
+                budget -= len(without_members[name])
             self._measuring[name] = topics
-        self.quiet = quiet
-        return quiet - self._measuring.keys()
+        self.idle = idle
+        return idle - self._measuring.keys()
 
     def mark_measured(self, behind: Container[str]) -> None:
         """Completes a measurement. `behind` lists the groups whose lag is positive or unknown."""

@@ -19,16 +19,16 @@ from sprawl.broker.groups.history import DelayPeak, TopicHistory
 
 SETTLING_SECONDS: Final = 90.0
 """Time in which a new coordinator learns the ages of records, and consumers find their new leaders."""
-_SHORT_SECONDS: Final = 60.0
-_SERVICE_MS: Final = 3_600_000
+_MIN_DELAY_SECONDS: Final = 60.0
+_MIN_SERVICE_RUN_MS: Final = 3_600_000
 _RECURRING_RUNS: Final = 3
-_MOVE_MS: Final = 300_000
+_SWITCH_OVERLAP_MS: Final = 300_000
 """Time for which the consumers of a former and of a new topic may run concurrently."""
-_TOGETHER_MS: Final = 30_000
+_SAME_START_MS: Final = 30_000
 _MARGIN: Final = 1.25
-_PEAKS: Final = 4
-_PEAK_KEPT_SECONDS: Final = 3 * 86_400
-_PEAK_KEPT_TIMES: Final = 8
+_MAX_PEAKS: Final = 4
+_PEAK_RETENTION_SECONDS: Final = 3 * 86_400
+_PEAK_RETENTION_FACTOR: Final = 8
 """A peak is retained for this multiple of its duration, so a weekend pause still counts two weeks later."""
 FAULTS: Final = (MemberChangeKind.TIMED_OUT, MemberChangeKind.STOPPED_POLLING)
 
@@ -53,7 +53,7 @@ class TopicSymptom:
             runs = history.runs + (not history.is_established)
             history = with_fields(history, began_ms=began_ms, runs=runs, departure=None, has_moved=False)
             self._run_began_ms = facts.wall_ms
-        has_run_long = facts.wall_ms - self._run_began_ms >= _SERVICE_MS
+        has_run_long = facts.wall_ms - self._run_began_ms >= _MIN_SERVICE_RUN_MS
         if not history.is_established and (is_established or has_run_long or history.runs >= _RECURRING_RUNS):
             history = with_fields(history, is_established=True)
         self.history = history
@@ -87,7 +87,7 @@ class TopicSymptom:
             self.observe_other_topics(began_ms)
 
     def _is_successor(self, began_ms: int, stopped_ms: int) -> bool:
-        return began_ms > max(stopped_ms - _MOVE_MS, self.history.began_ms + _TOGETHER_MS)
+        return began_ms > max(stopped_ms - _SWITCH_OVERLAP_MS, self.history.began_ms + _SAME_START_MS)
 
     def is_retired(self, facts: GroupFacts) -> bool:
         history = self.history
@@ -107,13 +107,13 @@ class TopicSymptom:
             self.had_fault = True
             return
         since_ms = self.history.waits_since_ms
-        if since_ms is None and age >= _SHORT_SECONDS:
+        if since_ms is None and age >= _MIN_DELAY_SECONDS:
             # A jump in age is not yet a delay: the group is new or was rewound, or its records have old timestamps.
             since_ms = facts.wall_ms - int(min(age, SETTLING_SECONDS) * 1000)
             self.history = with_fields(self.history, waits_since_ms=since_ms)
         self.delay = age if since_ms is None else min(age, max(facts.wall_ms - since_ms, 0) / 1000)
         self._peak = max(self._peak, self.delay)
-        if age < _SHORT_SECONDS and is_certain:
+        if age < _MIN_DELAY_SECONDS and is_certain:
             if since_ms is not None:
                 self._recovered(facts)
             self._peak = 0.0
@@ -122,7 +122,7 @@ class TopicSymptom:
     def _recovered(self, facts: GroupFacts) -> None:
         peaks = self._recent_peaks(facts)
         if self._may_raise_limit(self._peak, facts) and not self.had_fault:
-            largest = sorted(peaks[:-1])[-_PEAKS:]
+            largest = sorted(peaks[:-1])[-_MAX_PEAKS:]
             peaks = [*largest, *peaks[-1:], DelayPeak(round(self._peak), facts.wall_ms)]
         self.history = with_fields(self.history, waits_since_ms=None, peaks=tuple(peaks))
 
@@ -133,7 +133,8 @@ class TopicSymptom:
         return [
             peak
             for peak in self.history.peaks
-            if (facts.wall_ms - peak.ended_ms) / 1000 < max(_PEAK_KEPT_SECONDS, _PEAK_KEPT_TIMES * peak.seconds)
+            if (facts.wall_ms - peak.ended_ms) / 1000
+            < max(_PEAK_RETENTION_SECONDS, _PEAK_RETENTION_FACTOR * peak.seconds)
         ]
 
     def limit(self, facts: GroupFacts) -> float | None:

@@ -23,19 +23,19 @@ def assign_shared(
     members: Mapping[str, AssignorMember], partitions: Partitions
 ) -> dict[str, frozenset[TopicIdPartition]]:
     """Assigns the readable `partitions` to the members. An HTTP member gets all partitions of its topics."""
-    over_http = {
+    http_assignments = {
         member_id: frozenset(partition for partition in partitions if partition[0] in member.topics)
         for member_id, member in members.items()
         if member_id.startswith(HTTP_MEMBER_PREFIX)
     }
-    consumers = {member_id: member for member_id, member in members.items() if member_id not in over_http}
-    return _assign_consumers(consumers, partitions) | over_http
+    consumers = {member_id: member for member_id, member in members.items() if member_id not in http_assignments}
+    return _assign_consumers(consumers, partitions) | http_assignments
 
 
 def _assign_consumers(
     members: Mapping[str, AssignorMember], partitions: Partitions
 ) -> dict[str, frozenset[TopicIdPartition]]:
-    """Assigns each topic on its own, for members whose subscriptions differ."""
+    """Assigns all topics together if the subscriptions are identical, and otherwise each topic separately."""
     assigned: dict[str, set[TopicIdPartition]] = {member_id: set() for member_id in members}
     if len({member.topics for member in members.values()}) == 1:
         topics = next(iter(members.values())).topics
@@ -50,7 +50,7 @@ def _assign_consumers(
         ]
     for pool, readers in pools:
         if pool and readers:
-            _share(pool, {member_id: members[member_id].target for member_id in readers}, assigned)
+            _distribute(pool, {member_id: members[member_id].target for member_id in readers}, assigned)
     return {member_id: frozenset(member_partitions) for member_id, member_partitions in assigned.items()}
 
 
@@ -58,38 +58,45 @@ def _in_order(partitions: Iterable[TopicIdPartition]) -> list[TopicIdPartition]:
     return [(topic, index) for topic, indexes in by_topic(partitions).items() for index in indexes]
 
 
-def _share(
+def _distribute(
     partitions: Sequence[TopicIdPartition],
     readers: Mapping[str, Partitions],
     assigned: dict[str, set[TopicIdPartition]],
 ) -> None:
     """Gives each partition the same number of readers. The readers' partition counts differ by at most one."""
     pool = frozenset(partitions)
-    sharing = -(-len(readers) // len(partitions))
+    readers_per_partition = -(-len(readers) // len(partitions))
     order = sorted(readers, key=lambda member_id: -len(readers[member_id] & pool))
-    minimum, extra = divmod(sharing * len(partitions), len(readers))
-    quotas = {member_id: minimum + (place < extra) for place, member_id in enumerate(order)}
-    shared: Counter[TopicIdPartition] = Counter()
-    mine: dict[str, set[TopicIdPartition]] = {}
+    minimum, extra = divmod(readers_per_partition * len(partitions), len(readers))
+    quotas = {member_id: minimum + (rank < extra) for rank, member_id in enumerate(order)}
+    reader_counts: Counter[TopicIdPartition] = Counter()
+    owned: dict[str, set[TopicIdPartition]] = {}
     for member_id in order:
-        kept = [partition for partition in _in_order(readers[member_id] & pool) if shared[partition] < sharing][
-            : quotas[member_id]
-        ]
-        mine[member_id] = set(kept)
-        shared.update(kept)
-    slots = deque(partition for turn in range(sharing) for partition in partitions if shared[partition] <= turn)
+        kept = [
+            partition
+            for partition in _in_order(readers[member_id] & pool)
+            if reader_counts[partition] < readers_per_partition
+        ][: quotas[member_id]]
+        owned[member_id] = set(kept)
+        reader_counts.update(kept)
+    slots = deque(
+        partition
+        for slot in range(readers_per_partition)
+        for partition in partitions
+        if reader_counts[partition] <= slot
+    )
     for member_id in order:
-        for _ in range(quotas[member_id] - len(mine[member_id])):
-            _take(slots, mine[member_id])
-        assigned[member_id] |= mine[member_id]
+        for _ in range(quotas[member_id] - len(owned[member_id])):
+            _take_slot(slots, owned[member_id])
+        assigned[member_id] |= owned[member_id]
 
 
-def _take(slots: deque[TopicIdPartition], mine: set[TopicIdPartition]) -> None:
+def _take_slot(slots: deque[TopicIdPartition], owned: set[TopicIdPartition]) -> None:
     """Takes the first partition that the reader does not have yet."""
-    for passed in range(len(slots)):
+    for skipped in range(len(slots)):
         partition = slots.popleft()
-        if partition not in mine:
-            mine.add(partition)
-            slots.rotate(passed)
+        if partition not in owned:
+            owned.add(partition)
+            slots.rotate(skipped)
             return
         slots.append(partition)

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, replace
 from uuid import UUID
 
 from sprawl.base.config.share_groups import ASSIGNMENT_INTERVAL, HEARTBEAT_INTERVAL, SESSION_TIMEOUT
-from sprawl.broker.groups.consumer.members import JOINING, Partitions
+from sprawl.broker.groups.consumer.members import JOIN_EPOCH, Partitions
 from sprawl.cluster.metadata.own_settings import OwnGroupSettings
 
 
@@ -21,8 +21,8 @@ class ShareMemberDetails:
 
 @dataclass(frozen=True, slots=True)
 class ShareAssignment:
-    epoch: int = JOINING
-    previous_epoch: int = JOINING
+    epoch: int = JOIN_EPOCH
+    previous_epoch: int = JOIN_EPOCH
     """The epoch of a member that has not received the last response yet."""
     partitions: Partitions = frozenset()
 
@@ -50,13 +50,13 @@ class ShareGroupSettings:
     """Minimum interval between assignments, so that members that start together cause only a few."""
     initialize_retry_ms: int
 
-    def of_group(self, own: OwnGroupSettings) -> ShareGroupSettings:
+    def of_group(self, overrides: OwnGroupSettings) -> ShareGroupSettings:
         """Returns the settings with a group's overrides applied."""
         return replace(
             self,
-            session_timeout_ms=own.get(SESSION_TIMEOUT, self.session_timeout_ms),
-            heartbeat_interval_ms=own.get(HEARTBEAT_INTERVAL, self.heartbeat_interval_ms),
-            assignment_interval_ms=own.get(ASSIGNMENT_INTERVAL, self.assignment_interval_ms),
+            session_timeout_ms=overrides.get(SESSION_TIMEOUT, self.session_timeout_ms),
+            heartbeat_interval_ms=overrides.get(HEARTBEAT_INTERVAL, self.heartbeat_interval_ms),
+            assignment_interval_ms=overrides.get(ASSIGNMENT_INTERVAL, self.assignment_interval_ms),
         )
 
 
@@ -73,9 +73,9 @@ class ShareHeartbeat:
 
 
 @dataclass(frozen=True, slots=True)
-class ShareHeartbeatAnswer:
+class ShareHeartbeatResult:
     member_id: str
     epoch: int
     heartbeat_interval_ms: int
     assigned: Partitions | None = None
-    """None if the member knows its assignment."""
+    """None if the assignment is unchanged."""

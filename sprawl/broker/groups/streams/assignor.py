@@ -38,12 +38,12 @@ def assign_tasks(
     if not members:
         return {}
     active, replicated = all_tasks(counts), all_tasks(counts, stateful)
-    work = _StickyAssignment(members, len(active) + standbys * len(replicated))
-    work.assign_active(active)
+    assignment = _StickyAssignment(members, len(active) + standbys * len(replicated))
+    assignment.assign_active(active)
     if standbys:
-        work.assign_standby(replicated, standbys)
+        assignment.assign_standby(replicated, standbys)
     return {
-        member_id: AssignedTasks(frozenset(work.active[member_id]), frozenset(work.standby[member_id]))
+        member_id: AssignedTasks(frozenset(assignment.active[member_id]), frozenset(assignment.standby[member_id]))
         for member_id in members
     }
 
@@ -56,12 +56,12 @@ class _Quota:
         self._members = members
 
     @property
-    def each(self) -> int:
+    def per_member(self) -> int:
         return -(-self._tasks // self._members) if self._members else 0
 
-    def given(self, count: int) -> None:
+    def record_assigned(self, count: int) -> None:
         """Records that a member now has `count` tasks. Call it for each assigned task."""
-        if count == self.each:
+        if count == self.per_member:
             self._tasks -= count
             self._members -= 1
 
@@ -73,7 +73,7 @@ class _StickyAssignment:
         self._members = members
         self._total_quota = _Quota(total, len(members))
         self._processes: defaultdict[str, list[str]] = defaultdict(list)
-        self._taken: defaultdict[str, set[TaskId]] = defaultdict(set)
+        self._process_tasks: defaultdict[str, set[TaskId]] = defaultdict(set)
         """Tasks by process, in any role."""
         self._owner: dict[TaskId, str] = {}
         holders: defaultdict[TaskId, list[tuple[bool, int, str]]] = defaultdict(list)
@@ -88,80 +88,84 @@ class _StickyAssignment:
     def assign_active(self, tasks: Iterable[TaskId]) -> None:
         by_partition = sorted(tasks, key=lambda task: (task[1], task[0]))
         quota = _Quota(len(by_partition), len(self._members))
-        without_owner = [task for task in by_partition if not self._give(task, self._owner.get(task), quota)]
-        left = [task for task in without_owner if not self._give(task, self._idlest_holder(task), quota)]
-        queue = self._queue()
-        for task in sorted(left):
+        without_owner = [
+            task for task in by_partition if not self._try_assign_active(task, self._owner.get(task), quota)
+        ]
+        unassigned = [
+            task for task in without_owner if not self._try_assign_active(task, self._least_loaded_holder(task), quota)
+        ]
+        queue = self._process_heap()
+        for task in sorted(unassigned):
             process_id = heapq.heappop(queue)[1]
-            self._put(self.active, task, self._idlest_member(process_id))
+            self._put(self.active, task, self._least_loaded_member(process_id))
             heapq.heappush(queue, (self._load(process_id), process_id))
 
-    def assign_standby(self, tasks: Iterable[TaskId], copies: int) -> None:
-        left = []
+    def assign_standby(self, tasks: Iterable[TaskId], replicas: int) -> None:
+        unassigned = []
         for task in sorted(tasks, key=lambda task: (task[1], task[0]), reverse=True):
-            for made in range(copies):
-                if not self._give_copy(task, self._owner.get(task)) and not self._give_copy(
-                    task, self._idlest_holder(task, without_task=True)
+            for placed in range(replicas):
+                if not self._try_assign_standby(task, self._owner.get(task)) and not self._try_assign_standby(
+                    task, self._least_loaded_holder(task, without_task=True)
                 ):
-                    left += [task] * (copies - made)
+                    unassigned += [task] * (replicas - placed)
                     break
-        queue = self._queue()
-        for task in sorted(left, reverse=True):
-            passed = []
-            while queue and task in self._taken[queue[0][1]]:
-                passed.append(heapq.heappop(queue))
+        queue = self._process_heap()
+        for task in sorted(unassigned, reverse=True):
+            ineligible = []
+            while queue and task in self._process_tasks[queue[0][1]]:
+                ineligible.append(heapq.heappop(queue))
             if queue:  # otherwise there are fewer processes than copies
                 process_id = heapq.heappop(queue)[1]
-                self._put(self.standby, task, self._idlest_member(process_id))
-                passed.append((self._load(process_id), process_id))
-            for skipped in passed:
-                heapq.heappush(queue, skipped)
+                self._put(self.standby, task, self._least_loaded_member(process_id))
+                ineligible.append((self._load(process_id), process_id))
+            for entry in ineligible:
+                heapq.heappush(queue, entry)
 
-    def _give(self, task: TaskId, member_id: str | None, quota: _Quota) -> bool:
-        if member_id is None or self._count(member_id) >= quota.each:
+    def _try_assign_active(self, task: TaskId, member_id: str | None, quota: _Quota) -> bool:
+        if member_id is None or self._count(member_id) >= quota.per_member:
             return False
         self._put(self.active, task, member_id)
-        quota.given(self._count(member_id))
+        quota.record_assigned(self._count(member_id))
         return True
 
-    def _give_copy(self, task: TaskId, member_id: str | None) -> bool:
-        if member_id is None or task in self._taken[self._members[member_id].process_id]:
+    def _try_assign_standby(self, task: TaskId, member_id: str | None) -> bool:
+        if member_id is None or task in self._process_tasks[self._members[member_id].process_id]:
             return False
-        if self._count(member_id) >= self._total_quota.each:
+        if self._count(member_id) >= self._total_quota.per_member:
             return False
         self._put(self.standby, task, member_id)
         return True
 
     def _put(self, role: dict[str, set[TaskId]], task: TaskId, member_id: str) -> None:
         role[member_id].add(task)
-        self._taken[self._members[member_id].process_id].add(task)
-        self._total_quota.given(self._count(member_id))
+        self._process_tasks[self._members[member_id].process_id].add(task)
+        self._total_quota.record_assigned(self._count(member_id))
 
     def _count(self, member_id: str) -> int:
         return len(self.active[member_id]) + len(self.standby[member_id])
 
     def _load(self, process_id: str) -> float:
         """Returns the number of tasks for each member of a process."""
-        return len(self._taken[process_id]) / len(self._processes[process_id])
+        return len(self._process_tasks[process_id]) / len(self._processes[process_id])
 
-    def _queue(self) -> list[tuple[float, str]]:
-        """Returns all processes as a heap, the idlest first."""
+    def _process_heap(self) -> list[tuple[float, str]]:
+        """Returns all processes as a heap, the least loaded first."""
         queue = [(self._load(process_id), process_id) for process_id in self._processes]
         heapq.heapify(queue)
         return queue
 
-    def _idlest_member(self, process_id: str) -> str:
+    def _least_loaded_member(self, process_id: str) -> str:
         return min(self._processes[process_id], key=self._count)
 
-    def _idlest_holder(self, task: TaskId, *, without_task: bool = False) -> str | None:
-        """Returns the member to take over a task whose state it has. `without_task` leaves out its present process."""
-        idlest: str | None = None
+    def _least_loaded_holder(self, task: TaskId, *, without_task: bool = False) -> str | None:
+        """Returns the least loaded member with the task's state. `without_task` skips processes that have the task."""
+        best: str | None = None
         minimum = (0.0, 0)
         for member_id in self._holders.get(task, ()):
             process_id = self._members[member_id].process_id
-            if without_task and task in self._taken[process_id]:
+            if without_task and task in self._process_tasks[process_id]:
                 continue
             load = self._load(process_id), self._count(member_id)
-            if idlest is None or (load[0] < minimum[0] and load[1] < minimum[1]):
-                idlest, minimum = member_id, load
-        return idlest
+            if best is None or (load[0] < minimum[0] and load[1] < minimum[1]):
+                best, minimum = member_id, load
+        return best

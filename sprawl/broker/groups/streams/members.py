@@ -39,10 +39,10 @@ class StreamsMemberDetails:
     endpoint: Endpoint | None = None
     client_tags: tuple[tuple[str, str], ...] = ()
 
-    def assigned_alike(self, other: StreamsMemberDetails) -> bool:
-        """Returns whether both get the same tasks, so that a change from one to the other needs no new assignment."""
-        deciding = attrgetter("topology_epoch", "rack_id", "process_id", "client_tags")
-        return deciding(self) == deciding(other)
+    def has_same_assignment_inputs(self, other: StreamsMemberDetails) -> bool:
+        """Returns whether the fields that affect the assignment are equal."""
+        inputs = attrgetter("topology_epoch", "rack_id", "process_id", "client_tags")
+        return inputs(self) == inputs(other)
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,24 +62,24 @@ class StreamsGroupSettings:
     task_offset_interval_ms: int
     acceptable_recovery_lag: int
 
-    def of_group(self, own: OwnGroupSettings) -> StreamsGroupSettings:
+    def of_group(self, overrides: OwnGroupSettings) -> StreamsGroupSettings:
         """Returns the settings with a group's overrides applied."""
         return replace(
             self,
-            session_timeout_ms=own.get(SESSION_TIMEOUT, self.session_timeout_ms),
-            heartbeat_interval_ms=own.get(HEARTBEAT_INTERVAL, self.heartbeat_interval_ms),
-            assignment_interval_ms=own.get(ASSIGNMENT_INTERVAL, self.assignment_interval_ms),
-            assigns_in_threads=own.get(ASSIGNOR_OFFLOAD, self.assigns_in_threads),
-            initial_delay_ms=own.get(INITIAL_DELAY, self.initial_delay_ms),
-            standby_replicas=own.get(STANDBY_REPLICAS, self.standby_replicas),
-            rack_tags=own.get(RACK_TAGS, self.rack_tags),
-            task_offset_interval_ms=own.get(TASK_OFFSET_INTERVAL, self.task_offset_interval_ms),
-            acceptable_recovery_lag=own.get(RECOVERY_LAG, self.acceptable_recovery_lag),
+            session_timeout_ms=overrides.get(SESSION_TIMEOUT, self.session_timeout_ms),
+            heartbeat_interval_ms=overrides.get(HEARTBEAT_INTERVAL, self.heartbeat_interval_ms),
+            assignment_interval_ms=overrides.get(ASSIGNMENT_INTERVAL, self.assignment_interval_ms),
+            assigns_in_threads=overrides.get(ASSIGNOR_OFFLOAD, self.assigns_in_threads),
+            initial_delay_ms=overrides.get(INITIAL_DELAY, self.initial_delay_ms),
+            standby_replicas=overrides.get(STANDBY_REPLICAS, self.standby_replicas),
+            rack_tags=overrides.get(RACK_TAGS, self.rack_tags),
+            task_offset_interval_ms=overrides.get(TASK_OFFSET_INTERVAL, self.task_offset_interval_ms),
+            acceptable_recovery_lag=overrides.get(RECOVERY_LAG, self.acceptable_recovery_lag),
         )
 
     @property
-    def of_assignments(self) -> tuple[tuple[str, str], ...]:
-        """The settings that lead to another assignment when they change, as the log keeps them."""
+    def assignment_configs(self) -> tuple[tuple[str, str], ...]:
+        """The settings whose change triggers a new assignment, in their stored form."""
         tags = (("rack.aware.assignment.tags", ",".join(self.rack_tags)),) if self.rack_tags else ()
         return (("num.standby.replicas", str(self.standby_replicas)), *tags)
 
@@ -106,7 +106,7 @@ class StreamsHeartbeat:
     end_offsets: TaskOffsets | None = None
     endpoints_epoch: int = -1
     """Epoch of the endpoint information that the member has."""
-    shuts_down: bool = False
+    requests_shutdown: bool = False
     """True if this member cannot continue, and requests a shutdown of the whole application."""
 
 
@@ -120,16 +120,16 @@ class EndpointPartitions:
 
 
 @dataclass(frozen=True, slots=True)
-class StreamsHeartbeatAnswer:
+class StreamsHeartbeatResult:
     member_id: str
     epoch: int
     settings: StreamsGroupSettings
     heartbeat_interval_ms: int = 0
     statuses: Sequence[StatusDetail] = ()
     tasks: AssignedTasks | None = None
-    """None if the member knows its tasks."""
+    """None if the member's tasks are unchanged."""
     endpoints_epoch: int = 0
     endpoints: Sequence[EndpointPartitions] | None = None
-    """None if the member knows them."""
+    """None if the member already has the current endpoints."""
     missing_topics: Sequence[InternalTopic] = ()
     """Internal topics that must be created before the application can run."""

@@ -31,7 +31,7 @@ from sprawl.broker.groups.streams.records import (
 from sprawl.broker.groups.streams.state import StreamsGroupState
 from sprawl.broker.groups.streams.topic_plan import TopicPlan, plan_topics
 from sprawl.broker.groups.streams.topology import NO_TASKS, AssignedTasks, CurrentTasks, TaskIds
-from sprawl.broker.groups.subscribed_topics import hash_of
+from sprawl.broker.groups.subscribed_topics import metadata_hash_of
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl_protocol.errors import ApiError, ErrorCode
 
@@ -41,7 +41,7 @@ SMALL: Final = 300
 
 @dataclass(frozen=True, slots=True)
 class TaskAssignmentPlan:
-    """Makes the target assignment of the group: the tasks that each member should have.
+    """The inputs for computing a streams group's target assignment.
 
     A large plan can run in a thread while the group keeps serving requests.
     """
@@ -69,31 +69,40 @@ class TaskAssignmentPlan:
         return [replace(record, encoded=encode(record)) for record in records]
 
 
-class KnownEndpoints:
-    """The entries of a group's members. Each is kept until its member's tasks or the application's topics change,
-    because every heartbeat of a rebalance needs all entries."""
+class EndpointCache:
+    """Caches the partitions at each member's endpoint, because every heartbeat of a rebalance needs all of them.
+
+    An entry is valid until its member's tasks or the application's topics change.
+    """
 
     def __init__(self) -> None:
-        self._by_member: dict[str, _Known] = {}
+        self._by_member: dict[str, _CachedEndpoint] = {}
 
     def of_group(self, state: StreamsGroupState, image: MetadataImage) -> list[EndpointPartitions]:
         """Returns an entry for each member with an endpoint. Members of one process have the same endpoint."""
-        topics, former, known_by_member = state.stored_epoch.metadata_hash, self._by_member, dict[str, _Known]()
+        topics, previous, by_member = state.stored_epoch.metadata_hash, self._by_member, dict[str, _CachedEndpoint]()
         for member_id, details in state.members.items():
             if details.endpoint is None:
                 continue
-            current, known = state.current_of(member_id), former.get(member_id)
-            if known is None or known.details is not details or known.current is not current or known.topics != topics:
+            current, cached = state.current_of(member_id), previous.get(member_id)
+            if (
+                cached is None
+                or cached.details is not details
+                or cached.current is not current
+                or cached.topics != topics
+            ):
                 active, standby = (
                     _partitions(state, tasks, image) for tasks in (current.assigned.active, current.assigned.standby)
                 )
-                known = _Known(details, current, topics, EndpointPartitions(details.endpoint, active, standby))
-            known_by_member[member_id] = known
-        self._by_member = known_by_member
-        return [known.entry for known in known_by_member.values()]
+                cached = _CachedEndpoint(
+                    details, current, topics, EndpointPartitions(details.endpoint, active, standby)
+                )
+            by_member[member_id] = cached
+        self._by_member = by_member
+        return [cached.entry for cached in by_member.values()]
 
 
-class _Known(NamedTuple):
+class _CachedEndpoint(NamedTuple):
     details: StreamsMemberDetails
     current: CurrentTasks
     topics: int
@@ -116,13 +125,13 @@ def _partitions(state: StreamsGroupState, tasks: TaskIds, image: MetadataImage) 
 
 @dataclass(slots=True)
 class StreamsSessions:
-    """Facts about a group that are not in the log. They begin anew with each coordinator, and drafts share them."""
+    """A group's unreplicated state, which drafts share and a coordinator failover resets."""
 
     first_assignment_ms: float = 0.0
     """Earliest time of the first assignment, by the monotonic clock."""
     endpoints_epoch: int = 0
     """Bumped whenever the tasks of a member with an endpoint change."""
-    endpoints: KnownEndpoints = field(default_factory=KnownEndpoints)
+    endpoints: EndpointCache = field(default_factory=EndpointCache)
     shut_down_by: str | None = None
     """The member that has asked all others to stop."""
     offsets: dict[str, TaskOffsets] = field(default_factory=dict)
@@ -142,10 +151,10 @@ class StreamsMembership(GroupMembership[StreamsGroupState, StreamsGroupSettings]
     def _plan_topics(self, image: MetadataImage) -> TopicPlan:
         """Makes a new plan when topics of the cluster have changed."""
         if not self.has_seen(image):
-            self.topic_plan, self._seen = plan_topics(self.state.topology, image), image.topics
+            self.topic_plan, self._seen_topics = plan_topics(self.state.topology, image), image.topics
         return self.topic_plan
 
-    def must_have_tasks(self, owned: AssignedTasks | None, image: MetadataImage) -> None:
+    def check_owned_tasks(self, owned: AssignedTasks | None, image: MetadataImage) -> None:
         """Checks that the tasks that a member reports exist in the topology. Raises `ApiError`."""
         plan = self._plan_topics(image)
         if owned is None or plan.problem is not None:
@@ -171,12 +180,12 @@ class StreamsMembership(GroupMembership[StreamsGroupState, StreamsGroupSettings]
 
         `owned` are the tasks that the member reports, or None if it reports none. Raises `ApiError`.
         """
-        state, former = self.state, self.state.members.get(member_id)
+        state, previous = self.state, self.state.members.get(member_id)
         if not state.members:
             self.sessions.first_assignment_ms = now.monotonic_ms + self.settings.initial_delay_ms
-        if details != former:
+        if details != previous:
             self.write(StreamsMemberRecord(state.group_id, member_id, details))
-        self.follow_topics(image, changed=former is None or not details.assigned_alike(former))
+        self.follow_topics(image, changed=previous is None or not details.has_same_assignment_inputs(previous))
         self.assign(now, image)
         before = state.current_of(member_id)
         current = reconcile_tasks(state, member_id, owned)
@@ -184,7 +193,7 @@ class StreamsMembership(GroupMembership[StreamsGroupState, StreamsGroupSettings]
             self.write(StreamsCurrentRecord(state.group_id, member_id, current))
             self.expect_revocation(member_id, now)
         moved = details.endpoint is not None and current.assigned != before.assigned
-        if moved or details.endpoint != (former and former.endpoint):
+        if moved or details.endpoint != (previous and previous.endpoint):
             self.sessions.endpoints_epoch += 1
         return current
 
@@ -205,15 +214,15 @@ class StreamsMembership(GroupMembership[StreamsGroupState, StreamsGroupSettings]
 
     def follow_topics(self, image: MetadataImage, *, changed: bool) -> None:
         """Bumps the group epoch if `changed`, or if the application's topics or settings have changed."""
-        state, known = self.state, self.state.stored_epoch
+        state, stored = self.state, self.state.stored_epoch
         ready = self._plan_topics(image).problem is None
         updated = replace(
-            known,
-            metadata_hash=hash_of(state.topology.required_topics, image),
+            stored,
+            metadata_hash=metadata_hash_of(state.topology.required_topics, image),
             validated_topology=state.topology.epoch if ready else NO_TOPOLOGY,
-            assignment_settings=self.settings.of_assignments,
+            assignment_settings=self.settings.assignment_configs,
         )
-        if changed or updated != known:
+        if changed or updated != stored:
             self.write(StreamsEpochRecord(state.group_id, replace(updated, epoch=state.next_epoch)))
 
     def is_outdated(self, now: Instant, image: MetadataImage) -> bool:
@@ -226,12 +235,12 @@ class StreamsMembership(GroupMembership[StreamsGroupState, StreamsGroupSettings]
     def new_plan(self, image: MetadataImage) -> TaskAssignmentPlan:
         state, members = self.state, {}
         for member_id, details in state.members.items():
-            held, offsets = state.current_of(member_id).assigned, self.sessions.offsets.get(member_id, {})
-            members[member_id] = StreamsAssignorMember(details.process_id, held.active, held.standby, offsets)
+            assigned, offsets = state.current_of(member_id).assigned, self.sessions.offsets.get(member_id, {})
+            members[member_id] = StreamsAssignorMember(details.process_id, assigned.active, assigned.standby, offsets)
         stateful = frozenset(subtopology.name for subtopology in state.topology.subtopologies if subtopology.changelogs)
         tasks, standbys = self._plan_topics(image).tasks, self.settings.standby_replicas
         return TaskAssignmentPlan(state.group_id, state.epoch, members, dict(state.target), tasks, stateful, standbys)
 
-    def carry_out(self, plan: TaskAssignmentPlan, made: Iterable[StreamsTargetRecord], now: Instant) -> None:
+    def apply_target(self, plan: TaskAssignmentPlan, targets: Iterable[StreamsTargetRecord], now: Instant) -> None:
         # The first tasks must not wait for the interval, because no member has any yet.
-        super().carry_out(plan, made, now if plan.tasks else Instant(now.monotonic_ms, 0))
+        super().apply_target(plan, targets, now if plan.tasks else Instant(now.monotonic_ms, 0))

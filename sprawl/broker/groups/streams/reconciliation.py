@@ -43,30 +43,30 @@ def reconcile_tasks(state: StreamsGroupState, member_id: str, owned: AssignedTas
     kept = {task: epoch for task, epoch in current.active.items() if task in target.active}
     revoking = {task: epoch for task, epoch in current.active.items() if task not in target.active}
     promoted = current.standby & target.active
-    copies = current.standby & target.standby
-    demoted = frozenset(task for task in target.standby & revoking.keys() if state.may_copy(task, member_id))
-    revoking_standby = current.standby - copies - promoted
-    given_up = AssignedTasks(frozenset(revoking), revoking_standby)
-    if given_up != AssignedTasks() and _still_owns(owned, given_up):
+    kept_standby = current.standby & target.standby
+    demoted = frozenset(task for task in target.standby & revoking.keys() if state.may_host_standby(task, member_id))
+    revoking_standby = current.standby - kept_standby - promoted
+    revoked = AssignedTasks(frozenset(revoking), revoking_standby)
+    if revoked != AssignedTasks() and _still_owns(owned, revoked):
         return CurrentTasks(
             epoch=current.epoch,
             previous_epoch=current.epoch,
             state=MemberState.UNREVOKED_PARTITIONS,
             active=kept,
-            standby=copies | demoted | promoted,
+            standby=kept_standby | demoted | promoted,
             revoking=revoking,
             revoking_standby=revoking_standby,
         )
-    missing, missing_copies = target.active - kept.keys(), target.standby - copies
-    taken = {task: target_epoch for task in missing if state.may_run(task, member_id)}
-    taken_copies = frozenset(task for task in missing_copies if state.may_copy(task, member_id))
-    complete = len(taken) == len(missing) and len(taken_copies) == len(missing_copies)
+    missing, missing_standby = target.active - kept.keys(), target.standby - kept_standby
+    acquired = {task: target_epoch for task in missing if state.may_run(task, member_id)}
+    acquired_standby = frozenset(task for task in missing_standby if state.may_host_standby(task, member_id))
+    complete = len(acquired) == len(missing) and len(acquired_standby) == len(missing_standby)
     return CurrentTasks(
         epoch=target_epoch,
         previous_epoch=current.epoch,
         state=MemberState.STABLE if complete else MemberState.UNRELEASED_PARTITIONS,
-        active={**kept, **taken},
-        standby=copies | taken_copies | (promoted - taken.keys()),
+        active={**kept, **acquired},
+        standby=kept_standby | acquired_standby | (promoted - acquired.keys()),
     )
 
 

@@ -185,8 +185,8 @@ def task_messages(tasks: Iterable[TaskId]) -> list[TaskIds]:
     return [TaskIds(subtopology_id=name, partitions=indexes) for name, indexes in by_topic(tasks).items()]
 
 
-def tasks_of(found: Iterable[TaskIds | CurrentTaskIds]) -> frozenset[TaskId]:
-    return frozenset((task_ids.subtopology_id, partition) for task_ids in found for partition in task_ids.partitions)
+def tasks_of(messages: Iterable[TaskIds | CurrentTaskIds]) -> frozenset[TaskId]:
+    return frozenset((task_ids.subtopology_id, partition) for task_ids in messages for partition in task_ids.partitions)
 
 
 def _target(value: AssignedTasks) -> StreamsGroupTargetAssignmentMemberValue:

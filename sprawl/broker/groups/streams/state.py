@@ -1,4 +1,4 @@
-"""The replicated state of a streams group. It changes by records only: `apply` is the one place for that."""
+"""The replicated state of a streams group, which changes only through `apply`."""
 
 from __future__ import annotations
 
@@ -27,17 +27,17 @@ class StreamsGroupState(ModernGroupState[StreamsMemberDetails, CurrentTasks, Ass
     def __init__(self, group_id: str) -> None:
         super().__init__(group_id)
         self.stored_epoch = StreamsEpoch()
-        """The group's epoch, and the reasons for it."""
+        """The group epoch, with the metadata hash and settings that it was computed for."""
         self.topology = StreamsTopology(0)
 
-    def apply_own(self, record: StreamsEpochRecord | StreamsTopologyRecord) -> None:
+    def apply_group_record(self, record: StreamsEpochRecord | StreamsTopologyRecord) -> None:
         if isinstance(record, StreamsTopologyRecord):
             self.topology = record.value or StreamsTopology(0)
         else:
             self.stored_epoch = record.value or StreamsEpoch()
             self.epoch = self.stored_epoch.epoch
 
-    def own_records(self) -> tuple[StreamsGroupRecord, ...]:
+    def group_level_records(self) -> tuple[StreamsGroupRecord, ...]:
         return StreamsEpochRecord(self.group_id, self.stored_epoch), StreamsTopologyRecord(self.group_id, self.topology)
 
     # Queries
@@ -54,7 +54,7 @@ class StreamsGroupState(ModernGroupState[StreamsMemberDetails, CurrentTasks, Ass
             (member_id for member_id, details in self.members.items() if details.instance_id == instance_id), None
         )
 
-    def may_copy(self, task: TaskId, member_id: str) -> bool:
+    def may_host_standby(self, task: TaskId, member_id: str) -> bool:
         """Returns whether no other member of the same process has the task."""
         process_id = self.members[member_id].process_id
         return not any(
@@ -64,13 +64,13 @@ class StreamsGroupState(ModernGroupState[StreamsMemberDetails, CurrentTasks, Ass
         )
 
     def may_run(self, task: TaskId, member_id: str) -> bool:
-        """Returns whether no other member runs the task, and `may_copy` is true."""
+        """Returns whether no other member runs the task, and `may_host_standby` is true."""
         running = any(
             task in current.active or task in current.revoking
             for other, current in self.current.items()
             if other != member_id
         )
-        return not running and self.may_copy(task, member_id)
+        return not running and self.may_host_standby(task, member_id)
 
     def subscribed_topics(self) -> frozenset[str]:
         """Returns the subscribed topics. An empty group has none, so that its offsets expire."""

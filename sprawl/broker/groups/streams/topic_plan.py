@@ -16,7 +16,7 @@ from sprawl.broker.groups.classic.rebalance import named
 from sprawl.broker.groups.streams.topology import InternalTopic, StreamsTopology, invalid_topology
 from sprawl.cluster.metadata.image import MetadataImage
 
-_NAMED: Final = 3
+_MAX_LISTED_TOPICS: Final = 3
 """Maximum number of topics that a message lists."""
 
 CountOf = Callable[[str], int]
@@ -77,24 +77,26 @@ def plan_topics(topology: StreamsTopology, image: MetadataImage) -> TopicPlan:
     sources = {name for subtopology in topology.subtopologies for name in subtopology.source_topics}
     absent = sources - existing.keys()
     if absent:
-        return _stopped(StreamsStatus.MISSING_SOURCE_TOPICS, f"Source topics {_named(absent)} are missing.")
+        return _not_ready(StreamsStatus.MISSING_SOURCE_TOPICS, f"Source topics {_format_topics(absent)} are missing.")
     try:
-        tasks, wanted = _decide(topology, existing)
+        tasks, required = _resolve_counts(topology, existing)
     except _PartitioningError as problem:
-        return _stopped(StreamsStatus.INCORRECTLY_PARTITIONED_TOPICS, str(problem))
-    internal = {name: topic.partitions for name, topic in wanted.items()}
-    missing = tuple(wanted[name] for name in sorted(wanted.keys() - existing.keys()))
+        return _not_ready(StreamsStatus.INCORRECTLY_PARTITIONED_TOPICS, str(problem))
+    internal = {name: topic.partitions for name, topic in required.items()}
+    missing = tuple(required[name] for name in sorted(required.keys() - existing.keys()))
     if missing:
-        detail = f"Internal topics are missing: {_named(topic.name for topic in missing)}"
-        return replace(_stopped(StreamsStatus.MISSING_INTERNAL_TOPICS, detail), internal=internal, missing=missing)
+        detail = f"Internal topics are missing: {_format_topics(topic.name for topic in missing)}"
+        return replace(_not_ready(StreamsStatus.MISSING_INTERNAL_TOPICS, detail), internal=internal, missing=missing)
     return TopicPlan(tasks=tasks, internal=internal)
 
 
-def _stopped(status: StreamsStatus, detail: str) -> TopicPlan:
+def _not_ready(status: StreamsStatus, detail: str) -> TopicPlan:
     return TopicPlan(StatusDetail(status, detail))
 
 
-def _decide(topology: StreamsTopology, existing: Mapping[str, int]) -> tuple[dict[str, int], dict[str, InternalTopic]]:
+def _resolve_counts(
+    topology: StreamsTopology, existing: Mapping[str, int]
+) -> tuple[dict[str, int], dict[str, InternalTopic]]:
     """Returns the number of tasks by subtopology, and all internal topics. Raises `_PartitioningError`."""
     decided = _repartition_counts(topology, existing.__getitem__)
 
@@ -108,16 +110,16 @@ def _decide(topology: StreamsTopology, existing: Mapping[str, int]) -> tuple[dic
             decided.update(_copartition(group, {topic.name for topic in repartition}, fixed, count_of))
 
     tasks = {subtopology.name: max(map(count_of, subtopology.inputs)) for subtopology in topology.subtopologies}
-    wanted = {topic.name: replace(topic, partitions=topic.partitions or decided[topic.name]) for topic in repartition}
+    required = {topic.name: replace(topic, partitions=topic.partitions or decided[topic.name]) for topic in repartition}
     for subtopology in topology.subtopologies:
         for changelog in subtopology.changelogs:
-            wanted[changelog.name] = replace(changelog, partitions=tasks[subtopology.name])
-    for name, topic in wanted.items():
+            required[changelog.name] = replace(changelog, partitions=tasks[subtopology.name])
+    for name, topic in required.items():
         if existing.get(name, topic.partitions) != topic.partitions:
             raise _PartitioningError(
                 f"Existing topic {name} has {existing[name]} partitions, but the application needs {topic.partitions}."
             )
-    return tasks, wanted
+    return tasks, required
 
 
 def _repartition_counts(topology: StreamsTopology, count_of_source: CountOf) -> dict[str, int]:
@@ -130,7 +132,7 @@ def _repartition_counts(topology: StreamsTopology, count_of_source: CountOf) -> 
     }
     waiting = [(sink, subtopology) for subtopology in topology.subtopologies for sink in subtopology.repartition_sinks]
     while waiting:
-        left = []
+        unresolved = []
         for sink, subtopology in waiting:
             if sink in counts:
                 continue
@@ -139,10 +141,12 @@ def _repartition_counts(topology: StreamsTopology, count_of_source: CountOf) -> 
             if known:
                 counts[sink] = max(known)
             else:
-                left.append((sink, subtopology))
-        if len(left) == len(waiting):
-            raise invalid_topology(f"repartition topics {_named(sink for sink, _ in left)} depend on each other")
-        waiting = left
+                unresolved.append((sink, subtopology))
+        if len(unresolved) == len(waiting):
+            raise invalid_topology(
+                f"repartition topics {_format_topics(sink for sink, _ in unresolved)} depend on each other"
+            )
+        waiting = unresolved
     unwritten = {
         topic.name
         for subtopology in topology.subtopologies
@@ -150,7 +154,7 @@ def _repartition_counts(topology: StreamsTopology, count_of_source: CountOf) -> 
         if topic.name not in counts
     }
     if unwritten:
-        raise invalid_topology(f"no subtopology writes to repartition topics {_named(unwritten)}")
+        raise invalid_topology(f"no subtopology writes to repartition topics {_format_topics(unwritten)}")
     return counts
 
 
@@ -169,5 +173,5 @@ def _copartition(group: Set[str], repartition: Set[str], fixed: Set[str], count_
     return dict.fromkeys(flexible, count)
 
 
-def _named(topics: Iterable[str]) -> str:
-    return named(sorted(topics), _NAMED)
+def _format_topics(topics: Iterable[str]) -> str:
+    return named(sorted(topics), _MAX_LISTED_TOPICS)

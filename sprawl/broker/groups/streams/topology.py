@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, field
 
-from sprawl.broker.groups.consumer.members import JOINING, MemberState
+from sprawl.broker.groups.consumer.members import JOIN_EPOCH, MemberState
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages.streams_groups import CopartitionGroup, KeyValue, Subtopology, TopicInfo, Topology
 
@@ -63,7 +63,7 @@ class StreamsTopology:
 
     @property
     def texts(self) -> Iterator[str]:
-        """Yields all texts that the group's log keeps. Some may come twice."""
+        """Yields every string that is stored in the log, possibly with duplicates."""
         yield from self.all_topics
         for subtopology in self.subtopologies:
             yield subtopology.name
@@ -83,40 +83,47 @@ def invalid_topology(problem: str) -> ApiError:
 # The format of members and of the log
 
 
-def read_topology(sent: Topology) -> StreamsTopology:
+def read_topology(message: Topology) -> StreamsTopology:
     """Converts the topology that a member sent. Raises `ApiError`."""
-    return StreamsTopology(sent.epoch, tuple(_read_subtopology(subtopology) for subtopology in sent.subtopologies))
+    return StreamsTopology(
+        message.epoch, tuple(_read_subtopology(subtopology) for subtopology in message.subtopologies)
+    )
 
 
-def _read_subtopology(sent: Subtopology) -> StreamsSubtopology:
-    repartition_sources = tuple(_read_topic(topic) for topic in sent.repartition_source_topics)
+def _read_subtopology(message: Subtopology) -> StreamsSubtopology:
+    repartition_sources = tuple(_read_topic(topic) for topic in message.repartition_source_topics)
     names = [topic.name for topic in repartition_sources]
     return StreamsSubtopology(
-        name=sent.subtopology_id,
-        source_topics=tuple(sent.source_topics),
+        name=message.subtopology_id,
+        source_topics=tuple(message.source_topics),
         repartition_sources=repartition_sources,
-        repartition_sinks=tuple(sent.repartition_sink_topics),
-        changelogs=tuple(_read_topic(topic) for topic in sent.state_changelog_topics),
+        repartition_sinks=tuple(message.repartition_sink_topics),
+        changelogs=tuple(_read_topic(topic) for topic in message.state_changelog_topics),
         copartitioned=tuple(
-            frozenset((*_at(sent.source_topics, group.source_topics), *_at(names, group.repartition_source_topics)))
-            for group in sent.copartition_groups
+            frozenset(
+                (
+                    *_names_at(message.source_topics, group.source_topics),
+                    *_names_at(names, group.repartition_source_topics),
+                )
+            )
+            for group in message.copartition_groups
         ),
     )
 
 
-def _at(names: Sequence[str], places: Iterable[int]) -> list[str]:
-    wanted = list(places)
-    if not all(0 <= place < len(names) for place in wanted):
+def _names_at(names: Sequence[str], indexes: Iterable[int]) -> list[str]:
+    requested = list(indexes)
+    if not all(0 <= index < len(names) for index in requested):
         raise invalid_topology(
-            f"a copartition group refers to source topics at indexes {wanted}, but there are only {len(names)} source "
-            "topics"
+            f"a copartition group refers to source topics at indexes {requested}, but there are only {len(names)} "
+            "source topics"
         )
-    return [names[place] for place in wanted]
+    return [names[index] for index in requested]
 
 
-def _read_topic(sent: TopicInfo) -> InternalTopic:
-    configs = tuple((config.key, config.value) for config in sent.topic_configs)
-    return InternalTopic(sent.name, sent.partitions, sent.replication_factor, configs)
+def _read_topic(message: TopicInfo) -> InternalTopic:
+    configs = tuple((config.key, config.value) for config in message.topic_configs)
+    return InternalTopic(message.name, message.partitions, message.replication_factor, configs)
 
 
 def topology_message(topology: StreamsTopology) -> Topology:
@@ -136,8 +143,8 @@ def _subtopology_message(subtopology: StreamsSubtopology) -> Subtopology:
         repartition_source_topics=[topic_message(topic) for topic in subtopology.repartition_sources],
         copartition_groups=[
             CopartitionGroup(
-                source_topics=[place for place, name in enumerate(subtopology.source_topics) if name in group],
-                repartition_source_topics=[place for place, name in enumerate(names) if name in group],
+                source_topics=[index for index, name in enumerate(subtopology.source_topics) if name in group],
+                repartition_source_topics=[index for index, name in enumerate(names) if name in group],
             )
             for group in subtopology.copartitioned
         ],
@@ -174,8 +181,8 @@ NO_TASKS = AssignedTasks()
 
 @dataclass(frozen=True, slots=True)
 class CurrentTasks:
-    epoch: int = JOINING
-    previous_epoch: int = JOINING
+    epoch: int = JOIN_EPOCH
+    previous_epoch: int = JOIN_EPOCH
     """The epoch of a member that has not received the last response yet."""
     state: MemberState = MemberState.STABLE
     active: TaskEpochs = field(default_factory=dict)
@@ -189,7 +196,7 @@ class CurrentTasks:
         return AssignedTasks(frozenset(self.active), self.standby)
 
     def runs(self, task: TaskId) -> bool:
-        """Returns whether the member has the task in any role, or still has to give it up."""
+        """Returns whether the member has the task in any role, including pending revocation."""
         return task in self.active or task in self.standby or task in self.revoking or task in self.revoking_standby
 
 

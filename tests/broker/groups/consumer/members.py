@@ -8,11 +8,11 @@ from uuid import UUID
 
 from sprawl.broker.groups.consumer.group import ConsumerGroup
 from sprawl.broker.groups.consumer.members import (
-    JOINING,
-    LEAVING,
+    JOIN_EPOCH,
+    LEAVE_EPOCH,
     ConsumerGroupSettings,
     ConsumerHeartbeat,
-    HeartbeatAnswer,
+    HeartbeatResult,
     Partitions,
 )
 from sprawl.broker.groups.consumer.state import ConsumerGroupState
@@ -55,12 +55,12 @@ class Coordinated:
         self.now = Instant(self.now.monotonic_ms + ms, self.now.wall_ms + ms)
         self.decide(lambda draft: draft.membership.expire(self.now, self.image))
 
-    def beat(self, beat: ConsumerHeartbeat) -> HeartbeatAnswer:
+    def beat(self, beat: ConsumerHeartbeat) -> HeartbeatResult:
         """Raises `ApiError`."""
-        quiet = self.group.quiet_answer(beat, self.now, self.image)
+        quiet = self.group.respond_if_unchanged(beat, self.now, self.image)
         if quiet is not None:
             return quiet
-        answers: list[HeartbeatAnswer] = []
+        answers: list[HeartbeatResult] = []
         self.decide(lambda draft: answers.append(draft.heartbeat(beat, self.now, self.image)))
         return answers[0]
 
@@ -76,14 +76,14 @@ class Member:
     member_id: str
     topics: Collection[str] = ("t",)
     instance_id: str | None = None
-    epoch: int = JOINING
+    epoch: int = JOIN_EPOCH
     owned: Partitions = frozenset()
     assigned: Partitions = frozenset()
     rebalance_timeout_ms: int = 60_000
     sends_all: bool = field(default=True)
 
     def request(self) -> ConsumerHeartbeat:
-        everything = self.sends_all or self.epoch == JOINING
+        everything = self.sends_all or self.epoch == JOIN_EPOCH
         return ConsumerHeartbeat(
             self.member_id,
             self.epoch,
@@ -95,13 +95,13 @@ class Member:
             owned=self.owned,
         )
 
-    def beat(self, *, answer_lost: bool = False) -> HeartbeatAnswer | None:
+    def beat(self, *, answer_lost: bool = False) -> HeartbeatResult | None:
         """Sends a heartbeat. A member that is fenced gives up everything and joins again with the next one."""
         try:
             answer = self.coordinated.beat(self.request())
         except ApiError as refusal:
             assert refusal.code in (ErrorCode.FENCED_MEMBER_EPOCH, ErrorCode.UNKNOWN_MEMBER_ID), refusal
-            self.epoch, self.owned, self.assigned, self.sends_all = JOINING, frozenset(), frozenset(), True
+            self.epoch, self.owned, self.assigned, self.sends_all = JOIN_EPOCH, frozenset(), frozenset(), True
             return None
         if answer_lost:
             self.sends_all = True
@@ -117,8 +117,8 @@ class Member:
         self.owned = self.assigned
 
     def leave(self) -> None:
-        self.coordinated.beat(ConsumerHeartbeat(self.member_id, LEAVING, "client", "/127.0.0.1", self.instance_id))
-        self.epoch, self.owned, self.assigned = JOINING, frozenset(), frozenset()
+        self.coordinated.beat(ConsumerHeartbeat(self.member_id, LEAVE_EPOCH, "client", "/127.0.0.1", self.instance_id))
+        self.epoch, self.owned, self.assigned = JOIN_EPOCH, frozenset(), frozenset()
 
 
 def run_until_stable(members: Collection[Member], rounds: int = 12) -> None:

@@ -9,7 +9,7 @@ from typing import TypeVar
 import pytest
 
 from sprawl.broker.groups.consumer.group import ConsumerGroup
-from sprawl.broker.groups.requests import JoinAnswer, JoinRequest, Leaving, Strategy, SyncRequest
+from sprawl.broker.groups.requests import JoinRequest, JoinResult, LeavingMember, Strategy, SyncRequest
 from sprawl.broker.groups.subscription import assigned_partitions
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import ConsumerProtocolSubscription
@@ -33,7 +33,7 @@ class ClassicMember:
     def group(self) -> ConsumerGroup:
         return self.coordinated.group
 
-    def join(self) -> JoinAnswer:
+    def join(self) -> JoinResult:
         owned = [TopicPartition(topic="t", partitions=list(self.owned))]
         metadata = ConsumerProtocolSubscription(topics=["t"], owned_partitions=owned if self.owned else [])
         request = JoinRequest(
@@ -47,7 +47,7 @@ class ClassicMember:
             strategies=(Strategy(self.strategy, pack(">h", 1) + metadata.encode(1)),),
             fresh_id="fresh",
         )
-        answers: list[JoinAnswer] = []
+        answers: list[JoinResult] = []
         now = self.coordinated.now
         self.coordinated.decide(lambda draft: answers.append(draft.classic.join(request, now, IMAGE)))
         self.member_id, self.generation = answers[0].member_id, answers[0].generation
@@ -131,11 +131,11 @@ def test_unknown_member_id_or_wrong_generation_is_rejected() -> None:
     with refused(ErrorCode.INCONSISTENT_GROUP_PROTOCOL):
         ClassicMember(classic.coordinated, "other", strategy="sticky").join()
     check = classic.group.check_commit
-    check(classic.member_id, None, classic.generation, (), transactional=False, knows_epochs=False)
+    check(classic.member_id, None, classic.generation, (), transactional=False, supports_member_epoch=False)
     with refused(ErrorCode.ILLEGAL_GENERATION):
         check(classic.member_id, None, classic.generation + 1, (), transactional=False)
     with refused(ErrorCode.UNSUPPORTED_VERSION):
-        check(consumer.member_id, None, consumer.epoch, (), transactional=False, knows_epochs=False)
+        check(consumer.member_id, None, consumer.epoch, (), transactional=False, supports_member_epoch=False)
 
 
 def test_first_join_of_a_dynamic_member_returns_member_id_required() -> None:
@@ -183,7 +183,7 @@ def test_administrators_remove_static_members_of_both_protocols() -> None:
     _, classic = mixed(instance_id="i")
     Member(classic.coordinated, "static", instance_id="j").beat()
     answers = []
-    leaving = (Leaving("", "i"), Leaving("", "j"), Leaving("", "none"), Leaving("stranger"))
+    leaving = (LeavingMember("", "i"), LeavingMember("", "j"), LeavingMember("", "none"), LeavingMember("stranger"))
     classic.coordinated.decide(lambda draft: answers.append(draft.classic.leave(leaving, IMAGE)))
     codes = [each.error for each in answers[0].members]
     assert codes == [ErrorCode.NONE] * 2 + [ErrorCode.UNKNOWN_MEMBER_ID] * 2

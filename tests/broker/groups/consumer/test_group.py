@@ -9,8 +9,8 @@ import pytest
 
 from sprawl.broker.groups.consumer.group import ConsumerGroup
 from sprawl.broker.groups.consumer.members import (
-    JOINING,
-    LEAVING_FOR_A_WHILE,
+    JOIN_EPOCH,
+    STATIC_LEAVE_EPOCH,
     ConsumerHeartbeat,
     MemberState,
 )
@@ -137,9 +137,9 @@ def test_assignment_for_a_stale_group_epoch_is_applied_and_then_recomputed() -> 
     assert plan is not None
     made = plan.make()
     membership.follow_topics(IMAGE, changed=True)
-    membership.carry_out(plan, made, group.now)
+    membership.apply_target(plan, made, group.now)
     assert membership.state.target_epoch == plan.epoch == membership.state.epoch - 1
-    membership.carry_out(plan, [TargetRecord("g", "a", frozenset())], group.now)
+    membership.apply_target(plan, [TargetRecord("g", "a", frozenset())], group.now)
     assert membership.state.target["a"] == a.owned, "a late result of the same plan changes nothing"
     run_until_stable([a, b])
     assert group.group.state.status == "Stable"
@@ -171,7 +171,7 @@ def test_static_member_returns_to_its_partitions_without_a_rebalance() -> None:
     epoch, owned = group.group.state.epoch, a.owned
     again = Member(group, "a2", instance_id="i")
     assert refusal_of(again) is ErrorCode.UNRELEASED_INSTANCE_ID
-    group.beat(ConsumerHeartbeat("a", LEAVING_FOR_A_WHILE, "client", "/h", "i"))
+    group.beat(ConsumerHeartbeat("a", STATIC_LEAVE_EPOCH, "client", "/h", "i"))
     again.beat()
     assert (group.group.state.epoch, again.assigned) == (epoch, owned)
     assert refusal_of(replace(a, epoch=again.epoch)) is ErrorCode.FENCED_INSTANCE_ID
@@ -248,8 +248,8 @@ def test_full_group_takes_no_further_member() -> None:
 def test_regular_expressions_match_whole_names_and_follow_the_topics() -> None:
     group = Coordinated(image_of({"logs-a": 1, "logs-b": 1, "old-logs-a": 1}))
 
-    def request(regex: str, epoch: int = JOINING) -> ConsumerHeartbeat:
-        owned = frozenset() if epoch == JOINING else None
+    def request(regex: str, epoch: int = JOIN_EPOCH) -> ConsumerHeartbeat:
+        owned = frozenset() if epoch == JOIN_EPOCH else None
         return ConsumerHeartbeat(
             "a", epoch, "c", "/h", rebalance_timeout_ms=1, topics=frozenset(), regex=regex, owned=owned
         )
@@ -277,7 +277,7 @@ def test_regex_and_name_subscribers_share_a_topic() -> None:
     named.beat()
     named.settle()
     joining = ConsumerHeartbeat(
-        "b", JOINING, "c", "/h", rebalance_timeout_ms=1, topics=frozenset(), regex="t.*", owned=frozenset()
+        "b", JOIN_EPOCH, "c", "/h", rebalance_timeout_ms=1, topics=frozenset(), regex="t.*", owned=frozenset()
     )
     answer = group.beat(joining)
     assert answer.assigned == {}, "not matched yet"
@@ -304,7 +304,7 @@ def test_random_groups_converge_without_assigning_a_partition_twice(seed: int) -
                 members.append(Member(group, f"m{step}", topics))
             case "leave" if members:
                 member = members.pop(random.randrange(len(members)))
-                if member.epoch > JOINING and member.member_id in group.group.state.members:
+                if member.epoch > JOIN_EPOCH and member.member_id in group.group.state.members:
                     member.leave()
             case "die" if members:
                 members.pop(random.randrange(len(members))).owned = frozenset()
@@ -338,7 +338,7 @@ def test_random_groups_converge_without_assigning_a_partition_twice(seed: int) -
 
 def check_owners(group: Coordinated, members: list[Member]) -> None:
     """Each member has its own partitions. Only a member that the coordinator has fenced may still read others."""
-    known = [each for each in members if each.member_id in group.group.state.members and each.epoch > JOINING]
+    known = [each for each in members if each.member_id in group.group.state.members and each.epoch > JOIN_EPOCH]
     current = [each for each in known if group.group.state.current_of(each.member_id).epoch >= each.epoch]
     owned = [each for member in current for each in member.owned]
     assert len(owned) == len(set(owned)), "a partition has two owners"

@@ -8,14 +8,14 @@ from dataclasses import replace
 import pytest
 
 from sprawl.broker.groups.consumer.members import (
-    JOINING,
-    LEAVING,
+    JOIN_EPOCH,
+    LEAVE_EPOCH,
     ConsumerHeartbeat,
-    HeartbeatAnswer,
+    HeartbeatResult,
     Partitions,
 )
 from sprawl.broker.groups.coordinator.coordinator_shard import OffsetReader
-from sprawl.broker.groups.requests import JoinAnswer
+from sprawl.broker.groups.requests import JoinResult
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl_protocol.errors import ApiError, ErrorCode
 from tests.broker.groups.consumer.members import image_of
@@ -34,20 +34,20 @@ class Consumers(Coordinating):
     async def beat(
         self,
         member_id: str,
-        epoch: int = JOINING,
+        epoch: int = JOIN_EPOCH,
         owned: Partitions | None = None,
         topics: frozenset[str] = frozenset({"t"}),
         regex: str | None = None,
-    ) -> HeartbeatAnswer:
+    ) -> HeartbeatResult:
         beat = ConsumerHeartbeat(member_id, epoch, "client", "/127.0.0.1", owned=owned)
-        if epoch == JOINING:
+        if epoch == JOIN_EPOCH:
             beat = replace(beat, rebalance_timeout_ms=60_000, topics=topics, regex=regex, owned=frozenset())
         return await self.coordinator.consumer_heartbeat(GROUP, beat, lambda name: name != "logs-secret")
 
 
-def member_of(member_id: str, answer: HeartbeatAnswer) -> JoinAnswer:
+def member_of(member_id: str, answer: HeartbeatResult) -> JoinResult:
     """The member as `Coordinating.commit` takes it."""
-    return JoinAnswer(member_id=member_id, generation=answer.epoch)
+    return JoinResult(member_id=member_id, generation=answer.epoch)
 
 
 async def refusal_of(waiting: object) -> ErrorCode:
@@ -101,7 +101,7 @@ async def test_member_whose_departure_was_not_written_is_fenced() -> None:
     async with Consumers() as it:
         answer = await it.beat("a")
         it.log.refuses = [ApiError(ErrorCode.NOT_ENOUGH_REPLICAS, "one left")]
-        assert await refusal_of(it.beat("a", LEAVING)) is ErrorCode.COORDINATOR_NOT_AVAILABLE
+        assert await refusal_of(it.beat("a", LEAVE_EPOCH)) is ErrorCode.COORDINATOR_NOT_AVAILABLE
         assert it.coordinator.list_groups()[0][0].members == 1 and answer.epoch == 2
         await asyncio.sleep(2)
         assert it.coordinator.list_groups()[0][0].members == 0
@@ -113,7 +113,7 @@ async def test_member_cannot_commit_once_its_departure_is_under_way(in_transacti
     async with Consumers() as it:
         member = member_of("a", await it.beat("a"))
         it.log.gate = asyncio.Event()
-        leaving = asyncio.create_task(it.beat("a", LEAVING))
+        leaving = asyncio.create_task(it.beat("a", LEAVE_EPOCH))
         await settle()
         commit = it.commit_in_transaction if in_transaction else it.commit
         committing = asyncio.create_task(commit(7, member))
@@ -189,7 +189,7 @@ async def test_incompatible_protocol_can_take_over_a_group_id_only_when_it_is_em
         assert await it.committed() == 3, "offsets stay"
         assert (await it.join()).error is ErrorCode.INCONSISTENT_GROUP_PROTOCOL
         assert await it.delete() is not None
-        await it.beat("a", LEAVING)
+        await it.beat("a", LEAVE_EPOCH)
         assert answer.epoch > 0 and (await it.join()).error is ErrorCode.NONE
         assert [each.group_type for each in it.coordinator.list_groups()[0]] == ["classic"]
 
@@ -199,7 +199,7 @@ async def test_failed_classic_join_keeps_an_empty_group_that_has_offsets() -> No
     async with Consumers() as it:
         answer = await it.beat("a")
         await it.commit(5, member_of("a", answer))
-        await it.beat("a", LEAVING)
+        await it.beat("a", LEAVE_EPOCH)
         assert (await it.join("gone")).error is ErrorCode.UNKNOWN_MEMBER_ID
         assert [(each.group_id, each.state) for each in it.coordinator.list_groups()[0]] == [(GROUP, "Empty")]
         assert await it.delete() is None
@@ -212,7 +212,7 @@ async def test_empty_group_is_deleted_with_its_offsets() -> None:
     async with Consumers(log) as it:
         answer = await it.beat("a")
         await it.commit(5, member_of("a", answer))
-        await it.beat("a", LEAVING)
+        await it.beat("a", LEAVE_EPOCH)
         assert await it.delete() is None
         assert it.coordinator.list_groups()[0] == []
     async with Consumers(log) as it:

@@ -88,7 +88,7 @@ async def test_committing_group_starts_added_partitions_at_offset_zero(
         await grow(api, 3)
         await grow(api, 4)
         assert await positions(api) == [7, NONE, 0, 0]
-        monkeypatch.setattr(added_partitions, "REMEMBERED_MS", 0)
+        monkeypatch.setattr(added_partitions, "ADDITION_RETENTION_MS", 0)
         assert await positions(api) == [7, NONE, 0, 0]
 
 
@@ -100,7 +100,7 @@ async def test_offsets_for_added_partitions_expire_if_the_group_never_commits(
         await ConsumerMember(api).join()
         await grow(api)
         assert await positions(api) == [NONE, NONE, 0, 0]
-        monkeypatch.setattr(added_partitions, "REMEMBERED_MS", 0)
+        monkeypatch.setattr(added_partitions, "ADDITION_RETENTION_MS", 0)
         assert await positions(api) == [NONE] * 4
 
 

@@ -15,7 +15,7 @@ from sprawl.broker.groups.consumer.members import ConsumerHeartbeat
 from sprawl.broker.groups.coordinator.coordinator_shard import Committer, GroupCoordinatorShard
 from sprawl.broker.groups.offsets import CommittedOffset, TopicNamePartition
 from sprawl.broker.groups.records import OffsetRecord, encode
-from sprawl.broker.groups.requests import Leaving
+from sprawl.broker.groups.requests import LeavingMember
 from sprawl.broker.groups.settings import GroupSettings
 from sprawl.broker.groups.share.members import ShareHeartbeat
 from sprawl.broker.groups.streams.members import StreamsHeartbeat
@@ -341,7 +341,7 @@ async def test_failed_join_creates_no_group() -> None:
 @on_virtual_time
 async def test_leaving_an_unknown_group_returns_unknown_member_id() -> None:
     async with Coordinating() as it:
-        answer = await it.coordinator.leave("nowhere", (Leaving("m-1"), Leaving("", "i")))
+        answer = await it.coordinator.leave("nowhere", (LeavingMember("m-1"), LeavingMember("", "i")))
         assert answer.error is ErrorCode.NONE
         assert [left.error for left in answer.members] == [ErrorCode.UNKNOWN_MEMBER_ID] * 2
 

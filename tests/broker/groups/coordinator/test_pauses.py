@@ -30,7 +30,7 @@ class Pausing(Coordinating):
         await settle()
 
     async def move(self, offset):
-        await self.coordinator.shard_of(GROUP).move_paused(GROUP, {T0: CommittedOffset(offset, -1, "", 0)})
+        await self.coordinator.shard_of(GROUP).reset_paused_offsets(GROUP, {T0: CommittedOffset(offset, -1, "", 0)})
 
     async def member(self, expected, former=None):
         joined = await self.join(former.member_id if former else "", session_timeout_ms=600_000)

@@ -34,7 +34,7 @@ class Stage:
 
 @asynccontextmanager
 async def staged(directory: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Stage]:
-    monkeypatch.setattr(retention_waits, "_FILLING", 0.0)  # the disk of this machine is no part of the test
+    monkeypatch.setattr(retention_waits, "_SUSPEND_FREE_FRACTION", 0.0)  # ignore the real disk
     async with watched(directory, node_id="0") as world:  # the ID that is easiest to mistake for "no coordinator"
         stage = Stage(world)
         await create_topic(
@@ -74,8 +74,8 @@ async def test_low_disk_space_overrides_the_retention_wait_and_emits_one_event(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with staged(tmp_path, monkeypatch) as stage:
-        monkeypatch.setattr(retention_waits, "_FILLING", 1.1)
-        monkeypatch.setattr(retention_waits, "_RELIEVED", 1.1)
+        monkeypatch.setattr(retention_waits, "_SUSPEND_FREE_FRACTION", 1.1)
+        monkeypatch.setattr(retention_waits, "_RESUME_FREE_FRACTION", 1.1)
         assert [await stage.start_after_retention() for _ in range(2)] == [30, 30]
         events = stage.services.metadata.events
         while events.due:

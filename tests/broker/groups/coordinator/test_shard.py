@@ -110,7 +110,16 @@ def test_a_deleted_group_that_has_members_again_is_not_in_a_snapshot() -> None:
     """Its record is deleted, and written again with its next generation."""
     shard = shard_of(GroupRecord("g", EMPTY))
     request = JoinRequest(
-        "", None, "c", "/h", 10_000, 10_000, "consumer", (Strategy("range", b""),), "c-1", must_return_with_id=False
+        "",
+        None,
+        "c",
+        "/h",
+        10_000,
+        10_000,
+        "consumer",
+        (Strategy("range", b""),),
+        "c-1",
+        requires_known_member_id=False,
     )
     shard.groups["g"].join(Ticket(1), request, NOW)
     assert shard.deleted("g", NOW) is None
@@ -128,7 +137,7 @@ def test_an_empty_group_expires_only_with_its_last_offset_and_without_pending_me
 
     def expiry(now: Instant, maximum: int = 10) -> dict[str, list[GroupsRecord]]:
         found = {
-            group_id: shard.expiry_of(group_id, now, 10_000, maximum, MetadataImage("cluster"))
+            group_id: shard.expiration_records(group_id, now, 10_000, maximum, MetadataImage("cluster"))
             for group_id in shard.group_ids()
         }
         return {group_id: records for group_id, records in found.items() if records}

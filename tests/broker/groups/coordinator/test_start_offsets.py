@@ -226,7 +226,7 @@ PLANTED_BUGS = {
         Mutant("running-group-loses-starts", f"{STARTS}.expiry", "self._group.is_empty", "True"),
     ],
     test_one_expiry_deletes_all_start_offsets_of_a_deleted_topic: [
-        Mutant("expiry-stops-early", f"{SHELL}._write_in_steps", "sum(map(_change_count, existing))", "len(existing)"),
+        Mutant("expiry-stops-early", f"{SHELL}._write_in_steps", "sum(map(_change_count, records))", "len(records)"),
     ],
     test_group_deletion_deletes_its_start_offsets: [
         Mutant("starts-outlive-the-group", f"{SHELL}.delete_group", "self.pauses.starts(group_id).deletion()", "()"),

@@ -108,7 +108,7 @@ class Application:
             MemberFacts(f"m{number}", self.client, f"/10.0.0.{number}", poll_seconds), connection or number, speed
         )
         self.members.append(member)
-        if not self._kind.get("chooses_partitions"):
+        if not self._kind.get("uses_manual_assignment"):
             self.events.append(MemberJoined(self.now, member.connection, member.facts))
         self._assign()
         return member
@@ -166,7 +166,7 @@ class Application:
 
     def _facts(self) -> GroupFacts:
         members = [replace(member.facts, assigned={"orders": member.partitions}) for member in self.members]
-        if self._kind.get("chooses_partitions"):
+        if self._kind.get("uses_manual_assignment"):
             members = []
         return GroupFacts(
             self.now,

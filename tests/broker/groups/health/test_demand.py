@@ -135,7 +135,7 @@ def test_the_members_that_have_found_a_new_coordinator_are_not_the_figure():
 
 
 def test_an_old_pace_counts_for_more(monkeypatch):
-    monkeypatch.setattr("sprawl.broker.groups.health.demand._DOUBLES_MS", HOUR * 1000)
+    monkeypatch.setattr("sprawl.broker.groups.health.demand._PACE_DOUBLING_MS", HOUR * 1000)
     app = Application(*[2.5] * 12)
     assert scaled(app, 20)[-1] >= 3
     assert scaled(app, 60, speed=lambda _: 100.0)[-1] == 2

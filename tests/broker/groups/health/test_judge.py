@@ -86,7 +86,7 @@ def test_a_consumer_that_crashes_at_one_record_is_shown_the_suspect_records(kill
 
 @pytest.mark.parametrize(("fetches", "kind"), [(5, VerdictKind.CRASH_LOOP), (0, VerdictKind.IDLE)])
 def test_a_consumer_with_assign_that_crashes_differs_from_a_tool_that_polls_offsets(fetches: int, kind) -> None:
-    app = Application(10, chooses_partitions=True)
+    app = Application(10, uses_manual_assignment=True)
     app.logs[0].told = {"starts": fetches}
     for connection in range(8):
         app.events.append(OffsetsFetched(app.now, connection))
@@ -231,7 +231,7 @@ def test_a_group_behind_an_open_transaction_is_told_its_id_and_end() -> None:
         (2, {}, VerdictKind.TOO_FEW_CONSUMERS),
         (6, {}, VerdictKind.TOO_SLOW),
         (6, {"is_share": True}, VerdictKind.TOO_FEW_CONSUMERS),
-        (2, {"chooses_partitions": True}, VerdictKind.TOO_SLOW),
+        (2, {"uses_manual_assignment": True}, VerdictKind.TOO_SLOW),
     ],
 )
 def test_more_consumers_are_advised_only_if_partitions_are_left(members: int, more: dict, kind: VerdictKind) -> None:
@@ -400,7 +400,7 @@ def test_a_pause_within_the_limit_is_only_advice() -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize("commit_every", [10, MINUTE, 10 * MINUTE])
-@pytest.mark.parametrize("more", [{}, {"chooses_partitions": True}], ids=["subscribe", "assign"])
+@pytest.mark.parametrize("more", [{}, {"uses_manual_assignment": True}], ids=["subscribe", "assign"])
 def test_a_day_of_uneven_traffic_raises_no_warning(commit_every: int, more: dict) -> None:
     rng = Random(1)
 

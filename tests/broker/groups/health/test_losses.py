@@ -72,7 +72,7 @@ class StoppedGroup:
 
 @asynccontextmanager
 async def stopped(directory: Path, monkeypatch: pytest.MonkeyPatch, policy: str) -> AsyncIterator[StoppedGroup]:
-    monkeypatch.setattr(retention_waits, "_FILLING", 0.0)  # the disk of this machine is no part of the test
+    monkeypatch.setattr(retention_waits, "_SUSPEND_FREE_FRACTION", 0.0)  # ignore the real disk
     monkeypatch.setattr(cures, "WAIT_FREE_PART", 0.0)
     async with asked(directory, log_cleaner_enable="false") as api:
         group, clock = StoppedGroup(api), type(api.world.runtime.clock)

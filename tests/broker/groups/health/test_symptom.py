@@ -49,7 +49,7 @@ def test_each_warning_raises_one_alert(kind: VerdictKind) -> None:
 
 @pytest.mark.parametrize(
     ("minutes", "killed", "more"),
-    [(5, True, {}), (70, False, {}), (5, False, {"has_own_limit": True}), (5, True, {"chooses_partitions": True})],
+    [(5, True, {}), (70, False, {}), (5, False, {"has_own_limit": True}), (5, True, {"uses_manual_assignment": True})],
 )
 def test_a_dead_service_warns_at_its_limit_also_at_a_new_coordinator(minutes: int, killed: bool, more: dict) -> None:
     app = service(minutes=minutes, **more)

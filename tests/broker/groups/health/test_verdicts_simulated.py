@@ -62,8 +62,8 @@ BUGS = {
     "audit": Mutant(
         "a loss needs members",
         f"{HEALTH}.losses:LossCase._may_have_fetched",
-        "partitions and",
-        "partitions or not case.members or",
+        "uses_manual_assignment and",
+        "uses_manual_assignment or not case.members or",
     ),
     "indexer": Mutant("resets of members ignored", f"{HEALTH}.losses:LossCase._observe_skips", "is_member or ", ""),
     "billing": Mutant(

@@ -8,8 +8,8 @@ from uuid import UUID
 
 import pytest
 
-from sprawl.broker.groups.consumer.members import JOINING, LEAVING, ConsumerHeartbeat, Partitions
-from sprawl.broker.groups.share.members import ShareHeartbeat, ShareHeartbeatAnswer
+from sprawl.broker.groups.consumer.members import JOIN_EPOCH, LEAVE_EPOCH, ConsumerHeartbeat, Partitions
+from sprawl.broker.groups.share.members import ShareHeartbeat, ShareHeartbeatResult
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl_protocol.errors import ApiError, ErrorCode
 from tests.broker.groups.consumer.members import at, image_of
@@ -26,9 +26,9 @@ class Sharers(Coordinating):
         self.image = image
 
     async def beat(
-        self, member_id: str = "m1", epoch: int = JOINING, topics: tuple[str, ...] | None = None
-    ) -> ShareHeartbeatAnswer:
-        chosen = topics or (("t",) if epoch == JOINING else None)
+        self, member_id: str = "m1", epoch: int = JOIN_EPOCH, topics: tuple[str, ...] | None = None
+    ) -> ShareHeartbeatResult:
+        chosen = topics or (("t",) if epoch == JOIN_EPOCH else None)
         beat = ShareHeartbeat(member_id, epoch, "client", "/127.0.0.1", None, chosen and frozenset(chosen))
         return await self.coordinator.share_heartbeat(GROUP, beat)
 
@@ -76,7 +76,7 @@ async def test_members_are_fenced_as_in_other_groups() -> None:
         assert await it.beat("m1", first.epoch) == moved, "the last answer was lost"
         await it.beat("m3")
         assert await refusal_of(it.beat("m4")) is ErrorCode.GROUP_MAX_SIZE_REACHED
-        assert (await it.beat("m1", LEAVING)).epoch == LEAVING
+        assert (await it.beat("m1", LEAVE_EPOCH)).epoch == LEAVE_EPOCH
         assert await refusal_of(it.beat("m1", moved.epoch)) is ErrorCode.UNKNOWN_MEMBER_ID
 
 
@@ -97,7 +97,7 @@ async def test_member_whose_departure_was_not_written_is_fenced() -> None:
     async with Sharers() as it:
         await it.beat()
         it.log.refuses = [ApiError(ErrorCode.NOT_ENOUGH_REPLICAS, "one left")]
-        assert await refusal_of(it.beat(epoch=LEAVING)) is ErrorCode.COORDINATOR_NOT_AVAILABLE
+        assert await refusal_of(it.beat(epoch=LEAVE_EPOCH)) is ErrorCode.COORDINATOR_NOT_AVAILABLE
         await asyncio.sleep(2)
         assert it.coordinator.list_groups()[0][0].members == 0
 
@@ -131,7 +131,7 @@ async def test_a_state_that_could_not_be_stored_is_asked_for_again_with_the_same
 @on_virtual_time
 async def test_all_kinds_of_groups_share_their_names() -> None:
     consumer = ConsumerHeartbeat(
-        "c", JOINING, "client", "", rebalance_timeout_ms=1, topics=frozenset({"t"}), owned=frozenset()
+        "c", JOIN_EPOCH, "client", "", rebalance_timeout_ms=1, topics=frozenset({"t"}), owned=frozenset()
     )
     async with Sharers() as it:
         await it.beat()
@@ -206,7 +206,7 @@ async def test_only_an_empty_group_gets_other_offsets_and_is_deleted() -> None:
         assert refusal is not None
         assert refusal.code is ErrorCode.NON_EMPTY_GROUP
 
-        await it.beat(epoch=LEAVING)
+        await it.beat(epoch=LEAVE_EPOCH)
         epoch = it.share_states.epoch
         assert await it.coordinator.reset_share_offsets(GROUP, {(topic, 0): 7}) == {(topic, 0): None}
         assert it.share_states.offsets[topic, 0] == 7
@@ -223,7 +223,7 @@ async def test_a_deletion_is_tried_again_with_the_states_that_it_could_not_delet
     """States that stay would refuse those of the next group with this name."""
     async with Sharers() as it:
         await it.beat()
-        await it.beat(epoch=LEAVING)
+        await it.beat(epoch=LEAVE_EPOCH)
         it.share_states.refusal = ApiError(ErrorCode.COORDINATOR_NOT_AVAILABLE, "away")
         assert await it.delete() is it.share_states.refusal
         it.share_states.refusal = None
@@ -291,7 +291,7 @@ async def test_loss_of_an_empty_group_is_reported_across_failovers_until_its_off
     topic = IMAGE.topics["t"].id
     async with Sharers() as it:
         await it.beat(topics=("t", "u"))
-        await it.beat(epoch=LEAVING)
+        await it.beat(epoch=LEAVE_EPOCH)
         await settle()
         del it.share_states.offsets[topic, 2]
         assert await verified_losses(it) == [(GROUP, "t")]

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 from dataclasses import dataclass, field, replace
 
-from sprawl.broker.groups.consumer.members import JOINING, LEAVING
+from sprawl.broker.groups.consumer.members import JOIN_EPOCH, LEAVE_EPOCH
 from sprawl.broker.groups.requests import Instant
 from sprawl.broker.groups.streams.group import StreamsGroup
-from sprawl.broker.groups.streams.members import StreamsGroupSettings, StreamsHeartbeat, StreamsHeartbeatAnswer
+from sprawl.broker.groups.streams.members import StreamsGroupSettings, StreamsHeartbeat, StreamsHeartbeatResult
 from sprawl.broker.groups.streams.state import StreamsGroupState
 from sprawl.broker.groups.streams.topic_plan import StreamsStatus
 from sprawl.broker.groups.streams.topology import (
@@ -47,12 +47,12 @@ class Application:
         self.now = Instant(self.now.monotonic_ms + ms, self.now.wall_ms + ms)
         self.decide(lambda draft: draft.membership.expire(self.now, self.image))
 
-    def beat(self, beat: StreamsHeartbeat) -> StreamsHeartbeatAnswer:
+    def beat(self, beat: StreamsHeartbeat) -> StreamsHeartbeatResult:
         """Raises `ApiError`."""
-        quiet = self.group.quiet_answer(beat, self.now, self.image)
+        quiet = self.group.respond_if_unchanged(beat, self.now, self.image)
         if quiet is not None:
             return quiet
-        answers: list[StreamsHeartbeatAnswer] = []
+        answers: list[StreamsHeartbeatResult] = []
         self.decide(lambda draft: answers.append(draft.heartbeat(beat, self.now, self.image)))
         return answers[0]
 
@@ -70,7 +70,7 @@ class StreamThread:
     """A process of its own if empty."""
     instance_id: str | None = None
     endpoint: tuple[str, int] | None = None
-    epoch: int = JOINING
+    epoch: int = JOIN_EPOCH
     owned: AssignedTasks = NO_TASKS
     assigned: AssignedTasks = NO_TASKS
     endpoints_epoch: int = -1
@@ -87,7 +87,7 @@ class StreamThread:
             owned=self.owned if self.reports else None,
             endpoints_epoch=self.endpoints_epoch,
         )
-        if self.epoch != JOINING:
+        if self.epoch != JOIN_EPOCH:
             return beat
         return replace(
             beat,
@@ -98,13 +98,13 @@ class StreamThread:
             client_tags=(),
         )
 
-    def beat(self, *, answer_lost: bool = False) -> StreamsHeartbeatAnswer | None:
+    def beat(self, *, answer_lost: bool = False) -> StreamsHeartbeatResult | None:
         """Sends a heartbeat. A member that is fenced gives up everything and joins again with the next one."""
         try:
             answer = self.application.beat(self.request())
         except ApiError as refusal:
             assert refusal.code in (ErrorCode.FENCED_MEMBER_EPOCH, ErrorCode.UNKNOWN_MEMBER_ID), refusal
-            self.epoch, self.owned, self.assigned, self.reports = JOINING, NO_TASKS, NO_TASKS, True
+            self.epoch, self.owned, self.assigned, self.reports = JOIN_EPOCH, NO_TASKS, NO_TASKS, True
             return None
         if answer_lost:
             self.reports = True
@@ -126,8 +126,8 @@ class StreamThread:
         return [each.status for each in answer.statuses]
 
     def leave(self) -> None:
-        self.application.beat(StreamsHeartbeat(self.member_id, LEAVING, "client", "", instance_id=self.instance_id))
-        self.epoch, self.owned, self.assigned = JOINING, NO_TASKS, NO_TASKS
+        self.application.beat(StreamsHeartbeat(self.member_id, LEAVE_EPOCH, "client", "", instance_id=self.instance_id))
+        self.epoch, self.owned, self.assigned = JOIN_EPOCH, NO_TASKS, NO_TASKS
 
 
 def run_until_stable(members: Collection[StreamThread], rounds: int = 12) -> None:

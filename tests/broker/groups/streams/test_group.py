@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from sprawl.broker.groups.consumer.members import JOINING, LEAVING, LEAVING_FOR_A_WHILE
+from sprawl.broker.groups.consumer.members import JOIN_EPOCH, LEAVE_EPOCH, STATIC_LEAVE_EPOCH
 from sprawl.broker.groups.offsets import TopicNamePartition
 from sprawl.broker.groups.records import decode, encode
 from sprawl.broker.groups.streams.members import EndpointPartitions
@@ -67,7 +67,7 @@ def test_a_member_stops_the_whole_application() -> None:
     application = Application()
     members = [StreamThread(application, each) for each in ("m1", "m2")]
     run_until_stable(members)
-    application.beat(replace(members[0].request(), shuts_down=True))
+    application.beat(replace(members[0].request(), requests_shutdown=True))
     assert members[1].statuses() == [StreamsStatus.SHUTDOWN_APPLICATION]
     for member in members:
         member.leave()
@@ -86,7 +86,7 @@ def test_the_first_assignment_waits_for_further_members() -> None:
     application = Application(settings=replace(SETTINGS, initial_delay_ms=3_000))
     first, second = StreamThread(application, "m1"), StreamThread(application, "m2")
     assert first.statuses() == [StreamsStatus.ASSIGNMENT_DELAYED]
-    assert first.epoch > JOINING, "epoch 0 would be another join"
+    assert first.epoch > JOIN_EPOCH, "epoch 0 would be another join"
     application.later(2_000)
     assert second.statuses() == [StreamsStatus.ASSIGNMENT_DELAYED]
     application.later(1_000)
@@ -136,7 +136,7 @@ def test_a_member_that_does_not_let_go_is_fenced() -> None:
         application.later(20_000)
         first.beat()
         second.beat()
-    assert first.epoch == JOINING
+    assert first.epoch == JOIN_EPOCH
     second.beat()
     assert second.assigned.active == tasks(0, 1, 2, 3)
 
@@ -173,8 +173,8 @@ def test_a_static_member_returns_to_its_tasks() -> None:
     first, second = (StreamThread(application, each, each, instance_id=f"i-{each}") for each in ("m1", "m2"))
     run_until_stable([first, second])
     epoch, before = application.group.state.epoch, first.owned
-    assert code_of(application, first, member_id="m3", epoch=JOINING) is ErrorCode.UNRELEASED_INSTANCE_ID
-    application.beat(replace(first.request(), epoch=LEAVING_FOR_A_WHILE))
+    assert code_of(application, first, member_id="m3", epoch=JOIN_EPOCH) is ErrorCode.UNRELEASED_INSTANCE_ID
+    application.beat(replace(first.request(), epoch=STATIC_LEAVE_EPOCH))
     returned = StreamThread(application, "m3", "m1", instance_id="i-m1")
     returned.beat()
     assert (returned.assigned, application.group.state.epoch) == (before, epoch), "nobody else was disturbed"
@@ -302,6 +302,6 @@ def test_leaving_members_hand_over_their_tasks() -> None:
     members = [StreamThread(application, each) for each in ("m1", "m2", "m3")]
     run_until_stable(members)
     members[0].leave()
-    assert code_of(application, members[0], epoch=LEAVING) is ErrorCode.UNKNOWN_MEMBER_ID
+    assert code_of(application, members[0], epoch=LEAVE_EPOCH) is ErrorCode.UNKNOWN_MEMBER_ID
     run_until_stable(members[1:])
     assert members[1].owned.active | members[2].owned.active == tasks(0, 1, 2, 3)

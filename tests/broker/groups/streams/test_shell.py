@@ -7,11 +7,11 @@ from dataclasses import replace
 
 import pytest
 
-from sprawl.broker.groups.consumer.members import JOINING, LEAVING
+from sprawl.broker.groups.consumer.members import JOIN_EPOCH, LEAVE_EPOCH
 from sprawl.broker.groups.coordinator.coordinator_shard import OffsetReader
 from sprawl.broker.groups.offsets import TopicNamePartition
-from sprawl.broker.groups.requests import JoinAnswer
-from sprawl.broker.groups.streams.members import StreamsHeartbeat, StreamsHeartbeatAnswer
+from sprawl.broker.groups.requests import JoinResult
+from sprawl.broker.groups.streams.members import StreamsHeartbeat, StreamsHeartbeatResult
 from sprawl.broker.groups.streams.topology import NO_TASKS
 from sprawl_protocol.errors import ApiError, ErrorCode
 from tests.api_errors import raises_code
@@ -25,9 +25,9 @@ class Streaming(Coordinating):
         super().__init__(log, replace(QUICK, streams=SETTINGS))
         self.image = IMAGE
 
-    async def beat(self, member_id: str = "m1", epoch: int = JOINING) -> StreamsHeartbeatAnswer:
+    async def beat(self, member_id: str = "m1", epoch: int = JOIN_EPOCH) -> StreamsHeartbeatResult:
         beat = StreamsHeartbeat(member_id, epoch, "client", "/127.0.0.1")
-        if epoch == JOINING:
+        if epoch == JOIN_EPOCH:
             beat = replace(
                 beat,
                 rebalance_timeout_ms=60_000,
@@ -51,7 +51,7 @@ async def test_a_new_coordinator_knows_the_members_and_their_tasks() -> None:
         answer = await it.beat()
         assert answer.tasks is not None
         assert len(answer.tasks.active) == 4
-        await it.commit(5, JoinAnswer(member_id="m1", generation=answer.epoch), topic="in")
+        await it.commit(5, JoinResult(member_id="m1", generation=answer.epoch), topic="in")
     async with Streaming(it.log) as it:
         assert [(each.group_type, each.state) for each in it.coordinator.list_groups()[0]] == [("streams", "Stable")]
         again = await it.beat(epoch=answer.epoch)
@@ -74,7 +74,7 @@ async def test_all_kinds_of_groups_share_their_names() -> None:
             it.coordinator.classic_group(GROUP)
         assert await refusal_of(it.beat("m2", 3)) is ErrorCode.UNKNOWN_MEMBER_ID
         assert await it.delete() is not None
-        await it.beat(epoch=LEAVING)
+        await it.beat(epoch=LEAVE_EPOCH)
         assert answer.epoch < it.coordinator.streams_group(GROUP).state.epoch
         assert await it.delete() is None
         assert it.coordinator.list_groups()[0] == []
@@ -89,7 +89,7 @@ async def test_an_application_changes_its_protocol_while_it_is_stopped() -> None
         await it.leave(member)
         await it.beat()
         assert [each.group_type for each in it.coordinator.list_groups()[0]] == ["streams"]
-        await it.beat(epoch=LEAVING)
+        await it.beat(epoch=LEAVE_EPOCH)
     async with Streaming(it.log) as it:
         assert (await it.join()).error is ErrorCode.NONE
         assert [each.group_type for each in it.coordinator.list_groups()[0]] == ["classic"]
@@ -101,10 +101,10 @@ async def test_an_application_changes_its_protocol_while_it_is_stopped() -> None
 async def test_offsets_of_topics_that_the_application_reads_stay() -> None:
     async with Streaming() as it:
         answer = await it.beat()
-        await it.commit(5, JoinAnswer(member_id="m1", generation=answer.epoch), topic="in")
+        await it.commit(5, JoinResult(member_id="m1", generation=answer.epoch), topic="in")
         at = TopicNamePartition("in", 0)
         assert await it.coordinator.delete_offsets(GROUP, [at]) == {at: ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC}
-        await it.beat(epoch=LEAVING)
+        await it.beat(epoch=LEAVE_EPOCH)
         assert await it.coordinator.delete_offsets(GROUP, [at]) == {at: ErrorCode.NONE}
 
 
@@ -126,6 +126,6 @@ async def test_member_whose_departure_was_not_written_is_fenced() -> None:
     async with Streaming() as it:
         await it.beat()
         it.log.refuses = [ApiError(ErrorCode.NOT_ENOUGH_REPLICAS, "one left")]
-        assert await refusal_of(it.beat(epoch=LEAVING)) is ErrorCode.COORDINATOR_NOT_AVAILABLE
+        assert await refusal_of(it.beat(epoch=LEAVE_EPOCH)) is ErrorCode.COORDINATOR_NOT_AVAILABLE
         await asyncio.sleep(2)
         assert it.coordinator.list_groups()[0][0].members == 0
