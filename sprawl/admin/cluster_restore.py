@@ -31,9 +31,9 @@ from sprawl.broker.tiers.catalog.manifest import BadSegment
 from sprawl.broker.tiers.catalog.segments import MANIFEST, object_name
 from sprawl.broker.tiers.restore.bucket_writers import find_writer
 from sprawl.broker.tiers.restore.restorable import open_damaged_pages, read_manifest, read_restorable
-from sprawl.broker.tiers.restore.restore import Damage, RestoredPartition, RestorePlan, leave_out
+from sprawl.broker.tiers.restore.restore import Damage, RestoredPartition, RestorePlan, without_damaged_segments
 from sprawl.broker.tiers.restore.restore_adoption import adopt, inherit
-from sprawl.broker.tiers.restore.restore_directory import Restored, build_directory, restored_settings
+from sprawl.broker.tiers.restore.restore_directory import RestoredState, build_directory, restored_settings
 from sprawl.broker.tiers.restore.restore_moment import (
     RestoreMoment,
     find_doubtful_transactions,
@@ -98,7 +98,7 @@ async def restore(
     plan = there.plan
     producers, damages = await _producers(store, plan)
     damages = plan.damages + damages
-    plan = leave_out(plan, damages)
+    plan = without_damaged_segments(plan, damages)
     moment = find_moment(plan, has_journals=there.has_journals)
     doubtful, unread = ([], []) if moment is None else await find_doubtful_transactions(store, plan, moment)
     damages += unread
@@ -108,7 +108,7 @@ async def restore(
     if lost and not request.accept_loss:
         troubles = {damage.trouble for damage in damages} or {Trouble.MISSING}
         raise _damaged(lost, sorted(troubles), await store.describe())
-    plan = leave_out(await open_damaged_pages(store, plan, unread), damages)
+    plan = without_damaged_segments(await open_damaged_pages(store, plan, unread), damages)
     parts = [(restored.topic, partition) for restored in plan.topics for partition in restored.partitions]
     logs = {(topic.name, partition.index): range(partition.start, partition.end) for topic, partition in parts}
     groups = restore_groups(
@@ -124,7 +124,7 @@ async def restore(
         draft = f"{request.data_dir}/{_DRAFT}"
         if runtime.files.exists(draft):
             runtime.files.remove_tree(draft)
-        restored = Restored(cluster_id, request.node_id, request.others, producers, groups.records, metadata)
+        restored = RestoredState(cluster_id, request.node_id, request.others, producers, groups.records, metadata)
         before = os.umask(0o077)  # there will be a secret in it
         try:
             await build_directory(runtime, draft, plan, restored)

@@ -89,7 +89,7 @@ def test_tier_verify_names_partitions_whose_leaders_wrote_nothing(
 ) -> None:
     cluster, now_ms = place.do(read_backup).cluster, int(time.time() * 1000)
     body = replace(cluster, topics=(replace(cluster.topics[0], leader_epochs=(2, 0, 0)),)).to_json()
-    history = SectionHistory().then(now_ms - age_seconds * 1000, values_in("cluster", body), bool)
+    history = SectionHistory().after_poll(now_ms - age_seconds * 1000, values_in("cluster", body), bool)
     rewritten_just_now = Section("cluster", CLUSTER, 3, now_ms, body | {HISTORY: history.encoded})
     place.put(section_key(CLUSTER, "cluster"), rewritten_just_now.pack())
     code, summary, stderr = ask("tier", "verify", "--from", place.url)
@@ -416,7 +416,7 @@ def test_groups_return_to_the_last_time_with_complete_logs(
     def put(name: str, bodies: list[dict[str, Any]]) -> None:
         history = SectionHistory()
         for minute, body in enumerate(bodies, 1):
-            history = history.then(minute * 60_000, values_in(name, body), bool)
+            history = history.after_poll(minute * 60_000, values_in(name, body), bool)
         section = Section(name, CLUSTER, 3, history.time_ms, bodies[-1] | {HISTORY: history.encoded})
         place.put(section_key(CLUSTER, name), section.pack())
 

@@ -74,10 +74,10 @@ class BucketAdmin:
         image = self._quorum.image
         led = [
             key
-            async for key in cooperatively(await self._affected())
+            async for key in cooperatively(await self._affected_partitions())
             if (state := image.partition(*key)) is not None and state.leader == self._quorum.node_id
         ]
-        rows, _ = await self._effects(led)
+        rows, _ = await self._plan_partitions(led)
         return rows
 
     async def reset(self, order: BucketOrder) -> BucketChange:
@@ -140,15 +140,15 @@ class BucketAdmin:
         )
 
     async def _check_bucket_is_lost(self, fence: BucketFence) -> None:
-        answers = await self._calls.ask(BUCKET_STATUS, BucketStatusQuery())
-        if any(row.region is fence.region and row.usable for row in answers.rows()):
+        responses = await self._calls.ask(BUCKET_STATUS, BucketStatusQuery())
+        if any(row.region is fence.region and row.usable for row in responses.rows()):
             # The probe makes brokers detect a recent loss. Its own result would also count an outage as a loss.
             await self._calls.ask(BUCKET_STATUS, BucketStatusQuery(probe=True))
-            answers = await self._calls.ask(BUCKET_STATUS, BucketStatusQuery())
+            responses = await self._calls.ask(BUCKET_STATUS, BucketStatusQuery())
 
-        if answers.silent:
-            raise ApiError(ErrorCode.REQUEST_TIMED_OUT, f"broker {answers.silent[0]} does not respond: retry")
-        if intact := [row for row in answers.rows() if row.region is fence.region and row.usable]:
+        if responses.silent:
+            raise ApiError(ErrorCode.REQUEST_TIMED_OUT, f"broker {responses.silent[0]} does not respond: retry")
+        if intact := [row for row in responses.rows() if row.region is fence.region and row.usable]:
             raise _rejected(
                 f"broker {intact[0].broker} still has the cluster's bucket at {intact[0].url}. Give all brokers "
                 "access to that bucket. To abandon it anyway, stop all brokers and start them with a new "
@@ -157,7 +157,7 @@ class BucketAdmin:
         if not isinstance(fence.problem, ForeignBucket):
             raise fence.problem or StoreUnavailable(f"{fence.store.url} has not been checked yet", "Retry")
 
-    async def _affected(self) -> list[TopicIdPartition]:
+    async def _affected_partitions(self) -> list[TopicIdPartition]:
         image = self._quorum.image
         tiered = set(tiered_topics(image))
         partitions = ((topic, state) for _, topic in sorted(image.topics.items()) for state in topic.partitions)
@@ -167,7 +167,7 @@ class BucketAdmin:
             if topic.name in tiered or self._catalogs[topic.id, state.index].length
         ]
 
-    async def _effects(self, keys: list[TopicIdPartition]) -> tuple[list[ResetPartition], list[ReplicaHold]]:
+    async def _plan_partitions(self, keys: list[TopicIdPartition]) -> tuple[list[ResetPartition], list[ReplicaHold]]:
         rows = []
         holds = []
         async for key, copies in cooperatively((await self._ranges.collect(keys)).items()):
@@ -186,7 +186,7 @@ class BucketAdmin:
                 "first, and create them again after the reset"
             )
 
-        rows, holds = await self._effects(await self._affected())
+        rows, holds = await self._plan_partitions(await self._affected_partitions())
         if Region.SECOND in self._fences and any(row.lost_offsets != 0 for row in rows):
             raise _rejected(
                 "the second region may still have the lost records, and a reset would delete them there. Restore the "
@@ -215,7 +215,7 @@ class BucketAdmin:
 def plan_partition(
     topic: str, key: TopicIdPartition, copies: PartitionCopies, tier_end: int
 ) -> tuple[ResetPartition, ReplicaHold | None]:
-    """Returns what a reset keeps of a partition, and the hold that guarantees it unless every replica has it all."""
+    """Returns the effect of a reset on a partition, and a hold if only some replicas have the surviving records."""
     logs = list(copies.by_broker.values())
     if not logs:
         row = ResetPartition(topic, key[1], offline_replicas=copies.unknown)

@@ -70,7 +70,7 @@ class HoldKeeper:
         self._ranges = ranges
 
     async def run(self) -> None:
-        """Runs until the broker stops."""
+        """Updates the holds periodically while this broker is the controller."""
         while True:
             await self._quorum.until_leading()
             await sleep(_POLL_SECONDS)

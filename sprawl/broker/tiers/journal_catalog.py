@@ -52,11 +52,11 @@ class JournalCatalog:
         catalog = self._catalogs[key]
         tail, start = catalog.tail, catalog.start_offset
         if catalog.chain:
-            beginning = await self._remote_log(*key).beginning()
+            resume_point = await self._remote_log(*key).beginning()
         else:
-            beginning = ResumePoint(tail.tiered, (), ProducerStates())
+            resume_point = ResumePoint(tail.tiered, (), ProducerStates())
         log_start = max(tail.log_start, start if start >= 0 else tail.tiered)
-        return PartitionStanding(tail.section, beginning, log_start, tail.log_start, tail.restored)
+        return PartitionStanding(tail.section, resume_point, log_start, tail.log_start, tail.restored)
 
     async def name_section(self, key: TopicIdPartition, leader_epoch: int, section: str, former: str) -> None:
         await self._write(key, leader_epoch, RecordKind.JOURNAL, section=section, replaces=former)
@@ -75,9 +75,9 @@ class JournalCatalog:
     async def named_journals(self, exists: Callable[[TopicIdPartition], bool]) -> frozenset[str] | None:
         if not self._topic.leads(0):
             return None
-        began = self._runtime.clock.monotonic()
-        await sleep(self._topic.longest_wait)
-        if not all(self._topic.read_since(index, began) for index in range(PARTITIONS)):
+        started_at = self._runtime.clock.monotonic()
+        await sleep(self._topic.catch_up_seconds)
+        if not all(self._topic.read_since(index, started_at) for index in range(PARTITIONS)):
             return None
         present = (key for key in self._catalogs.keys() if exists(key))  # noqa: SIM118 - not a mapping
         sections = (self._catalogs[key].tail.section for key in present)
@@ -90,6 +90,6 @@ class JournalCatalog:
 
     async def _write(self, key: TopicIdPartition, leader_epoch: int, kind: RecordKind, **fields: Any) -> None:
         record = TierRecord.now(self._runtime, self._node_id, kind, key, leader_epoch, **fields)
-        refusal = await self._topic.write(record)
-        if refusal is not None:
-            raise LeaderReplaced(refusal)
+        rejection = await self._topic.write(record)
+        if rejection is not None:
+            raise LeaderReplaced(rejection)

@@ -43,7 +43,7 @@ from sprawl.broker.tiers.bucket.former_objects import FormerObjects
 from sprawl.broker.tiers.bucket_admin import BucketAdmin
 from sprawl.broker.tiers.catalog.catalog import Catalog, SegmentState
 from sprawl.broker.tiers.catalog.catalogs import Catalogs
-from sprawl.broker.tiers.catalog.condensing import Condensing
+from sprawl.broker.tiers.catalog.condensing import CatalogSnapshotter
 from sprawl.broker.tiers.catalog.counters import TierCounters
 from sprawl.broker.tiers.catalog.owned_partitions import OwnedPartitions
 from sprawl.broker.tiers.catalog.records import RecordKind, TierRecord
@@ -55,14 +55,14 @@ from sprawl.broker.tiers.journal_catalog import JournalCatalog
 from sprawl.broker.tiers.read.cache import ChunkCache
 from sprawl.broker.tiers.read.fetching import TierFetching
 from sprawl.broker.tiers.read.hot_segments import HotSegmentCache, HotSegments
-from sprawl.broker.tiers.read.reading import Readers, ReadTimeouts, TieredRecords
+from sprawl.broker.tiers.read.reading import ReadTimeouts, SequentialReads, TieredRecords
 from sprawl.broker.tiers.region.second_region import SecondRegion
 from sprawl.broker.tiers.upload.archiver import ArchiverDependencies, Archivers, uploaded_until
-from sprawl.broker.tiers.upload.backups import Backups, BucketContents, Catalogued, GroupRecords
+from sprawl.broker.tiers.upload.backups import Backups, BucketContents, FirstRegionContents, GroupRecords
 from sprawl.broker.tiers.upload.compacted_replicas import CompactedReplicas
 from sprawl.broker.tiers.upload.compacting import TierCompaction
 from sprawl.broker.tiers.upload.gap_repair import GapRepair
-from sprawl.broker.tiers.upload.paging import pages_are_on, turn_pages_on
+from sprawl.broker.tiers.upload.paging import are_pages_enabled, enable_pages_when_needed
 from sprawl.broker.tiers.upload.replica_ranges import ReplicaRanges
 from sprawl.broker.tiers.upload.segment_repair import DamagedSegments, TierSegmentRepair, WriteEvent
 from sprawl.broker.tiers.upload.uploads import Uploads
@@ -82,24 +82,24 @@ log = logging.getLogger("sprawl.tiers.service")
 _LAST_BACKUP_SECONDS: Final = 2.0
 _MIN_BACKUP_SECONDS: Final = 0.25
 _LOST_MARKER_SECONDS: Final = 86_400.0
-_POLLS_FOR_PAGES: Final = 5
-_MONTH: Final = 30 * 86_400
-_PLACED_SHARE: Final = 0.5
+_POLLS_PER_PAGING_CHECK: Final = 5
+_MONTH_SECONDS: Final = 30 * 86_400
+_HOT_SEGMENT_SHARE: Final = 0.5
 """Share of the cache for segments that are read often. The rest is for chunks that were read last."""
 
 
-async def open_tier(config: BrokerConfig, runtime: Runtime, opened: OpenStore | None) -> ObjectStore:
-    """Opens the first region's store, and sends no request. `opened` replaces `open_store`. Raises `ConfigError`."""
+async def open_tier(config: BrokerConfig, runtime: Runtime, opener: OpenStore | None) -> ObjectStore:
+    """Opens the first region's store, and sends no request. `opener` replaces `open_store`. Raises `ConfigError`."""
     if config.sprawl_tier_url:
-        return await _opened("sprawl.tier.url", config.sprawl_tier_url, runtime, opened)
+        return await _open_store("sprawl.tier.url", config.sprawl_tier_url, runtime, opener)
     if config.seeds:
         raise ConfigError("sprawl.tier.url", "", "use a URL that all brokers of the cluster can reach.")
     return ObjectStore(Directory(f"{config.data_dir}/tier", runtime), runtime)
 
 
-async def _opened(setting: str, url: str, runtime: Runtime, opened: OpenStore | None) -> ObjectStore:
+async def _open_store(setting: str, url: str, runtime: Runtime, opener: OpenStore | None) -> ObjectStore:
     try:
-        return await (opened or open_store)(url, runtime)
+        return await (opener or open_store)(url, runtime)
     except (BadUrl, StoreError) as problem:
         raise ConfigError(setting, url, str(problem)) from problem
 
@@ -115,7 +115,7 @@ class TierService:
         volume: Volume,
         dependencies: TopicDependencies,
         partitions: Callable[[], PartitionManager],
-        present: Callable[[], BrokerConfig],
+        current_config: Callable[[], BrokerConfig],
         records: Callable[[], KeyedLog],
         group_records: GroupRecords,
         record_event: WriteEvent,
@@ -127,7 +127,7 @@ class TierService:
 
         `records` gives the leaders of the tier's topic access to it, once partitions are open.
 
-        `group_records` returns the records of the groups that this node coordinates, for the backup. `record_event`
+        `group_records` returns the records of the groups that this broker coordinates, for the backup. `record_event`
         writes an event about a segment in the bucket. `holds_lease`: see `Replica`. `unwritten`: see
         `RetentionLimits`.
         """
@@ -137,13 +137,13 @@ class TierService:
         self._volume = volume
         self._quorum = quorum = dependencies.quorum
         self._partitions = partitions
-        self._present = present
+        self._current_config = current_config
         self.counters = TierCounters()
         self.catalogs = Catalogs()
         self._topic = TierTopic(dependencies, self.catalogs, holds_lease)
         self._owned_partitions = OwnedPartitions(quorum, self._topic, self.catalogs, runtime.clock)
-        self._contents = Catalogued(self.catalogs, lambda: self.fence.segment_tag)
-        self._readers = Readers()
+        self._contents = FirstRegionContents(self.catalogs, lambda: self.fence.segment_tag)
+        self._readers = SequentialReads()
         self._store = store
         self._stamps = stamps if config.sprawl_tier_url and not config.sprawl_diskless_node else None
         self.fence = BucketFence(store, quorum, calls, self._stamps, runtime)
@@ -168,12 +168,12 @@ class TierService:
         self.replica_ranges = ReplicaRanges(calls, lambda: quorum.image, partitions)
         self._gap_repair: GapRepair | None = None
         self.damages = DamagedSegments()
-        self._elsewhere = ReplicaReader(identity.node_id, dependencies.peers, lambda: quorum.image)
+        self._replica_reader = ReplicaReader(identity.node_id, dependencies.peers, lambda: quorum.image)
         self.diskless: DisklessPartitions | None = None
-        """Leads the diskless partitions of this node; None if it leads none."""
+        """Leads the diskless partitions of this broker; None if it leads none."""
         self._first_backups: Backups | None = None
         """Writes the backup in the first region; None while the store is not usable."""
-        self._uploading: Archivers | None = None
+        self._archivers: Archivers | None = None
         age_ms, poll_ms = config.sprawl_tier_backup_age_ms, config.remote_log_manager_task_interval_ms
         self._ages = BackupAges(
             partitions,
@@ -189,23 +189,23 @@ class TierService:
         """None before `start`."""
         self._started = 0.0
 
-    async def start(self, opened: OpenStore | None = None) -> None:
+    async def start(self, opener: OpenStore | None = None) -> None:
         """Starts the tier without contacting the store.
 
         Call it before partitions open. Raises `ConfigError`, `OSError`.
 
-        `opened` opens the store in place of `open_store`.
+        `opener` replaces `open_store`.
         """
         config, runtime = self._config, self._runtime
         self._cache = ChunkCache(runtime, self._volume, f"{config.data_dir}/tier-cache", config.sprawl_tier_cache_bytes)
         await self._cache.start()
-        self._fetching = TierFetching(self._store, self._cache, runtime, self.counters, self._found_damaged)
-        hot_segments = HotSegments(int(config.sprawl_tier_cache_bytes * _PLACED_SHARE))
+        self._fetching = TierFetching(self._store, self._cache, runtime, self.counters, self._on_damage)
+        hot_segments = HotSegments(int(config.sprawl_tier_cache_bytes * _HOT_SEGMENT_SHARE))
         self._hot_segment_cache = HotSegmentCache(
             hot_segments, self._fetching, self._cache, runtime.clock.monotonic, self.counters
         )
         if self.second_region is not None:
-            second = await _opened("sprawl.tier.replica.url", config.sprawl_tier_replica_url, runtime, opened)
+            second = await _open_store("sprawl.tier.replica.url", config.sprawl_tier_replica_url, runtime, opener)
             fence = BucketFence(second, self._quorum, self._calls, self._stamps, runtime, self.fence)
             bucket = self._bucket(second, self.second_region.counters, fence, lambda: 0)  # the first has the trash
             self.buckets[config.sprawl_tier_replica_url] = bucket
@@ -257,15 +257,15 @@ class TierService:
         )
 
     def store_use(self) -> StoreUse:
-        """Returns what this node's records wait for, and its requests to the store in a month at the present rate."""
+        """Returns the diskless journal's backlog, and the monthly store requests at the current rate."""
         writer = None if self.diskless is None else self.diskless.writer
-        share = _MONTH / max(self._runtime.clock.monotonic() - self._started, 1.0)
+        scale_to_month = _MONTH_SECONDS / max(self._runtime.clock.monotonic() - self._started, 1.0)
         return StoreUse(
             unstored_bytes=0 if writer is None else writer.unstored_bytes,
             waiting_ms=0 if writer is None else round(writer.waiting_seconds * 1000),
             journal_objects=0 if writer is None else writer.kept,
-            writes_per_month=round(self._store.requests.writes * share),
-            reads_per_month=round(self._store.requests.reads * share),
+            writes_per_month=round(self._store.requests.writes * scale_to_month),
+            reads_per_month=round(self._store.requests.reads * scale_to_month),
         )
 
     def remote_log(self, topic_id: UUID, partition: int) -> TieredRecords:
@@ -275,14 +275,14 @@ class TierService:
         )
 
     def _timeouts(self) -> ReadTimeouts:
-        config = self._present()
+        config = self._current_config()
         return ReadTimeouts(
             config.remote_fetch_max_wait_ms / 1000, config.remote_list_offsets_request_timeout_ms / 1000
         )
 
     @property
     def backup_age(self) -> float:
-        """Seconds since this node's sections of the backup were last up to date; -1 if there is no backup."""
+        """Seconds since this broker's sections of the backup were last up to date; -1 if there is no backup."""
         return self.counters.backup_age(self._runtime.clock.monotonic()) if self.usable else -1.0
 
     @property
@@ -297,14 +297,14 @@ class TierService:
 
     @property
     def report(self) -> NodeBackup:
-        """Adds to `backup` what this node has seen in the bucket."""
+        """Returns `backup` together with the risks and the usage that this broker has observed in the bucket."""
         now, auditor = self._runtime.clock.monotonic(), self.auditor
         problem = self.fence.problem
         risks = [store_risk(problem)] if problem else [] if auditor is None else [*auditor.risks]
         if self._gap_repair is not None:
             risks += self._gap_repair.risks
         if unrepairable := self.damages.unrepairable():
-            cause = f"the repair from replicas has failed: {some_names([damage.what for damage in unrepairable])}"
+            cause = f"the repair from replicas has failed: {some_names([damage.reason for damage in unrepairable])}"
             risks.append(BackupRisk(cause, Trouble.CHECKSUM.next_step(self._store.description)))
         if now - self.fence.marker_lost_at < _LOST_MARKER_SECONDS:
             cause = f"another program has deleted {MARKER}, and the cluster has written it again"
@@ -335,32 +335,36 @@ class TierService:
         partition.replica.reject_unless_leading()
         node_id, epoch = self._identity.node_id, partition.leader_epoch
         try:
-            refusal = await self._topic.write(
+            rejection = await self._topic.write(
                 TierRecord.now(self._runtime, node_id, RecordKind.START, key, epoch, offset=offset)
             )
         except (ApiError, ClientError) as problem:
             raise ApiError(
                 ErrorCode.REQUEST_TIMED_OUT, f"{partition}: cannot record the trim in the tier: {problem}"
             ) from None
-        if refusal is not None:
-            raise ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{partition}: {refusal}")
+        if rejection is not None:
+            raise ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{partition}: {rejection}")
 
     async def forget_cached(self, topic_id: UUID) -> None:
         if self._cache is not None:
             await self._cache.drop_topic(topic_id)
 
     def uploading(self, key: TopicIdPartition) -> set[str]:
-        """Returns the objects whose upload has begun, and has neither ended nor been given up."""
-        begun = (entry for entry in self.catalogs[key].unfinished if entry.state is SegmentState.COPY_STARTED)
-        return {object_name(*key, entry.segment) + LOG for entry in begun}
+        """Returns the object keys of a partition's uploads in progress."""
+        started = (entry for entry in self.catalogs[key].unfinished if entry.state is SegmentState.COPY_STARTED)
+        return {object_name(*key, entry.segment) + LOG for entry in started}
 
-    def _led(self) -> list[TopicIdPartition]:
+    def _led_partitions(self) -> list[TopicIdPartition]:
         return [(partition.topic_id, partition.index) for partition in self._partitions() if partition.leading]
 
-    def _found_damaged(self, key: TopicIdPartition, segment: TierSegment, what: str) -> None:
-        """Records damage if this node leads the partition, because its leader repairs it."""
-        if self.usable and key in self._led() and self.damages.found(key, segment.id, segment.base_offset, what):
-            log.error("%s-%d, offsets %d to %d in the tier: %s", *key, segment.base_offset, segment.end_offset, what)
+    def _on_damage(self, key: TopicIdPartition, segment: TierSegment, reason: str) -> None:
+        """Records damage if this broker leads the partition, because its leader repairs it."""
+        if (
+            self.usable
+            and key in self._led_partitions()
+            and self.damages.add(key, segment.id, segment.base_offset, reason)
+        ):
+            log.error("%s-%d, offsets %d to %d in the tier: %s", *key, segment.base_offset, segment.end_offset, reason)
 
     def tiered_until(self, log: Log) -> int:
         """Returns the offset up to which the bucket has the records of this log; -1 if it has none or is not usable."""
@@ -376,29 +380,33 @@ class TierService:
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._topic.run())
             tasks.create_task(self._ages.run())
-            tasks.create_task(self.compacted_replicas.run(lambda: self._present().log_cleaner_backoff_ms / 1000))
-            tasks.create_task(self._condensing().run())
+            tasks.create_task(self.compacted_replicas.run(lambda: self._current_config().log_cleaner_backoff_ms / 1000))
+            tasks.create_task(self._snapshotter().run())
             size, poll_ms = self._config.sprawl_tier_page_segments, self._config.remote_log_manager_task_interval_ms
-            tasks.create_task(turn_pages_on(self._quorum, self.catalogs, size, _POLLS_FOR_PAGES * poll_ms / 1000))
+            tasks.create_task(
+                enable_pages_when_needed(self._quorum, self.catalogs, size, _POLLS_PER_PAGING_CHECK * poll_ms / 1000)
+            )
             if self.diskless is not None:
                 tasks.create_task(self.diskless.run())
             await self.fence.run(self._work)
 
     async def _work(self) -> None:
-        """Runs while the store is usable."""
+        """Runs the tasks that need the store. The fence cancels them when the store becomes unusable."""
         config = self._config
-        bucket = self._bucket(self._store, self.counters, self.fence, lambda: self._present().sprawl_tier_trash_ms)
+        bucket = self._bucket(
+            self._store, self.counters, self.fence, lambda: self._current_config().sprawl_tier_trash_ms
+        )
         self._trash_keeper = TrashKeeper(
             bucket, lambda: self._quorum.image, self._partitions, config.sprawl_tier_orphan_grace_ms / 1000
         )
         deleted_topics = DeletedTopics(bucket, lambda: self._quorum.image, config.sprawl_tier_orphan_grace_ms)
         self.buckets[config.sprawl_tier_url] = bucket
-        self.auditor = BucketAuditor(config, bucket, self._quorum, self._calls, self._led, self._found_damaged)
+        self.auditor = BucketAuditor(config, bucket, self._quorum, self._calls, self._led_partitions, self._on_damage)
         self._first_backups = self._backups(bucket, self._contents, self._ages)
-        self._uploading = self._archivers(bucket)
+        self._archivers = self._build_archivers(bucket)
         try:
             async with asyncio.TaskGroup() as tasks:
-                tasks.create_task(self._uploading.run())
+                tasks.create_task(self._archivers.run())
                 tasks.create_task(deleted_topics.run())
                 tasks.create_task(self._trash_keeper.run())
                 tasks.create_task(self._first_backups.run())
@@ -415,20 +423,20 @@ class TierService:
                 if self.second_region is not None:
                     tasks.create_task(self.second_region.run())
         finally:
-            self._first_backups = self._uploading = self._trash_keeper = self._gap_repair = self.auditor = None
+            self._first_backups = self._archivers = self._trash_keeper = self._gap_repair = self.auditor = None
 
     async def back_up_schemas(self) -> None:
-        """Lets new schemas reach the bucket before the first records of diskless topics that name them."""
+        """Backs up new schemas immediately, so that they reach the bucket before diskless records that use them."""
         if self._first_backups is not None and self.diskless is not None:
             await self._first_backups.write_schemas_now()
 
     async def upload_before_stop(self) -> None:
-        """Brings the bucket up to date while this node still leads, for at most 8 seconds."""
-        uploading, backups = self._uploading, self._first_backups
-        if uploading is None or backups is None:
+        """Brings the bucket up to date while this broker still leads, for at most 8 seconds."""
+        archivers, backups = self._archivers, self._first_backups
+        if archivers is None or backups is None:
             return
         if self._ages.target_seconds is not None:
-            await uploading.upload_before_stop()
+            await archivers.upload_before_stop()
         try:
             async with asyncio.timeout(_LAST_BACKUP_SECONDS):
                 await self._ages.poll()
@@ -443,17 +451,19 @@ class TierService:
         if self.second_region is not None:
             await self.second_region.close()
 
-    def _condensing(self) -> Condensing:
+    def _snapshotter(self) -> CatalogSnapshotter:
         interval = self._config.log_retention_check_interval_ms / 1000
-        return Condensing(self._owned_partitions, self._topic, self.catalogs, self._records(), self._runtime, interval)
+        return CatalogSnapshotter(
+            self._owned_partitions, self._topic, self.catalogs, self._records(), self._runtime, interval
+        )
 
     def _bucket(
         self, store: ObjectStore, counters: TierCounters, fence: BucketFence, trash_ms: Callable[[], int]
     ) -> TierBucket:
-        me, grace_ms = self._identity, self._config.sprawl_tier_delete_grace_ms
+        identity, grace_ms = self._identity, self._config.sprawl_tier_delete_grace_ms
         return TierBucket(
-            me.cluster_id,
-            me.node_id,
+            identity.cluster_id,
+            identity.node_id,
             store,
             self._topic,
             self.catalogs,
@@ -470,28 +480,28 @@ class TierService:
         return self.former.setdefault(store.url, former)
 
     def _page_segments(self) -> int:
-        return self._config.sprawl_tier_page_segments if pages_are_on(self._quorum.image) else 0
+        return self._config.sprawl_tier_page_segments if are_pages_enabled(self._quorum.image) else 0
 
     def _topic_names(self) -> dict[UUID, str]:
         return {topic.id: name for name, topic in self._quorum.image.topics.items()}
 
-    def _archivers(self, bucket: TierBucket) -> Archivers:
+    def _build_archivers(self, bucket: TierBucket) -> Archivers:
         assert self._fetching is not None, "started"
-        config, uploads = self._config, Uploads(bucket, self._described)
+        config, uploads = self._config, Uploads(bucket, self._describe_topic)
         repair = TierSegmentRepair(
             self.damages,
             uploads,
             bucket,
             self._fetching,
-            self._elsewhere,
-            lambda kind, subject, reason, **more: self.record_event(kind, subject, reason, **more),
+            self._replica_reader,
+            lambda kind, subject, reason, **details: self.record_event(kind, subject, reason, **details),
         )
         self._gap_repair = GapRepair(
             bucket,
             uploads,
             repair,
             self.replica_ranges,
-            self._elsewhere,
+            self._replica_reader,
             self._calls,
             lambda: self._quorum.image,
             self.record_event,
@@ -502,7 +512,7 @@ class TierService:
             repair,
             self._gap_repair,
             TierCompaction(
-                lambda: CleanerSettings.of(self._present()),
+                lambda: CleanerSettings.of(self._current_config()),
                 bucket.store,
                 uploads,
                 self._runtime,
@@ -534,7 +544,7 @@ class TierService:
             ages,
         )
 
-    def _described(self, topic_id: UUID) -> tuple[int, Mapping[str, str]]:
+    def _describe_topic(self, topic_id: UUID) -> tuple[int, Mapping[str, str]]:
         image = self._quorum.image
         topic = image.topics_by_id.get(topic_id)
         return (0, {}) if topic is None else (len(topic.partitions), image.config(ConfigKind.TOPIC, topic.name))

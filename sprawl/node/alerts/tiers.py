@@ -60,7 +60,7 @@ class SecondRegionLagging(_CopyLag):
 
     def __call__(self, watch: WatchedNode) -> Conditions:
         region = None if (tier := watch.services.tiers.service) is None else tier.second_region
-        return self._lagging(None if region is None else region.behind.bytes, "second region")
+        return self._lagging(None if region is None else region.lag.bytes, "second region")
 
 
 @AlertKind(

@@ -168,13 +168,13 @@ def measure_second_region(registry: Registry, region: SecondRegion) -> None:
         registry.counter(f"{_NAME}_{name}", text, partial(read, region.counters))
     registry.gauge(f"{_NAME}_usable", "1 if the second region is available.", lambda: float(region.usable))
     registry.gauge(
-        f"{_NAME}_lag_segments", "Segments in the tier that the second region lacks.", lambda: region.behind.segments
+        f"{_NAME}_lag_segments", "Segments in the tier that the second region lacks.", lambda: region.lag.segments
     )
     registry.gauge(
-        f"{_NAME}_lag_bytes", "Bytes of the segments that the second region lacks.", lambda: region.behind.bytes
+        f"{_NAME}_lag_bytes", "Bytes of the segments that the second region lacks.", lambda: region.lag.bytes
     )
     registry.gauge(
         f"{_NAME}_lag_seconds",
         "Age of the oldest segment that is not in the second region yet.",
-        lambda: region.behind.seconds,
+        lambda: region.lag.seconds,
     )

@@ -38,7 +38,7 @@ from sprawl.broker.tiers.catalog.segments import LOG, MANIFEST, TierSegment, obj
 from sprawl.broker.tiers.restore.catalog_repair import better_chain, chain_of, chain_records, journal_records
 from sprawl.broker.tiers.restore.restorable import Restorable, read_restorable
 from sprawl.broker.tiers.restore.restore import OFFSETS_TOPIC
-from sprawl.broker.tiers.restore.restore_adoption import inherit, uncover_journals
+from sprawl.broker.tiers.restore.restore_adoption import inherit, rewind_journal_starts
 from sprawl.broker.tiers.upload.backups import cluster_body
 from sprawl.cluster.controller.topic_rules.gate import admit_restored
 from sprawl.cluster.metadata.buckets import bucket_binding
@@ -216,7 +216,7 @@ class SurvivingBucket:
                     deleted |= {entry.segment.id for entry in catalog.in_state(SegmentState.DELETE_STARTED)}
                     ends[key] = max([catalog.tail.log_end, *(left.end_offset for left in named)])
         await inherit(self.store, recovery_id, self.contents, used, ends, deleted)
-        await uncover_journals(self.store, tails)
+        await rewind_journal_starts(self.store, tails)
         await self._keep_backup(recovery_id)
 
     def _changed_topics(self, image: MetadataImage) -> set[UUID]:

@@ -264,7 +264,7 @@ def test_a_node_that_slept_deletes_nothing_of_its_successor(monkeypatch: pytest.
 
         catalog.named_journals = recorded  # type: ignore[method-assign, assignment]
         await sweeping.wait()
-        await asyncio.sleep(TierTopic.longest_wait - 1)  # so that it has read all records, and is about to delete
+        await asyncio.sleep(TierTopic.catch_up_seconds - 1)  # so that it has read all records, and is about to delete
         first.machine.pause()
         second = same_node_elsewhere(it)
         second.start()

@@ -18,7 +18,7 @@ def test_a_deleted_topic_needs_no_journal() -> None:
     catalogs = Catalogs()
     for topic, section in (1, "1-1-aa/1"), (2, "2-2-bb/1"):
         catalogs.apply(TierRecord(RecordKind.JOURNAL, UUID(int=topic), 0, 0, 1, 0, f"{topic}", section=section))
-    tier: Any = SimpleNamespace(leads=lambda _: True, read_since=lambda *_: True, longest_wait=1.0)
+    tier: Any = SimpleNamespace(leads=lambda _: True, read_since=lambda *_: True, catch_up_seconds=1.0)
     usable = asyncio.Event()
     usable.set()
     with Simulation(1) as world:

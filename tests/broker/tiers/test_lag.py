@@ -8,7 +8,7 @@ import pytest
 
 from sprawl.base.config.topics import TopicConfig
 from sprawl.base.runtime import File
-from sprawl.broker.tiers.upload.archiver import is_ripe
+from sprawl.broker.tiers.upload.archiver import is_upload_due
 from sprawl.storage.files.segment import Segment
 
 NOW = 10_000
@@ -38,9 +38,9 @@ SEGMENTS = [
 )
 def test_segment_is_uploaded_after_copy_lag_time_or_bytes(words: str, ripe: list[bool]) -> None:
     config = TopicConfig.of(dict(each.split("=") for each in words.split()))
-    assert [is_ripe(each, SEGMENTS, config, NOW) for each in SEGMENTS[:2]] == ripe
+    assert [is_upload_due(each, SEGMENTS, config, NOW) for each in SEGMENTS[:2]] == ripe
 
 
 def test_future_timestamp_does_not_delay_segment_upload() -> None:
     config = TopicConfig.of({"remote.copy.lag.ms": "100000"})
-    assert is_ripe(Segment(0, FILE, 100, 10, max_timestamp=NOW + 1), SEGMENTS, config, NOW)
+    assert is_upload_due(Segment(0, FILE, 100, 10, max_timestamp=NOW + 1), SEGMENTS, config, NOW)

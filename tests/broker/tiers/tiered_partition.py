@@ -24,7 +24,7 @@ from sprawl.broker.tiers.catalog.records import RecordKind, TierRecord
 from sprawl.broker.tiers.catalog.topic import TierTopic
 from sprawl.broker.tiers.read.cache import ChunkCache
 from sprawl.broker.tiers.read.fetching import TierFetching
-from sprawl.broker.tiers.read.reading import Readers, ReadTimeouts, TieredRecords
+from sprawl.broker.tiers.read.reading import ReadTimeouts, SequentialReads, TieredRecords
 from sprawl.broker.tiers.upload.uploads import Uploads
 from sprawl.cluster.metadata.image import PartitionImage
 from sprawl.storage.cleanup.cleaner import CleanerSettings, due
@@ -85,7 +85,7 @@ class TieredPartition:
         self._runtime = runtime
         timeouts = ReadTimeouts(5.0, 5.0)
         partition.unified_log.remote_log = TieredRecords(
-            (TOPIC, 0), self.catalogs, self.fetching, Readers(), lambda: timeouts, lambda _: True
+            (TOPIC, 0), self.catalogs, self.fetching, SequentialReads(), lambda: timeouts, lambda _: True
         )
 
     @property

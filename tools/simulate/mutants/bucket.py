@@ -31,7 +31,7 @@ _IDENTITY: Final = (
         "empty-store-is-adopted",
         "swap_stores",
         "broker.tiers.bucket.identity:ExpectedBucket.accept",
-        "not wanted.bucket_id and trace.metadata_offset < self.binding.offset",
+        "not wanted.bucket_id and evidence.metadata_offset < self.binding.offset",
         "False",
     ),
     _identity_bug(
@@ -150,7 +150,7 @@ MUTANTS: Final = (
         "segments-skip-the-trash",
         "delete_by_a_bug",
         "sprawl.broker.tiers.bucket.trash:SegmentTrash.discard",
-        "note is None",
+        "marker is None",
         "True",
     ),
 )

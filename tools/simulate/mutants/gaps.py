@@ -24,7 +24,7 @@ MUTANTS: Final = (
         _bug(
             "upload-leaves-a-gap",
             "reset_tier",
-            f"{_ARCHIVER}:Archiver._continues",
+            f"{_ARCHIVER}:Archiver._has_records_after",
             "return ",
             "return True or ",
             twists=_HOLDER_CRASHES,
@@ -76,7 +76,7 @@ MUTANTS: Final = (
         "restore-plan-omits-a-gap",
         "report_gap",
         "broker.tiers.restore.restore:_kept_segments",
-        "holes_in(traces.chain, traces.log_start)",
+        "holes_in(evidence.chain, evidence.log_start)",
         "()",
     ),
     _bug(

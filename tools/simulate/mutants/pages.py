@@ -32,7 +32,7 @@ MUTANTS: Final = (
     _bug("page-lacks-a-segment", "catalog.pages:page_of", "pack_page(segments)", "pack_page(segments[-1:])"),
     _bug(
         "backup-lacks-pages",
-        "upload.backups:Catalogued.in_bucket",
+        "upload.backups:FirstRegionContents.in_bucket",
         "catalog.chain",
         "[entry for entry in catalog.chain if not entry.segment.paged]",
     ),

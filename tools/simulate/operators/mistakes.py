@@ -61,12 +61,12 @@ _DELETING_BUGS: Final = (
         "retention of another topic",
         "sprawl.broker.tiers.upload.archiver:Archiver._log_start",
         "return min(start, ",
-        f"return min(catalog.end_offset if here.topic == '{ARCHIVE}' else start, ",
+        f"return min(catalog.end_offset if local_log.topic == '{ARCHIVE}' else start, ",
     ),
     Mutant(
         "segments above the log's start",
         "sprawl.broker.tiers.upload.archiver:Archiver._is_deletable",
-        "return self._is_given_up or",
+        "return self._deletes_on_disable or",
         f"return self.partition.topic == '{ARCHIVE}' or",
     ),
 )

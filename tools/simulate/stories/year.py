@@ -85,8 +85,8 @@ _FOR_EVER: Final = {"retention.ms": "-1"}
 _TIERED: Final = {"remote.storage.enable": "true", "local.retention.ms": "1000", "segment.ms": "3600000"}
 _COST_OF_A_PAGE: Final = {
     **dict.fromkeys(("memory: Catalog._chain", "memory: Catalog._entries", "memory: Catalog._pages"), 3),
-    **dict.fromkeys(("memory: _Partition.there", "memory: _Partition.named"), 1),
-    "memory: _Partition.spoken_of": 4,
+    **dict.fromkeys(("memory: _Partition.present_ids", "memory: _Partition.referenced"), 1),
+    "memory: _Partition.referenced_by_content": 4,
     "memory: TierSegment.epochs": 9,
     **dict.fromkeys(("first bytes: backup/tier-N.json", "second bytes: backup/tier-N.json"), 220),
 }
@@ -104,18 +104,18 @@ def _small_limits() -> Iterator[None]:
     begin = MemoryBudget.__init__
     with (
         LowLimits(last_epoch=32_766, snapshot_bytes=1000).applied(),
-        patch.multiple(condensing, MIN_RECORDS=20, _FOR_EACH=1),
+        patch.multiple(condensing, MIN_RECORDS=20, _RECORDS_PER_ENTRY=1),
         patch.multiple(table_metadata, _FEWEST_SNAPSHOTS=5),
         patch.object(metadata_log, "_MAX_ACKNOWLEDGED_BYTES", 1000),
         patch.object(last_contact, "_MAX_BYTES", 200),
         patch.object(lake_table, "_KEPT_VERSIONS", 3),
-        patch.multiple(paging, _KEPT=1, _STEP=2),
-        patch.multiple(fetching, _MANIFESTS=4, _PAGES=2),
-        patch.multiple(hot_segments, _WATCHED=2, _KNOWN=2),
+        patch.multiple(paging, _UNPAGED_SEGMENTS=1, _MIN_PAGED_SEGMENTS=2),
+        patch.multiple(fetching, _CACHED_MANIFESTS=4, _CACHED_PAGES=2),
+        patch.multiple(hot_segments, _MAX_TRACKED_SEGMENTS=2, _MAX_LOCATIONS=2),
         patch.object(MemoryBudget, "__init__", lambda budget, _, *frames: begin(budget, 20_000, *frames)),
         patch.object(rebalance_history, "KEPT", 2),
         patch.object(node, "WAL_SEGMENT_BYTES", 8000),  # or its files would grow with the largest frame so far
-        patch.object(reading, "_READERS", 2),
+        patch.object(reading, "_MAX_READ_POSITIONS", 2),
         patch.object(manager, "_MAX_DELETED", 8),
         patch.object(producer_traffic, "_MAX_CONNECTIONS", 4),
         patch.dict(topic_settings._FIXED_ATTRIBUTES, segment_ms=3_600_000),

@@ -40,7 +40,7 @@ from sprawl.cluster.metadata.image import TopicIdPartition
 
 log = logging.getLogger("sprawl.tiers.verify_bucket")
 
-_READS_AT_ONCE: Final = 4
+_MAX_CONCURRENT_READS: Final = 4
 _SAMPLED_SEGMENTS: Final = 8
 _NEW_CLUSTER_SECONDS: Final = 30.0
 _POLL_SECONDS: Final = 2.0
@@ -68,13 +68,13 @@ class BucketReport:
     """Size of all segments."""
     read_bytes: int
     unsettled: int
-    """Number of young objects that belong to no segment."""
+    """Number of unreferenced objects that are too recent to count as orphans."""
     records_in_journals: int
     """Number of records of diskless topics that no segment has yet."""
     lacks_journals: bool
     """True if the bucket has diskless topics but no journals, as in a second region."""
     age_seconds: float | None
-    """The bucket has all older records of the topics that it backs up. None if the backup does not record it."""
+    """The backup's age: backed-up topics are complete up to this long ago. None if the backup does not record it."""
     new_partitions: tuple[str, ...]
     """Tiered partitions that were created so recently that their leaders have not reported them yet."""
 
@@ -103,13 +103,13 @@ class BucketAudit:
         await sleep(self.settle_seconds)
         suspects = list(filter(None, (SegmentName.parse(finding.object) for finding in report.findings)))
         rescan = await self._scan(await read_backup(self.store), suspects)
-        first_seen = set(map(_identity, report.findings))
-        findings = [finding for finding in rescan.findings if _identity(finding) in first_seen]
+        first_seen = set(map(_finding_key, report.findings))
+        findings = [finding for finding in rescan.findings if _finding_key(finding) in first_seen]
         if orphans := [finding.object for finding in findings if finding.kind is Trouble.ORPHANED]:
             retained = await (await former_objects_of(self.store, report.backup)).kept_of(orphans)
             retained |= {name + LOG for name in await trashed_names(self.store)}
             findings = [finding for finding in findings if finding.object not in retained]
-        return replace(report, findings=await self.store.in_thread(partial(_presented, findings, rescan)))
+        return replace(report, findings=await self.store.in_thread(partial(_with_names_and_steps, findings, rescan)))
 
     async def _first_backup(self) -> Backup:
         """Waits for the backup of a new cluster, which may upload segments first. Raises `NoBackup`, `StoreError`."""
@@ -166,11 +166,11 @@ class BucketAudit:
         )
 
     def _entries_to_read(
-        self, backup: Backup, listed: Collection[TierFinding], suspects: Collection[SegmentName] | None
+        self, backup: Backup, listing_findings: Collection[TierFinding], suspects: Collection[SegmentName] | None
     ) -> list[_ChainEntry]:
         if self.depth is AuditDepth.LISTING:
             return []
-        defective = {finding.object for finding in listed}
+        defective = {finding.object for finding in listing_findings}
         entries = [
             (key, backed.segment)
             for key, partition in backup.tier.items()
@@ -186,15 +186,15 @@ class BucketAudit:
         return heapq.nsmallest(_SAMPLED_SEGMENTS, single, key=lambda pair: crc32c(self.seed + pair[1].id.encode()))
 
     async def _read(self, entries: Collection[_ChainEntry], findings: list[TierFinding]) -> int:
-        """Adds to `findings`, and returns the number of bytes read."""
-        done, total = 0, sum(entry.size for _, entry in entries)
+        """Verifies the entries' checksums, appends defects to `findings`, and returns the number of bytes read."""
+        read_bytes, total = 0, sum(entry.size for _, entry in entries)
         only_chunk = crc32c(self.seed) if self.depth is AuditDepth.SAMPLE else None
 
         async def on_read(size: int) -> None:
-            nonlocal done
-            done += size
+            nonlocal read_bytes
+            read_bytes += size
             if self.progress is not None:
-                self.progress(done, total)
+                self.progress(read_bytes, total)
 
         async def read(pair: _ChainEntry) -> None:
             key, entry = pair
@@ -204,8 +204,8 @@ class BucketAudit:
                         await checks.check_content(self.store, key, segment, on_read, only_chunk=only_chunk)
                     )
 
-        await for_each_concurrently(entries, read, _READS_AT_ONCE)
-        return done
+        await for_each_concurrently(entries, read, _MAX_CONCURRENT_READS)
+        return read_bytes
 
     async def _check_expiration(self, backup: Backup, sample: Collection[_ChainEntry]) -> list[TierFinding]:
         segments = (objects_of(key, entry)[0] for key, entry in sample)
@@ -226,11 +226,11 @@ async def verify(
     return await BucketAudit(store, runtime, depth, orphans_before_ms=before_ms, progress=progress).run()
 
 
-def _identity(finding: TierFinding) -> tuple[Trouble, str, int | None]:
+def _finding_key(finding: TierFinding) -> tuple[Trouble, str, int | None]:
     return finding.kind, finding.object, finding.first_offset
 
 
-def _presented(findings: Collection[TierFinding], report: BucketReport) -> tuple[TierFinding, ...]:
+def _with_names_and_steps(findings: Collection[TierFinding], report: BucketReport) -> tuple[TierFinding, ...]:
     """Sorts the findings, and adds their next steps and the names of their topics."""
     names = {str(topic.id): topic.name for topic in report.backup.cluster.topics}
     presented = []

@@ -41,7 +41,7 @@ read_log = logging.getLogger("sprawl.tiers.scrubber")
 
 _SAMPLE_SECONDS: Final = 3600.0
 _MIN_RETRY_SECONDS: Final = 15.0
-"""A failed sample is repeated soon at first, so that its finding ends with the repair."""
+"""The first retry of a failed audit comes soon, so that the reported risk clears shortly after a repair."""
 _MAX_RETRY_SECONDS: Final = 300.0
 _SETTLE_SECONDS: Final = 45.0
 """Time in which a running cluster renews all sections of its backup."""
@@ -50,7 +50,7 @@ _MIN_INTERVAL_MS: Final = 1000
 _MIN_POLLS_PER_INTERVAL: Final = 10
 _READ_BYTES: Final = 1024 * 1024
 _MAX_SUSPECTS: Final = 10_000
-"""Per sample audit. The next audit reports the rest."""
+"""Maximum number of suspect segments that one audit reports. The next audit reports the rest."""
 
 
 def store_risk(error: StoreError) -> BackupRisk:
@@ -64,7 +64,7 @@ class BucketAuditor:
         bucket: TierBucket,
         quorum: MetadataQuorum,
         calls: NodeCalls,
-        led: Callable[[], Collection[TopicIdPartition]],
+        led_partitions: Callable[[], Collection[TopicIdPartition]],
         repair: Callable[[TopicIdPartition, TierSegment, str], None],
     ) -> None:
         """Creates the auditor.
@@ -72,12 +72,12 @@ class BucketAuditor:
         `repair` gets each damaged segment of a partition that this broker leads, with the cause.
         """
         self._interval_ms = config.sprawl_tier_verify_interval_ms
-        self._pace = IoThrottler(lambda: config.sprawl_tier_verify_bytes_per_second)
+        self._throttler = IoThrottler(lambda: config.sprawl_tier_verify_bytes_per_second)
         self._bucket = bucket
         self._clock = bucket.runtime.clock
         self._quorum = quorum
         self._calls = calls
-        self._led = led
+        self._led_partitions = led_partitions
         self._repair = repair
         self._suspects: dict[SegmentName, None] = {}
         self._has_suspects = asyncio.Event()
@@ -103,9 +103,9 @@ class BucketAuditor:
     async def run(self) -> None:
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._sample_while_controller())
-            tasks.create_task(self._read_suspects())
+            tasks.create_task(self._verify_suspects())
             if self._interval_ms >= 0:
-                tasks.create_task(self._read_all(max(self._interval_ms, _MIN_INTERVAL_MS)))
+                tasks.create_task(self._verify_all(max(self._interval_ms, _MIN_INTERVAL_MS)))
 
     async def _sample_while_controller(self) -> None:
         seed = b""
@@ -190,28 +190,28 @@ class BucketAuditor:
         else:
             self._usage = BucketUsage(store.description, dict(by_topic), total)
 
-    async def _read_suspects(self) -> None:
+    async def _verify_suspects(self) -> None:
         while await self._has_suspects.wait():
             self._has_suspects.clear()
-            suspects, self._suspects, led = self._suspects, {}, set(self._led())
+            suspects, self._suspects, led = self._suspects, {}, set(self._led_partitions())
             async for name in cooperatively(suspects):
                 entry = self._bucket.catalogs[name.key].at_or_after(name.base_offset) if name.key in led else None
                 if entry is not None:
-                    await self._read(name.key, entry.segment, only_id=name.id)
+                    await self._verify_entry(name.key, entry.segment, only_id=name.id)
 
-    async def _read_all(self, interval_ms: int) -> None:
+    async def _verify_all(self, interval_ms: int) -> None:
         since_ms, unread = self._clock.wall_ms(), dict[TopicIdPartition, list[TierSegment]]()
         while True:
             await sleep(min(_POLL_SECONDS, interval_ms / 1000 / _MIN_POLLS_PER_INTERVAL))
             now_ms, retries, unread = self._clock.wall_ms(), unread, {}
-            for key in self._led():
+            for key in self._led_partitions():
                 chain = (entry.segment for entry in self._bucket.catalogs[key].chain)
                 due = [entry async for entry in cooperatively(chain) if is_due(entry.id, since_ms, now_ms, interval_ms)]
                 for entry in dict.fromkeys([*retries.get(key, ()), *due]):
-                    unread.setdefault(key, []).extend(await self._read(key, entry))
+                    unread.setdefault(key, []).extend(await self._verify_entry(key, entry))
             since_ms = now_ms
 
-    async def _read(self, key: TopicIdPartition, entry: TierSegment, only_id: str = "") -> list[TierSegment]:
+    async def _verify_entry(self, key: TopicIdPartition, entry: TierSegment, only_id: str = "") -> list[TierSegment]:
         """Reads the segments of a chain's entry in full. Returns what must be retried because the store failed."""
         unread = []
         try:
@@ -238,11 +238,11 @@ class BucketAuditor:
 
     async def _on_read(self, size: int) -> None:
         self._bucket.counters.scrubbed_bytes += size
-        await self._pace.throttle(size)
+        await self._throttler.throttle(size)
 
 
 def _risks_of(findings: Sequence[TierFinding]) -> tuple[BackupRisk, ...]:
-    """Returns one risk for each next step."""
+    """Groups the findings by their fix, and returns one risk per group."""
     causes = defaultdict[str, list[str]](list)
     for finding in findings:
         offsets = f"offsets from {finding.first_offset}: " if finding.kind is Trouble.HOLE else ""

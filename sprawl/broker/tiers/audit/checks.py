@@ -92,7 +92,7 @@ def check_coverage(contents: Restorable, now_ms: int) -> tuple[list[TierFinding]
     """Finds the tiered partitions that are absent from the bucket, as when their leader writes to another store.
 
     Also returns the names of the absent partitions that are too new for a finding. Raises `BadBackup`."""
-    backup, findings, new = contents.plan.backup, list[TierFinding](), list[str]()
+    backup, findings, new_partitions = contents.plan.backup, list[TierFinding](), list[str]()
     present = {*backup.extents, *contents.left, *(key for key, part in backup.tier.items() if part.segments)}
     absent = [
         (topic, index)
@@ -102,7 +102,7 @@ def check_coverage(contents: Restorable, now_ms: int) -> tuple[list[TierFinding]
         if (topic.id, index) not in present
     ]
     if not absent:
-        return findings, new
+        return findings, new_partitions
     due_ms = now_ms - _reporting_delay_ms(backup)
     for topic, index in absent:
         name = f"{topic.name}-{index}"
@@ -111,8 +111,8 @@ def check_coverage(contents: Restorable, now_ms: int) -> tuple[list[TierFinding]
             cause = "its leader has not written any backup of it to this bucket"
             findings.append(finding_in(Trouble.NO_BACKUP, name, (topic.id, index), 0, -1, cause))
         else:
-            new.append(name)
-    return findings, new
+            new_partitions.append(name)
+    return findings, new_partitions
 
 
 def _reporting_delay_ms(backup: Backup) -> int:
@@ -121,14 +121,14 @@ def _reporting_delay_ms(backup: Backup) -> int:
     return max([_MIN_NEW_PARTITION_MS, *((node.renewal_ms or 0) // 2 for node in nodes)])
 
 
-def check_age(complete: Completeness | None, now_ms: int) -> list[TierFinding]:
+def check_age(completeness: Completeness | None, now_ms: int) -> list[TierFinding]:
     """Finds an overdue backup.
 
     An unknown age is not a finding, because older versions and second regions record none.
     """
-    if complete is None or not 0 <= OVERDUE_FACTOR * complete.target_ms < now_ms - complete.until_ms:
+    if completeness is None or not 0 <= OVERDUE_FACTOR * completeness.target_ms < now_ms - completeness.until_ms:
         return []
-    cause = f"a restore may lose the last {duration_text((now_ms - complete.until_ms) / 1000)} of data"
+    cause = f"a restore may lose the last {duration_text((now_ms - completeness.until_ms) / 1000)} of data"
     return [TierFinding(kind=Trouble.TOO_OLD, level=Level.WARNING, object=BACKUP, cause=cause)]
 
 

@@ -35,7 +35,7 @@ BACKUP: Final = "backup/"
 BEFORE_RECOVERY: Final = "before-"
 """Prefix of the cluster ID under which a recovery keeps the former backup."""
 FORMAT: Final = 2
-"""Only sections that name pages have format 2, so that older versions read all others."""
+"""Only sections that reference pages have format 2, so that older versions can read all other sections."""
 HAS_PAGES: Final = "has_pages"
 CLUSTER: Final = "cluster"
 TIER: Final = "tier-"
@@ -43,7 +43,7 @@ NODE: Final = "node-"
 GROUPS: Final = "groups-"
 SCHEMAS: Final = "schemas"
 TOPIC_ID: Final = "topic_id"
-"""Field of the bodies that copy a topic. Leader epochs begin anew if the topic is deleted and created again."""
+"""Identifies the topic that a section copies, because leader epochs restart if that topic is recreated."""
 _CLUSTER_ID: Final = "cluster_id"
 
 
@@ -52,7 +52,7 @@ class BadBackup(Exception):
 
 
 class NoBackup(BadBackup):
-    """The bucket is a cluster's, but has no backup: a new cluster has not written one yet."""
+    """The bucket belongs to a new cluster, which has not written its first backup yet."""
 
 
 class NoCluster(BadBackup):
@@ -89,7 +89,7 @@ class Section:
 
     def pack(self) -> bytes:
         body = json.dumps(self.body, separators=(",", ":")).encode()
-        heading = {
+        header = {
             "format": FORMAT if HAS_PAGES in self.body else 1,
             "name": self.name,
             _CLUSTER_ID: self.cluster_id,
@@ -97,50 +97,50 @@ class Section:
             "time": self.time_ms,
             "size": len(body),
         }
-        heading["crc32c"] = _checksum(heading, body)
-        return json.dumps(heading).encode() + b"\n" + body + b"\n"
+        header["crc32c"] = _checksum(header, body)
+        return json.dumps(header).encode() + b"\n" + body + b"\n"
 
     @classmethod
-    def parse(cls, raw: Content, where: str) -> Self:
+    def parse(cls, raw: Content, location: str) -> Self:
         """Parses a section and verifies its checksum. Raises `BadBackup`."""
         try:
-            first, _, rest = raw.partition(b"\n")
-            heading = json.loads(first)
-            if heading["format"] > FORMAT:
+            header_line, _, rest = raw.partition(b"\n")
+            header = json.loads(header_line)
+            if header["format"] > FORMAT:
                 raise FutureBackup(
-                    f"{where} is of format {heading['format']}, but this version of Sprawl supports only formats "
+                    f"{location} is of format {header['format']}, but this version of Sprawl supports only formats "
                     f"up to {FORMAT}. Restore with a newer version"
                 )
             body = rest.removesuffix(b"\n")
-            fields = heading.pop("crc32c")
-            if len(body) != heading["size"] or fields != _checksum(heading, body):
-                raise _damaged(where, "wrong checksum")
+            stored_checksum = header.pop("crc32c")
+            if len(body) != header["size"] or stored_checksum != _checksum(header, body):
+                raise _damaged(location, "wrong checksum")
             return cls(
-                str(heading["name"]),
-                str(heading[_CLUSTER_ID]),
-                int(heading["epoch"]),
-                int(heading["time"]),
+                str(header["name"]),
+                str(header[_CLUSTER_ID]),
+                int(header["epoch"]),
+                int(header["time"]),
                 json.loads(body),
             )
         except MALFORMED_JSON as error:
-            raise _damaged(where, repr(error)) from error
+            raise _damaged(location, repr(error)) from error
 
 
-def damaged_body(where: str, error: Exception) -> BadBackup:
+def damaged_body(location: str, error: Exception) -> BadBackup:
     """Returns the error for a section whose checksum is right, but whose body lacks fields."""
-    return _damaged(where, repr(error))
+    return _damaged(location, repr(error))
 
 
-def _damaged(where: str, why: str) -> BadBackup:
+def _damaged(location: str, reason: str) -> BadBackup:
     return BadBackup(
-        f"{where} is damaged ({why}). If the cluster is still running, delete this object: the cluster writes a new "
-        "one within sprawl.tier.backup.interval.ms. Otherwise restore an older version of the object, or a copy of "
+        f"{location} is damaged ({reason}). If the cluster is still running, delete this object: the cluster writes a "
+        "new one within sprawl.tier.backup.interval.ms. Otherwise restore an older version of the object, or a copy of "
         "the bucket"
     )
 
 
-def _checksum(heading: Mapping[str, Any], body: Content) -> int:
-    return crc32c(body, crc32c(json.dumps(heading, sort_keys=True).encode()))
+def _checksum(header: Mapping[str, Any], body: Content) -> int:
+    return crc32c(body, crc32c(json.dumps(header, sort_keys=True).encode()))
 
 
 # -- the bodies ------------------------------------------------------------------------------------------------
@@ -178,9 +178,9 @@ class BackedTopic:
         return cls(
             str(fields["name"]),
             UUID(fields["id"]),
-            tuple(int(each) for each in fields["leader_epochs"]),
+            tuple(int(epoch) for epoch in fields["leader_epochs"]),
             int(fields["replicas"]),
-            _strings(fields["configs"]),
+            _string_map(fields["configs"]),
         )
 
 
@@ -194,7 +194,7 @@ class ClusterBody:
     records: tuple[bytes, ...] | None = None
     """Encoded metadata records of the items that are copied verbatim. None: an older version wrote the section."""
     lost_names: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
-    """Things that a restore loses, by the key of their item. A missing key means that they are not known."""
+    """Names of the resources that a restore loses, by state item. A missing key means that they are unknown."""
     schema_id_floor: int = 0
     metadata_offset: int | None = None
     """None: a version up to 0.4.0 wrote the section."""
@@ -204,9 +204,12 @@ class ClusterBody:
     def to_json(self) -> dict[str, Any]:
         return {
             "topics": [topic.to_json() for topic in self.topics],
-            "configs": {str(kind): {name: dict(own) for name, own in of.items()} for kind, of in self.configs.items()},
+            "configs": {
+                str(kind): {name: dict(settings) for name, settings in resources.items()}
+                for kind, resources in self.configs.items()
+            },
             "next_producer_id": self.next_producer_id,
-            "records": None if self.records is None else list(map(_text, self.records)),
+            "records": None if self.records is None else list(map(_to_base64, self.records)),
             "lost_names": {key: list(names) for key, names in self.lost_names.items()},
             "schema_id_floor": self.schema_id_floor,
             "metadata_offset": self.metadata_offset,
@@ -217,17 +220,17 @@ class ClusterBody:
     def from_json(cls, fields: Mapping[str, Any]) -> Self:
         """Parses the body. Like the other `from_json` methods, it raises the exceptions of `MALFORMED_JSON`."""
         return cls(
-            tuple(BackedTopic.from_json(each) for each in fields["topics"]),
+            tuple(BackedTopic.from_json(topic) for topic in fields["topics"]),
             {
-                int(kind): {str(name): _strings(own) for name, own in of.items()}
-                for kind, of in fields["configs"].items()
+                int(kind): {str(name): _string_map(settings) for name, settings in resources.items()}
+                for kind, resources in fields["configs"].items()
             },
             int(fields["next_producer_id"]),
-            None if fields.get("records") is None else tuple(map(_bytes, fields["records"])),
+            None if fields.get("records") is None else tuple(map(_from_base64, fields["records"])),
             {str(key): tuple(map(str, names)) for key, names in fields.get("lost_names", {}).items()},
             int(fields.get("schema_id_floor", 0)),
             None if fields.get("metadata_offset") is None else int(fields["metadata_offset"]),
-            None if fields.get("defaults") is None else _strings(fields["defaults"]),
+            None if fields.get("defaults") is None else _string_map(fields["defaults"]),
         )
 
 
@@ -265,16 +268,16 @@ class TierBody:
     partitions: tuple[BackedPartition, ...]
 
     def to_json(self) -> dict[str, Any]:
-        marks = {HAS_PAGES: True} if any(partition.pages for partition in self.partitions) else {}
+        page_flag = {HAS_PAGES: True} if any(partition.pages for partition in self.partitions) else {}
         return {
-            **marks,
+            **page_flag,
             "partitions": [
                 {
                     "topic_id": str(partition.key[0]),
                     "partition": partition.key[1],
                     "leader_epoch": partition.leader_epoch,
                     "segments": [
-                        {**one.segment.to_json(), "counts_until": one.end_offset} for one in partition.segments
+                        {**backed.segment.to_json(), "counts_until": backed.end_offset} for backed in partition.segments
                     ],
                 }
                 for partition in self.partitions
@@ -286,20 +289,21 @@ class TierBody:
         return cls(
             tuple(
                 BackedPartition(
-                    (UUID(each["topic_id"]), int(each["partition"])),
-                    int(each["leader_epoch"]),
+                    (UUID(partition["topic_id"]), int(partition["partition"])),
+                    int(partition["leader_epoch"]),
                     tuple(
-                        BackedSegment(TierSegment.from_json(one), int(one["counts_until"])) for one in each["segments"]
+                        BackedSegment(TierSegment.from_json(backed), int(backed["counts_until"]))
+                        for backed in partition["segments"]
                     ),
                 )
-                for each in fields["partitions"]
+                for partition in fields["partitions"]
             )
         )
 
 
 @dataclass(frozen=True, slots=True)
 class LogExtent:
-    """Start and committed end of a log, as its leader knew them."""
+    """A log's start offset and high watermark, as reported by its leader."""
 
     key: TopicIdPartition
     leader_epoch: int
@@ -329,7 +333,7 @@ class Completeness:
 class NodeBody:
     extents: tuple[LogExtent, ...]
     complete: Completeness | None = None
-    """For the logs in `extents`. None: unknown, as in a second region and in backups up to version 0.3.0."""
+    """Covers the logs in `extents`. None if unknown, as in a second region and in backups up to version 0.3.0."""
     renewal_ms: int | None = None
     """Time within which the broker writes the section again. 0: it has shut down. None up to version 0.6.0."""
 
@@ -359,35 +363,35 @@ class GroupsBody:
     """Keys and values, as in `__consumer_offsets`."""
 
     def to_json(self) -> dict[str, Any]:
-        return {"records": [[_text(key), _text(value)] for key, value in self.records]}
+        return {"records": [[_to_base64(key), _to_base64(value)] for key, value in self.records]}
 
     @classmethod
     def from_json(cls, fields: Mapping[str, Any]) -> Self:
-        return cls(tuple((_bytes(key), _bytes(value)) for key, value in fields["records"]))
+        return cls(tuple((_from_base64(key), _from_base64(value)) for key, value in fields["records"]))
 
 
 @dataclass(frozen=True, slots=True)
 class SchemasBody:
     topic: BackedTopic
-    """The section may be newer than the list of topics."""
+    """Stored here too, because this section may be newer than the cluster section's topic list."""
     batches: bytes
     """All committed batches, with their offsets."""
 
     def to_json(self) -> dict[str, Any]:
-        return {"topic": self.topic.to_json(), "batches": _text(self.batches)}
+        return {"topic": self.topic.to_json(), "batches": _to_base64(self.batches)}
 
     @classmethod
     def from_json(cls, fields: Mapping[str, Any]) -> Self:
-        return cls(BackedTopic.from_json(fields["topic"]), _bytes(fields["batches"]))
+        return cls(BackedTopic.from_json(fields["topic"]), _from_base64(fields["batches"]))
 
 
-def _strings(fields: Mapping[str, Any]) -> dict[str, str]:
+def _string_map(fields: Mapping[str, Any]) -> dict[str, str]:
     return {str(name): str(value) for name, value in fields.items()}
 
 
-def _text(raw: bytes) -> str:
+def _to_base64(raw: bytes) -> str:
     return base64.b64encode(raw).decode()
 
 
-def _bytes(text: str) -> bytes:
+def _from_base64(text: str) -> bytes:
     return base64.b64decode(text, validate=True)

@@ -23,13 +23,13 @@ from sprawl.broker.tiers.catalog.catalogs import Catalogs
 from sprawl.cluster.metadata.cluster_state import STATE_TOPICS
 from sprawl.cluster.metadata.image import TopicIdPartition
 
-_STEPS: Final = 8
+_AGE_RESOLUTION: Final = 8
 """After an upload, the age is overestimated by at most the previous age divided by this number. A long outage therefore
 needs few samples."""
-_OWN_STATE: Final = "metadata and offsets"
+_CLUSTER_STATE: Final = "metadata and offsets"
 
 
-class _Mark(NamedTuple):
+class _ArrivalSample(NamedTuple):
     """The records from `offset` on arrived after the monotonic time `since`."""
 
     offset: int
@@ -40,28 +40,28 @@ class ArrivalTimes:
     """Remembers when the records of one log arrived, until they are uploaded. Pure."""
 
     def __init__(self, first_own_offset: int, since: float) -> None:
-        self._marks = deque([_Mark(first_own_offset, since)])
+        self._samples = deque([_ArrivalSample(first_own_offset, since)])
 
     def observe(self, uploaded: int, log_end: int, now: float, *, exactly: bool = False) -> None:
         """Samples the log end offset, and drops the samples that uploads have passed.
 
         `exactly` forces a sample, because an upload will end at `log_end`.
         """
-        marks = self._marks
-        if marks[-1].offset >= log_end:
-            marks[-1] = _Mark(marks[-1].offset, now)
-        elif exactly or uploaded >= log_end or now - marks[-1].since >= (now - marks[0].since) / _STEPS:
-            marks.append(_Mark(log_end, now))
-        while len(marks) > 1 and marks[1].offset <= uploaded:
-            marks.popleft()
+        samples = self._samples
+        if samples[-1].offset >= log_end:
+            samples[-1] = _ArrivalSample(samples[-1].offset, now)
+        elif exactly or uploaded >= log_end or now - samples[-1].since >= (now - samples[0].since) / _AGE_RESOLUTION:
+            samples.append(_ArrivalSample(log_end, now))
+        while len(samples) > 1 and samples[1].offset <= uploaded:
+            samples.popleft()
 
     def age(self, uploaded: int, log_end: int, now: float) -> float | None:
         """Returns the seconds since the record at `uploaded` arrived; None if a former leader got it."""
         if uploaded >= log_end:
             return 0.0
-        if uploaded < self._marks[0].offset:
+        if uploaded < self._samples[0].offset:
             return None
-        return now - max(mark.since for mark in takewhile(lambda mark: mark.offset <= uploaded, self._marks))
+        return now - max(sample.since for sample in takewhile(lambda sample: sample.offset <= uploaded, self._samples))
 
 
 class BackupAges:
@@ -78,7 +78,7 @@ class BackupAges:
         self.target_seconds = target_seconds
         self.covered = frozenset[UUID]()
         """The topics whose partitions the last poll has measured."""
-        self._records = NodeBackup(0.0, _OWN_STATE, "the broker has just started", target_seconds, ())
+        self._records_backup = NodeBackup(0.0, _CLUSTER_STATE, "the broker has just started", target_seconds, ())
         self._partitions = partitions
         self._catalogs = catalogs
         self._segment_tag = segment_tag
@@ -97,8 +97,8 @@ class BackupAges:
             await sleep(self._interval)
 
     async def poll(self) -> None:
-        began, led = self._clock.monotonic(), dict[Partition, tuple[int, ArrivalTimes]]()
-        oldest, unknown, left_out, covered = (0.0, _OWN_STATE), "", set[str](), set[UUID]()
+        started_at, led = self._clock.monotonic(), dict[Partition, tuple[int, ArrivalTimes]]()
+        oldest, unknown, left_out, covered = (0.0, _CLUSTER_STATE), "", set[str](), set[UUID]()
         async for partition in cooperatively(self._partitions()):
             if not partition.leading or partition.topic in STATE_TOPICS:
                 continue
@@ -107,33 +107,33 @@ class BackupAges:
                 led[partition] = partition.leader_epoch, ArrivalTimes(end, now)  # in case its backup is enabled later
                 left_out.add(partition.topic)
                 continue
-            led[partition] = _, arrivals = self._of(partition)
-            arrivals.observe(self._uploaded(partition), end, now)
+            led[partition] = _, arrivals = self._arrivals_of(partition)
+            arrivals.observe(self._uploaded_end(partition), end, now)
             covered.add(partition.topic_id)
             if (age := self.age(partition)) is None:
                 unknown = f"the bucket lacks records of {partition} from before the broker became its leader"
             elif age > oldest[0]:
                 oldest = age, str(partition)
-        self._arrivals, self._checked_at, self.covered = led, began, frozenset(covered)
-        self._records = NodeBackup(*oldest, unknown, self.target_seconds, tuple(sorted(left_out)))
+        self._arrivals, self._checked_at, self.covered = led, started_at, frozenset(covered)
+        self._records_backup = NodeBackup(*oldest, unknown, self.target_seconds, tuple(sorted(left_out)))
 
     def of_node(self, state_age: float) -> NodeBackup:
         """Returns the broker's backup age: that of its records or of its state, whichever is older.
 
         `state_age` is the seconds since metadata, schemas and offsets were backed up, or negative if they never were.
         """
-        records = self._records
+        records = self._records_backup
         age = records.age_seconds + self._clock.monotonic() - self._checked_at
         if state_age < 0:
             return replace(records, age_seconds=age, unknown="no backup has been written since the broker started")
         if state_age > age:
-            return replace(records, age_seconds=state_age, oldest=_OWN_STATE)
+            return replace(records, age_seconds=state_age, oldest=_CLUSTER_STATE)
         return replace(records, age_seconds=age)
 
     def record_upload(self, partition: Partition, end: int) -> None:
         """Records that an upload will take all present records, so that the age is exact afterwards."""
-        _, arrivals = self._of(partition)
-        arrivals.observe(self._uploaded(partition), end, self._clock.monotonic(), exactly=True)
+        _, arrivals = self._arrivals_of(partition)
+        arrivals.observe(self._uploaded_end(partition), end, self._clock.monotonic(), exactly=True)
 
     def age(self, partition: Partition) -> float | None:
         """Returns the backup age of a led partition in seconds, or None if it is unknown."""
@@ -141,10 +141,10 @@ class BackupAges:
             return 0.0  # its records are in the bucket before they are acknowledged
         if (partition.topic_id, partition.index) in self.disputed:
             return None
-        _, arrivals = self._of(partition)
-        return arrivals.age(self._uploaded(partition), partition.log.log_end_offset, self._clock.monotonic())
+        _, arrivals = self._arrivals_of(partition)
+        return arrivals.age(self._uploaded_end(partition), partition.log.log_end_offset, self._clock.monotonic())
 
-    def _of(self, partition: Partition) -> tuple[int, ArrivalTimes]:
+    def _arrivals_of(self, partition: Partition) -> tuple[int, ArrivalTimes]:
         """Returns a partition's arrival times. An unseen leader epoch must have begun after the last poll."""
         known, log = self._arrivals.get(partition), partition.log
         if known is not None and known[0] == partition.leader_epoch:
@@ -153,7 +153,7 @@ class BackupAges:
         first_own = start if epoch == partition.leader_epoch else log.log_end_offset
         return partition.leader_epoch, ArrivalTimes(first_own, self._checked_at)
 
-    def _uploaded(self, partition: Partition) -> int:
+    def _uploaded_end(self, partition: Partition) -> int:
         catalog = self._catalogs[partition.topic_id, partition.index]
         end = -1 if catalog.is_abandoned(self._segment_tag()) else catalog.end_offset
         return max(end, partition.log.log_start_offset)

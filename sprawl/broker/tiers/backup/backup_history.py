@@ -27,7 +27,7 @@ from sprawl.cluster.metadata.image import TopicIdPartition
 
 HISTORY: Final = "history"
 """Field of a section's body. Versions up to 0.4.0 write none."""
-_DENSE_MS: Final = 3_600_000
+_DENSE_HISTORY_MS: Final = 3_600_000
 OFFSET_KEYS: Final = (b"\0\0", b"\0\1")
 """Kafka's versions of the key of a committed offset."""
 _MAX_BYTES: Final = 16 * 1024 * 1024
@@ -36,7 +36,7 @@ _MAX_BYTES: Final = 16 * 1024 * 1024
 class BackupObservation(NamedTuple):
     time_ms: int
     value: str | None
-    """None: the section had no such key."""
+    """None if the section did not contain the key at that time."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,7 +46,7 @@ class SectionHistory:
     values: Mapping[str, str] = field(default_factory=dict)
     """The values at that time."""
     encoded: Mapping[str, str] = field(default_factory=dict)
-    """Observations by key, as compressed JSON. They are much alike, and most keys do not change in a round."""
+    """Observations by key, stored as compressed JSON because they are repetitive and most keys rarely change."""
 
     @classmethod
     def stored_in(cls, section: Section) -> Self:
@@ -58,13 +58,13 @@ class SectionHistory:
         return cls(section.time_ms, values, encoded)
 
     def of(self, key: str) -> list[BackupObservation]:
-        """Returns the oldest first, and the last poll at the end."""
+        """Returns a key's observations in chronological order, ending with the last poll."""
         earlier = _decode(self.encoded[key]) if key in self.encoded else []
         last = BackupObservation(self.time_ms, self.values.get(key))
         return earlier if earlier[-1:] == [last] else [*earlier, last]
 
-    def then(self, time_ms: int, values: Mapping[str, str], is_needed: Callable[[str], bool]) -> SectionHistory:
-        """Returns the history after another poll. `is_needed` decides on keys that have no value any more."""
+    def after_poll(self, time_ms: int, values: Mapping[str, str], is_needed: Callable[[str], bool]) -> SectionHistory:
+        """Returns the history with another poll added. A key without a value is kept only if `is_needed` accepts it."""
         encoded = {key: text for key, text in self.encoded.items() if key in values or is_needed(key)}
         for key in {**encoded, **values}:
             if values.get(key) != self.values.get(key):
@@ -97,8 +97,8 @@ def _thinned(observations: Sequence[BackupObservation]) -> list[BackupObservatio
     kept, now_ms = [observations[0]], observations[-1].time_ms
     for observation, following in pairwise(observations[1:]):
         age_ms = now_ms - following.time_ms
-        widest_ms = age_ms // 2 if age_ms < _DENSE_MS else 3 * age_ms
-        if following.time_ms - kept[-1].time_ms > widest_ms or kept[-1].value is None:
+        max_gap_ms = age_ms // 2 if age_ms < _DENSE_HISTORY_MS else 3 * age_ms
+        if following.time_ms - kept[-1].time_ms > max_gap_ms or kept[-1].value is None:
             kept.append(observation)
     return [*kept, observations[-1]]
 

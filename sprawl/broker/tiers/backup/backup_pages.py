@@ -20,14 +20,14 @@ from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime.tasks import for_each_concurrently
 from sprawl.broker.tiers.backup.backup import BackedPartition, BackedSegment
 from sprawl.broker.tiers.backup.backup_reading import Backup
-from sprawl.broker.tiers.catalog.pages import LostPage, holding, list_outside, list_within, read_page
+from sprawl.broker.tiers.catalog.pages import LostPage, list_outside, list_within, read_page, segment_at
 from sprawl.broker.tiers.catalog.segments import LOG, MANIFEST, SegmentName, TierSegment, objects_of, page_name
 from sprawl.cluster.metadata.image import TopicIdPartition
 
 Progress = Callable[[int, int], None]
 """Called with the number of bytes that are done, and the total."""
-_AT_ONCE: Final = 4
-_TRIAL_READS_AT_ONCE: Final = 16
+_MAX_CONCURRENT_PAGES: Final = 4
+_MAX_CONCURRENT_PROBES: Final = 16
 _SAMPLED_PAGES: Final = 8
 
 
@@ -52,33 +52,37 @@ async def list_backed(
     offsets += [(key, extent.start) for key, extent in backup.extents.items()]
     if seed is not None:
         offsets += await store.in_thread(lambda: _sample(pages, seed))
-    needed = {page.id for key, offset in offsets if (page := holding(pages.get(key, ()), offset)) is not None}
+    needed = {page.id for key, offset in offsets if (page := segment_at(pages.get(key, ()), offset)) is not None}
     opened: dict[str, Sequence[TierSegment]] = {}
-    done, total = 0, sum(page.size for of_partition in pages.values() for page in of_partition)
+    compared_bytes, total = 0, sum(page.size for partition_pages in pages.values() for page in partition_pages)
 
     async def compare(pair: tuple[TopicIdPartition, TierSegment]) -> None:
-        nonlocal done
+        nonlocal compared_bytes
         key, page = pair
         if seed is None or page.id in needed:
             must_open = page.id in needed or page is backup.tier[key].segments[-1].segment
             opened[page.id], listed = await compare_page(store, key, page, must_open=must_open)
             objects.update(listed)
         else:
-            objects.update(_sound(key, page))
-        done += page.size
+            objects.update(_intact_page_listing(key, page))
+        compared_bytes += page.size
         if progress is not None:
-            progress(done, total)
+            progress(compared_bytes, total)
 
     await for_each_concurrently(
-        ((key, page) for key, of_partition in pages.items() for page in of_partition), compare, _AT_ONCE
+        ((key, page) for key, partition_pages in pages.items() for page in partition_pages),
+        compare,
+        _MAX_CONCURRENT_PAGES,
     )
-    tier = await store.in_thread(lambda: {key: _with(opened, partition) for key, partition in backup.tier.items()})
+    tier = await store.in_thread(
+        lambda: {key: _with_opened_pages(opened, partition) for key, partition in backup.tier.items()}
+    )
     return replace(backup, tier=tier), objects
 
 
 def _sample(pages: Mapping[TopicIdPartition, Sequence[TierSegment]], seed: bytes) -> list[tuple[TopicIdPartition, int]]:
     """Selects pages by their offsets, because the last page gets another ID when it grows."""
-    starts = ((key, page.base_offset) for key, of_partition in pages.items() for page in of_partition)
+    starts = ((key, page.base_offset) for key, partition_pages in pages.items() for page in partition_pages)
     return heapq.nsmallest(_SAMPLED_PAGES, starts, key=lambda start: sha256(seed + repr(start).encode()).digest())
 
 
@@ -104,7 +108,7 @@ async def compare_page(
     # A manifest that the page does not name may belong to a later segment (`later_segments.py`).
     if must_open or others is None or any(name.endswith(MANIFEST) for name in others):
         return segments, listed
-    return (page,), others | _sound(key, page)
+    return (page,), others | _intact_page_listing(key, page)
 
 
 def listed_defects(
@@ -145,9 +149,9 @@ async def _confirm_archived(store: ObjectStore, objects: dict[str, ListedObject]
             objects[listed.key] = replace(listed, is_archived=False)
 
     if archived := [listed for listed in objects.values() if listed.is_archived]:
-        await for_each_concurrently(archived, try_to_read, _TRIAL_READS_AT_ONCE)
+        await for_each_concurrently(archived, try_to_read, _MAX_CONCURRENT_PROBES)
     if uncertain := [listed for listed in objects.values() if listed.may_be_archived]:
-        await for_each_concurrently(uncertain, look_up, _TRIAL_READS_AT_ONCE)
+        await for_each_concurrently(uncertain, look_up, _MAX_CONCURRENT_PROBES)
     return objects
 
 
@@ -157,16 +161,16 @@ def _other_objects(
     """Returns the listed objects that are not part of the segments, or None if a segment has a defect."""
     if any(any(listed_defects(key, segment, listed)) for segment in segments):
         return None
-    own = {name for segment in segments for name in objects_of(key, segment)}
-    return {name: entry for name, entry in listed.items() if name not in own}
+    referenced = {name for segment in segments for name in objects_of(key, segment)}
+    return {name: entry for name, entry in listed.items() if name not in referenced}
 
 
-def _sound(key: TopicIdPartition, page: TierSegment) -> dict[str, ListedObject]:
+def _intact_page_listing(key: TopicIdPartition, page: TierSegment) -> dict[str, ListedObject]:
     name = page_name(*key, page)
     return {name: ListedObject(name, page.size, 0)}
 
 
-def _with(opened: Mapping[str, Sequence[TierSegment]], partition: BackedPartition) -> BackedPartition:
+def _with_opened_pages(opened: Mapping[str, Sequence[TierSegment]], partition: BackedPartition) -> BackedPartition:
     segments: list[BackedSegment] = []
     for backed in partition.segments:
         segments += [BackedSegment(part, part.end_offset) for part in opened.get(backed.segment.id, ())] or [backed]

@@ -43,7 +43,7 @@ from sprawl.cluster.metadata.cluster_state import STATE_TOPICS
 from sprawl.cluster.metadata.image import SCHEMAS_TOPIC, TopicIdPartition
 
 B = TypeVar("B")
-_IN_SECTIONS: Final = ("__consumer_offsets", SCHEMAS_TOPIC)
+_TOPICS_WITH_SECTIONS: Final = ("__consumer_offsets", SCHEMAS_TOPIC)
 _UNTIL: Final = attrgetter("until_ms")
 
 
@@ -55,17 +55,17 @@ class Backup:
     cluster: ClusterBody
     tier: Mapping[TopicIdPartition, BackedPartition]
     extents: Mapping[TopicIdPartition, LogExtent]
-    """For each log, as its last leader knew it."""
+    """Each log's offsets, as reported by its last leader."""
     groups: Mapping[int, GroupsBody]
     """By partition of `__consumer_offsets`."""
     topics_ms: int = 0
-    """Time at which the store got the list of topics, by the store's clock."""
+    """Modification time of the section with the topic list, by the store's clock."""
     extents_ms: Mapping[TopicIdPartition, int] = field(default_factory=dict)
-    """Time of each extent. Records that were committed later may be past its end, also before `time_ms`."""
+    """When each extent was recorded. The log may have grown between then and `time_ms`."""
     schemas: bytes | None = None
     """The batches of the topic `_schemas` in `cluster`. None if the backup has no section for that topic."""
     complete: Mapping[TopicIdPartition, Completeness | None] = field(default_factory=dict)
-    """For each log, from the same section as its extent."""
+    """Each log's `Completeness`, from the same section as its extent."""
     sections: Mapping[str, Section] = field(default_factory=dict)
 
     @cached_property
@@ -75,20 +75,19 @@ class Backup:
 
     @property
     def left_out(self) -> list[str]:
-        """Returns the topics of users whose uploads are off or delayed."""
+        """Returns the user topics that are not backed up, because their uploads are disabled or delayed."""
         return sorted(
             topic.name for topic in self.cluster.topics if topic.name not in STATE_TOPICS and not topic.is_backed_up
         )
 
     @property
     def completeness(self) -> Completeness | None:
-        """Returns the oldest statement about the topics that are not `left_out`, and about the committed offsets. None
-        if a partition has no statement."""
+        """Returns the oldest `Completeness` of the backed-up topics and offsets, or None if one is missing."""
         known = [statement for statement in self.complete.values() if statement is not None]
         statements = sorted(known, key=_UNTIL)[-1:]
         for topic in self.cluster.topics:
             has_records = topic.name not in STATE_TOPICS and topic.is_backed_up
-            for index in range(len(topic.leader_epochs)) if has_records or topic.name in _IN_SECTIONS else ():
+            for index in range(len(topic.leader_epochs)) if has_records or topic.name in _TOPICS_WITH_SECTIONS else ():
                 statement = self.complete.get((topic.id, index))
                 if statement is None or (has_records and topic.id not in statement.topics):
                     return None
@@ -103,7 +102,7 @@ class Backup:
 
 
 async def owner_of(store: ObjectStore) -> str:
-    """Returns the id of the cluster that uses the bucket now. Raises `NoCluster`, `StoreError`."""
+    """Returns the ID of the cluster that uses the bucket now. Raises `NoCluster`, `StoreError`."""
     marker = await read_marker(store)
     cluster_id = await newest_backed_cluster(store) if marker is None else marker.cluster_id
     if not cluster_id:
@@ -118,18 +117,18 @@ async def read_backup(store: ObjectStore, cluster_id: str = "") -> Backup:
 
     Raises `BadBackup`, `NoBackup` among them; `StoreError`."""
     cluster_id = cluster_id or await owner_of(store)
-    names = await _names(store, cluster_id)
-    if CLUSTER not in names:
+    modified_ms = await _list_sections(store, cluster_id)
+    if CLUSTER not in modified_ms:
         raise NoBackup(
             f"{store.url} has no backup of cluster {cluster_id}: {section_key(cluster_id, CLUSTER)} does not exist. A "
             "cluster with a tier writes this object every sprawl.tier.backup.interval.ms, but older versions of "
             "Sprawl did not"
         )
-    sections = {name: await _section(store, cluster_id, name) for name in names}
-    return await store.in_thread(partial(_joined, cluster_id, sections, names))
+    sections = {name: await _read_section(store, cluster_id, name) for name in modified_ms}
+    return await store.in_thread(partial(_merge_sections, cluster_id, sections, modified_ms))
 
 
-def _joined(cluster_id: str, sections: Mapping[str, Section], names: Mapping[str, int]) -> Backup:
+def _merge_sections(cluster_id: str, sections: Mapping[str, Section], modified_ms: Mapping[str, int]) -> Backup:
     cluster = body_of(sections[CLUSTER], ClusterBody.from_json)
     tier: dict[TopicIdPartition, BackedPartition] = {}
     extents: dict[TopicIdPartition, LogExtent] = {}
@@ -156,28 +155,28 @@ def _joined(cluster_id: str, sections: Mapping[str, Section], names: Mapping[str
         tier,
         extents,
         groups,
-        names[CLUSTER],
+        modified_ms[CLUSTER],
         extents_ms,
         complete=complete,
         sections=sections,
     )
     if SCHEMAS in sections:
-        return _with_schemas(backup, body_of(sections[SCHEMAS], SchemasBody.from_json), names[SCHEMAS])
+        return _with_schemas(backup, body_of(sections[SCHEMAS], SchemasBody.from_json), modified_ms[SCHEMAS])
     return backup
 
 
 async def backed_cluster(store: ObjectStore, cluster_id: str) -> ClusterBody | None:
     """Reads a backup's cluster section, or returns None if it is missing or unreadable. Raises `StoreError`."""
     try:
-        return body_of(await _section(store, cluster_id, CLUSTER), ClusterBody.from_json)
+        return body_of(await _read_section(store, cluster_id, CLUSTER), ClusterBody.from_json)
     except BadBackup:
         return None
 
 
 async def newest_backed_cluster(store: ObjectStore) -> str:
-    """Returns the id of the cluster that owns a bucket without a marker; empty if the bucket has no backup.
+    """Returns the ID of the cluster that owns a bucket without a marker; empty if the bucket has no backup.
 
-    Producer ids determine the order regardless of clocks, because each restore skips millions. Raises `StoreError`.
+    Producer IDs determine the order regardless of clocks, because each restore skips millions. Raises `StoreError`.
     """
     next_producer_ids: dict[str, int] = {}
     async for listed in list_all(store, BACKUP):
@@ -198,8 +197,8 @@ def _with_schemas(backup: Backup, schemas: SchemasBody, stored_ms: int) -> Backu
     return replace(backup, cluster=replace(backup.cluster, topics=topics), schemas=schemas.batches)
 
 
-async def _names(store: ObjectStore, cluster_id: str) -> dict[str, int]:
-    """Returns the times at which the store got the sections, by their names."""
+async def _list_sections(store: ObjectStore, cluster_id: str) -> dict[str, int]:
+    """Returns each section's modification time, by section name."""
     prefix = f"{BACKUP}{cluster_id}/"
     return {
         listed.key.removeprefix(prefix).removesuffix(".json"): listed.modified_ms
@@ -207,18 +206,20 @@ async def _names(store: ObjectStore, cluster_id: str) -> dict[str, int]:
     }
 
 
-async def _section(store: ObjectStore, cluster_id: str, name: str) -> Section:
+async def _read_section(store: ObjectStore, cluster_id: str, name: str) -> Section:
     key = section_key(cluster_id, name)
-    where = f"{key} in {store.url}"
+    location = f"{key} in {store.url}"
     try:
         raw = await store.get(key)
     except NotFound:
-        raise BadBackup(f"{where} was deleted while it was read. Stop the cluster that uses the bucket") from None
+        raise BadBackup(f"{location} was deleted while it was read. Stop the cluster that uses the bucket") from None
     except Corrupt as problem:
-        raise damaged_body(where, problem) from problem
-    section = await store.in_thread(partial(Section.parse, raw, where))
+        raise damaged_body(location, problem) from problem
+    section = await store.in_thread(partial(Section.parse, raw, location))
     if (section.name, section.cluster_id) != (name, cluster_id):
-        raise damaged_body(where, ValueError(f"it contains the section {section.name} of cluster {section.cluster_id}"))
+        raise damaged_body(
+            location, ValueError(f"it contains the section {section.name} of cluster {section.cluster_id}")
+        )
     return section
 
 

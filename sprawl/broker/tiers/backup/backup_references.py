@@ -23,12 +23,12 @@ from sprawl.broker.tiers.catalog.topic import TierTopic
 from sprawl.cluster.metadata.image import TopicIdPartition
 
 _NAMES_PER_ITERATION: Final = 16
-_FRESH: Final = 5.0
-"""Seconds for which a section is remembered, because many partitions share one."""
+_CACHE_SECONDS: Final = 5.0
+"""How long a section is cached, because many partitions share one."""
 
 
 @dataclass(frozen=True, slots=True)
-class _ReadSection:
+class _CachedSection:
     read_at: float
     raw: Content
     pages: Mapping[TopicIdPartition, Sequence[TierSegment]]
@@ -42,9 +42,9 @@ class BackupReferences:
         self._store = store
         self._topic = topic
         self._clock = clock
-        self._fresh = min(_FRESH, delete_grace_ms / 2000)
-        """Shorter than the grace time: a section that was read before a deletion began must not count."""
-        self._read: dict[str, _ReadSection] = {}
+        self._cache_seconds = min(_CACHE_SECONDS, delete_grace_ms / 2000)
+        """Shorter than the grace period: a section that was read before a deletion began must not count."""
+        self._cache: dict[str, _CachedSection] = {}
         self._pages = CatalogReader(store)
 
     async def of(self, names: Sequence[SegmentName]) -> list[SegmentName]:
@@ -53,7 +53,7 @@ class BackupReferences:
         Raises `StoreError`, and `ApiError` if the tier's topic is gone.
         """
         referenced = []
-        sections: dict[TopicIdPartition, _ReadSection] = {}
+        sections: dict[TopicIdPartition, _CachedSection] = {}
         async for name in cooperatively(names, _NAMES_PER_ITERATION):
             if name.key not in sections:
                 sections[name.key] = await self._section(name.key)
@@ -62,17 +62,19 @@ class BackupReferences:
                 referenced.append(name)
         return referenced
 
-    async def _section(self, key: TopicIdPartition) -> _ReadSection:
+    async def _section(self, key: TopicIdPartition) -> _CachedSection:
         name, now = section_key(self._cluster_id, f"{TIER}{self._topic.index_of(*key)}"), self._clock.monotonic()
-        self._read = {other: read for other, read in self._read.items() if now - read.read_at < self._fresh}
-        if name not in self._read:
+        self._cache = {
+            other: cached for other, cached in self._cache.items() if now - cached.read_at < self._cache_seconds
+        }
+        if name not in self._cache:
             try:
                 raw = await self._store.get(name)
             except NotFound:
                 raw = b""  # the next one will name only segments that exist then
             pages = await self._store.in_thread(lambda: _pages_in(raw, name)) if HAS_PAGES.encode() in raw else {}
-            self._read[name] = _ReadSection(now, raw, pages)
-        return self._read[name]
+            self._cache[name] = _CachedSection(now, raw, pages)
+        return self._cache[name]
 
 
 def _pages_in(raw: Content, name: str) -> dict[TopicIdPartition, list[TierSegment]]:

@@ -27,7 +27,7 @@ from sprawl.broker.tiers.catalog.manifest import BadSegment, Manifest, Origin
 from sprawl.broker.tiers.catalog.segments import MANIFEST, parse_object_name
 from sprawl.cluster.metadata.image import TopicIdPartition
 
-_AT_ONCE: Final = 16
+_MAX_CONCURRENT_READS: Final = 16
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,7 +38,7 @@ class LaterSegments:
     """Origins from the cluster's manifests that the backup does not list. They may reveal newer topics and
     partitions."""
     damages: Mapping[str, str]
-    """Reasons, by the keys of the manifests."""
+    """The error of each damaged manifest, by object key."""
 
 
 async def find_later_segments(store: ObjectStore, backup: Backup, listed: Mapping[str, ListedObject]) -> LaterSegments:
@@ -49,13 +49,13 @@ async def find_later_segments(store: ObjectStore, backup: Backup, listed: Mappin
     damages: dict[str, str] = {}
     uploaded: dict[TopicIdPartition, list[Manifest]] = defaultdict(list)
     candidates = await store.in_thread(partial(_candidates, backup, listed))
-    for at in range(0, len(candidates), _AT_ONCE):
-        keys = candidates[at : at + _AT_ONCE]
-        for key, read in zip(keys, await asyncio.gather(*(_read(store, key) for key in keys)), strict=True):
-            if isinstance(read, str) and _is_behind_backup(backup, key):
-                damages[key] = read
-            elif isinstance(read, Manifest) and read.origin.cluster_id == backup.cluster_id:
-                uploaded[(read.origin.topic_id, read.origin.partition)].append(read)
+    for first in range(0, len(candidates), _MAX_CONCURRENT_READS):
+        keys = candidates[first : first + _MAX_CONCURRENT_READS]
+        for key, outcome in zip(keys, await asyncio.gather(*(_read_manifest(store, key) for key in keys)), strict=True):
+            if isinstance(outcome, str) and _starts_after_backup(backup, key):
+                damages[key] = outcome
+            elif isinstance(outcome, Manifest) and outcome.origin.cluster_id == backup.cluster_id:
+                uploaded[(outcome.origin.topic_id, outcome.origin.partition)].append(outcome)
     topics = {topic.id for topic in backup.cluster.topics}
     tier = dict(backup.tier)
     for partition, manifests in uploaded.items():
@@ -68,20 +68,20 @@ async def find_later_segments(store: ObjectStore, backup: Backup, listed: Mappin
 
 
 def _candidates(backup: Backup, listed: Mapping[str, ListedObject]) -> list[str]:
-    """Returns the manifests that the backup does not name, but not those of topics that were deleted before it."""
-    named = {backed.segment.id for partition in backup.tier.values() for backed in partition.segments}
+    """Returns the manifests that the backup does not reference, except those of previously deleted topics."""
+    referenced_ids = {backed.segment.id for partition in backup.tier.values() for backed in partition.segments}
     topics = {topic.id for topic in backup.cluster.topics}
     keys = []
     for key, stored in listed.items():
         parsed = parse_object_name(key) if key.endswith(MANIFEST) else None
-        if parsed is None or parsed[2] in named:
+        if parsed is None or parsed[2] in referenced_ids:
             continue
         if parsed[0] in topics or backup.may_lack_topic_of(stored.modified_ms):
             keys.append(key)
     return keys
 
 
-async def _read(store: ObjectStore, key: str) -> Manifest | str | None:
+async def _read_manifest(store: ObjectStore, key: str) -> Manifest | str | None:
     """Returns the manifest, or what is wrong with it; None if its deletion was in progress. Raises `StoreError`."""
     try:
         raw = await store.get(key)
@@ -93,7 +93,7 @@ async def _read(store: ObjectStore, key: str) -> Manifest | str | None:
     return replace(manifest, segment=replace(manifest.segment, manifest_crc32c=crc32c(raw)))
 
 
-def _is_behind_backup(backup: Backup, key: str) -> bool:
+def _starts_after_backup(backup: Backup, key: str) -> bool:
     """Returns False for a segment that begins within the backup's segments, such as a damaged one that was replaced."""
     parsed = parse_object_name(key)
     known = None if parsed is None else backup.tier.get(parsed[:2])
@@ -112,23 +112,23 @@ def _extended(known: BackedPartition, manifests: Collection[Manifest], log_start
     usable = [manifest for manifest in manifests if manifest.origin.leader_epoch >= known.leader_epoch]
     while True:
         end = chain[-1].end_offset if chain else 0
-        due = max(end, log_start)  # records below the log's start may have been deleted before their upload
+        next_offset = max(end, log_start)  # records below the log's start may have been deleted before their upload
         following = [
             manifest
             for manifest in usable
-            if manifest.segment.base_offset <= due < manifest.segment.end_offset
+            if manifest.segment.base_offset <= next_offset < manifest.segment.end_offset
             and _begins_between_segments(manifest.segment.base_offset, chain)
         ]
         if not following:
             return replace(known, segments=tuple(chain))
         newest = max(following, key=lambda manifest: (manifest.origin.leader_epoch, manifest.segment.end_offset))
-        usable = [manifest for manifest in usable if not _is_overruled(manifest, newest)]
+        usable = [manifest for manifest in usable if not _is_superseded(manifest, newest)]
         while chain and chain[-1].segment.base_offset >= newest.segment.base_offset:
             chain.pop()
         chain.append(BackedSegment(newest.segment, newest.segment.end_offset))
 
 
-def _is_overruled(manifest: Manifest, chosen: Manifest) -> bool:
+def _is_superseded(manifest: Manifest, chosen: Manifest) -> bool:
     """Returns True for a former leader's segment that begins before the end of the chosen one."""
     is_former = manifest.origin.leader_epoch < chosen.origin.leader_epoch
     return is_former and manifest.segment.base_offset < chosen.segment.end_offset

@@ -83,9 +83,10 @@ class TierBucket:
         return await self.state_of(name) is not None
 
     async def released_segments(self, key: TopicIdPartition, entry: Entry) -> Sequence[Entry] | None:
-        """Returns the segments of an entry that is being deleted; None while the backup names one of them.
+        """Returns the segments of an entry that is being deleted, or None while the backup references any of them.
 
-        Raises as `BackupReferences.of`."""
+        Raises the same errors as `BackupReferences.of`.
+        """
         if await self.references.of([SegmentName.of(key, entry.segment)]):
             return None
         try:
@@ -100,12 +101,12 @@ class TierBucket:
 
     async def discard_segment(self, name: str, reason: TrashReason, newest_record_ms: int = -1) -> None:
         """Moves a segment to the trash. Raises `StoreError`."""
-        if await self._give_up(name):
+        if await self._prepare_deletion(name):
             await self.trash.discard(name, reason, newest_record_ms)
 
     async def erase_segment(self, name: str) -> None:
         """Permanently deletes a segment at a user's request. Raises `StoreError`."""
-        if await self._give_up(name):
+        if await self._prepare_deletion(name):
             await self.trash.erase(name)
 
     async def erase_old_version(self, version: OldVersion) -> bool:
@@ -120,8 +121,8 @@ class TierBucket:
         await delete_old_version(self.store, version, self.confirm)
         return True
 
-    async def _give_up(self, name: str) -> bool:
-        """Aborts unfinished uploads of a segment. Retains a segment of a former cluster instead, and returns False.
+    async def _prepare_deletion(self, name: str) -> bool:
+        """Aborts a segment's unfinished uploads. Returns False for a former cluster's segment, which is retained.
 
         `OrphanedObjects` does not find all unfinished uploads, because MinIO lists them by the whole key only.
         """

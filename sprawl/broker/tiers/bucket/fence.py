@@ -40,7 +40,7 @@ from sprawl.base.runtime.pauses import wait_for_event
 from sprawl.base.runtime.tasks import cancel_all, until_first_ends
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.tiers.backup.backup_reading import backed_cluster, newest_backed_cluster
-from sprawl.broker.tiers.bucket.identity import BackupTrace, ExpectedBucket
+from sprawl.broker.tiers.bucket.identity import BackupEvidence, ExpectedBucket
 from sprawl.cluster.calls.node_calls import NodeCalls
 from sprawl.cluster.metadata.buckets import BucketBinding, bucket_binding
 from sprawl.cluster.metadata.capabilities import Capability, brokers_without
@@ -57,12 +57,12 @@ _VALID_SECONDS: Final = 1.0
 """Time for which a check remains valid, because deletions and journal objects come in bursts."""
 _STAMP_SECONDS: Final = 5.0
 """Minimum time between two stamps, because each costs a write."""
-_BIND_SECONDS: Final = 10.0
+_BIND_TIMEOUT_SECONDS: Final = 10.0
 _RETRY_SECONDS: Final = 15.0
 _SHORT_RETRY_SECONDS: Final = 2.0
 """Retry delay after an outage. It is short because producers of diskless topics are waiting."""
-_START_SECONDS: Final = 3.0
-_OTHER_HISTORY: Final = (
+_STARTUP_TIMEOUT_SECONDS: Final = 3.0
+_OTHER_HISTORY_FIX: Final = (
     "If the cluster has lost its disks, use `sprawl-admin cluster restore`, or choose another prefix (sprawl.tier.url)"
 )
 
@@ -73,7 +73,7 @@ async def compare_stamp_at_start(store: ObjectStore, stamps: DirectoryStamps) ->
     If the store is unreachable, the broker starts, and compares before its first upload.
     """
     try:
-        async with asyncio.timeout(_START_SECONDS):
+        async with asyncio.timeout(_STARTUP_TIMEOUT_SECONDS):
             stamp, _ = await _read_stamp(store, stamps.directory_id)
     except (StoreError, TimeoutError) as problem:
         log.info("cannot compare the data directory with %s yet: %s", store.url, str(problem) or "no answer")
@@ -132,7 +132,7 @@ class BucketFence:
         self._first = first
         self._name = "cloud tier" if first is None else "second region"
         self._marker: Marker | None = None
-        self._stamping = asyncio.Lock()
+        self._stamp_lock = asyncio.Lock()
         self._lost = asyncio.Event()
         self._retry = asyncio.Event()
         self._refresh = asyncio.Event()
@@ -156,8 +156,8 @@ class BucketFence:
         """
         while True:
             await self._open()
-            parts = (work(), self._lost.wait(), self._bind_later(), self._keep_verified())
-            tasks = [asyncio.create_task(part, name=self._name) for part in parts]
+            coroutines = (work(), self._lost.wait(), self._bind_after_upgrade(), self._keep_verified())
+            tasks = [asyncio.create_task(coroutine, name=self._name) for coroutine in coroutines]
             try:
                 await until_first_ends(*tasks)
             finally:
@@ -181,7 +181,7 @@ class BucketFence:
 
     async def confirm(self) -> None:
         """Checks the store and the data directory. Implements `ConfirmHistory`."""
-        async with self._stamping:
+        async with self._stamp_lock:
             await self.verify(cached=True)
             if self._clock.monotonic() - self._compared_at >= _VALID_SECONDS:
                 await self._closing_on_loss(self._check_directory())
@@ -194,11 +194,14 @@ class BucketFence:
         self._retry.set()
 
     async def bind(self, request: BindBucket) -> None:
-        """Returns once this request or a competing one has taken effect. Raises `StoreUnavailable`."""
+        """Asks the controller to bind the cluster to a bucket, and waits until this or a competing request applies.
+
+        Raises `StoreUnavailable`.
+        """
         before = self.binding
         try:
             if request.replaces == ("" if before is None else before.id):
-                async with asyncio.timeout(_BIND_SECONDS):
+                async with asyncio.timeout(_BIND_TIMEOUT_SECONDS):
                     await self._calls.ask_controller(BIND_BUCKET, request)
                     await self._quorum.until(lambda image: bucket_binding(image, self.region) != before)
         except (ApiError, ClientError, TimeoutError) as problem:
@@ -240,8 +243,8 @@ class BucketFence:
             except StoreError as problem:
                 log.error("%s: the store is not usable, retrying: %s", self._name, problem)
                 self.problem = problem
-            pause = _SHORT_RETRY_SECONDS if isinstance(self.problem, StoreUnavailable) else _RETRY_SECONDS
-            await wait_for_event(self._retry, pause * (0.5 + self._runtime.rng.random()))
+            backoff = _SHORT_RETRY_SECONDS if isinstance(self.problem, StoreUnavailable) else _RETRY_SECONDS
+            await wait_for_event(self._retry, backoff * (0.5 + self._runtime.rng.random()))
         log.info("%s: %s has passed the store test, and is the cluster's bucket", self._name, self.store.url)
         self.segment_tag = "" if binding is None else binding.segment_tag
         self.problem = None
@@ -275,7 +278,7 @@ class BucketFence:
                 return
         await self.bind(BindBucket(self.region, marker.bucket_id))
 
-    async def _bind_later(self) -> None:
+    async def _bind_after_upgrade(self) -> None:
         """Binds the cluster when its last older broker has been upgraded. Never returns."""
         while True:
             await self._quorum.until(lambda image: bucket_binding(image, self.region) is None and _supports_ids(image))
@@ -323,7 +326,7 @@ class BucketFence:
     async def _check_marker(self) -> None:
         """Validates the marker, and rewrites it if it is missing or outdated."""
         expected = self.expected()  # before the read, because an ID reaches the store before the metadata
-        began = self._clock.monotonic()
+        started_at = self._clock.monotonic()
         marker = await read_marker(self.store)
         while await self._accept(expected, marker) != marker:
             etag = await marker_etag(self.store)
@@ -334,17 +337,20 @@ class BucketFence:
                     if marker is None and (expected.binding is not None or expected.was_used):
                         self._report_lost_marker()
                 marker = await read_marker(self.store)
-        self._marker, self._verified_at = marker, began
+        self._marker, self._verified_at = marker, started_at
 
     async def _accept(self, expected: ExpectedBucket, marker: Marker | None) -> Marker:
-        """Returns and raises as `ExpectedBucket.accept`."""
-        trace = BackupTrace()
-        if expected.needs_trace(marker):
+        """Returns the marker that the store should have, using its backup as evidence if necessary.
+
+        Raises `ForeignBucket` if the store is not the cluster's bucket.
+        """
+        evidence = BackupEvidence()
+        if expected.needs_evidence(marker):
             backed = await backed_cluster(self.store, expected.own.cluster_id)
             offset = -1 if backed is None else backed.metadata_offset or 0
-            trace = BackupTrace(await newest_backed_cluster(self.store), offset)
-        wanted = expected.accept(self.store.url, marker, trace)
-        if marker is None and trace.owner:
+            evidence = BackupEvidence(await newest_backed_cluster(self.store), offset)
+        wanted = expected.accept(self.store.url, marker, evidence)
+        if marker is None and evidence.owner:
             await self._compare_backup()
             return replace(wanted, former=tuple(dict.fromkeys((*wanted.former, *self.former))))
         return wanted
@@ -396,14 +402,14 @@ class BucketFence:
         known_end = quorum.epoch_start if is_only_voter and not self._has_confirmed else image.offset + 1
         is_behind = (backed.metadata_offset or -1) >= known_end
         if is_behind and not is_only_voter:
-            raise StoreUnavailable(f"the backup in {url} has newer metadata than the broker", _OTHER_HISTORY)
+            raise StoreUnavailable(f"the backup in {url} has newer metadata than the broker", _OTHER_HISTORY_FIX)
         if any(topic.name == TIER_TOPIC and topic.id not in image.topics_by_id for topic in backed.topics):
-            raise ForeignBucket(f"{url} has the records of an earlier cluster with the same ID", _OTHER_HISTORY)
+            raise ForeignBucket(f"{url} has the records of an earlier cluster with the same ID", _OTHER_HISTORY_FIX)
         if is_behind:
             evidence = f"the backup in {url} has newer metadata"
             if self._stamps is not None and TIER_TOPIC in image.topics:
                 self._stamps.on_stale(evidence)
-            raise ForeignBucket(evidence, _OTHER_HISTORY)
+            raise ForeignBucket(evidence, _OTHER_HISTORY_FIX)
 
 
 def _supports_ids(image: MetadataImage) -> bool:

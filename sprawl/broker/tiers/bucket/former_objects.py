@@ -47,7 +47,7 @@ _StoredPages = list[tuple[TopicIdPartition, list[TierSegment]]]
 
 
 def former_backup(recovery_id: str) -> str:
-    """Returns the cluster id under which a recovery keeps the former cluster's backup."""
+    """Returns the cluster ID under which a recovery keeps the former cluster's backup."""
     return BEFORE_RECOVERY + recovery_id
 
 
@@ -55,7 +55,7 @@ async def mark_inherited(
     store: ObjectStore, recovery_id: str, ids: Iterable[str], pages: Mapping[TopicIdPartition, Sequence[TierSegment]]
 ) -> None:
     """Stores the IDs and catalog pages that a recovery has inherited. Raises `StoreError`."""
-    if stored := [(key, of_partition) for key, of_partition in pages.items() if of_partition]:
+    if stored := [(key, partition_pages) for key, partition_pages in pages.items() if partition_pages]:
         await store.put(_PAGES.format(recovery_id), msgspec.json.encode(stored))
     await store.put(_INHERITED.format(recovery_id), json.dumps(sorted(ids)).encode())
 
@@ -97,7 +97,7 @@ class FormerObjects:
         self._inherited_pages.clear()
 
     async def kept(self, ids: Collection[str]) -> frozenset[str]:
-        """Returns the ids of journals and pages that must stay. Segments need `kept_of`. Raises `StoreError`."""
+        """Returns the journal and page IDs that must be retained. For segments, use `kept_of`. Raises `StoreError`."""
         recovery_id = self.recovery_id()
         former = frozenset(id_ for id_ in ids if not id_.rpartition("-")[2].startswith(recovery_id))
         if former and recovery_id not in self._released:
@@ -105,7 +105,7 @@ class FormerObjects:
         return frozenset() if not former or await self._is_released(recovery_id) else former
 
     async def kept_of(self, keys: Iterable[str]) -> set[str]:
-        """Returns those objects of segments and journals that must stay. Raises `StoreError`."""
+        """Returns the keys of the segment and journal objects that must be retained. Raises `StoreError`."""
         ids = {key: id_ for key in keys if (id_ := _id_in(key)) is not None}
         kept = await self.kept(set(ids.values()))
         return {
@@ -113,11 +113,9 @@ class FormerObjects:
         }
 
     async def summary(self, names: Mapping[UUID, str], is_used: IsUsed, *, whole: bool) -> list[KeptObjects]:
-        """Lists the bucket, and the offsets of inherited pages only if `whole`.
+        """Summarizes the retained objects by prefix. Raises `StoreError`.
 
-        `names` has the names of the known topics.
-
-        Raises `StoreError`.
+        The offset ranges of inherited pages are listed only if `whole` is set. `names` maps topic IDs to names.
         """
         self._objects_listed = 0
         if await self._is_released(self.recovery_id()):
@@ -130,8 +128,13 @@ class FormerObjects:
                 kept = await self.kept_of(listed.key for listed in objects)
                 for listed in (listed for listed in objects if listed.key in kept):
                     if (name := SegmentName.parse(listed.key)) is None or not await is_used(name):
-                        sizes[listed.key.rpartition("/")[0] + "/", _content_of(listed.key, names)].append(listed.size)
-        return [KeptObjects(prefix, content, len(of), sum(of)) for (prefix, content), of in sizes.items()]
+                        sizes[listed.key.rpartition("/")[0] + "/", _describe_object(listed.key, names)].append(
+                            listed.size
+                        )
+        return [
+            KeptObjects(prefix, content, len(object_sizes), sum(object_sizes))
+            for (prefix, content), object_sizes in sizes.items()
+        ]
 
     async def watch(
         self, is_controller: Callable[[], bool], names: Callable[[], Mapping[UUID, str]], is_used: IsUsed
@@ -193,7 +196,7 @@ def _id_in(key: str) -> str | None:
     return journals.journal_in(key) if segment is None else segment[2]
 
 
-def _content_of(key: str, names: Mapping[UUID, str]) -> str:
+def _describe_object(key: str, names: Mapping[UUID, str]) -> str:
     segment = segments.parse_object_name(key)
     if segment is None:
         return "a journal of diskless topics"

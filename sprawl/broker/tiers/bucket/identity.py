@@ -23,7 +23,7 @@ from sprawl.cluster.metadata.buckets import BucketBinding
 
 
 @dataclass(frozen=True, slots=True)
-class BackupTrace:
+class BackupEvidence:
     """What the backups in a store reveal about its owner."""
 
     owner: str = ""
@@ -43,29 +43,31 @@ class ExpectedBucket:
     was_used: bool
     """True if the cluster has written to a bucket of this region, even if it is not bound yet."""
 
-    def needs_trace(self, marker: Marker | None) -> bool:
+    def needs_evidence(self, marker: Marker | None) -> bool:
         return marker is None or (self.binding is not None and not marker.bucket_id)
 
-    def accept(self, url: str, marker: Marker | None, trace: BackupTrace) -> Marker:
+    def accept(self, url: str, marker: Marker | None, evidence: BackupEvidence) -> Marker:
         """Returns the marker that the store should have. Raises `ForeignBucket` if it is not the cluster's bucket."""
-        wanted = self._without_marker(url, trace) if marker is None else self._with_marker(url, marker)
+        wanted = self._without_marker(url, evidence) if marker is None else self._with_marker(url, marker)
         if self.binding is None:
             return wanted
         if wanted.bucket_id and wanted.bucket_id != self.binding.id:
-            raise self._wrong(f"{url} is bucket {wanted.bucket_id}, but the cluster's bucket is {self.binding.id}")
-        if not wanted.bucket_id and trace.metadata_offset < self.binding.offset:
-            lacks = f"has no {MARKER}" if marker is None else "has no bucket ID"
-            raise self._wrong(f"{url} {lacks}, so it is not the cluster's bucket {self.binding.id}")
+            raise self._wrong_bucket_error(
+                f"{url} is bucket {wanted.bucket_id}, but the cluster's bucket is {self.binding.id}"
+            )
+        if not wanted.bucket_id and evidence.metadata_offset < self.binding.offset:
+            defect = f"has no {MARKER}" if marker is None else "has no bucket ID"
+            raise self._wrong_bucket_error(f"{url} {defect}, so it is not the cluster's bucket {self.binding.id}")
         return replace(wanted, bucket_id=self.binding.id)
 
-    def _without_marker(self, url: str, trace: BackupTrace) -> Marker:
-        if trace.owner not in ("", self.own.cluster_id, *self.own.former):
+    def _without_marker(self, url: str, evidence: BackupEvidence) -> Marker:
+        if evidence.owner not in ("", self.own.cluster_id, *self.own.former):
             raise ForeignBucket(
-                f"{url} has no {MARKER}, but contains the backup of cluster {trace.owner}",
+                f"{url} has no {MARKER}, but contains the backup of cluster {evidence.owner}",
                 f"Choose another bucket or prefix ({self.region.setting}), or use `sprawl-admin cluster restore`",
             )
-        if self.binding is None and self.was_used and not trace.owner:
-            raise self._wrong(f"{url} has no {MARKER}, although the cluster already has a bucket")
+        if self.binding is None and self.was_used and not evidence.owner:
+            raise self._wrong_bucket_error(f"{url} has no {MARKER}, although the cluster already has a bucket")
         return self.own
 
     def _with_marker(self, url: str, marker: Marker) -> Marker:
@@ -91,7 +93,7 @@ class ExpectedBucket:
             )
         return replace(marker, is_pending=False)
 
-    def _wrong(self, cause: str) -> ForeignBucket:
+    def _wrong_bucket_error(self, cause: str) -> ForeignBucket:
         return ForeignBucket(
             cause,
             f"Correct {self.region.setting} or the mount, so that all brokers share the same bucket. If the bucket is "

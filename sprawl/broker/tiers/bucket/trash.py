@@ -39,7 +39,7 @@ log = logging.getLogger("sprawl.tiers.trash")
 
 TRASH: Final = "trash/"
 _MARKER: Final = ".json"
-_AT_ONCE: Final = 8
+_MAX_CONCURRENT_READS: Final = 8
 _NEVER_MS: Final = 253_402_214_400_000
 """The last day of the year 9999, which older versions can still print."""
 
@@ -63,7 +63,7 @@ class TrashMarker(msgspec.Struct, frozen=True):
     end_offset: int | None = None
     crc32c: int | None = None
     aborted: tuple[tuple[int, int, int], ...] = ()
-    """Producer id, first and last offset of each aborted transaction."""
+    """Producer ID, first and last offset of each aborted transaction."""
 
     @property
     def key(self) -> TopicIdPartition:
@@ -71,29 +71,29 @@ class TrashMarker(msgspec.Struct, frozen=True):
 
     @property
     def name(self) -> str:
-        """As `object_name`."""
+        """The segment's object key without its suffix, as returned by `object_name`."""
         return f"{partition_prefix(*self.key)}{self.base_offset:020d}-{self.segment_id}"
 
 
-def _in_trash(name: str) -> str:
+def _trash_key(name: str) -> str:
     return TRASH + name.removeprefix(ROOT)
 
 
 async def trashed_names(store: ObjectStore, prefix: str = ROOT) -> list[str]:
     """Returns the names of the segments that have a marker. Raises `StoreError`."""
-    keys = [listed.key async for listed in list_all(store, _in_trash(prefix)) if listed.key.endswith(_MARKER)]
+    keys = [listed.key async for listed in list_all(store, _trash_key(prefix)) if listed.key.endswith(_MARKER)]
     return [ROOT + key.removeprefix(TRASH).removesuffix(_MARKER) for key in keys]
 
 
 async def read_trash_markers(store: ObjectStore, names: Sequence[str]) -> list[TrashMarker]:
     """Reads trash markers, skipping missing and corrupt ones. Raises `StoreError`."""
-    notes: list[TrashMarker] = []
+    markers: list[TrashMarker] = []
 
     async def read(name: str) -> None:
-        key = _in_trash(name) + _MARKER
+        key = _trash_key(name) + _MARKER
         try:
             with suppress(NotFound):
-                notes.append(msgspec.json.decode(await store.get(key), type=TrashMarker))
+                markers.append(msgspec.json.decode(await store.get(key), type=TrashMarker))
         except (Corrupt, msgspec.DecodeError) as problem:
             log.error(
                 "%s in %s is damaged, so its segment is kept until you delete this trash entry: %s",
@@ -102,66 +102,74 @@ async def read_trash_markers(store: ObjectStore, names: Sequence[str]) -> list[T
                 problem,
             )
 
-    await for_each_concurrently(names, read, _AT_ONCE)
-    return notes
+    await for_each_concurrently(names, read, _MAX_CONCURRENT_READS)
+    return markers
 
 
 class SegmentTrash:
     def __init__(
-        self, store: ObjectStore, runtime: Runtime, confirm: ConfirmHistory, node_id: int, longest_ms: Callable[[], int]
+        self,
+        store: ObjectStore,
+        runtime: Runtime,
+        confirm: ConfirmHistory,
+        node_id: int,
+        max_retention_ms: Callable[[], int],
     ) -> None:
         self._store = store
         self._runtime = runtime
         self._confirm = confirm
         self._node_id = node_id
-        self.longest_ms = longest_ms
-        self.notes: dict[str, TrashMarker] = {}
-        """The markers that this node has written or read, by the names of their segments."""
+        self.max_retention_ms = max_retention_ms
+        self.markers: dict[str, TrashMarker] = {}
+        """The markers that this broker has written or read, by the names of their segments."""
         self._last_expired: dict[TopicIdPartition, TrashMarker] = {}
         """For each partition, the marker with the latest expiry among the segments that retention deleted."""
 
-    def remember(self, note: TrashMarker) -> None:
-        self.notes[note.name] = note
-        if note.reason == TrashReason.RETENTION and note.until_ms >= self._last_expired.get(note.key, note).until_ms:
-            self._last_expired[note.key] = note
+    def remember(self, marker: TrashMarker) -> None:
+        self.markers[marker.name] = marker
+        if (
+            marker.reason == TrashReason.RETENTION
+            and marker.until_ms >= self._last_expired.get(marker.key, marker).until_ms
+        ):
+            self._last_expired[marker.key] = marker
 
     def forget(self, name: str) -> None:
-        note = self.notes.pop(name, None)
-        if note is not None and self._last_expired.get(note.key) == note:
-            del self._last_expired[note.key]
+        marker = self.markers.pop(name, None)
+        if marker is not None and self._last_expired.get(marker.key) == marker:
+            del self._last_expired[marker.key]
 
     async def discard(self, name: str, reason: TrashReason, newest_record_ms: int = -1) -> None:
         """Moves a segment to the trash. A repetition keeps the first marker. Raises `StoreError`.
 
         Pass `newest_record_ms` if the segment may have the last copy of records, so that their age counts too.
         """
-        note = await self._marker_of(name, reason, newest_record_ms) if self.longest_ms() else None
-        if note is None:
+        marker = await self._marker_of(name, reason, newest_record_ms) if self.max_retention_ms() else None
+        if marker is None:
             await self.erase(name)
             return
-        await self._put(note)
+        await self._put(marker)
         await delete_objects(self._store, [name + MANIFEST], self._confirm)
 
     async def retain(self, name: str) -> None:
         """Lists a segment of a former cluster in the trash, and deletes nothing. Raises `StoreError`."""
-        if self.longest_ms() and (note := await self._marker_of(name, TrashReason.FORMER, -1)) is not None:
-            await self._put(with_fields(note, until_ms=_NEVER_MS))
+        if self.max_retention_ms() and (marker := await self._marker_of(name, TrashReason.FORMER, -1)) is not None:
+            await self._put(with_fields(marker, until_ms=_NEVER_MS))
 
     async def erase(self, name: str) -> None:
-        """Deletes a segment for good. Raises `StoreError`."""
+        """Permanently deletes a segment. Raises `StoreError`."""
         await delete_objects(self._store, [name + MANIFEST, name + LOG], self._confirm)
-        await self.delete_note(name)
+        await self.delete_marker(name)
 
-    async def delete_note(self, name: str) -> None:
+    async def delete_marker(self, name: str) -> None:
         """Deletes a segment's trash marker. Raises `StoreError`."""
-        await delete_objects(self._store, [_in_trash(name) + _MARKER], self._confirm)
+        await delete_objects(self._store, [_trash_key(name) + _MARKER], self._confirm)
         self.forget(name)
 
-    async def _put(self, note: TrashMarker) -> None:
+    async def _put(self, marker: TrashMarker) -> None:
         await self._confirm()
         with suppress(PreconditionFailed):
-            await self._store.put(_in_trash(note.name) + _MARKER, msgspec.json.encode(note), if_absent=True)
-            self.remember(note)
+            await self._store.put(_trash_key(marker.name) + _MARKER, msgspec.json.encode(marker), if_absent=True)
+            self.remember(marker)
 
     async def _marker_of(self, name: str, reason: TrashReason, newest_record_ms: int) -> TrashMarker | None:
         """Builds a segment's trash marker, or returns None if the bucket has none of its records."""
@@ -173,10 +181,10 @@ class SegmentTrash:
         assert parsed is not None, "the name of a segment"
         topic_id, partition, segment_id = parsed
         now_ms = self._runtime.clock.agreed_ms()
-        stay_ms = max(abs(now_ms - stored.modified_ms), now_ms - newest_record_ms if newest_record_ms > 0 else 0)
+        retention_ms = max(abs(now_ms - stored.modified_ms), now_ms - newest_record_ms if newest_record_ms > 0 else 0)
         if reason is TrashReason.RETENTION and (earlier := self._last_expired.get((topic_id, partition))):
-            stay_ms = max(stay_ms, earlier.until_ms - now_ms)
-        note = TrashMarker(
+            retention_ms = max(retention_ms, earlier.until_ms - now_ms)
+        marker = TrashMarker(
             topic_id=topic_id,
             partition=partition,
             base_offset=int(name.rpartition("/")[2].partition("-")[0]),
@@ -186,14 +194,14 @@ class SegmentTrash:
             node=self._node_id,
             stored_ms=stored.modified_ms,
             deleted_ms=now_ms,
-            until_ms=now_ms + min(stay_ms, self.longest_ms()),
+            until_ms=now_ms + min(retention_ms, self.max_retention_ms()),
         )
         try:
             manifest = await self._runtime.in_thread(partial(Manifest.parse, await self._store.get(name + MANIFEST)))
         except (NotFound, Corrupt, BadSegment):
-            return note
+            return marker
         return with_fields(
-            note,
+            marker,
             topic=manifest.origin.topic,
             partitions=manifest.origin.partitions,
             end_offset=manifest.segment.end_offset,

@@ -64,17 +64,17 @@ class JournalTail:
     section: str = ""
     """The section of a diskless journal that holds all records after the tier's end. Empty: it never had one."""
     until: int = -1
-    """Number of the first object without records of the section, once its owner writes no more to it; -1 before."""
+    """The section's end (exclusive) as a journal object number, or -1 while its owner is still writing."""
     log_start: int = 0
     """The log's start after the last DeleteRecords."""
     tiered: int = 0
-    """End of all segments that ever were finished. Retention may have removed all of them."""
+    """The highest end offset ever uploaded, even if retention has since removed all segments."""
     restored: bool = False
     """True if a leader of the cluster that was lost wrote the section."""
 
     @property
     def log_end(self) -> int:
-        """Returns an offset that the log's end has reached, also if no record is left."""
+        """Returns a lower bound for the log end offset, which holds even if no record is left."""
         return max(self.log_start, self.tiered)
 
 
@@ -107,8 +107,8 @@ class Catalog:
         self.tail = NO_JOURNAL
         self._entries: dict[str, Entry] = {}
         self._chain: list[Entry] = []
-        self._open: dict[str, Entry] = {}
-        """Entries that are not finished. They are few, also in a large tier."""
+        self._unfinished: dict[str, Entry] = {}
+        """Entries whose copy or deletion is in progress. There are few, even in a large tier."""
         self._pages: list[TierSegment] = []
         self._runs: list[range] | None = None
         """Caches `runs`."""
@@ -123,15 +123,17 @@ class Catalog:
         tail: JournalTail | None = None,
     ) -> Self:
         """Builds a catalog from the entries of another one."""
-        made = cls()
-        made.tail = tail or made.tail
-        made.leader_epoch, made.compacted_until, made.dated_until = leader_epoch, compacted_until, dated_until
-        made._entries = {entry.segment.id: entry for entry in entries}
-        finished = made.in_state(SegmentState.COPY_FINISHED)
-        made._chain = sorted(finished, key=_BASE_OFFSET)
-        made._pages = [entry.segment for entry in made._chain if entry.segment.paged]
-        made._open = {id_: each for id_, each in made._entries.items() if each.state is not SegmentState.COPY_FINISHED}
-        return made
+        catalog = cls()
+        catalog.tail = tail or catalog.tail
+        catalog.leader_epoch, catalog.compacted_until, catalog.dated_until = leader_epoch, compacted_until, dated_until
+        catalog._entries = {entry.segment.id: entry for entry in entries}
+        finished = catalog.in_state(SegmentState.COPY_FINISHED)
+        catalog._chain = sorted(finished, key=_BASE_OFFSET)
+        catalog._pages = [entry.segment for entry in catalog._chain if entry.segment.paged]
+        catalog._unfinished = {
+            id_: entry for id_, entry in catalog._entries.items() if entry.state is not SegmentState.COPY_FINISHED
+        }
+        return catalog
 
     def __len__(self) -> int:
         return len(self._entries)
@@ -148,7 +150,7 @@ class Catalog:
     @property
     def unfinished(self) -> list[Entry]:
         """Entries whose copy or deletion was started, and not finished."""
-        return list(self._open.values())
+        return list(self._unfinished.values())
 
     @property
     def chain(self) -> list[Entry]:
@@ -162,7 +164,7 @@ class Catalog:
 
     @property
     def pages(self) -> Sequence[TierSegment]:
-        """The pages of the chain. Each change of them makes a new list."""
+        """The pages of the chain. The list is replaced on every change, and never modified."""
         return self._pages
 
     @property
@@ -209,24 +211,24 @@ class Catalog:
 
     def pages_over(self, offset: int) -> list[Entry]:
         """Returns the pages that contain the offset, including those that are being deleted."""
-        pages = (entry for entry in (self.page_at(offset), *self._open.values()) if entry and entry.segment.paged)
+        pages = (entry for entry in (self.page_at(offset), *self._unfinished.values()) if entry and entry.segment.paged)
         return [page for page in pages if page.segment.base_offset <= offset < page.end_offset]
 
     def at_or_after(self, offset: int) -> Entry | None:
         """Returns the readable segment that has `offset`, or else the next one."""
-        at = max(bisect_right(self._chain, offset, key=_BASE_OFFSET) - 1, 0)
-        while at < len(self._chain) and self._chain[at].end_offset <= offset:
-            at += 1
-        return self._chain[at] if at < len(self._chain) else None
+        index = max(bisect_right(self._chain, offset, key=_BASE_OFFSET) - 1, 0)
+        while index < len(self._chain) and self._chain[index].end_offset <= offset:
+            index += 1
+        return self._chain[index] if index < len(self._chain) else None
 
     def epochs(self) -> list[tuple[int, int]]:
         """Returns (leader epoch, start offset) of the readable segments, ascending."""
-        found: list[tuple[int, int]] = []
+        epochs: list[tuple[int, int]] = []
         for entry in self._chain:
             for epoch, start in entry.segment.epochs:
-                if start < entry.end_offset and (not found or epoch > found[-1][0]):
-                    found.append((epoch, start))
-        return found
+                if start < entry.end_offset and (not epochs or epoch > epochs[-1][0]):
+                    epochs.append((epoch, start))
+        return epochs
 
     def in_state(self, state: SegmentState) -> list[Entry]:
         return [entry for entry in self._entries.values() if entry.state is state]
@@ -278,7 +280,7 @@ class Catalog:
             return "it refers to no page"
         if page.id in self._entries:
             return None
-        sources = self._chain[self._place_of(page.base_offset) : self._place_of(page.end_offset)]
+        sources = self._chain[self._index_of(page.base_offset) : self._index_of(page.end_offset)]
         if not sources or digest_of(sources) != record.replaces:
             return "the page's segments have changed"
         self._exchange(sources, [page], record)
@@ -294,30 +296,31 @@ class Catalog:
         self._exchange([page], record.segments, record)
         return None
 
-    def _exchange(self, former: Sequence[Entry], segments: Sequence[TierSegment], record: TierRecord) -> None:
+    def _exchange(self, replaced: Sequence[Entry], segments: Sequence[TierSegment], record: TierRecord) -> None:
         """Exchanges segments for a page or the reverse, without deleting anything."""
         entries = [
             Entry(segment, SegmentState.COPY_FINISHED, record.leader_epoch, record.time_ms, segment.end_offset)
             for segment in segments
         ]
-        for entry in former:
+        for entry in replaced:
             del self._entries[entry.segment.id]
         self._entries.update((entry.segment.id, entry) for entry in entries)
-        begin = self._place_of(former[0].segment.base_offset)
-        self._splice(begin, begin + len(former), entries)
+        begin = self._index_of(replaced[0].segment.base_offset)
+        self._splice(begin, begin + len(replaced), entries)
 
-    def _place_of(self, offset: int) -> int:
+    def _index_of(self, offset: int) -> int:
         return bisect_left(self._chain, offset, key=_BASE_OFFSET)
 
     def _splice(self, begin: int, end: int, entries: Sequence[Entry]) -> None:
-        """The only writer of the chain."""
-        gone = {entry.segment.id for entry in self._chain[begin:end] if entry.segment.paged}
-        new = [entry.segment for entry in entries if entry.segment.paged]
+        """Replaces a slice of the chain. All changes go through here, to keep `pages` and `runs` consistent."""
+        removed_ids = {entry.segment.id for entry in self._chain[begin:end] if entry.segment.paged}
+        added_pages = [entry.segment for entry in entries if entry.segment.paged]
         self._chain[begin:end] = entries
         self._runs = None
-        if gone or new:
+        if removed_ids or added_pages:
             self._pages = sorted(
-                [page for page in self._pages if page.id not in gone] + new, key=attrgetter("base_offset")
+                [page for page in self._pages if page.id not in removed_ids] + added_pages,
+                key=attrgetter("base_offset"),
             )
 
     def _journal(self, record: TierRecord) -> str | None:
@@ -333,37 +336,37 @@ class Catalog:
         segment = record.segment
         if segment is None or segment.end_offset <= segment.base_offset:
             return "it refers to no segment"
-        known = self._entries.get(segment.id)
-        if known is not None:
-            return None if known.state is SegmentState.COPY_STARTED else f"the segment is {known.state.value}"
+        entry = self._entries.get(segment.id)
+        if entry is not None:
+            return None if entry.state is SegmentState.COPY_STARTED else f"the segment is {entry.state.value}"
         if self.page_at(segment.base_offset) is not None:  # otherwise a late retry would delete its segment
             return "a page already covers its offsets"
-        self._entries[segment.id] = self._open[segment.id] = Entry(
+        self._entries[segment.id] = self._unfinished[segment.id] = Entry(
             segment, SegmentState.COPY_STARTED, record.leader_epoch, record.time_ms, segment.end_offset
         )
         return None
 
     def _copy_finished(self, record: TierRecord) -> str | None:
         segment = record.segment
-        known = None if segment is None else self._entries.get(segment.id)
-        if segment is None or known is None:
+        entry = None if segment is None else self._entries.get(segment.id)
+        if segment is None or entry is None:
             return "its upload was not started, or was deleted"
-        if known.state is SegmentState.COPY_FINISHED and known.segment == segment:
+        if entry.state is SegmentState.COPY_FINISHED and entry.segment == segment:
             return None
-        if known.state is not SegmentState.COPY_STARTED:
-            return f"the segment is {known.state.value}"
-        if known.leader_epoch != record.leader_epoch:
-            return f"its upload was started in leader epoch {known.leader_epoch}"
-        if (segment.base_offset, segment.end_offset) != (known.segment.base_offset, known.segment.end_offset):
+        if entry.state is not SegmentState.COPY_STARTED:
+            return f"the segment is {entry.state.value}"
+        if entry.leader_epoch != record.leader_epoch:
+            return f"its upload was started in leader epoch {entry.leader_epoch}"
+        if (segment.base_offset, segment.end_offset) != (entry.segment.base_offset, entry.segment.end_offset):
             return "its offsets have changed since the upload started"
-        refusal = self._replace(record, known) if record.replaces else self._add(known, log_start=record.offset)
-        if refusal is None:
+        rejection = self._replace(record, entry) if record.replaces else self._add(entry, log_start=record.offset)
+        if rejection is None:
             if record.dated >= 0:
                 self.dated_until = min(self.dated_until, record.dated)
-            known.segment, known.state, known.since_ms = segment, SegmentState.COPY_FINISHED, record.time_ms
-            self.tail = replace(self.tail, tiered=max(self.tail.tiered, known.end_offset))
-            del self._open[segment.id]
-        return refusal
+            entry.segment, entry.state, entry.since_ms = segment, SegmentState.COPY_FINISHED, record.time_ms
+            self.tail = replace(self.tail, tiered=max(self.tail.tiered, entry.end_offset))
+            del self._unfinished[segment.id]
+        return rejection
 
     def _add(self, entry: Entry, *, log_start: int) -> str | None:
         """Appends a segment, or inserts it into a gap. Without a `log_start`, the rules of 0.7.0 apply."""
@@ -377,45 +380,48 @@ class Catalog:
                 return f"the tier already has offsets up to {self.end_offset}"
             self.compacted_until = min(self.compacted_until, base)
 
-        place = self._place_of(base)
-        self._splice(place, place, [entry])
+        index = self._index_of(base)
+        self._splice(index, index, [entry])
         return None
 
-    def _replace(self, record: TierRecord, by: Entry) -> str | None:
-        """Replaces one segment, or several in a row, of which the record names the first."""
+    def _replace(self, record: TierRecord, replacement: Entry) -> str | None:
+        """Replaces one or more consecutive segments, starting with `record.replaces`."""
         first = self._entries.get(record.replaces)
         if first is None or first.state is not SegmentState.COPY_FINISHED:
             return "the segment that it replaces was deleted from the tier"
-        begin = end = self._place_of(first.segment.base_offset)
-        while end < len(self._chain) and self._chain[end].segment.base_offset < by.end_offset:
+        begin = end = self._index_of(first.segment.base_offset)
+        while end < len(self._chain) and self._chain[end].segment.base_offset < replacement.end_offset:
             end += 1
-        former = self._chain[begin:end]
-        if not former or (by.segment.base_offset, by.end_offset) != (first.segment.base_offset, former[-1].end_offset):
+        replaced = self._chain[begin:end]
+        if not replaced or (replacement.segment.base_offset, replacement.end_offset) != (
+            first.segment.base_offset,
+            replaced[-1].end_offset,
+        ):
             return "its offsets differ from those of the segments that it replaces"
-        self._splice(begin, end, [by])
-        for each in former:
-            self._begin_deletion(each, record)
+        self._splice(begin, end, [replacement])
+        for entry in replaced:
+            self._begin_deletion(entry, record)
         return None
 
     def _delete_started(self, record: TierRecord) -> str | None:
-        known = self._entries.get(record.subject)
-        if known is None:
+        entry = self._entries.get(record.subject)
+        if entry is None:
             return "there is no such segment"
-        if known.state is SegmentState.DELETE_STARTED:
+        if entry.state is SegmentState.DELETE_STARTED:
             return None
-        if known.state is SegmentState.COPY_FINISHED:
-            place = self._place_of(known.segment.base_offset)
-            self._splice(place, place + 1, [])
-        self._begin_deletion(known, record)
+        if entry.state is SegmentState.COPY_FINISHED:
+            index = self._index_of(entry.segment.base_offset)
+            self._splice(index, index + 1, [])
+        self._begin_deletion(entry, record)
         return None
 
     def _delete_finished(self, record: TierRecord) -> str | None:
-        known = self._entries.get(record.subject)
-        if known is None:
+        entry = self._entries.get(record.subject)
+        if entry is None:
             return None
-        if known.state is not SegmentState.DELETE_STARTED:
-            return f"the segment is {known.state.value}"
-        del self._entries[record.subject], self._open[record.subject]
+        if entry.state is not SegmentState.DELETE_STARTED:
+            return f"the segment is {entry.state.value}"
+        del self._entries[record.subject], self._unfinished[record.subject]
         return None
 
     def _cut(self, record: TierRecord) -> str | None:
@@ -423,16 +429,16 @@ class Catalog:
             return "the offset is within a page"
         self.compacted_until = min(self.compacted_until, record.offset)
         self.dated_until = min(self.dated_until, record.offset)
-        place = self._place_of(record.offset)
-        for entry in reversed(self._chain[place:]):
+        index = self._index_of(record.offset)
+        for entry in reversed(self._chain[index:]):
             self._begin_deletion(entry, record)
-        self._splice(place, self.length, [])
+        self._splice(index, self.length, [])
         if self._chain:
             self._chain[-1].end_offset = min(self._chain[-1].end_offset, record.offset)
         return None
 
     def _begin_deletion(self, entry: Entry, record: TierRecord) -> None:
-        self._open[entry.segment.id] = entry
+        self._unfinished[entry.segment.id] = entry
         entry.state = SegmentState.DELETE_STARTED
         entry.leader_epoch = record.leader_epoch
         entry.since_ms = record.time_ms

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 
 from sprawl.broker.tiers.catalog.catalog import Catalog
-from sprawl.broker.tiers.catalog.records import TOPIC_IS_GONE, TierRecord
+from sprawl.broker.tiers.catalog.records import DELETED_TOPIC_EPOCH, TierRecord
 from sprawl.broker.tiers.catalog.snapshot import CatalogPart
 from sprawl.cluster.metadata.image import TopicIdPartition
 
@@ -23,7 +23,7 @@ class Catalogs:
         self.refused = 0
         """Number of void records."""
         self._catalogs: dict[TopicIdPartition, Catalog] = {}
-        self._waiting: dict[str, asyncio.Future[str | None]] = {}
+        self._waiters: dict[str, asyncio.Future[str | None]] = {}
         self._listeners: list[Callable[[TopicIdPartition], None]] = []
 
     def __getitem__(self, key: TopicIdPartition) -> Catalog:
@@ -40,22 +40,22 @@ class Catalogs:
     def all(self) -> list[Catalog]:
         return list(self._catalogs.values())
 
-    def when_changed(self, listener: Callable[[TopicIdPartition], None]) -> None:
+    def subscribe(self, listener: Callable[[TopicIdPartition], None]) -> None:
         self._listeners.append(listener)
 
     def apply(self, record: TierRecord) -> None:
         """Applies a record. A deleted topic's catalog is dropped with its last segment."""
         key = (record.topic_id, record.partition)
         catalog = self._catalogs[key] = self[key]
-        refusal = catalog.apply(record)
-        if catalog.leader_epoch == TOPIC_IS_GONE and not len(catalog):
+        rejection = catalog.apply(record)
+        if catalog.leader_epoch == DELETED_TOPIC_EPOCH and not len(catalog):
             del self._catalogs[key]
-        if refusal is not None:
+        if rejection is not None:
             self.refused += 1
-            log.info("ignored %s of %s-%d from broker %d: %s", record.kind.value, *key, record.node, refusal)
-        waiting = self._waiting.pop(record.token, None)
-        if waiting is not None and not waiting.done():
-            waiting.set_result(refusal)
+            log.info("ignored %s of %s-%d from broker %d: %s", record.kind.value, *key, record.node, rejection)
+        waiter = self._waiters.pop(record.token, None)
+        if waiter is not None and not waiter.done():
+            waiter.set_result(rejection)
         for listener in self._listeners:
             listener(key)
 
@@ -73,8 +73,8 @@ class Catalogs:
             for key in keys
         ]
 
-    def begin_anew(self, former: Iterable[TopicIdPartition], catalogs: Mapping[TopicIdPartition, Catalog]) -> None:
-        """Replaces the `former` catalogs with those of a snapshot, because this node has missed records."""
+    def load_snapshot(self, former: Iterable[TopicIdPartition], catalogs: Mapping[TopicIdPartition, Catalog]) -> None:
+        """Replaces the `former` catalogs with those of a snapshot, because this broker has missed records."""
         for key in {*former, *catalogs}:
             self._catalogs.pop(key, None)
             if key in catalogs:
@@ -84,7 +84,7 @@ class Catalogs:
 
     def expect(self, token: str) -> asyncio.Future[str | None]:
         """Returns a future for the record with that token: None if it took effect, else the reason why it is void."""
-        waiting: asyncio.Future[str | None] = asyncio.get_running_loop().create_future()
-        self._waiting[token] = waiting
-        waiting.add_done_callback(lambda _: self._waiting.pop(token, None))
-        return waiting
+        waiter: asyncio.Future[str | None] = asyncio.get_running_loop().create_future()
+        self._waiters[token] = waiter
+        waiter.add_done_callback(lambda _: self._waiters.pop(token, None))
+        return waiter

@@ -22,14 +22,14 @@ from sprawl_protocol.errors import ApiError
 log = logging.getLogger("sprawl.tiers.condensing")
 
 MIN_RECORDS: Final = 2000
-"""A partition with fewer records is short enough."""
-_FOR_EACH: Final = 3
+"""A partition with fewer records needs no snapshot."""
+_RECORDS_PER_ENTRY: Final = 3
 """Additional records allowed per entry, which itself needs two. A snapshot is also due once most of its entries are in
 pages."""
 _TIMEOUT: Final = 60.0
 
 
-class Condensing:
+class CatalogSnapshotter:
     def __init__(
         self,
         owned_partitions: OwnedPartitions,
@@ -56,7 +56,7 @@ class Condensing:
                     continue
                 try:
                     async with asyncio.timeout(_TIMEOUT):
-                        await self._condense(owned)
+                        await self._write_snapshot(owned)
                 except (ApiError, TimeoutError) as problem:
                     log.info(
                         "__sprawl_tier-%d: cannot write a snapshot, retrying: %s",
@@ -66,16 +66,16 @@ class Condensing:
 
     def _is_due(self, owned: OwnedPartition) -> bool:
         count = sum(len(self._catalogs[key]) for key in owned.keys)
-        return self._topic.length(owned.index) > MIN_RECORDS + _FOR_EACH * count
+        return self._topic.length(owned.index) > MIN_RECORDS + _RECORDS_PER_ENTRY * count
 
-    async def _condense(self, owned: OwnedPartition) -> None:
+    async def _write_snapshot(self, owned: OwnedPartition) -> None:
         """Replaces a partition's records with a snapshot. Raises `ApiError` if the leadership has moved."""
         as_of, length = self._topic.position(owned.index), self._topic.length(owned.index)
         # `owned.keys` lacks partitions that got their first record during the last snapshot.
         keys = [key for key in self._catalogs.keys() if self._topic.index_of(*key) == owned.index]  # noqa: SIM118
         parts = self._catalogs.parts_of(keys)  # in the same event loop iteration, so that it matches the position
         token = self._runtime.token_bytes(16).hex()
-        packed = await self._runtime.in_thread(lambda: [(KEY, each.pack()) for each in split(token, as_of, parts)])
+        packed = await self._runtime.in_thread(lambda: [(KEY, part.pack()) for part in split(token, as_of, parts)])
         await self._records.append(owned.index, packed, owned.leader_epoch)
         await self._records.trim(owned.index, as_of)
         log.info(

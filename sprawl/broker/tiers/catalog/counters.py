@@ -11,10 +11,10 @@ class TierCounters:
     copied_segments: int = 0
     copy_errors: int = 0
     copies_refused: int = 0
-    """Uploads that did not count, because another node leads the partition by now."""
+    """Uploads that the catalog rejected because the leadership had moved."""
     deleted_segments: int = 0
     orphans_deleted: int = 0
-    """Deleted because no record named them."""
+    """Objects that were deleted because no catalog referenced them."""
     fetched_bytes: int = 0
     fetch_requests: int = 0
     fetch_errors: int = 0
@@ -25,14 +25,14 @@ class TierCounters:
     repaired_segments: int = 0
     """Segments that were damaged in the store, and uploaded again."""
     backups: int = 0
-    """Sections of the cluster's backup that were put."""
+    """Backup sections that were written."""
     backup_errors: int = 0
     last_backup: float = -1.0
     """Monotonic time at which the backup was last up to date; -1 if it never was."""
     cache_hits: int = 0
     cache_misses: int = 0
     placed_segments: int = 0
-    """Hot segments that were fetched to this node's disk as a whole."""
+    """Hot segments that were fetched to this broker's disk as a whole."""
     released_segments: int = 0
     """Hot segments that cooled down and were released."""
 

@@ -39,7 +39,7 @@ _FORMAT: Final = 1
 
 
 class BadSegment(Exception):
-    """A segment's bytes are not the batches that they should be. It is not uploaded, or not read."""
+    """A segment is corrupt, so it must not be uploaded or served."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,8 +100,13 @@ class Manifest:
             "chunks": [[c.crc32c, c.position, c.offset, c.max_timestamp] for c in self.chunks],
             "producers": None if self.producers is None else base64.b64encode(self.producers).decode(),
             "aborted_transactions": [
-                [each.producer_id, each.first_offset, each.last_offset, each.last_stable_offset]
-                for each in self.aborted
+                [
+                    transaction.producer_id,
+                    transaction.first_offset,
+                    transaction.last_offset,
+                    transaction.last_stable_offset,
+                ]
+                for transaction in self.aborted
             ],
         }
         return json.dumps(fields, separators=(",", ":")).encode() + b"\n"
@@ -130,27 +135,30 @@ class Manifest:
                 TierSegment.from_json(fields["segment"]),
                 int(fields["crc32c"]),
                 int(fields["chunk_bytes"]),
-                tuple(Chunk(*map(int, each)) for each in fields["chunks"]),
+                tuple(Chunk(*map(int, row)) for row in fields["chunks"]),
                 None if producers is None else base64.b64decode(producers, validate=True),
-                tuple(TransactionIndexEntry(*map(int, each)) for each in fields.get("aborted_transactions", ())),
+                tuple(TransactionIndexEntry(*map(int, row)) for row in fields.get("aborted_transactions", ())),
             )
         except MALFORMED_JSON as error:
             raise BadSegment(f"invalid manifest: {error!r}") from error
 
     def aborted_within(self, start: int, end: int) -> list[TransactionIndexEntry]:
         """The aborted transactions that may have records from offset `start` up to `end`."""
-        return [each for each in self.aborted if each.first_offset < end and each.last_offset >= start]
+        return [
+            transaction
+            for transaction in self.aborted
+            if transaction.first_offset < end and transaction.last_offset >= start
+        ]
 
     def chunk_of(self, offset: int) -> int:
         """Returns the number of the chunk from whose first batch a forward scan finds `offset`."""
-        begun = [number for number, chunk in enumerate(self.chunks) if chunk.position >= 0]
-        at = bisect_right(begun, offset, key=lambda number: self.chunks[number].offset) - 1
-        return begun[max(at, 0)]
+        chunks_with_batches = [number for number, chunk in enumerate(self.chunks) if chunk.position >= 0]
+        index = bisect_right(chunks_with_batches, offset, key=lambda number: self.chunks[number].offset) - 1
+        return chunks_with_batches[max(index, 0)]
 
-    def chunk_with_time(self, timestamp: int, behind: int = 0) -> int | None:
-        """Returns the first chunk, from number `behind` on, that starts a batch with a record at or after the
-        timestamp."""
-        for number in range(behind, len(self.chunks)):
+    def chunk_with_time(self, timestamp: int, first_chunk: int = 0) -> int | None:
+        """Returns the first chunk from `first_chunk` on that starts a batch with a record at or after the timestamp."""
+        for number in range(first_chunk, len(self.chunks)):
             if self.chunks[number].max_timestamp >= timestamp:
                 return number
         return None
@@ -172,83 +180,87 @@ class ManifestBuilder:
         `epochs` has the expected leader epochs of the batches, where known. `aborted` must contain a batch's aborted
         transaction by the time that the batch is fed.
         """
-        self._due = base_offset
+        self._next_offset = base_offset
         """The next batch ends past this offset."""
         self._end = end_offset
         self._chunk_bytes = chunk_bytes
         self._epochs = LeaderEpochs(epochs)
         self._aborted = AbortedBatches() if aborted is None else aborted
-        self._aborted_here: set[TransactionIndexEntry] = set()
+        self._aborted_in_segment: set[TransactionIndexEntry] = set()
         self._chunks: list[Chunk] = []
-        self._left = b""
-        """The beginning of a batch that goes on in the next piece."""
-        self._total = 0
+        self._partial_batch = b""
+        """The start of a batch that continues in the next piece."""
+        self._checksum = 0
         self.size = 0
         self.max_timestamp = -1
 
     def feed(self, piece: Buffer) -> None:
         """Validates and indexes the segment's next chunk. Raises `BadSegment`."""
         assert self.size == len(self._chunks) * self._chunk_bytes, "only the last piece is shorter"
-        begin = self.size - len(self._left)
-        data = memoryview(self._left + bytes(piece)) if self._left else memoryview(piece)
-        first, newest, at = (-1, -1), -1, 0
-        while len(data) - at >= HEADER_SIZE:
-            size = size_at(data, at)
-            if size >= HEADER_SIZE and len(data) - at < size:
+        begin = self.size - len(self._partial_batch)
+        data = memoryview(self._partial_batch + bytes(piece)) if self._partial_batch else memoryview(piece)
+        first, max_timestamp, position = (-1, -1), -1, 0
+        while len(data) - position >= HEADER_SIZE:
+            size = size_at(data, position)
+            if size >= HEADER_SIZE and len(data) - position < size:
                 break
-            base, timestamp = self._batch(data, at)
-            place = (begin + at, base)
-            if place[0] >= self.size:
-                first = place if first[0] < 0 else first
-                newest = max(newest, timestamp)
+            base, timestamp = self._validate_batch(data, position)
+            batch_start = (begin + position, base)
+            if batch_start[0] >= self.size:
+                first = batch_start if first[0] < 0 else first
+                max_timestamp = max(max_timestamp, timestamp)
             else:
-                self._add_to_last(place, timestamp)
-            at += size
-        self._left = bytes(data[at:])
-        self._chunks.append(Chunk(crc32c(piece), *first, newest))
-        self._total = crc32c(piece, self._total)
+                self._index_in_earlier_chunk(batch_start, timestamp)
+            position += size
+        self._partial_batch = bytes(data[position:])
+        self._chunks.append(Chunk(crc32c(piece), *first, max_timestamp))
+        self._checksum = crc32c(piece, self._checksum)
         self.size += len(piece)
 
     def finish(self, origin: Origin, segment: TierSegment, producers: bytes | None) -> Manifest:
         """Checks the end of the segment, and returns its manifest. Raises `BadSegment`."""
-        if self._left:
+        if self._partial_batch:
             raise BadSegment(f"the segment ends within a batch, at byte {self.size}")
-        if self._due > self._end:
-            raise BadSegment(f"the segment ends at offset {self._due}, not {self._end}")
-        found = replace(segment, size=self.size, max_timestamp=self.max_timestamp)
-        aborted = tuple(sorted(self._aborted_here, key=lambda each: (each.first_offset, each.producer_id)))
-        return Manifest(origin, found, self._total, self._chunk_bytes, tuple(self._chunks), producers, aborted)
+        if self._next_offset > self._end:
+            raise BadSegment(f"the segment ends at offset {self._next_offset}, not {self._end}")
+        measured = replace(segment, size=self.size, max_timestamp=self.max_timestamp)
+        aborted = tuple(
+            sorted(
+                self._aborted_in_segment, key=lambda transaction: (transaction.first_offset, transaction.producer_id)
+            )
+        )
+        return Manifest(origin, measured, self._checksum, self._chunk_bytes, tuple(self._chunks), producers, aborted)
 
-    def _batch(self, data: memoryview, at: int) -> tuple[int, int]:
+    def _validate_batch(self, data: memoryview, position: int) -> tuple[int, int]:
         try:
-            header = read_header(data, at)
+            header = read_header(data, position)
         except ProtocolError as error:
-            raise BadSegment(f"no valid batch at offset {self._due}: {error}") from None
-        if not check_crc(data, at, header):
+            raise BadSegment(f"no valid batch at offset {self._next_offset}: {error}") from None
+        if not check_crc(data, position, header):
             raise BadSegment(f"the batch at offset {header.base_offset} has a wrong checksum")
-        if header.next_offset <= self._due:
-            raise BadSegment(f"expected a batch at offset {self._due}, but found {header.base_offset}")
+        if header.next_offset <= self._next_offset:
+            raise BadSegment(f"expected a batch at offset {self._next_offset}, but found {header.base_offset}")
         epoch = self._epochs.epoch_of(header.base_offset)
         if epoch not in (-1, header.partition_leader_epoch):
             raise BadSegment(
                 f"the batch at offset {header.base_offset} belongs to leader epoch {epoch}, but its header has a "
                 "different epoch"
             )
-        self._due = header.next_offset
+        self._next_offset = header.next_offset
         self._mark_aborted(header)
-        newest = newest_timestamp(data, at, header)
-        self.max_timestamp = max(self.max_timestamp, newest)
-        return header.base_offset, newest
+        max_timestamp = newest_timestamp(data, position, header)
+        self.max_timestamp = max(self.max_timestamp, max_timestamp)
+        return header.base_offset, max_timestamp
 
     def _mark_aborted(self, header: BatchHeader) -> None:
         if header.is_transactional and not header.is_control:
             transaction = self._aborted.transaction_of(header)
             if transaction is not None:
-                self._aborted_here.add(transaction)
+                self._aborted_in_segment.add(transaction)
 
-    def _add_to_last(self, place: tuple[int, int], timestamp: int) -> None:
+    def _index_in_earlier_chunk(self, batch_start: tuple[int, int], timestamp: int) -> None:
         """Indexes a batch that began in an earlier chunk."""
-        number = place[0] // self._chunk_bytes
+        number = batch_start[0] // self._chunk_bytes
         chunk = self._chunks[number]
-        position, offset = (chunk.position, chunk.offset) if chunk.position >= 0 else place
+        position, offset = (chunk.position, chunk.offset) if chunk.position >= 0 else batch_start
         self._chunks[number] = Chunk(chunk.crc32c, position, offset, max(chunk.max_timestamp, timestamp))

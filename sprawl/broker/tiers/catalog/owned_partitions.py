@@ -30,7 +30,7 @@ class OwnedPartitions:
         self._catalogs = catalogs
         self._clock = clock
         self._led_since: dict[tuple[int, int], float] = {}
-        """Partitions of the topic with their leader epochs."""
+        """When this broker's leadership was first observed, by partition and leader epoch."""
 
     def now(self) -> list[OwnedPartition]:
         topic = self._quorum.image.topics.get(TIER_TOPIC)

@@ -43,12 +43,12 @@ from sprawl.cluster.metadata.image import TopicIdPartition
 log = logging.getLogger("sprawl.tiers.pages")
 
 _FORMAT: Final = 1
-_AT_ONCE: Final = 8
-_REMEMBERED: Final = 2
+_MAX_CONCURRENT_READS: Final = 8
+_CACHED_PAGES: Final = 2
 _MAX_LISTED: Final = 1000
-_LISTED_BESIDE: Final = 40
+_LISTING_MARGIN: Final = 40
 """Extra capacity in a listing for objects that the page does not reference."""
-_REBUILD_STEPS: Final = 100_000
+_MAX_REBUILD_STEPS: Final = 100_000
 
 
 class LostPage(Corrupt):
@@ -79,7 +79,7 @@ def parse_page(raw: Content) -> tuple[TierSegment, ...]:
 
 
 def page_of(page_id: str, segments: Sequence[TierSegment]) -> tuple[TierSegment, bytes]:
-    """Returns the page for the catalog, and its object."""
+    """Builds a page from segments, and returns its catalog entry and its serialized object."""
     packed = pack_page(segments)
     page = TierSegment(
         id=page_id,
@@ -94,10 +94,10 @@ def page_of(page_id: str, segments: Sequence[TierSegment]) -> tuple[TierSegment,
     return page, packed
 
 
-def holding(segments: Sequence[TierSegment], offset: int) -> TierSegment | None:
+def segment_at(segments: Sequence[TierSegment], offset: int) -> TierSegment | None:
     """Returns the segment or page that has the offset. They must be in order."""
-    at = bisect_right(segments, offset, key=attrgetter("base_offset")) - 1
-    return segments[at] if at >= 0 and offset < segments[at].end_offset else None
+    index = bisect_right(segments, offset, key=attrgetter("base_offset")) - 1
+    return segments[index] if index >= 0 and offset < segments[index].end_offset else None
 
 
 async def read_page(store: ObjectStore, key: TopicIdPartition, page: TierSegment) -> tuple[TierSegment, ...]:
@@ -134,21 +134,25 @@ async def _rebuild(store: ObjectStore, key: TopicIdPartition, page: TierSegment)
             segment = (await store.in_thread(partial(Manifest.parse, raw))).segment
             by_base[segment.base_offset].append(replace(segment, manifest_crc32c=crc32c(raw)))
 
-    await for_each_concurrently(names, read, _AT_ONCE)
-    matching = (chain for chain in _chains(page, by_base) if crc32c(pack_page(chain)) == page.manifest_crc32c)
+    await for_each_concurrently(names, read, _MAX_CONCURRENT_READS)
+    matching = (chain for chain in _candidate_chains(page, by_base) if crc32c(pack_page(chain)) == page.manifest_crc32c)
     return await store.in_thread(lambda: next(matching, None))
 
 
-def _chains(page: TierSegment, by_base: Mapping[int, Sequence[TierSegment]]) -> Iterator[tuple[TierSegment, ...]]:
-    """Yields the ways to fill a page. There are several while replaced segments await their deletion."""
-    begun: list[tuple[TierSegment, ...]] = [()]
+def _candidate_chains(
+    page: TierSegment, by_base: Mapping[int, Sequence[TierSegment]]
+) -> Iterator[tuple[TierSegment, ...]]:
+    """Yields each sequence of segments that spans the page. There are several until replaced segments are deleted."""
+    partial_chains: list[tuple[TierSegment, ...]] = [()]
     steps = 0
-    while begun and steps < _REBUILD_STEPS:
+    while partial_chains and steps < _MAX_REBUILD_STEPS:
         steps += 1
-        chain = begun.pop()
+        chain = partial_chains.pop()
         end = chain[-1].end_offset if chain else page.base_offset
         if len(chain) < page.paged:
-            begun += [(*chain, segment) for segment in sorted(by_base.get(end, ()), key=attrgetter("end_offset"))]
+            partial_chains += [
+                (*chain, segment) for segment in sorted(by_base.get(end, ()), key=attrgetter("end_offset"))
+            ]
         elif end == page.end_offset:
             yield chain
 
@@ -184,7 +188,7 @@ class CatalogReader:
         segments = self._recent.get(entry.id)
         if segments is None:
             segments = self._recent[entry.id] = await read_page(self._store, key, entry)
-            if len(self._recent) > _REMEMBERED:
+            if len(self._recent) > _CACHED_PAGES:
                 self._recent.popitem(last=False)
         return segments
 
@@ -199,11 +203,11 @@ class CatalogReader:
 
     async def has(self, chain: Sequence[TierSegment], name: SegmentName, *, if_lost: bool) -> bool:
         """Returns True if the chain contains the segment, and `if_lost` if a lost page leaves that open."""
-        entry = holding(chain, name.base_offset)
+        entry = segment_at(chain, name.base_offset)
         if entry is None:
             return False
         try:
-            segment = holding(await self.segments(name.key, entry), name.base_offset)
+            segment = segment_at(await self.segments(name.key, entry), name.base_offset)
         except LostPage:
             return if_lost
         return segment is not None and segment.id == name.id
@@ -213,7 +217,7 @@ async def list_within(store: ObjectStore, key: TopicIdPartition, page: TierSegme
     """Lists the objects of all segments that begin within the offsets of a page. Raises `StoreError`."""
     end = offset_prefix(*key, page.end_offset)
     after: str | None = offset_prefix(*key, page.base_offset)
-    limit = min(2 * page.paged + _LISTED_BESIDE, _MAX_LISTED)
+    limit = min(2 * page.paged + _LISTING_MARGIN, _MAX_LISTED)
     objects: dict[str, ListedObject] = {}
     while after is not None:
         listing = await store.list(end.rpartition("/")[0] + "/", after=after, limit=limit)
@@ -238,7 +242,7 @@ async def list_outside(
                 if name.key not in pages:
                     pages[name.key] = pages_of(name.key)
                 offset = name.base_offset
-                while (page := holding(pages[name.key], offset)) is not None:
+                while (page := segment_at(pages[name.key], offset)) is not None:
                     offset = page.end_offset
                     skipped_until = offset_prefix(*name.key, offset)
             if listed.key >= skipped_until:

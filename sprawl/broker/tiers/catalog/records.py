@@ -18,7 +18,7 @@ from sprawl.broker.tiers.catalog.segments import TierSegment
 from sprawl.cluster.metadata.image import TopicIdPartition
 from sprawl_protocol.unencodable import rejects_unencodable
 
-TOPIC_IS_GONE: Final = 2**31 - 1
+DELETED_TOPIC_EPOCH: Final = 2**31 - 1
 """Leader epoch of records about a deleted topic: higher than any leader's."""
 
 
@@ -36,7 +36,7 @@ class RecordKind(Enum):
     JOURNAL = "journal"
     """The records of a diskless partition past the tier's end are in `section` of a journal."""
     JOURNAL_RESTORED = "journal-restored"
-    """The same after a restore from the bucket. The section ends before the journal's object `offset`."""
+    """Like `JOURNAL`, but written by a restore. The section ends before journal object number `offset`."""
     JOURNAL_LEFT = "journal-left"
     """A former leader writes no more to its `section`, which ends before the journal's object `offset`. This takes
     effect after the next leader's claim, too."""
@@ -45,7 +45,7 @@ class RecordKind(Enum):
     PAGE_WRITTEN = "page-written"
     """The page `segment` takes the place of the entries within its offsets. `replaces` is their digest."""
     PAGE_OPENED = "page-opened"
-    """The `segments` of a page take its place again."""
+    """A page is replaced by its `segments`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,7 +66,7 @@ class TierRecord:
     replaces: str = ""
     """For a finished copy: the first of the segments that it replaces. For `section`: the former section."""
     dated: int = -1
-    """For a finished copy: from here on it may have records that compaction had removed before."""
+    """For a finished copy: the offset from which it may reintroduce records that compaction had removed."""
     section: str = ""
     segments: tuple[TierSegment, ...] = ()
 
@@ -80,7 +80,7 @@ class TierRecord:
 
     @property
     def subject(self) -> str:
-        """The segment's id; empty if the record concerns the whole partition."""
+        """The segment's ID; empty if the record concerns the whole partition."""
         return self.segment.id if self.segment is not None else self.segment_id
 
     def key(self) -> bytes:

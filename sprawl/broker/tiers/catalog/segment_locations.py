@@ -15,16 +15,20 @@ from sprawl.storage.files.segment import Segment
 
 def locate_segments(segments: Iterable[Segment], chain: Sequence[Entry]) -> list[LocatedSegment]:
     """Merges the log's `segments`, the active one last, with the tier's `chain`, which is empty without a tier."""
-    here = list(segments)
+    local_segments = list(segments)
     located = []
     for entry in chain:
-        if (copy := entry.segment).base_offset < here[0].base_offset:
-            newest = None if copy.max_timestamp < 0 else copy.max_timestamp
-            located.append(LocatedSegment(copy.base_offset, entry.end_offset, copy.size, newest, Tier.CLOUD, False))
+        if (remote := entry.segment).base_offset < local_segments[0].base_offset:
+            max_timestamp = None if remote.max_timestamp < 0 else remote.max_timestamp
+            located.append(
+                LocatedSegment(remote.base_offset, entry.end_offset, remote.size, max_timestamp, Tier.CLOUD, False)
+            )
     cloud_end = chain[-1].end_offset if chain else -1
-    for segment in here:
-        active = segment is here[-1]
+    for segment in local_segments:
+        active = segment is local_segments[-1]
         tier = Tier.BOTH if not active and segment.next_offset <= cloud_end else Tier.DISK
-        newest = None if segment.max_timestamp < 0 else segment.max_timestamp
-        located.append(LocatedSegment(segment.base_offset, segment.next_offset, segment.size, newest, tier, active))
+        max_timestamp = None if segment.max_timestamp < 0 else segment.max_timestamp
+        located.append(
+            LocatedSegment(segment.base_offset, segment.next_offset, segment.size, max_timestamp, tier, active)
+        )
     return located

@@ -70,17 +70,17 @@ class TierSegment:
 
 
 def epochs_of(segments: Iterable[TierSegment]) -> tuple[tuple[int, int], ...]:
-    """Returns the leader epochs of consecutive segments, as one segment with all their records has them."""
-    found: list[tuple[int, int]] = []
+    """Merges the leader epochs of consecutive segments, keeping each epoch's first offset."""
+    epochs: list[tuple[int, int]] = []
     for segment in segments:
-        found += [(epoch, start) for epoch, start in segment.epochs if not found or epoch > found[-1][0]]
-    return tuple(found)
+        epochs += [(epoch, start) for epoch, start in segment.epochs if not epochs or epoch > epochs[-1][0]]
+    return tuple(epochs)
 
 
 def is_due(segment_id: str, since_ms: int, now_ms: int, interval_ms: int) -> bool:
     """Returns True if the segment's recurring time slot is after `since_ms`, and at or before `now_ms`."""
-    moment = crc32c(segment_id.encode()) % interval_ms
-    return (now_ms - moment) // interval_ms > (since_ms - moment) // interval_ms
+    slot_ms = crc32c(segment_id.encode()) % interval_ms
+    return (now_ms - slot_ms) // interval_ms > (since_ms - slot_ms) // interval_ms
 
 
 def partition_prefix(topic_id: UUID, partition: int) -> str:
@@ -106,7 +106,7 @@ def object_name(topic_id: UUID, partition: int, segment: TierSegment) -> str:
 
 
 def objects_of(key: tuple[UUID, int], segment: TierSegment) -> tuple[str, ...]:
-    """Returns batches and manifest of a segment, or the object of a page."""
+    """Returns the object keys of a segment (batches and manifest), or the key of a page."""
     if segment.paged:
         return (page_name(*key, segment),)
     name = object_name(*key, segment)
@@ -114,13 +114,13 @@ def objects_of(key: tuple[UUID, int], segment: TierSegment) -> tuple[str, ...]:
 
 
 def parse_object_name(key: str) -> tuple[UUID, int, str] | None:
-    """Returns the topic, partition and segment id of an object; None if it does not belong to a segment."""
+    """Returns the topic, partition and segment ID of an object; None if it does not belong to a segment."""
     parts = key.removeprefix(ROOT).split("/")
     if not key.startswith(ROOT) or len(parts) != 3:
         return None
-    stem, dot, ending = parts[2].rpartition(".")
+    stem, dot, suffix = parts[2].rpartition(".")
     base, dash, id_ = stem.partition("-")
-    if f"{dot}{ending}" not in (LOG, MANIFEST) or not dash or not base.isdecimal() or not parts[1].isdigit():
+    if f"{dot}{suffix}" not in (LOG, MANIFEST) or not dash or not base.isdecimal() or not parts[1].isdigit():
         return None
     try:
         return UUID(parts[0]), int(parts[1]), id_
@@ -129,7 +129,7 @@ def parse_object_name(key: str) -> tuple[UUID, int, str] | None:
 
 
 class SegmentName(NamedTuple):
-    """Names a segment or a page. The offset leads to the page that may list the segment."""
+    """Identifies a segment or a page. The base offset locates the page that may list the segment."""
 
     key: tuple[UUID, int]
     base_offset: int

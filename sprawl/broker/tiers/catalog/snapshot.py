@@ -1,8 +1,8 @@
 """Encodes and decodes snapshots of `__sprawl_tier`, which hold the catalogs up to an offset in a few records.
 
 A broker that has read the topic from the beginning skips them, and one that starts after the deleted prefix
-(`CatchingUp`) loads its catalogs from them. The topic cannot be compacted by key, because a segment's last record may
-be void, which only the earlier records reveal.
+(`SnapshotLoader`) loads its catalogs from them. The topic cannot be compacted by key, because a segment's last record
+may be void, which only the earlier records reveal.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from sprawl.cluster.metadata.image import TopicIdPartition
 
 KEY: Final = b"snapshot"
 _FORMAT: Final = 1
-_ENTRIES: Final = 400
+_MAX_PART_ENTRIES: Final = 400
 """Maximum entries per part, which amounts to a few hundred kilobytes."""
 
 
@@ -60,14 +60,14 @@ class CatalogPart:
                 Entry(TierSegment.from_json(segment), SegmentState(state), int(epoch), int(since_ms), int(end))
                 for segment, state, epoch, since_ms, end in fields["entries"]
             ),
-            _tail(fields.get("tail", {})),
+            _parse_tail(fields.get("tail", {})),
         )
 
 
 @dataclass(frozen=True, slots=True)
 class SnapshotPart:
     token: str
-    """Id of the snapshot."""
+    """ID of the snapshot."""
     as_of: int
     """The snapshot covers exactly the records below this offset."""
     number: int
@@ -113,12 +113,12 @@ def split(token: str, as_of: int, catalogs: Iterable[CatalogPart]) -> list[Snaps
     """Splits a snapshot into parts. There is at least one, even without catalogs."""
     parts: list[tuple[CatalogPart, ...]] = [()]
     size = 0
-    for each in _pieces(catalogs):
-        if size + len(each.entries) + 1 > _ENTRIES and size:
+    for piece in _pieces(catalogs):
+        if size + len(piece.entries) + 1 > _MAX_PART_ENTRIES and size:
             parts.append(())
             size = 0
-        parts[-1] += (each,)
-        size += len(each.entries) + 1
+        parts[-1] += (piece,)
+        size += len(piece.entries) + 1
     return [SnapshotPart(token, as_of, number, len(parts), part) for number, part in enumerate(parts)]
 
 
@@ -136,7 +136,7 @@ def join(parts: Iterable[SnapshotPart]) -> dict[TopicIdPartition, Catalog]:
     }
 
 
-def _tail(fields: dict[str, Any]) -> JournalTail:
+def _parse_tail(fields: dict[str, Any]) -> JournalTail:
     return JournalTail(
         str(fields.get("section", "")),
         int(fields.get("until", -1)),
@@ -148,5 +148,5 @@ def _tail(fields: dict[str, Any]) -> JournalTail:
 
 def _pieces(catalogs: Iterable[CatalogPart]) -> Iterator[CatalogPart]:
     for catalog in catalogs:
-        for at in range(0, max(len(catalog.entries), 1), _ENTRIES):
-            yield replace(catalog, entries=catalog.entries[at : at + _ENTRIES])
+        for first in range(0, max(len(catalog.entries), 1), _MAX_PART_ENTRIES):
+            yield replace(catalog, entries=catalog.entries[first : first + _MAX_PART_ENTRIES])

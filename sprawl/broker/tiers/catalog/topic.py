@@ -45,16 +45,16 @@ CONFIGS: Final = {
 }
 _TIMEOUT: Final = 10.0
 _WAIT_MS: Final = 5000
-_PAUSE: Final = 0.5
-_AFTER_A_BUG: Final = 5.0
-_READING: Final = "tier reading"
-_READING_AGAIN: Final = "tier reading 2"
+_RETRY_BACKOFF: Final = 0.5
+_READER_RESTART_DELAY: Final = 5.0
+_READ_CHANNEL: Final = "tier reading"
+_ALTERNATE_READ_CHANNEL: Final = "tier reading 2"
 _OFFLINE_READ_BYTES: Final = 1024 * 1024
 
 
 class TierTopic:
-    longest_wait: Final = 2 * _WAIT_MS / 1000
-    """Seconds in which a healthy cluster reads the topic to its end once more."""
+    catch_up_seconds: Final = 2 * _WAIT_MS / 1000
+    """Time within which every broker of a healthy cluster reaches the end of the topic again."""
 
     def __init__(self, dependencies: TopicDependencies, catalogs: Catalogs, holds_lease: Callable[[], bool]) -> None:
         """Creates the topic's reader and writer.
@@ -69,22 +69,22 @@ class TierTopic:
         self._quorum = dependencies.quorum
         self._clock = dependencies.clock
         self._catalogs = catalogs
-        self._next: dict[int, int] = {}
+        self._positions: dict[int, int] = {}
         """The next offset to read, by partition of the topic."""
         self._read_to_end: dict[int, float] = {}
         """Monotonic time at which the end was last reached, by partition of the topic."""
-        self._established: dict[int, int] = {}
+        self._confirmed_epochs: dict[int, int] = {}
         """The leader epoch whose high watermark is confirmed to be current, by partition of the topic."""
-        self._starts: dict[int, int] = {}
+        self._start_offsets: dict[int, int] = {}
         """First offset, by partition of the topic."""
         self._snapshot_entries: dict[int, dict[int, int]] = {}
         """Entries in each part of a snapshot, by partition of the topic and offset."""
-        self._catching_up: dict[int, CatchingUp] = {}
-        """Partitions whose first records were deleted before this node read them."""
+        self._snapshot_loaders: dict[int, SnapshotLoader] = {}
+        """Partitions whose first records were deleted before this broker read them."""
         self._problems: dict[int, str] = {}
         """Reasons why partitions of the topic cannot be read."""
         self._loaded: set[int] = set()
-        """Partitions of the topic that this node has read as far as it can since its start."""
+        """Partitions of the topic that this broker has read as far as it can since its start."""
         self._changed = asyncio.Event()
 
     # -- writing --------------------------------------------------------------------------------------------
@@ -94,7 +94,7 @@ class TierTopic:
 
         Raises `ApiError`, `ClientError`, `TimeoutError`: then the record may still take effect.
         """
-        topic = await self._topic()
+        topic = await self._ensure_topic()
         index = partition_of(topic, record.topic_id, record.partition)
         batch = build_batch([Record(0, self._clock.agreed_ms(), record.key(), record.pack())])
         waiting = self._catalogs.expect(record.token)
@@ -106,21 +106,21 @@ class TierTopic:
         finally:
             waiting.cancel()
 
-    async def _topic(self) -> TopicImage:
+    async def _ensure_topic(self) -> TopicImage:
         """Creates the topic if it is missing. Raises `ApiError`."""
         image = self._quorum.image
         if TIER_TOPIC not in image.topics:
-            alive = sum(broker.active for broker in image.brokers.values())
-            if alive < min(len(image.brokers), 2):
+            active_brokers = sum(broker.active for broker in image.brokers.values())
+            if active_brokers < min(len(image.brokers), 2):
                 raise ApiError(
                     ErrorCode.INVALID_REPLICATION_FACTOR,
                     "the tier's catalog topic cannot be created until at least two brokers are active",
                 )
             try:
-                replicas = min(_REPLICAS, max(alive, 1))
+                replicas = min(_REPLICAS, max(active_brokers, 1))
                 await self._dependencies.any_controller.make_topic(TIER_TOPIC, PARTITIONS, replicas, CONFIGS)
-            except ApiError as refused:
-                if refused.code is not ErrorCode.TOPIC_ALREADY_EXISTS:  # another node was first
+            except ApiError as error:
+                if error.code is not ErrorCode.TOPIC_ALREADY_EXISTS:  # another node was first
                     raise
             image = await self._quorum.until(lambda image: TIER_TOPIC in image.topics)
             self._changed.set()
@@ -137,8 +137,7 @@ class TierTopic:
         return any(partition.leader >= 0 and partition.index not in self._loaded for partition in self._partitions())
 
     def up_to_date(self, topic_id: UUID, partition: int, since: float) -> bool:
-        """Returns True if this node has read all records about that partition at some time after `since`
-        (monotonic)."""
+        """Returns True if this broker's catalog of the partition was current after the monotonic time `since`."""
         topic = self._quorum.image.topics.get(TIER_TOPIC)
         return topic is not None and self.read_since(partition_of(topic, topic_id, partition), since)
 
@@ -147,12 +146,16 @@ class TierTopic:
         return self._read_to_end.get(index, -1.0) > since
 
     def position(self, index: int) -> int:
-        """Returns the offset up to which this node has read a partition of the topic."""
-        return self._next.get(index, 0)
+        """Returns the offset up to which this broker has read a partition of the topic."""
+        return self._positions.get(index, 0)
 
     def length(self, index: int) -> int:
         """Returns the number of records in a partition of the topic, and of entries in its snapshots."""
-        return self.position(index) - self._starts.get(index, 0) + sum(self._snapshot_entries.get(index, {}).values())
+        return (
+            self.position(index)
+            - self._start_offsets.get(index, 0)
+            + sum(self._snapshot_entries.get(index, {}).values())
+        )
 
     def index_of(self, topic_id: UUID, partition: int) -> int:
         """Returns the partition of the topic that has the records about that partition. Raises `ApiError`."""
@@ -161,13 +164,13 @@ class TierTopic:
             raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"there is no {TIER_TOPIC}")
         return partition_of(topic, topic_id, partition)
 
-    def led_here(self, topic_id: UUID, partition: int) -> bool:
+    def owns_catalog(self, topic_id: UUID, partition: int) -> bool:
         """Returns True if this broker is the confirmed leader of the `__sprawl_tier` partition that covers this one."""
         topic = self._quorum.image.topics.get(TIER_TOPIC)
         return topic is not None and self.leads(partition_of(topic, topic_id, partition))
 
     def leads(self, index: int) -> bool:
-        """Like `led_here`, for a partition of `__sprawl_tier` itself."""
+        """Like `owns_catalog`, for a partition of `__sprawl_tier` itself."""
         topic = self._quorum.image.topics.get(TIER_TOPIC)
         return topic is not None and topic.partitions[index].leader == self._quorum.node_id and self._holds_lease()
 
@@ -191,7 +194,9 @@ class TierTopic:
                             # Its fetch lacks the new partitions, and may block its connection for seconds.
                             reader.cancel()
                         channel = channels[leader] = (
-                            _READING if channels.get(leader) == _READING_AGAIN else _READING_AGAIN
+                            _READ_CHANNEL
+                            if channels.get(leader) == _ALTERNATE_READ_CHANNEL
+                            else _ALTERNATE_READ_CHANNEL
                         )
                         reader = asyncio.create_task(self._follow(leader, channel), name=f"tier topic {leader}")
                         reader.add_done_callback(self._reader_ended)
@@ -203,32 +208,34 @@ class TierTopic:
     def _reader_ended(self, reader: asyncio.Task[None]) -> None:
         if not reader.cancelled() and reader.exception() is not None:
             log.critical("%s: reader failed; this is a bug, please report it", TIER_TOPIC, exc_info=reader.exception())
-            asyncio.get_running_loop().call_later(_AFTER_A_BUG, self._changed.set)
+            asyncio.get_running_loop().call_later(_READER_RESTART_DELAY, self._changed.set)
 
     def _partitions(self) -> tuple[PartitionImage, ...]:
         topic = self._quorum.image.topics.get(TIER_TOPIC)
         return () if topic is None else topic.partitions
 
     async def _follow(self, leader: int, channel: str) -> None:
-        """Reads from one node, as long as it leads a partition of the topic."""
+        """Fetches from one broker for as long as it leads a partition of the topic."""
         client = TopicClient(NodeChannel(self._dependencies, channel, _TIMEOUT), TIER_TOPIC)
         while led := [partition.index for partition in self._partitions() if partition.leader == leader]:
             try:
                 await client.find()
-                await self._ask_for_ends(client, led)
+                await self._confirm_high_watermarks(client, led)
                 fetched = await client.fetch(
                     {index: self.position(index) for index in led},
                     committed=False,
                     wait_ms=_WAIT_MS if self._loaded.issuperset(led) else 0,
                 )
-                taken = [self._taken(data, client.leaders[data.partition_index].epoch) for data in fetched]
-                if not all(taken):
-                    await sleep(_PAUSE)
+                applied = [
+                    self._try_apply_fetched(data, client.leaders[data.partition_index].epoch) for data in fetched
+                ]
+                if not all(applied):
+                    await sleep(_RETRY_BACKOFF)
             except (ApiError, ClientError, ProtocolError) as problem:
                 log.debug("cannot read %s from broker %d, retrying: %s", TIER_TOPIC, leader, problem)
-                await sleep(_PAUSE)
+                await sleep(_RETRY_BACKOFF)
 
-    async def _ask_for_ends(self, client: TopicClient, led: list[int]) -> None:
+    async def _confirm_high_watermarks(self, client: TopicClient, led: list[int]) -> None:
         """Determines which leaders have a current high watermark.
 
         A new leader's may lag far behind its predecessor's while replicas are missing. ListOffsets reveals that
@@ -236,40 +243,40 @@ class TierTopic:
         """
         for index in led:
             epoch = client.leaders[index].epoch
-            if self._established.get(index) != epoch:
+            if self._confirmed_epochs.get(index) != epoch:
                 with suppress(ApiError):
                     await client.offsets(LATEST, [index])
-                    self._established[index] = epoch
+                    self._confirmed_epochs[index] = epoch
 
-    def _taken(self, data: PartitionData, leader_epoch: int) -> bool:
+    def _try_apply_fetched(self, data: PartitionData, leader_epoch: int) -> bool:
         """Applies one fetched partition. Returns False if it must be fetched again, which does not block the others."""
         index = data.partition_index
         try:
-            self._take(data, leader_epoch)
+            self._apply_fetched(data, leader_epoch)
         except (ApiError, ProtocolError) as problem:
             retriable = isinstance(problem, ApiError) and problem.code.retriable  # as while the leader changes
             if not retriable or data.error_code == ErrorCode.KAFKA_STORAGE_ERROR:
                 # Otherwise corruption would make all brokers unavailable, even for other topics.
                 self._loaded.add(index)
-            known = self._problems.get(index) == str(problem)
-            log.log(logging.DEBUG if retriable or known else logging.ERROR, "%s; retrying", problem)
+            is_repeated = self._problems.get(index) == str(problem)
+            log.log(logging.DEBUG if retriable or is_repeated else logging.ERROR, "%s; retrying", problem)
             self._problems[index] = str(problem)
             return False
         self._problems.pop(index, None)
         return True
 
-    def _take(self, data: PartitionData, leader_epoch: int) -> None:
+    def _apply_fetched(self, data: PartitionData, leader_epoch: int) -> None:
         """Applies one partition of a Fetch response to the catalogs. Raises `ApiError`, `ProtocolError`."""
         index, error = data.partition_index, ErrorCode(data.error_code)
         if error is ErrorCode.OFFSET_OUT_OF_RANGE and data.log_start_offset > self.position(index):
-            self._next[index] = data.log_start_offset
-            self._catching_up[index] = CatchingUp(data.log_start_offset)
+            self._positions[index] = data.log_start_offset
+            self._snapshot_loaders[index] = SnapshotLoader(data.log_start_offset)
             self._read_to_end.pop(index, None)
             return
         if error is not ErrorCode.NONE:
             raise ApiError(error, f"{TIER_TOPIC}-{index} cannot be read: {error.name}")
-        if self._starts.get(index) != (start := data.log_start_offset):
-            self._starts[index] = start
+        if self._start_offsets.get(index) != (start := data.log_start_offset):
+            self._start_offsets[index] = start
             parts = self._snapshot_entries.get(index, {})
             self._snapshot_entries[index] = {offset: count for offset, count in parts.items() if offset >= start}
         records = data.records
@@ -283,57 +290,57 @@ class TierTopic:
                 for record in records_of(records, position):
                     if record.offset >= self.position(index) and record.value is not None and not header.is_control:
                         self._apply(index, record.offset, bytes(record.key or b""), bytes(record.value))
-                self._next[index] = header.next_offset
+                self._positions[index] = header.next_offset
         if self.position(index) >= data.high_watermark:
             self._loaded.add(index)
-            if index in self._catching_up:
+            if index in self._snapshot_loaders:
                 log.warning(
                     "%s-%d: waiting for a snapshot of the tier's catalog, because older catalog entries were trimmed",
                     TIER_TOPIC,
                     index,
                 )
-            elif self._established.get(index) == leader_epoch and self._holds_lease():
+            elif self._confirmed_epochs.get(index) == leader_epoch and self._holds_lease():
                 self._read_to_end[index] = self._clock.monotonic()
 
     def _apply(self, index: int, offset: int, key: bytes, value: bytes) -> None:
-        catching_up = self._catching_up.get(index)
+        loader = self._snapshot_loaders.get(index)
         try:
             if key == SNAPSHOT:
                 self._snapshot_entries[index][offset] = entries_in(value)
-                if catching_up is not None:
-                    self._caught_up(index, catching_up.take(SnapshotPart.parse(value)))
-            elif catching_up is not None:
-                catching_up.observe(offset, TierRecord.parse(value))
+                if loader is not None:
+                    self._install_snapshot(index, loader.take(SnapshotPart.parse(value)))
+            elif loader is not None:
+                loader.observe(offset, TierRecord.parse(value))
             else:
                 self._catalogs.apply(TierRecord.parse(value))
         except ValueError as problem:
             log.error("%s-%d: skipped an unreadable record at offset %d: %s", TIER_TOPIC, index, offset, problem)
 
-    def _caught_up(self, index: int, caught: Caught | None) -> None:
+    def _install_snapshot(self, index: int, snapshot: LoadedSnapshot | None) -> None:
         topic = self._quorum.image.topics.get(TIER_TOPIC)
-        if caught is None or topic is None:
+        if snapshot is None or topic is None:
             return
-        del self._catching_up[index]
+        del self._snapshot_loaders[index]
         former = [key for key in self._catalogs.keys() if partition_of(topic, *key) == index]  # noqa: SIM118
-        self._catalogs.begin_anew(former, caught.catalogs)
-        for record in caught.records:
+        self._catalogs.load_snapshot(former, snapshot.catalogs)
+        for record in snapshot.records:
             self._catalogs.apply(record)
 
 
 def partition_of(topic: TopicImage, topic_id: UUID, partition: int) -> int:
     """Returns the partition of the tier's topic that has a partition's records."""
-    return home_of(topic_id, partition, len(topic.partitions))
+    return catalog_partition_for(topic_id, partition, len(topic.partitions))
 
 
-def home_of(topic_id: UUID, partition: int, partitions: int = PARTITIONS) -> int:
+def catalog_partition_for(topic_id: UUID, partition: int, partitions: int = PARTITIONS) -> int:
     """Like `partition_of`, before the topic exists."""
     return crc32c(topic_id.bytes + partition.to_bytes(4, "big")) % partitions
 
 
 async def catalogs_in(replica: Log) -> dict[TopicIdPartition, Catalog]:
-    """Reads a partition of the tier's topic from the disk of a stopped node. Raises `ApiError`, `ValueError`."""
+    """Reads a partition of the tier's topic from the disk of a stopped broker. Raises `ApiError`, `ValueError`."""
     catalogs, offset = Catalogs(), replica.log_start_offset
-    catching_up = CatchingUp(offset) if offset else None
+    loader = SnapshotLoader(offset) if offset else None
     while offset < replica.log_end_offset:
         read = await replica.reader.read(offset, _OFFLINE_READ_BYTES, replica.log_end_offset)
         batches = b"".join(read.buffers)
@@ -341,27 +348,27 @@ async def catalogs_in(replica: Log) -> dict[TopicIdPartition, Catalog]:
             if record.offset < offset or record.value is None:
                 continue
             value = bytes(record.value)
-            if record.key != SNAPSHOT and catching_up is None:
+            if record.key != SNAPSHOT and loader is None:
                 catalogs.apply(TierRecord.parse(value))
-            elif record.key != SNAPSHOT and catching_up is not None:
-                catching_up.observe(record.offset, TierRecord.parse(value))
-            elif catching_up is not None and (caught := catching_up.take(SnapshotPart.parse(value))) is not None:
-                catching_up = None
-                catalogs.begin_anew((), caught.catalogs)
-                for later in caught.records:
+            elif record.key != SNAPSHOT and loader is not None:
+                loader.observe(record.offset, TierRecord.parse(value))
+            elif loader is not None and (snapshot := loader.take(SnapshotPart.parse(value))) is not None:
+                loader = None
+                catalogs.load_snapshot((), snapshot.catalogs)
+                for later in snapshot.records:
                     catalogs.apply(later)
         offset = read.next_offset
     return {key: catalogs[key] for key in catalogs.keys()}  # noqa: SIM118
 
 
 @dataclass(frozen=True, slots=True)
-class Caught:
+class LoadedSnapshot:
     catalogs: dict[TopicIdPartition, Catalog]
     records: Sequence[TierRecord]
     """Records since the snapshot."""
 
 
-class CatchingUp:
+class SnapshotLoader:
     """Begins to read a partition of `__sprawl_tier` after its first records, which are deleted.
 
     Waits for a snapshot that covers all missed records. Then takes its catalogs, and the records since:
@@ -379,12 +386,12 @@ class CatchingUp:
     def observe(self, offset: int, record: TierRecord) -> None:
         self._records.append((offset, record))
 
-    def take(self, part: SnapshotPart) -> Caught | None:
+    def take(self, part: SnapshotPart) -> LoadedSnapshot | None:
         if part.as_of < self._start:
             return None  # records between the snapshot and `start` are gone
         parts = self._parts.setdefault(part.token, {})
         parts[part.number] = part
         if len(parts) < part.count:
             return None
-        since = [record for offset, record in self._records if offset >= part.as_of]
-        return Caught(join(parts[number] for number in sorted(parts)), since)
+        later_records = [record for offset, record in self._records if offset >= part.as_of]
+        return LoadedSnapshot(join(parts[number] for number in sorted(parts)), later_records)

@@ -19,7 +19,7 @@ from sprawl.base.wire.client import ClientError
 from sprawl.broker.tiers.bucket.bucket import TierBucket
 from sprawl.broker.tiers.bucket.trash import trashed_names
 from sprawl.broker.tiers.catalog.catalog import Entry, SegmentState
-from sprawl.broker.tiers.catalog.records import TOPIC_IS_GONE, RecordKind
+from sprawl.broker.tiers.catalog.records import DELETED_TOPIC_EPOCH, RecordKind
 from sprawl.broker.tiers.catalog.segments import object_name, partition_prefix
 from sprawl.broker.tiers.cleanup.orphaned_objects import OrphanedObjects
 from sprawl.cluster.metadata.deleted_topics import is_live_or_kept
@@ -29,7 +29,7 @@ from sprawl_protocol.errors import ApiError
 log = logging.getLogger("sprawl.tiers.deleted_topics")
 
 _ERRORS: Final = (StoreError, ApiError, ClientError, TimeoutError)
-_POLLS: Final = 8
+_POLLS_PER_GRACE_PERIOD: Final = 8
 """Catalog scans per grace period. The store is listed once per period."""
 
 
@@ -48,18 +48,18 @@ class DeletedTopics:
         """Cleans up deleted topics and orphaned objects, until the broker stops."""
         polls = 0
         while True:
-            await sleep(self._grace_ms / 1000 / _POLLS)
+            await sleep(self._grace_ms / 1000 / _POLLS_PER_GRACE_PERIOD)
             polls += 1
             try:
-                await self._collect_topics()
-                if polls % _POLLS == 0:
+                await self._delete_topics()
+                if polls % _POLLS_PER_GRACE_PERIOD == 0:
                     await self._orphaned_objects.clean_up()
             except _ERRORS as problem:
                 log.warning("cloud tier: cleanup failed, retrying: %s", str(problem) or repr(problem))
 
-    # -- topics that are gone -------------------------------------------------------------------------------
+    # -- deleted topics ----- -------------------------------------------------------------------------------
 
-    async def _collect_topics(self) -> None:
+    async def _delete_topics(self) -> None:
         """Deletes the segments of deleted topics.
 
         One partition's failure does not block the others. Raises `StoreUnavailable`.
@@ -68,9 +68,9 @@ class DeletedTopics:
         topics = {topic_id for topic_id, _ in keys}
         self._missing_since = {topic: since for topic, since in self._missing_since.items() if topic in topics}
         for key in keys:
-            if self._is_gone(key[0]) and self._bucket.topic.led_here(*key):
+            if self._is_deleted(key[0]) and self._bucket.topic.owns_catalog(*key):
                 try:
-                    await self._collect(key)
+                    await self._delete_partition(key)
                 except StoreUnavailable:
                     raise
                 except _ERRORS as problem:
@@ -78,16 +78,16 @@ class DeletedTopics:
                         "%s-%d: cannot delete it from the tier, retrying: %s", *key, str(problem) or repr(problem)
                     )
 
-    def _is_gone(self, topic_id: UUID) -> bool:
-        """Returns True if the topic was missing for the whole grace time. This requires a current metadata image."""
+    def _is_deleted(self, topic_id: UUID) -> bool:
+        """Returns True if the topic was missing for the whole grace period. This requires a current metadata image."""
         image, now = self._image(), self._clock.monotonic()
-        me = image.brokers.get(self._bucket.node_id)
-        if is_live_or_kept(image, topic_id) or me is None or not me.active:
+        broker = image.brokers.get(self._bucket.node_id)
+        if is_live_or_kept(image, topic_id) or broker is None or not broker.active:
             self._missing_since.pop(topic_id, None)
             return False
         return now - self._missing_since.setdefault(topic_id, now) >= self._grace_ms / 1000
 
-    async def _collect(self, key: TopicIdPartition) -> None:
+    async def _delete_partition(self, key: TopicIdPartition) -> None:
         now_ms = self._clock.expiry_ms()
         entries = self._catalogs[key].entries
         for name in await trashed_names(self._bucket.store, partition_prefix(*key)):
@@ -108,6 +108,6 @@ class DeletedTopics:
             self._bucket.counters.deleted_segments += len(members)
 
     async def _write(self, key: TopicIdPartition, kind: RecordKind, segment_id: str) -> None:
-        refusal = await self._bucket.write(kind, key, TOPIC_IS_GONE, segment_id=segment_id)
-        if refusal is not None:
-            log.warning("%s of %s-%d ignored: %s", kind.value, *key, refusal)
+        rejection = await self._bucket.write(kind, key, DELETED_TOPIC_EPOCH, segment_id=segment_id)
+        if rejection is not None:
+            log.warning("%s of %s-%d ignored: %s", kind.value, *key, rejection)

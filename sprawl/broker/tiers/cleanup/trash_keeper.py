@@ -26,8 +26,8 @@ from sprawl_protocol.errors import ApiError
 
 log = logging.getLogger("sprawl.tiers.trash_keeper")
 
-_MIN_SECONDS: Final = 1.0
-_MAX_SECONDS: Final = 10.0
+_MIN_SCAN_SECONDS: Final = 1.0
+_MAX_SCAN_SECONDS: Final = 10.0
 
 
 def must_be_erased(config: TopicConfig | None, catalog: Catalog, end_offset: int) -> bool:
@@ -56,10 +56,10 @@ class TrashKeeper:
         self._partitions = partitions
         self._listing_seconds = listing_seconds
         self._next_listing = 0.0
-        self._listed_for: set[tuple[TopicIdPartition, int]] = set()
-        """The partitions that this node led at the last listing, with their leader epochs."""
+        self._listed_epochs: set[tuple[TopicIdPartition, int]] = set()
+        """The partitions that this broker led at the last listing, with their leader epochs."""
         self.bytes_by_topic: Mapping[UUID, int] | None = None
-        """As of the last poll; None if that has failed."""
+        """The size of each topic's trash at the last scan, or None if that scan failed."""
 
     async def run(self) -> None:
         """Scans the trash periodically, until the broker stops."""
@@ -69,7 +69,7 @@ class TrashKeeper:
             except (StoreError, ApiError) as problem:
                 self.bytes_by_topic = None
                 log.warning("cloud tier: cannot empty the trash, retrying: %s", problem)
-            await sleep(min(max(self._bucket.delete_grace_ms / 1000, _MIN_SECONDS), _MAX_SECONDS))
+            await sleep(min(max(self._bucket.delete_grace_ms / 1000, _MIN_SCAN_SECONDS), _MAX_SCAN_SECONDS))
 
     async def _scan(self) -> None:
         led = {
@@ -77,56 +77,56 @@ class TrashKeeper:
             async for partition in cooperatively(self._partitions())
             if partition.leading
         }
-        terms = {(key, partition.leader_epoch) for key, partition in led.items() if key in self._bucket.catalogs}
-        if not terms <= self._listed_for or self._clock.monotonic() >= self._next_listing:
-            await self._list(led)
-            self._listed_for = terms
+        led_epochs = {(key, partition.leader_epoch) for key, partition in led.items() if key in self._bucket.catalogs}
+        if not led_epochs <= self._listed_epochs or self._clock.monotonic() >= self._next_listing:
+            await self._load_markers(led)
+            self._listed_epochs = led_epochs
             self._next_listing = self._clock.monotonic() + self._listing_seconds
         sizes = Counter[UUID]()
-        over: list[TrashMarker] = []
-        async for name, note in cooperatively(list(self._trash.notes.items())):
-            if not self._keeps(note.key, led):
+        expired: list[TrashMarker] = []
+        async for name, marker in cooperatively(list(self._trash.markers.items())):
+            if not self._manages(marker.key, led):
                 self._trash.forget(name)
                 continue
-            sizes[note.topic_id] += note.size
-            if note.reason == TrashReason.FORMER or self._is_over(note, led.get(note.key)):
-                over.append(note)
-        of_former_cluster = await self._bucket.former.kept_of([note.name + LOG for note in over])
-        for note in over:
-            if note.name + LOG in of_former_cluster:
+            sizes[marker.topic_id] += marker.size
+            if marker.reason == TrashReason.FORMER or self._is_expired(marker, led.get(marker.key)):
+                expired.append(marker)
+        of_former_cluster = await self._bucket.former.kept_of([marker.name + LOG for marker in expired])
+        for marker in expired:
+            if marker.name + LOG in of_former_cluster:
                 continue
-            if note.reason == TrashReason.FORMER:  # released: the next sweep treats it as any other orphan
-                await self._trash.delete_note(note.name)
-            elif not await self._is_used(note):
-                await self._trash.erase(note.name)
-                sizes[note.topic_id] -= note.size
+            if marker.reason == TrashReason.FORMER:  # released: the next sweep treats it as any other orphan
+                await self._trash.delete_marker(marker.name)
+            elif not await self._is_used(marker):
+                await self._trash.erase(marker.name)
+                sizes[marker.topic_id] -= marker.size
         self.bytes_by_topic = dict(+sizes)
 
-    def _keeps(self, key: TopicIdPartition, led: Container[TopicIdPartition]) -> bool:
-        return key in led or (self._image().partition(*key) is None and self._bucket.topic.led_here(*key))
+    def _manages(self, key: TopicIdPartition, led: Container[TopicIdPartition]) -> bool:
+        return key in led or (self._image().partition(*key) is None and self._bucket.topic.owns_catalog(*key))
 
-    async def _list(self, led: Container[TopicIdPartition]) -> None:
+    async def _load_markers(self, led: Container[TopicIdPartition]) -> None:
         unread = [
             name
             async for name in cooperatively(await trashed_names(self._bucket.store))
-            if name not in self._trash.notes
+            if name not in self._trash.markers
             and (parsed := parse_object_name(name + LOG))
-            and self._keeps(parsed[:2], led)
+            and self._manages(parsed[:2], led)
         ]
-        async for note in cooperatively(await read_trash_markers(self._bucket.store, unread)):
-            self._trash.remember(note)
+        async for marker in cooperatively(await read_trash_markers(self._bucket.store, unread)):
+            self._trash.remember(marker)
 
-    def _is_over(self, note: TrashMarker, partition: Partition | None) -> bool:
-        if self._clock.expiry_ms() >= min(note.until_ms, note.deleted_ms + self._trash.longest_ms()):
+    def _is_expired(self, marker: TrashMarker, partition: Partition | None) -> bool:
+        if self._clock.expiry_ms() >= min(marker.until_ms, marker.deleted_ms + self._trash.max_retention_ms()):
             return True
         config = None if partition is None else partition.config
-        return must_be_erased(config, self._bucket.catalogs[note.key], note.end_offset or note.base_offset + 1)
+        return must_be_erased(config, self._bucket.catalogs[marker.key], marker.end_offset or marker.base_offset + 1)
 
-    async def _is_used(self, note: TrashMarker) -> bool:
+    async def _is_used(self, marker: TrashMarker) -> bool:
         """Returns whether a trashed segment is in use.
 
         A recovery may have adopted it before its manifest was deleted.
         """
-        name = SegmentName(note.key, note.base_offset, note.segment_id)
+        name = SegmentName(marker.key, marker.base_offset, marker.segment_id)
         is_readable = await self._bucket.state_of(name) is SegmentState.COPY_FINISHED
         return is_readable or bool(await self._bucket.references.of([name]))

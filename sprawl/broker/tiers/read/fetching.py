@@ -25,18 +25,18 @@ from sprawl.broker.tiers.catalog.counters import TierCounters
 from sprawl.broker.tiers.catalog.manifest import BadSegment, Manifest
 from sprawl.broker.tiers.catalog.pages import read_page
 from sprawl.broker.tiers.catalog.segments import LOG, MANIFEST, TierSegment, object_name
-from sprawl.broker.tiers.read.cache import ChunkCache, Name
+from sprawl.broker.tiers.read.cache import ChunkCache, ChunkKey
 from sprawl.cluster.metadata.image import TopicIdPartition
 
 log = logging.getLogger("sprawl.tiers.fetching")
 R = TypeVar("R")
 
-_AT_ONCE: Final = 8
-_MANIFESTS: Final = 64
-_PAGES: Final = 64
+_MAX_CONCURRENT_REQUESTS: Final = 8
+_CACHED_MANIFESTS: Final = 64
+_CACHED_PAGES: Final = 64
 """A full page takes 0.2 MB."""
-_DAMAGED_TRIES: Final = 3
-_DAMAGE: Final = (Corrupt, NotFound, BadSegment)
+_CHECKSUM_ATTEMPTS: Final = 3
+_DAMAGE_ERRORS: Final = (Corrupt, NotFound, BadSegment)
 
 
 class TierFetching:
@@ -46,11 +46,11 @@ class TierFetching:
         cache: ChunkCache,
         runtime: Runtime,
         counters: TierCounters,
-        found_damaged: Callable[[TopicIdPartition, TierSegment, str], None] = lambda *_: None,
+        on_damage: Callable[[TopicIdPartition, TierSegment, str], None] = lambda *_: None,
     ) -> None:
         """Reads from `store` through `cache`.
 
-        `found_damaged` is called with a segment that is missing or damaged in the store, and the reason.
+        `on_damage` is called with a segment that is missing or damaged in the store, and the reason.
         """
         self._store = store
         self._cache = cache
@@ -59,12 +59,12 @@ class TierFetching:
         self.spill_to_disk = cache.spill_to_disk
         self._counters = counters
         self._read_callbacks: list[Callable[[TopicIdPartition, TierSegment, int], None]] = []
-        self._found_damaged = found_damaged
-        self._slots = asyncio.Semaphore(_AT_ONCE)
+        self._on_damage = on_damage
+        self._slots = asyncio.Semaphore(_MAX_CONCURRENT_REQUESTS)
         self._manifests: OrderedDict[str, Manifest] = OrderedDict()
         self._loading: dict[str, asyncio.Task[Manifest]] = {}
         self._pages: OrderedDict[str, asyncio.Task[tuple[TierSegment, ...]]] = OrderedDict()
-        self._coming: dict[Name, asyncio.Future[Content]] = {}
+        self._downloads: dict[ChunkKey, asyncio.Future[Content]] = {}
         self._tasks: set[asyncio.Task[Any]] = set()
 
     def on_read(self, callback: Callable[[TopicIdPartition, TierSegment, int], None]) -> None:
@@ -94,7 +94,7 @@ class TierFetching:
         if loading is None or (loading.done() and (loading.cancelled() or loading.exception() is not None)):
             loading = self._spawn(self._fetch_page(key, page))
         self._pages[page.id] = loading
-        while len(self._pages) > _PAGES and next(iter(self._pages.values())).done():
+        while len(self._pages) > _CACHED_PAGES and next(iter(self._pages.values())).done():
             self._pages.popitem(last=False)
         return loading
 
@@ -107,19 +107,19 @@ class TierFetching:
 
     def manifest_now(self, key: TopicIdPartition, segment: TierSegment) -> Manifest | None:
         """Returns a cached manifest, or starts downloading it and returns None."""
-        found = self._manifests.get(segment.id)
-        if found is None:
-            self._load(key, segment)
+        cached = self._manifests.get(segment.id)
+        if cached is None:
+            self._load_manifest(key, segment)
         else:
             self._manifests.move_to_end(segment.id)
-        return found
+        return cached
 
     async def manifest(self, key: TopicIdPartition, segment: TierSegment) -> Manifest:
         """Returns a segment's manifest, downloading it unless it is cached. Raises `StoreError`, `BadSegment`."""
-        found = self.manifest_now(key, segment)
-        return found if found is not None else await asyncio.shield(self._load(key, segment))
+        cached = self.manifest_now(key, segment)
+        return cached if cached is not None else await asyncio.shield(self._load_manifest(key, segment))
 
-    def _load(self, key: TopicIdPartition, segment: TierSegment) -> asyncio.Task[Manifest]:
+    def _load_manifest(self, key: TopicIdPartition, segment: TierSegment) -> asyncio.Task[Manifest]:
         loading = self._loading.get(segment.id)
         if loading is None:
             loading = self._loading[segment.id] = self._spawn(self._fetch_manifest(key, segment))
@@ -129,8 +129,8 @@ class TierFetching:
     async def _fetch_manifest(self, key: TopicIdPartition, segment: TierSegment) -> Manifest:
         try:
             return await self._get_manifest(key, segment)
-        except _DAMAGE as problem:
-            self._found_damaged(key, segment, str(problem))
+        except _DAMAGE_ERRORS as problem:
+            self._on_damage(key, segment, str(problem))
             raise
 
     async def _get_manifest(self, key: TopicIdPartition, segment: TierSegment) -> Manifest:
@@ -142,7 +142,7 @@ class TierFetching:
         if manifest.segment.id != segment.id:
             raise BadSegment(f"{name} is the manifest of segment {manifest.segment.id}")
         self._manifests[segment.id] = manifest
-        while len(self._manifests) > _MANIFESTS:
+        while len(self._manifests) > _CACHED_MANIFESTS:
             self._manifests.popitem(last=False)
         return manifest
 
@@ -151,68 +151,68 @@ class TierFetching:
     def has(self, segment: TierSegment, number: int) -> bool:
         """Returns True if the chunk is in the cache, or being fetched."""
         name = (segment.id, number)
-        return name in self._coming or self._cache.holds(name)
+        return name in self._downloads or self._cache.holds(name)
 
     def chunk_now(self, manifest: Manifest, number: int) -> Content | None:
         """Returns the chunk if it is in memory."""
-        held = self._cache.get_now((manifest.segment.id, number))
-        self._counters.cache_hits += held is not None
-        return held
+        cached = self._cache.get_now((manifest.segment.id, number))
+        self._counters.cache_hits += cached is not None
+        return cached
 
     async def chunk(self, key: TopicIdPartition, manifest: Manifest, number: int, ahead: int = 0) -> Content:
         """Returns a chunk. A download also prefetches `ahead` more in the same request. Raises `StoreError`."""
         name = (manifest.segment.id, number)
-        coming = self._coming.get(name)
-        if coming is not None:
-            return await asyncio.shield(coming)
-        held = self._cache.get_now(name)
-        if held is None:
-            held = await self._cache.get(name)
-            if held is not None and crc32c(held) != manifest.chunks[number].crc32c:
+        download = self._downloads.get(name)
+        if download is not None:
+            return await asyncio.shield(download)
+        cached = self._cache.get_now(name)
+        if cached is None:
+            cached = await self._cache.get(name)
+            if cached is not None and crc32c(cached) != manifest.chunks[number].crc32c:
                 log.warning("cached chunk %d of segment %s is damaged; fetching it again", number, manifest.segment.id)
                 await self._cache.drop(name)
-                held = None
-        if held is not None:
+                cached = None
+        if cached is not None:
             self._counters.cache_hits += 1
-            return held
+            return cached
         self._counters.cache_misses += 1
-        self.ahead(key, manifest, number, 1 + ahead)
-        return await asyncio.shield(self._coming[name])
+        self.prefetch(key, manifest, number, 1 + ahead)
+        return await asyncio.shield(self._downloads[name])
 
     @property
     def busy(self) -> bool:
         """True if the maximum number of requests is in flight."""
         return self._slots.locked()
 
-    async def bring(self, key: TopicIdPartition, manifest: Manifest, number: int) -> None:
+    async def download_to_cache(self, key: TopicIdPartition, manifest: Manifest, number: int) -> None:
         """Fetches a chunk into the cache, for later. Raises `StoreError`."""
         name = (manifest.segment.id, number)
-        if not self._cache.on_disk(name) and name not in self._coming:
-            self.ahead(key, manifest, number, 1)
-        if name in self._coming:
-            await asyncio.shield(self._coming[name])
+        if not self._cache.on_disk(name) and name not in self._downloads:
+            self.prefetch(key, manifest, number, 1)
+        if name in self._downloads:
+            await asyncio.shield(self._downloads[name])
 
-    def ahead(self, key: TopicIdPartition, manifest: Manifest, first: int, count: int) -> None:
-        """Begins one request for the next chunks in a row that are neither in the cache nor being fetched."""
+    def prefetch(self, key: TopicIdPartition, manifest: Manifest, first: int, count: int) -> None:
+        """Starts one request for the next consecutive chunks that are neither cached nor being downloaded."""
         wanted: list[int] = []
         for number in range(first, min(first + count, len(manifest.chunks))):
-            if (manifest.segment.id, number) in self._coming or (wanted and self.has(manifest.segment, number)):
+            if (manifest.segment.id, number) in self._downloads or (wanted and self.has(manifest.segment, number)):
                 break
             wanted.append(number)
         if not wanted:
             return
         for number in wanted:
-            coming: asyncio.Future[Content] = asyncio.get_running_loop().create_future()
-            coming.add_done_callback(_examine)
-            self._coming[(manifest.segment.id, number)] = coming
+            download: asyncio.Future[Content] = asyncio.get_running_loop().create_future()
+            download.add_done_callback(_retrieve_error)
+            self._downloads[(manifest.segment.id, number)] = download
         self._spawn(self._fetch(key, manifest, wanted))
 
     async def _fetch(self, key: TopicIdPartition, manifest: Manifest, numbers: Sequence[int]) -> None:
         names = [(manifest.segment.id, number) for number in numbers]
-        futures = [self._coming[name] for name in names]
+        futures = [self._downloads[name] for name in names]
         try:
             async with self._slots:
-                pieces = await self._range(key, manifest, numbers)
+                pieces = await self._download_range(key, manifest, numbers)
             for future, piece in zip(futures, pieces, strict=True):
                 if not future.done():
                     future.set_result(piece)
@@ -220,28 +220,28 @@ class TierFetching:
                 await self._cache.put(name, piece, key[0])
         except Exception as problem:  # noqa: BLE001 - waiting readers must get every error
             self._counters.fetch_errors += 1
-            if isinstance(problem, _DAMAGE):
-                self._found_damaged(key, manifest.segment, str(problem))
+            if isinstance(problem, _DAMAGE_ERRORS):
+                self._on_damage(key, manifest.segment, str(problem))
             for future in futures:
                 if not future.done():
                     future.set_exception(problem)
         finally:
             for name, future in zip(names, futures, strict=True):
                 future.cancel()
-                self._coming.pop(name, None)
+                self._downloads.pop(name, None)
 
-    async def _range(self, key: TopicIdPartition, manifest: Manifest, numbers: Sequence[int]) -> list[Content]:
+    async def _download_range(self, key: TopicIdPartition, manifest: Manifest, numbers: Sequence[int]) -> list[Content]:
         """Downloads consecutive chunks, and retries on a checksum mismatch. Raises `StoreError`."""
         name, size = object_name(*key, manifest.segment) + LOG, manifest.chunk_bytes
         start = numbers[0] * size
         end = min(start + len(numbers) * size, manifest.segment.size)
-        for _ in range(_DAMAGED_TRIES):
+        for _ in range(_CHECKSUM_ATTEMPTS):
             self._counters.fetch_requests += 1
             data = await self._store.get(name, start, end - start)
             self._counters.fetched_bytes += len(data)
-            pieces = await self._runtime.in_thread(partial(_cut, data, size))
-            sums = [crc for _, crc in pieces]
-            if sums == [manifest.chunks[number].crc32c for number in numbers]:
+            pieces = await self._runtime.in_thread(partial(_split_into_chunks, data, size))
+            checksums = [crc for _, crc in pieces]
+            if checksums == [manifest.chunks[number].crc32c for number in numbers]:
                 return [piece for piece, _ in pieces]
             self._counters.damaged_chunks += 1
             log.error("%s, bytes %d to %d: wrong checksum; fetching them again", name, start, end)
@@ -254,16 +254,16 @@ class TierFetching:
         task = asyncio.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
-        task.add_done_callback(_examine)
+        task.add_done_callback(_retrieve_error)
         return task
 
 
-def _cut(data: Content, size: int) -> list[tuple[Content, int]]:
+def _split_into_chunks(data: Content, size: int) -> list[tuple[Content, int]]:
     """Returns the pieces, each with its checksum."""
-    return [(piece := data[at : at + size], crc32c(piece)) for at in range(0, len(data), size)]
+    return [(piece := data[position : position + size], crc32c(piece)) for position in range(0, len(data), size)]
 
 
-def _examine(done: asyncio.Future[Any]) -> None:
+def _retrieve_error(done: asyncio.Future[Any]) -> None:
     """Marks the error as seen, because all readers may have stopped waiting."""
     if not done.cancelled():
         problem = done.exception()

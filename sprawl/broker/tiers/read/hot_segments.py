@@ -27,10 +27,10 @@ HOT: Final = 1.5
 """A segment of this heat is fetched."""
 COOL: Final = 0.5
 """A segment below this heat is released."""
-_HOTTER: Final = 2.0
+_DISPLACEMENT_RATIO: Final = 2.0
 """Minimum heat ratio at which one segment displaces another."""
 _HALF_LIFE: Final = 600.0
-_WATCHED: Final = 4096
+_MAX_TRACKED_SEGMENTS: Final = 4096
 
 
 @dataclass(slots=True)
@@ -54,7 +54,7 @@ class HotSegments:
         """Limits the total size of the locally stored segments to `budget` bytes."""
         self._budget = budget
         self._heats: OrderedDict[str, _Heat] = OrderedDict()
-        """Segments that were read lately, the latest last."""
+        """The heat of recently read segments, in LRU order."""
         self._placed: dict[str, int] = {}
 
     @property
@@ -65,22 +65,22 @@ class HotSegments:
     def placed_bytes(self) -> int:
         return sum(self._placed.values())
 
-    def read(self, segment: str, size: int, taken: int, now: float) -> None:
-        """Records a read of `taken` bytes from a segment of `size` bytes."""
+    def read(self, segment: str, size: int, read_bytes: int, now: float) -> None:
+        """Records a read of `read_bytes` bytes from a segment of `size` bytes."""
         heat = self._heats.get(segment)
         if heat is None:
             heat = self._heats[segment] = _Heat(size, 0.0, now)
-        heat.value = self._now(heat, now) + min(taken / max(size, 1), 1.0)
+        heat.value = self._decayed(heat, now) + min(read_bytes / max(size, 1), 1.0)
         heat.at = now
         self._heats.move_to_end(segment)
-        while len(self._heats) > _WATCHED:
+        while len(self._heats) > _MAX_TRACKED_SEGMENTS:
             self._heats.popitem(last=False)
 
     def heat(self, segment: str, now: float) -> float:
         heat = self._heats.get(segment)
-        return 0.0 if heat is None else self._now(heat, now)
+        return 0.0 if heat is None else self._decayed(heat, now)
 
-    def gone(self, segment: str) -> None:
+    def remove(self, segment: str) -> None:
         """Drops a segment that could not be fetched, or has left the tier."""
         self._heats.pop(segment, None)
         self._placed.pop(segment, None)
@@ -92,7 +92,7 @@ class HotSegments:
             del self._placed[segment]
         hot = sorted(
             (
-                (self._now(heat, now), segment)
+                (self._decayed(heat, now), segment)
                 for segment, heat in self._heats.items()
                 if segment not in self._placed and heat.size <= self._budget
             ),
@@ -102,41 +102,41 @@ class HotSegments:
         for value, segment in hot:
             if value < HOT:
                 break
-            displaced = self._room_for(self._heats[segment].size, value, now)
+            displaced = self._evictions_for(self._heats[segment].size, value, now)
             if displaced is None:
                 continue
-            for each in displaced:
-                del self._placed[each]
-                if each in fetch:
-                    fetch.remove(each)
+            for victim in displaced:
+                del self._placed[victim]
+                if victim in fetch:
+                    fetch.remove(victim)
                 else:
-                    release.append(each)
+                    release.append(victim)
             self._placed[segment] = self._heats[segment].size
             fetch.append(segment)
         return HotSegmentChanges(tuple(fetch), tuple(release))
 
-    def _room_for(self, size: int, value: float, now: float) -> list[str] | None:
-        """Returns the segments that must go to make room; None if one of them is too hot."""
-        over = self.placed_bytes + size - self._budget
-        going: list[str] = []
-        for other in sorted(self._placed, key=lambda each: self.heat(each, now)):
-            if over <= 0:
+    def _evictions_for(self, size: int, value: float, now: float) -> list[str] | None:
+        """Returns the segments to evict for `size` more bytes, or None if one of them is too hot."""
+        excess_bytes = self.placed_bytes + size - self._budget
+        evicted: list[str] = []
+        for other in sorted(self._placed, key=lambda segment: self.heat(segment, now)):
+            if excess_bytes <= 0:
                 break
-            if self.heat(other, now) * _HOTTER > value:
+            if self.heat(other, now) * _DISPLACEMENT_RATIO > value:
                 return None
-            going.append(other)
-            over -= self._placed[other]
-        return going
+            evicted.append(other)
+            excess_bytes -= self._placed[other]
+        return evicted
 
-    def _now(self, heat: _Heat, now: float) -> float:
+    def _decayed(self, heat: _Heat, now: float) -> float:
         return float(heat.value * 0.5 ** (max(now - heat.at, 0.0) / _HALF_LIFE))
 
 
 log = logging.getLogger("sprawl.tiers.hot_segments")
 
-_EVERY: Final = 5.0
-_BUSY_PAUSE: Final = 0.5
-_KNOWN: Final = 4096
+_UPDATE_SECONDS: Final = 5.0
+_BUSY_BACKOFF: Final = 0.5
+_MAX_LOCATIONS: Final = 4096
 
 
 class HotSegmentCache:
@@ -156,17 +156,17 @@ class HotSegmentCache:
         self._cache = cache
         self._now = now
         self._counters = counters
-        self._where: OrderedDict[str, tuple[TopicIdPartition, TierSegment]] = OrderedDict()
+        self._locations: OrderedDict[str, tuple[TopicIdPartition, TierSegment]] = OrderedDict()
         self._something_read = asyncio.Event()
         fetching.on_read(self.read)
 
-    def read(self, key: TopicIdPartition, segment: TierSegment, taken: int) -> None:
-        self._hot_segments.read(segment.id, segment.size, taken, self._now())
-        self._where[segment.id] = (key, segment)
-        self._where.move_to_end(segment.id)
+    def read(self, key: TopicIdPartition, segment: TierSegment, read_bytes: int) -> None:
+        self._hot_segments.read(segment.id, segment.size, read_bytes, self._now())
+        self._locations[segment.id] = (key, segment)
+        self._locations.move_to_end(segment.id)
         self._something_read.set()
-        while len(self._where) > _KNOWN:
-            self._where.popitem(last=False)
+        while len(self._locations) > _MAX_LOCATIONS:
+            self._locations.popitem(last=False)
 
     async def run(self) -> None:
         """Updates the pinned segments until the broker stops.
@@ -177,30 +177,30 @@ class HotSegmentCache:
             if not self._hot_segments.placed:
                 self._something_read.clear()
                 await self._something_read.wait()
-            await sleep(_EVERY)
-            await self.once()
+            await sleep(_UPDATE_SECONDS)
+            await self.update()
 
-    async def once(self) -> None:
-        decided = self._hot_segments.decide(self._now())
-        for segment_id in decided.release:
+    async def update(self) -> None:
+        changes = self._hot_segments.decide(self._now())
+        for segment_id in changes.release:
             self._cache.unpin(segment_id)
             self._counters.released_segments += 1
-        for segment_id in decided.fetch:
-            found = self._where.get(segment_id)
+        for segment_id in changes.fetch:
+            location = self._locations.get(segment_id)
             try:
-                if found is None:
+                if location is None:
                     raise BadSegment(f"segment {segment_id} has been deleted")
                 self._cache.pin(segment_id)
-                await self._bring(*found)
+                await self._download(*location)
                 self._counters.placed_segments += 1
             except (StoreError, BadSegment) as problem:
                 log.info("cannot cache the frequently read segment %s: %s", segment_id, problem)
-                self._hot_segments.gone(segment_id)
+                self._hot_segments.remove(segment_id)
                 self._cache.unpin(segment_id)
 
-    async def _bring(self, key: TopicIdPartition, segment: TierSegment) -> None:
+    async def _download(self, key: TopicIdPartition, segment: TierSegment) -> None:
         manifest = await self._fetching.manifest(key, segment)
         for number in range(len(manifest.chunks)):
             while self._fetching.busy:
-                await sleep(_BUSY_PAUSE)
-            await self._fetching.bring(key, manifest, number)
+                await sleep(_BUSY_BACKOFF)
+            await self._fetching.download_to_cache(key, manifest, number)

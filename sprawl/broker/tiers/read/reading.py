@@ -24,8 +24,8 @@ from sprawl.broker.partitions.unified_log import ResumePoint
 from sprawl.broker.tiers.catalog.catalog import Catalog, Entry
 from sprawl.broker.tiers.catalog.catalogs import Catalogs
 from sprawl.broker.tiers.catalog.manifest import BadSegment, Manifest
-from sprawl.broker.tiers.catalog.pages import holding
-from sprawl.broker.tiers.read.chunked import Chunks, Missing, beginning_in, read_chunks
+from sprawl.broker.tiers.catalog.pages import segment_at
+from sprawl.broker.tiers.read.chunked import ChunkNotLoaded, Chunks, batches_starting_in, read_chunks
 from sprawl.broker.tiers.read.fetching import TierFetching
 from sprawl.cluster.metadata.image import TopicIdPartition
 from sprawl.storage.files.large_batches import TimestampMatch, first_record
@@ -38,9 +38,9 @@ from sprawl_protocol.records import BatchHeader, newest_timestamp
 log = logging.getLogger("sprawl.tiers.reading")
 R = TypeVar("R")
 
-_READERS: Final = 1024
+_MAX_READ_POSITIONS: Final = 1024
 """Number of read end positions that are tracked."""
-_AHEAD: Final = 4
+_PREFETCH_CHUNKS: Final = 4
 """Chunks per request for a sequential consumer."""
 
 
@@ -52,20 +52,20 @@ class ReadTimeouts:
     search: float = 30.0
 
 
-class Readers:
-    """Remembers where reads ended. A read that begins at such a place continues the former one."""
+class SequentialReads:
+    """Detects sequential consumers, by tracking the offsets at which recent reads ended."""
 
     def __init__(self) -> None:
-        self._places: OrderedDict[tuple[TopicIdPartition, int], None] = OrderedDict()
+        self._positions: OrderedDict[tuple[TopicIdPartition, int], None] = OrderedDict()
 
-    def at(self, key: TopicIdPartition, offset: int) -> bool:
-        return (key, offset) in self._places
+    def continues(self, key: TopicIdPartition, offset: int) -> bool:
+        return (key, offset) in self._positions
 
-    def went_on(self, key: TopicIdPartition, offset: int, to: int) -> None:
-        self._places.pop((key, offset), None)
-        self._places[(key, to)] = None
-        if len(self._places) > _READERS:
-            self._places.popitem(last=False)
+    def advance(self, key: TopicIdPartition, offset: int, next_offset: int) -> None:
+        self._positions.pop((key, offset), None)
+        self._positions[(key, next_offset)] = None
+        if len(self._positions) > _MAX_READ_POSITIONS:
+            self._positions.popitem(last=False)
 
 
 class TieredRecords:
@@ -76,7 +76,7 @@ class TieredRecords:
         key: TopicIdPartition,
         catalogs: Catalogs,
         fetching: TierFetching,
-        readers: Readers,
+        readers: SequentialReads,
         timeouts: Callable[[], ReadTimeouts],
         is_in_bucket: Callable[[Catalog], bool],
     ) -> None:
@@ -108,16 +108,16 @@ class TieredRecords:
             return None
         try:
             chunks = partial(self._fetching.chunk_now, manifest)
-            found = read_chunks(manifest, offset, max_bytes, min(until, entry.end_offset), chunks)
-        except (Missing, BadSegment):
+            log_read = read_chunks(manifest, offset, max_bytes, min(until, entry.end_offset), chunks)
+        except (ChunkNotLoaded, BadSegment):
             return None
-        return self._given(entry, manifest, found, offset, max_bytes, minimum_one)
+        return self._complete_read(entry, manifest, log_read, offset, max_bytes, minimum_one)
 
     async def read(self, offset: int, max_bytes: int, until: int, minimum_one: bool) -> LogRead:
         entry = self._entry_at(offset, until)
         try:
             async with asyncio.timeout(self._timeouts().read):
-                return await self._told(self._read(entry, offset, max_bytes, until, minimum_one))
+                return await self._with_api_errors(self._read(entry, offset, max_bytes, until, minimum_one))
         except TimeoutError:
             return LogRead([], 0, offset)  # the requests to the store go on
 
@@ -125,34 +125,34 @@ class TieredRecords:
         entry = await self._segment(entry, offset)
         manifest = await self._fetching.manifest(self._key, entry.segment)
         until = min(until, entry.end_offset)
-        reads_on = self._readers.at(self._key, offset)
-        ahead = _AHEAD - 1 if reads_on else min(max_bytes // manifest.chunk_bytes, _AHEAD - 1)
-        found = await self._having(
+        is_sequential = self._readers.continues(self._key, offset)
+        ahead = _PREFETCH_CHUNKS - 1 if is_sequential else min(max_bytes // manifest.chunk_bytes, _PREFETCH_CHUNKS - 1)
+        log_read = await self._with_chunks(
             manifest, lambda chunks: read_chunks(manifest, offset, max_bytes, until, chunks), ahead
         )
-        return self._given(entry, manifest, found, offset, max_bytes, minimum_one)
+        return self._complete_read(entry, manifest, log_read, offset, max_bytes, minimum_one)
 
-    def _given(
-        self, entry: Entry, manifest: Manifest, found: LogRead, offset: int, max_bytes: int, minimum_one: bool
+    def _complete_read(
+        self, entry: Entry, manifest: Manifest, log_read: LogRead, offset: int, max_bytes: int, minimum_one: bool
     ) -> LogRead:
-        """Returns what the reader gets, and fetches the next chunks in advance."""
-        if not found.size:
+        """Applies the size limit, adds the aborted transactions, and prefetches for a sequential consumer."""
+        if not log_read.size:
             # The offset lies in a gap at the segment's end; the next records are in the next segment.
             return LogRead([], 0, max(offset, entry.end_offset))
-        if found.size > max_bytes and not minimum_one:
+        if log_read.size > max_bytes and not minimum_one:
             return LogRead([], 0, offset)
-        self._fetching.record_read(self._key, entry.segment, found.size)
-        if self._readers.at(self._key, offset):
-            self._fetch_ahead(manifest, found.next_offset)
-        self._readers.went_on(self._key, offset, found.next_offset)
-        found.aborted = manifest.aborted_within(offset, found.next_offset)
-        return found
+        self._fetching.record_read(self._key, entry.segment, log_read.size)
+        if self._readers.continues(self._key, offset):
+            self._fetch_ahead(manifest, log_read.next_offset)
+        self._readers.advance(self._key, offset, log_read.next_offset)
+        log_read.aborted = manifest.aborted_within(offset, log_read.next_offset)
+        return log_read
 
     def _entry_at(self, offset: int, until: int) -> Entry:
         """Returns the entry that contains the offset. Raises `ApiError` within a gap, so that no reader skips it."""
         entry = self._catalogs[self._key].at_or_after(offset)
         if entry is None or entry.segment.base_offset > offset or entry.segment.base_offset >= until:
-            raise self._missing(offset)
+            raise self._missing_offset_error(offset)
         return entry
 
     def _segment_now(self, entry: Entry | None, offset: int) -> Entry | None:
@@ -160,7 +160,7 @@ class TieredRecords:
         if entry is None or not entry.segment.paged:
             return entry
         segments = self._fetching.page_now(self._key, entry.segment)
-        return None if segments is None else entry.member(holding(segments, offset) or segments[0])
+        return None if segments is None else entry.member(segment_at(segments, offset) or segments[0])
 
     async def _segment(self, entry: Entry, offset: int) -> Entry:
         """Resolves a page entry to its segment for `offset`, and returns other entries unchanged.
@@ -170,7 +170,7 @@ class TieredRecords:
         if not entry.segment.paged:
             return entry
         segments = await self._fetching.page(self._key, entry.segment)
-        return entry.member(holding(segments, offset) or segments[0])
+        return entry.member(segment_at(segments, offset) or segments[0])
 
     async def _members(self, entry: Entry) -> list[Entry]:
         """Returns the entries in a page, or the entry itself if it is not a page. Raises `StoreError`."""
@@ -179,9 +179,7 @@ class TieredRecords:
         return list(map(entry.member, await self._fetching.page(self._key, entry.segment)))
 
     async def chain_around(self, offsets: Iterable[int] | None) -> list[Entry]:
-        """Returns the chain, with segments in place of the pages that have these offsets. None: of all pages.
-
-        Raises `ApiError`."""
+        """Returns the chain with the pages at these offsets expanded, or all pages for None. Raises `ApiError`."""
         catalog = self._catalogs[self._key]
         chain = catalog.chain
         if offsets is None:
@@ -192,7 +190,7 @@ class TieredRecords:
             members[page.segment.id] = await self._members(page)
 
         if pages := list(filter(None, map(catalog.page_at, offsets))):
-            await self._told(for_each_concurrently(pages, read, _AHEAD))
+            await self._with_api_errors(for_each_concurrently(pages, read, _PREFETCH_CHUNKS))
         return [member for entry in chain for member in members.get(entry.segment.id, (entry,))]
 
     async def spill_to_disk(self, read: LogRead) -> FilePart | None:
@@ -204,44 +202,50 @@ class TieredRecords:
             return
         manifest = self._fetching.manifest_now(self._key, entry.segment)
         if manifest is not None:
-            number, count = manifest.chunk_of(offset), 1 + min(max_bytes // manifest.chunk_bytes, _AHEAD - 1)
+            number, count = manifest.chunk_of(offset), 1 + min(max_bytes // manifest.chunk_bytes, _PREFETCH_CHUNKS - 1)
             if not self._fetching.has(entry.segment, number):
-                self._fetching.ahead(self._key, manifest, number, count)
+                self._fetching.prefetch(self._key, manifest, number, count)
 
     def _fetch_ahead(self, manifest: Manifest, offset: int) -> None:
         """Prefetches the chunks after the last read."""
-        here = manifest.chunk_of(offset)
+        current = manifest.chunk_of(offset)
         last = len(manifest.chunks) - 1
         nearest = next(
-            (n for n in range(here + 1, min(here + _AHEAD, last + 1)) if not self._fetching.has(manifest.segment, n)),
+            (
+                n
+                for n in range(current + 1, min(current + _PREFETCH_CHUNKS, last + 1))
+                if not self._fetching.has(manifest.segment, n)
+            ),
             None,
         )
-        if nearest is not None and nearest - here <= _AHEAD // 2:
-            self._fetching.ahead(self._key, manifest, nearest, _AHEAD)
-        elif last - here < _AHEAD:
+        if nearest is not None and nearest - current <= _PREFETCH_CHUNKS // 2:
+            self._fetching.prefetch(self._key, manifest, nearest, _PREFETCH_CHUNKS)
+        elif last - current < _PREFETCH_CHUNKS:
             end = manifest.segment.end_offset
             following = self._segment_now(self._catalogs[self._key].at_or_after(end), end)
-            coming = None if following is None else self._fetching.manifest_now(self._key, following.segment)
-            if coming is not None and not self._fetching.has(coming.segment, 0):
-                self._fetching.ahead(self._key, coming, 0, _AHEAD)
+            next_manifest = None if following is None else self._fetching.manifest_now(self._key, following.segment)
+            if next_manifest is not None and not self._fetching.has(next_manifest.segment, 0):
+                self._fetching.prefetch(self._key, next_manifest, 0, _PREFETCH_CHUNKS)
 
-    async def _having(self, manifest: Manifest, poll: Callable[[Chunks], R], ahead: int = 0) -> R:
-        """Fetches chunks until `poll` has all that it needs, and returns its result. Raises `StoreError`,
+    async def _with_chunks(self, manifest: Manifest, read: Callable[[Chunks], R], ahead: int = 0) -> R:
+        """Fetches chunks until `read` has all that it needs, and returns its result. Raises `StoreError`,
         `BadSegment`."""
-        held: dict[int, Content] = {}
+        loaded: dict[int, Content] = {}
         while True:
             try:
-                return poll(held.get)
-            except Missing as missing:
+                return read(loaded.get)
+            except ChunkNotLoaded as missing:
                 number = missing.number
-            held[number] = await self._fetching.chunk(self._key, manifest, number, ahead)
+            loaded[number] = await self._fetching.chunk(self._key, manifest, number, ahead)
 
     # -- by time --------------------------------------------------------------------------------------------
 
     async def first_at_or_after(self, timestamp: int, from_offset: int) -> TimestampMatch | None:
         try:
             async with asyncio.timeout(self._timeouts().search):
-                return await self._told(self._search(self._catalogs[self._key].chain, timestamp, from_offset))
+                return await self._with_api_errors(
+                    self._search(self._catalogs[self._key].chain, timestamp, from_offset)
+                )
         except TimeoutError:
             raise ApiError(ErrorCode.REQUEST_TIMED_OUT, "the cloud tier did not respond in time: retry") from None
 
@@ -255,32 +259,32 @@ class TieredRecords:
             if entry.segment.max_timestamp < timestamp or entry.end_offset <= from_offset:
                 continue
             if entry.segment.paged:
-                found = await self._search(await self._members(entry), timestamp, from_offset)
+                match = await self._search(await self._members(entry), timestamp, from_offset)
             else:
                 manifest = await self._fetching.manifest(self._key, entry.segment)
                 number = manifest.chunk_with_time(timestamp, manifest.chunk_of(from_offset))
-                found = (
+                match = (
                     None if number is None else await self._search_in(entry, manifest, number, timestamp, from_offset)
                 )
-            if found is not None:
-                return found
+            if match is not None:
+                return match
         return None
 
     async def _search_in(
         self, entry: Entry, manifest: Manifest, number: int, timestamp: int, from_offset: int
     ) -> TimestampMatch | None:
         """Searches from chunk `number` on."""
-        for each in range(number, len(manifest.chunks)):
-            for batches in await self._having(manifest, partial(beginning_in, manifest, each)):
-                late = partial(_batches_from, batches, timestamp, from_offset)
-                for position, header in await self._fetching.in_thread(late):
+        for chunk_number in range(number, len(manifest.chunks)):
+            for batches in await self._with_chunks(manifest, partial(batches_starting_in, manifest, chunk_number)):
+                find_batches = partial(_batches_from, batches, timestamp, from_offset)
+                for position, header in await self._fetching.in_thread(find_batches):
                     if header.base_offset >= entry.end_offset:
                         return None
-                    found = await first_record(
+                    match = await first_record(
                         batches[position:], header, timestamp, from_offset, self._fetching.in_thread
                     )
-                    if found is not None:
-                        return found
+                    if match is not None:
+                        return match
         return None
 
     # -- for replicas ---------------------------------------------------------------------------------------
@@ -300,24 +304,24 @@ class TieredRecords:
 
     async def beginning(self) -> ResumePoint:
         """Returns the end of the tiered records. The tier must not be empty. Raises `StoreError`, `ValueError`."""
-        while (found := self.resume_point_now()) is None:
+        while (resume_point := self.resume_point_now()) is None:
             try:
                 last = await self._segment(self._catalogs[self._key].chain[-1], self.end_offset - 1)
                 await self._fetching.manifest(self._key, last.segment)
             except BadSegment as problem:
                 raise ValueError(f"the last segment in the tier: {problem}") from problem
-        return found
+        return resume_point
 
-    async def _told(self, work: Awaitable[R]) -> R:
-        """Turns errors into those that clients get."""
+    async def _with_api_errors(self, work: Awaitable[R]) -> R:
+        """Awaits `work`, and converts store errors and corruption to KAFKA_STORAGE_ERROR."""
         try:
             return await work
         except (StoreError, BadSegment) as problem:
             log.error("%s-%d: read from the tier failed: %s", *self._key, problem)
             raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"the cloud tier: {problem}") from problem
 
-    def _missing(self, offset: int) -> ApiError:
-        """Returns an error after which clients retry: the log's start may move, or this node may lack newer records."""
+    def _missing_offset_error(self, offset: int) -> ApiError:
+        """Returns a retriable error, because the log start may be about to move, or the catalog may be lagging."""
         topic, partition = self._key
         return ApiError(
             ErrorCode.KAFKA_STORAGE_ERROR,

@@ -19,24 +19,24 @@ from itertools import count
 
 from sprawl.broker.tiers.catalog.catalog import Entry
 from sprawl.broker.tiers.catalog.catalogs import Catalogs
-from sprawl.broker.tiers.catalog.pages import holding
+from sprawl.broker.tiers.catalog.pages import segment_at
 from sprawl.broker.tiers.catalog.segments import epochs_of
 from sprawl.cluster.metadata.image import TopicIdPartition
 
 
 @dataclass(slots=True)
-class DueCopy:
+class PendingCopy:
     """A segment that is to be copied."""
 
     key: TopicIdPartition
     entry: Entry
     failures: int = 0
     not_before: float = 0.0
-    under_way: bool = False
+    in_flight: bool = False
 
 
 @dataclass(frozen=True, slots=True)
-class Behind:
+class RegionLag:
     """Segments that the first region has and the second one lacks."""
 
     segments: int
@@ -45,51 +45,57 @@ class Behind:
     """Since the oldest missing segment was uploaded to the first bucket."""
 
 
-_Records = tuple[int, int, tuple[tuple[int, int], ...]]
-"""Offsets and leader epochs. Segments that agree in them have the same records."""
+_ContentKey = tuple[int, int, tuple[tuple[int, int], ...]]
+"""A segment's offsets and leader epochs. Segments with equal keys have the same records."""
 
 
-def _records(entry: Entry) -> _Records:
+def _content_key(entry: Entry) -> _ContentKey:
     return entry.segment.base_offset, entry.end_offset, entry.segment.epochs
 
 
-def _formerly(spoken_of: Mapping[_Records, Entry], entry: Entry) -> list[Entry]:
-    """Returns the segments that had the same records, one or several; nothing if one of them is not known."""
-    same = spoken_of.get(_records(entry))
+def _replaced_copies(referenced_by_content: Mapping[_ContentKey, Entry], entry: Entry) -> list[Entry]:
+    """Returns the previously referenced segments that together have the entry's records, or an empty list."""
+    same = referenced_by_content.get(_content_key(entry))
     if same is not None:
         return [same]
-    start, end, epochs = _records(entry)
+    start, end, epochs = _content_key(entry)
     within = [
-        former for former in spoken_of.values() if start <= former.segment.base_offset and former.end_offset <= end
+        former
+        for former in referenced_by_content.values()
+        if start <= former.segment.base_offset and former.end_offset <= end
     ]
     within.sort(key=lambda former: former.segment.base_offset)
     bounds = [start, *(former.end_offset for former in within)]
-    follow = all(former.segment.base_offset == at for former, at in zip(within, bounds, strict=False))
-    return within if follow and bounds[-1] == end and epochs_of(former.segment for former in within) == epochs else []
+    are_contiguous = all(former.segment.base_offset == offset for former, offset in zip(within, bounds, strict=False))
+    return (
+        within
+        if are_contiguous and bounds[-1] == end and epochs_of(former.segment for former in within) == epochs
+        else []
+    )
 
 
-def _was_paged_otherwise(named: Sequence[Entry], entry: Entry) -> bool:
+def _has_paging_changed(referenced: Sequence[Entry], entry: Entry) -> bool:
     """Returns True if the backup has the entry's first offset, and a page was written or opened there since."""
-    former = holding([backed.segment for backed in named], entry.segment.base_offset)
+    former = segment_at([backed.segment for backed in referenced], entry.segment.base_offset)
     return former is not None and bool(former.paged or entry.segment.paged)
 
 
 @dataclass(slots=True)
 class _Partition:
-    there: set[str] = field(default_factory=set)
+    present_ids: set[str] = field(default_factory=set)
     known: bool = False
     """True once the bucket has been listed."""
     version: int = 0
     stale: bool = True
     """The catalog has changed since `due` was made."""
-    due: dict[str, DueCopy] = field(default_factory=dict)
-    """In the order of their offsets."""
+    due: dict[str, PendingCopy] = field(default_factory=dict)
+    """The pending copies by segment ID, in offset order."""
     due_bytes: int = 0
     due_segments: int = 0
-    spoken_of: dict[_Records, Entry] = field(default_factory=dict)
+    referenced_by_content: dict[_ContentKey, Entry] = field(default_factory=dict)
     """The last result of `in_bucket`."""
-    named: list[Entry] = field(default_factory=list)
-    """The same, or nothing after a loss."""
+    referenced: list[Entry] = field(default_factory=list)
+    """The last result of `in_bucket` as a list, which is emptied when a segment is lost."""
 
 
 class Mirror:
@@ -97,9 +103,9 @@ class Mirror:
         self._catalogs = catalogs
         self._partitions: dict[TopicIdPartition, _Partition] = {}
         self._changes = count(1)
-        catalogs.when_changed(self._record_change)
+        catalogs.subscribe(self._record_change)
 
-    def answer_for(self, keys: Iterable[TopicIdPartition]) -> None:
+    def set_owned(self, keys: Iterable[TopicIdPartition]) -> None:
         """Replaces the set of partitions that this broker owns."""
         before = self._partitions
         self._partitions = {key: before.get(key) or _Partition() for key in keys}
@@ -115,34 +121,36 @@ class Mirror:
         partition = self._partitions.get(key)
         return partition is not None and partition.known
 
-    def found(self, key: TopicIdPartition, there: Iterable[str]) -> None:
+    def record_listing(self, key: TopicIdPartition, present_ids: Iterable[str]) -> None:
         """Records the complete set of a partition's segments in the second bucket."""
         if key in self._partitions:
-            self._partitions[key] = _Partition(set(there), known=True, version=next(self._changes))
+            self._partitions[key] = _Partition(set(present_ids), known=True, version=next(self._changes))
 
-    def next_due(self, now: float) -> DueCopy | None:
+    def next_due(self, now: float) -> PendingCopy | None:
         """Returns the oldest segment that is not being copied yet."""
-        ready = (self._first(key, now) for key, partition in self._partitions.items() if partition.known)
+        ready = (self._first_ready(key, now) for key, partition in self._partitions.items() if partition.known)
         return min((due for due in ready if due is not None), key=lambda due: due.entry.since_ms, default=None)
 
-    def copied(self, due: DueCopy) -> None:
+    def record_copy(self, due: PendingCopy) -> None:
         """Records that a segment has reached the second bucket."""
         partition = self._partitions.get(due.key)
         if partition is not None and partition.due.pop(due.entry.segment.id, None) is not None:
-            partition.there.add(due.entry.segment.id)
+            partition.present_ids.add(due.entry.segment.id)
             partition.due_bytes -= due.entry.segment.size
             partition.due_segments -= due.entry.segment.count
             partition.version = next(self._changes)
 
-    def lost(self, key: TopicIdPartition, segment_ids: Iterable[str]) -> None:
+    def record_loss(self, key: TopicIdPartition, segment_ids: Iterable[str]) -> None:
         """Records that these segments have disappeared from the second bucket."""
         partition = self._partitions.get(key)
         if partition is not None:
-            gone = set(segment_ids)
-            partition.there -= gone
-            partition.named = []
-            partition.spoken_of = {
-                of: entry for of, entry in partition.spoken_of.items() if entry.segment.id not in gone
+            lost_ids = set(segment_ids)
+            partition.present_ids -= lost_ids
+            partition.referenced = []
+            partition.referenced_by_content = {
+                content: entry
+                for content, entry in partition.referenced_by_content.items()
+                if entry.segment.id not in lost_ids
             }
             self._record_change(key)
 
@@ -151,48 +159,48 @@ class Mirror:
         return 0 if partition is None else partition.version
 
     def in_bucket(self, key: TopicIdPartition) -> list[Entry]:
-        """Returns the segments that the backup there may name."""
+        """Returns the segments that the second region's backup may reference."""
         partition = self._partitions.get(key)
         if partition is None:
             return []
-        named: list[Entry] = []
+        referenced: list[Entry] = []
         has_removed_records = False
         for entry in self._catalogs[key].chain:
-            is_usable = entry.segment.id in partition.there and not has_removed_records
-            there = [entry] if is_usable else _formerly(partition.spoken_of, entry)
-            if not there:
-                if _was_paged_otherwise(partition.named, entry):
-                    return partition.named
+            is_usable = entry.segment.id in partition.present_ids and not has_removed_records
+            copies = [entry] if is_usable else _replaced_copies(partition.referenced_by_content, entry)
+            if not copies:
+                if _has_paging_changed(partition.referenced, entry):
+                    return partition.referenced
                 break
-            named += there
-            has_removed_records |= sum(backed.segment.size for backed in there) != entry.segment.size
-        partition.spoken_of = {_records(entry): entry for entry in named}
-        partition.named = named
-        return named
+            referenced += copies
+            has_removed_records |= sum(backed.segment.size for backed in copies) != entry.segment.size
+        partition.referenced_by_content = {_content_key(entry): entry for entry in referenced}
+        partition.referenced = referenced
+        return referenced
 
-    def behind(self, now_ms: int) -> Behind:
+    def lag(self, now_ms: int) -> RegionLag:
         """Returns the total replication lag of the partitions that this broker owns."""
-        partitions = [self._fresh(key) for key in self._partitions]
+        partitions = [self._refreshed(key) for key in self._partitions]
         waiting = [partition for partition in partitions if partition.due]
         oldest = min((next(iter(partition.due.values())).entry.since_ms for partition in waiting), default=now_ms)
-        return Behind(
+        return RegionLag(
             sum(partition.due_segments for partition in waiting),
             sum(partition.due_bytes for partition in waiting),
             max(now_ms - oldest, 0) / 1000,
         )
 
-    def _first(self, key: TopicIdPartition, now: float) -> DueCopy | None:
-        due = self._fresh(key).due.values()
-        return next((copy for copy in due if not copy.under_way and copy.not_before <= now), None)
+    def _first_ready(self, key: TopicIdPartition, now: float) -> PendingCopy | None:
+        due = self._refreshed(key).due.values()
+        return next((copy for copy in due if not copy.in_flight and copy.not_before <= now), None)
 
-    def _fresh(self, key: TopicIdPartition) -> _Partition:
+    def _refreshed(self, key: TopicIdPartition) -> _Partition:
         partition = self._partitions[key]
         if partition.stale:
             chain = self._catalogs[key].chain
-            partition.there &= {entry.segment.id for entry in chain}
-            missing = [entry for entry in chain if entry.segment.id not in partition.there]
+            partition.present_ids &= {entry.segment.id for entry in chain}
+            missing = [entry for entry in chain if entry.segment.id not in partition.present_ids]
             partition.due = {
-                entry.segment.id: partition.due.get(entry.segment.id) or DueCopy(key, entry) for entry in missing
+                entry.segment.id: partition.due.get(entry.segment.id) or PendingCopy(key, entry) for entry in missing
             }
             partition.due_bytes = sum(entry.segment.size for entry in missing)
             partition.due_segments = sum(entry.segment.count for entry in missing)

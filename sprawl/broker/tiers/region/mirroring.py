@@ -31,16 +31,16 @@ from sprawl.broker.tiers.catalog.segments import (
     pages_prefix,
     partition_prefix,
 )
-from sprawl.broker.tiers.region.mirror import DueCopy, Mirror
+from sprawl.broker.tiers.region.mirror import Mirror, PendingCopy
 from sprawl.cluster.metadata.image import TopicIdPartition
 from sprawl.storage.cleanup.walking import IoThrottler
 
 log = logging.getLogger("sprawl.tiers.mirroring")
 
-_AT_ONCE: Final = 2
-_IDLE: Final = 1.0
-_MIN_PAUSE: Final = 0.5
-_MAX_PAUSE: Final = 60.0
+_COPY_WORKERS: Final = 2
+_IDLE_SECONDS: Final = 1.0
+_MIN_BACKOFF: Final = 0.5
+_MAX_BACKOFF: Final = 60.0
 
 
 class Mirroring:
@@ -51,49 +51,53 @@ class Mirroring:
         self._bucket = bucket
         self._mirror = mirror
         self._runtime = bucket.runtime
-        self._pace = IoThrottler(lambda: bytes_per_second)
-        self._turn = asyncio.Lock()
+        self._throttler = IoThrottler(lambda: bytes_per_second)
+        self._throttle_lock = asyncio.Lock()
 
     async def run(self) -> None:
         """Finds and copies missing segments, until the broker stops."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._scan())
-            for _ in range(_AT_ONCE):
-                tasks.create_task(self._work())
+            for _ in range(_COPY_WORKERS):
+                tasks.create_task(self._copy_pending())
 
-    async def check(self, resting_pages: Callable[[TopicIdPartition], Sequence[TierSegment]]) -> None:
-        """Looks for segments that are missing in the second bucket, and has them copied again. Leaves out the segments
-        of resting pages. Raises `StoreError`."""
+    async def check(self, skipped_pages: Callable[[TopicIdPartition], Sequence[TierSegment]]) -> None:
+        """Finds segments that have disappeared from the second bucket, and schedules new copies. Raises `StoreError`.
+
+        The segments of `skipped_pages` are not checked.
+        """
         for key in self._mirror.keys():  # noqa: SIM118 - not a mapping
-            segments = [each.segment for each in self._mirror.in_bucket(key)]
+            segments = [entry.segment for entry in self._mirror.in_bucket(key)]
             listed = await self._listed(key)
-            resting = {page.id for page in resting_pages(key)}
+            skipped = {page.id for page in skipped_pages(key)}
             suspected = [
                 segment
                 for segment in segments
-                if segment.id not in listed or (segment.paged and segment.id not in resting)
+                if segment.id not in listed or (segment.paged and segment.id not in skipped)
             ]
-            lost = [each.id for each in suspected if not await self._are_there(key, each)]
+            lost = [segment.id for segment in suspected if not await self._has_objects_of(key, segment)]
             if lost:
                 log.warning(
                     "%d segments of %s-%d are missing in %s; copying them again", len(lost), *key, self._second.url
                 )
-                self._mirror.lost(key, lost)
+                self._mirror.record_loss(key, lost)
 
-    # -- what is there --------------------------------------------------------------------------------------
+    # -- listing ------ --------------------------------------------------------------------------------------
 
     async def _scan(self) -> None:
         failures = 0
         while True:
             try:
                 for key in self._mirror.unknown():
-                    self._mirror.found(key, await self._listed(key))
+                    self._mirror.record_listing(key, await self._listed(key))
                 failures = 0
             except StoreError as problem:
                 failures += 1
                 self._bucket.counters.copy_errors += 1
                 log.warning("second region: cannot list the bucket, retrying: %s", problem)
-            await sleep(backoff_delay(failures, _MIN_PAUSE, _MAX_PAUSE, self._runtime.rng) if failures else _IDLE)
+            await sleep(
+                backoff_delay(failures, _MIN_BACKOFF, _MAX_BACKOFF, self._runtime.rng) if failures else _IDLE_SECONDS
+            )
 
     async def _listed(self, key: TopicIdPartition) -> set[str]:
         """Returns the segments and pages whose objects are in the second bucket's list.
@@ -103,32 +107,32 @@ class Mirroring:
         """
         catalog = self._bucket.catalogs[key]
         chain, pages = catalog.chain, catalog.pages
-        objects = {each.key: each async for each in list_all(self._second, pages_prefix(*key))} if pages else {}
+        objects = {stored.key: stored async for stored in list_all(self._second, pages_prefix(*key))} if pages else {}
         async for outside in list_outside(self._second, lambda _: pages, partition_prefix(*key)):
             objects |= {listed.key: listed for listed in outside}
-        found: set[str] = set()
-        for at, segment in enumerate(entry.segment for entry in chain):
+        present_ids: set[str] = set()
+        for index, segment in enumerate(entry.segment for entry in chain):
             if _is_listed(key, segment, objects):
-                found.add(segment.id)
-            elif segment.paged and len(found) == at and await self._has_segments_of(key, segment):
+                present_ids.add(segment.id)
+            elif segment.paged and len(present_ids) == index and await self._has_segments_of(key, segment):
                 await self._put_page(key, segment)
-                found.add(segment.id)
-        return found
+                present_ids.add(segment.id)
+        return present_ids
 
-    async def _are_there(self, key: TopicIdPartition, segment: TierSegment) -> bool:
+    async def _has_objects_of(self, key: TopicIdPartition, segment: TierSegment) -> bool:
         if segment.paged:
-            return await self._is_there(page_name(*key, segment)) and await self._has_segments_of(key, segment)
+            return await self._has_object(page_name(*key, segment)) and await self._has_segments_of(key, segment)
         name = object_name(*key, segment)
-        return await self._is_there(name + LOG, segment.size) and await self._is_there(name + MANIFEST)
+        return await self._has_object(name + LOG, segment.size) and await self._has_object(name + MANIFEST)
 
     async def _has_segments_of(self, key: TopicIdPartition, page: TierSegment) -> bool:
         try:
             unlisted = await self._unlisted(key, page)
         except LostPage as problem:  # the backup here may be the only one that still has these segments
             log.error("second region: %s", problem)
-            return await self._is_there(page_name(*key, page))
+            return await self._has_object(page_name(*key, page))
         for segment in unlisted:
-            if not await self._are_there(key, segment):
+            if not await self._has_objects_of(key, segment):
                 return False
         return True
 
@@ -136,8 +140,8 @@ class Mirroring:
         objects = await list_within(self._second, key, page)
         return [part for part in await self._bucket.pages.segments(key, page) if not _is_listed(key, part, objects)]
 
-    async def _is_there(self, name: str, size: int | None = None, crc32c: int | None = None) -> bool:
-        """Looks the object up, because lists may be outdated."""
+    async def _has_object(self, name: str, size: int | None = None, crc32c: int | None = None) -> bool:
+        """Checks an object with a HEAD request, because listings may be stale."""
         try:
             info = await self._second.head(name)
         except (NotFound, Corrupt):
@@ -146,36 +150,36 @@ class Mirroring:
 
     # -- copying --------------------------------------------------------------------------------------------
 
-    async def _work(self) -> None:
+    async def _copy_pending(self) -> None:
         while True:
             due = self._mirror.next_due(self._runtime.clock.monotonic())
             if due is None:
-                await sleep(_IDLE * (0.5 + self._runtime.rng.random()))
+                await sleep(_IDLE_SECONDS * (0.5 + self._runtime.rng.random()))
                 continue
-            due.under_way = True
+            due.in_flight = True
             try:
                 await self._bucket.confirm()
                 await self._copy(due.key, due.entry.segment)
                 await self._bucket.fence.verify(*objects_of(due.key, due.entry.segment))
-                self._mirror.copied(due)
+                self._mirror.record_copy(due)
             except (StoreError, BadSegment) as problem:
-                self._failed(due, problem)
+                self._schedule_retry(due, problem)
             finally:
-                due.under_way = False
+                due.in_flight = False
 
-    def _failed(self, due: DueCopy, problem: Exception) -> None:
+    def _schedule_retry(self, due: PendingCopy, problem: Exception) -> None:
         segment_id = due.entry.segment.id
         if isinstance(problem, NotFound) and due.entry not in self._bucket.catalogs[due.key].chain:
             return  # deleted meanwhile
         due.failures += 1
-        pause = backoff_delay(due.failures, _MIN_PAUSE, _MAX_PAUSE, self._runtime.rng)
-        due.not_before = self._runtime.clock.monotonic() + pause
+        backoff = backoff_delay(due.failures, _MIN_BACKOFF, _MAX_BACKOFF, self._runtime.rng)
+        due.not_before = self._runtime.clock.monotonic() + backoff
         self._bucket.counters.copy_errors += 1
         log.warning(
             "second region: cannot copy segment %s of %s-%d, retrying in %.1f s: %s",
             segment_id,
             *due.key,
-            pause,
+            backoff,
             problem,
         )
 
@@ -192,10 +196,12 @@ class Mirroring:
         name = object_name(*key, segment)
         packed = await self._first.get(name + MANIFEST, crc32c=segment.manifest_crc32c)
         manifest = await self._runtime.in_thread(lambda: Manifest.parse(packed))
-        if not await self._is_there(name + LOG, segment.size, manifest.crc32c):
-            await self._second.put_stream(name + LOG, self._bytes(name + LOG, manifest.crc32c), crc32c=manifest.crc32c)
+        if not await self._has_object(name + LOG, segment.size, manifest.crc32c):
+            await self._second.put_stream(
+                name + LOG, self._throttled_stream(name + LOG, manifest.crc32c), crc32c=manifest.crc32c
+            )
             await self._second.abort_uploads(name + LOG)  # left by nodes that died while they copied it
-        if not await self._is_there(name + MANIFEST, len(packed), segment.manifest_crc32c):
+        if not await self._has_object(name + MANIFEST, len(packed), segment.manifest_crc32c):
             await self._second.put(name + MANIFEST, packed, crc32c=segment.manifest_crc32c)
         self._bucket.counters.copied_segments += 1
 
@@ -203,10 +209,10 @@ class Mirroring:
         packed = pack_page(await self._bucket.pages.segments(key, page))
         await self._second.put(page_name(*key, page), packed, crc32c=page.manifest_crc32c)
 
-    async def _bytes(self, name: str, crc32c: int) -> AsyncIterator[Content]:
+    async def _throttled_stream(self, name: str, crc32c: int) -> AsyncIterator[Content]:
         async for piece in stream(self._first, name, crc32c=crc32c):
-            async with self._turn:
-                await self._pace.throttle(len(piece))
+            async with self._throttle_lock:
+                await self._throttler.throttle(len(piece))
             self._bucket.counters.copied_bytes += len(piece)
             yield piece
 

@@ -23,14 +23,14 @@ from sprawl.broker.tiers.catalog.catalogs import Catalogs
 from sprawl.broker.tiers.catalog.counters import TierCounters
 from sprawl.broker.tiers.catalog.owned_partitions import OwnedPartitions
 from sprawl.broker.tiers.cleanup.orphaned_objects import OrphanedObjects
-from sprawl.broker.tiers.region.mirror import Behind, Mirror
+from sprawl.broker.tiers.region.mirror import Mirror, RegionLag
 from sprawl.broker.tiers.region.mirroring import Mirroring
 from sprawl.broker.tiers.upload.backups import Backups
 from sprawl_protocol.errors import ApiError
 
 log = logging.getLogger("sprawl.tiers.second_region")
 
-_OWNERSHIP_PAUSE: Final = 5.0
+_OWNERSHIP_POLL_SECONDS: Final = 5.0
 _ERRORS: Final = (StoreError, ApiError, TimeoutError)
 
 
@@ -71,12 +71,12 @@ class SecondRegion:
         return self._second
 
     @property
-    def behind(self) -> Behind:
+    def lag(self) -> RegionLag:
         """Returns the replication lag of this broker's partitions.
 
         All segments count until the second bucket is listed.
         """
-        return self._mirror.behind(self._runtime.clock.wall_ms())
+        return self._mirror.lag(self._runtime.clock.wall_ms())
 
     async def run(self) -> None:
         """Runs until the first region's work stops."""
@@ -90,8 +90,8 @@ class SecondRegion:
 
     async def _follow_ownership(self) -> None:
         while True:
-            self._mirror.answer_for(key for owned in self._owned_partitions.now() for key in owned.keys)
-            await sleep(_OWNERSHIP_PAUSE)
+            self._mirror.set_owned(key for owned in self._owned_partitions.now() for key in owned.keys)
+            await sleep(_OWNERSHIP_POLL_SECONDS)
 
     async def _work(self) -> None:
         async with asyncio.TaskGroup() as tasks:
@@ -100,11 +100,11 @@ class SecondRegion:
             tasks.create_task(self._check_regularly())
 
     async def _check_regularly(self) -> None:
-        """From time to time looks for objects that were lost there, and deletes those that no record names."""
+        """Periodically checks the second bucket for lost objects, and deletes its orphans."""
         while True:
             await sleep(self._config.sprawl_tier_orphan_grace_ms / 1000)
             try:
-                await self._mirroring.check(self._orphaned_objects.resting_pages)
+                await self._mirroring.check(self._orphaned_objects.skipped_pages)
                 await self._orphaned_objects.clean_up()
             except _ERRORS as problem:
                 log.warning("second region: check failed, retrying: %s", str(problem) or repr(problem))

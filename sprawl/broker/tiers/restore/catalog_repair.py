@@ -23,7 +23,7 @@ def chain_of(catalog: Catalog) -> list[BackedSegment]:
 def better_chain(
     own: Sequence[BackedSegment], backed: Sequence[BackedSegment], exists: Callable[[BackedSegment], bool]
 ) -> list[BackedSegment]:
-    """Returns the chain of the later leader, or the longer one, without segments that are gone."""
+    """Returns the chain with the higher leader epoch, or else the longer one, without its missing segments."""
 
     def rank(chain: Sequence[BackedSegment]) -> tuple[int, int, bool]:
         last = next(filter(exists, reversed(chain)), None)
@@ -35,16 +35,16 @@ def better_chain(
 def chain_records(
     catalog: Catalog, chain: Sequence[BackedSegment], record: Callable[..., TierRecord]
 ) -> Iterator[TierRecord]:
-    """Yields the records after which the catalog has this chain. It forgets other segments, and deletes no object."""
+    """Yields the records that give the catalog this chain. Other segments are dropped, but their objects remain."""
     own = chain_of(catalog)
     if own == chain:
         return
-    same = [mine for mine, _ in takewhile(lambda pair: pair[0] == pair[1], zip(own, chain, strict=False))]
-    yield record(RecordKind.CUT, offset=same[-1].end_offset if same else 0)
-    for entry in (*catalog.chain[len(same) :], *catalog.unfinished):
+    common_prefix = [entry for entry, _ in takewhile(lambda pair: pair[0] == pair[1], zip(own, chain, strict=False))]
+    yield record(RecordKind.CUT, offset=common_prefix[-1].end_offset if common_prefix else 0)
+    for entry in (*catalog.chain[len(common_prefix) :], *catalog.unfinished):
         yield record(RecordKind.DELETE_STARTED, segment_id=entry.segment.id)
         yield record(RecordKind.DELETE_FINISHED, segment_id=entry.segment.id)
-    for backed in chain[len(same) :]:
+    for backed in chain[len(common_prefix) :]:
         yield record(RecordKind.COPY_STARTED, segment=backed.segment)
         yield record(RecordKind.COPY_FINISHED, segment=backed.segment)
         if backed.end_offset < backed.segment.end_offset:
@@ -54,7 +54,7 @@ def chain_records(
 def journal_records(
     catalog: Catalog, sections: Sequence[LeftRecords], log_start: int, record: Callable[..., TierRecord]
 ) -> Iterator[TierRecord]:
-    """Yields the records after which a diskless partition, with its repaired chain, names its last leader's section."""
+    """Yields the records that point a diskless partition's repaired catalog at its last leader's journal section."""
     tail = catalog.tail
     if log_start > tail.log_start:
         yield record(RecordKind.START, offset=log_start)

@@ -25,13 +25,13 @@ from sprawl.broker.tiers.catalog.segments import MANIFEST, TierSegment, object_n
 from sprawl.broker.tiers.restore.restore import Damage, Loss, RestoredPartition, RestorePlan, plan_restore
 from sprawl.cluster.metadata.image import INTERNAL_TOPICS, METADATA_TOPIC, TopicIdPartition
 
-_OWN_TOPICS: Final = INTERNAL_TOPICS | {METADATA_TOPIC}
-"""A node without a volume has their records in journals, too."""
+_SYSTEM_TOPICS: Final = INTERNAL_TOPICS | {METADATA_TOPIC}
+"""A diskless broker also stores these topics in journals."""
 
 
 @dataclass(frozen=True, slots=True)
 class RestoreGap:
-    """Records of a partition that the bucket should have."""
+    """A range of records that is unexpectedly missing from the bucket."""
 
     key: TopicIdPartition
     name: str
@@ -100,7 +100,7 @@ async def read_manifest(store: ObjectStore, key: TopicIdPartition, segment: Tier
 
 
 async def open_damaged_pages(store: ObjectStore, plan: RestorePlan, damages: Sequence[Damage]) -> RestorePlan:
-    """Lets `leave_out` find damaged segments that only a page lists. Raises `StoreError`."""
+    """Expands the pages that list damaged segments, for `without_damaged_segments`. Raises `StoreError`."""
 
     async def opened(topic_id: UUID, partition: RestoredPartition) -> RestoredPartition:
         key, chain = (topic_id, partition.index), list[BackedSegment]()
@@ -121,7 +121,7 @@ async def open_damaged_pages(store: ObjectStore, plan: RestorePlan, damages: Seq
 
 def _grown_topics(backup: Backup, partitions: Iterable[TopicIdPartition]) -> dict[UUID, BackedTopic]:
     """Returns the backup's topics that lack some of these partitions, extended to include them."""
-    known = {topic.id: topic for topic in backup.cluster.topics if topic.name not in _OWN_TOPICS}
+    known = {topic.id: topic for topic in backup.cluster.topics if topic.name not in _SYSTEM_TOPICS}
     grown: dict[UUID, BackedTopic] = {}
     for topic_id, index in partitions:
         topic = grown.get(topic_id) or known.get(topic_id)
@@ -145,4 +145,4 @@ def _new_topics(
         if topic_id not in known and backup.may_lack_topic_of(section.stored_ms)
     }
     in_segments = {origin.topic for origin in origins if origin.topic_id not in known}
-    return tuple(sorted((in_journals | in_segments) - _OWN_TOPICS))
+    return tuple(sorted((in_journals | in_segments) - _SYSTEM_TOPICS))

@@ -61,7 +61,7 @@ class Damage:
     segment_id: str
     what: str
     base_offset: int = -1
-    """Given if a page of the plan may list the segment."""
+    """Locates the segment if it may be listed in one of the plan's pages."""
     trouble: Trouble = Trouble.CHECKSUM
 
 
@@ -87,8 +87,8 @@ class RestoredPartition:
         """Returns the number of records that no segment has."""
         if self.left is None:
             return 0
-        behind = self.segments[-1].end_offset if self.segments else self.start
-        return self.end - max(behind, self.left.base_offset)
+        tier_end = self.segments[-1].end_offset if self.segments else self.start
+        return self.end - max(tier_end, self.left.base_offset)
 
 
 @dataclass(frozen=True, slots=True)
@@ -122,34 +122,36 @@ def plan_restore(
     """
     topics = [topic for topic in backup.cluster.topics if topic.name not in INTERNAL_TOPICS]
     topics.sort(key=lambda topic: topic.name)
-    return RestorePlan(backup, tuple(_topic(backup, topic, objects, left or {}) for topic in topics))
+    return RestorePlan(backup, tuple(_plan_topic(backup, topic, objects, left or {}) for topic in topics))
 
 
-def leave_out(plan: RestorePlan, damages: Iterable[Damage]) -> RestorePlan:
+def without_damaged_segments(plan: RestorePlan, damages: Iterable[Damage]) -> RestorePlan:
     """Returns the plan without the damaged segments. The first leader closes the resulting gaps."""
     reasons = {damage.segment_id: damage.what for damage in damages}
     topics = tuple(
-        replace(topic, partitions=tuple(_without(partition, reasons) for partition in topic.partitions))
+        replace(topic, partitions=tuple(_without_segments(partition, reasons) for partition in topic.partitions))
         for topic in plan.topics
     )
     return replace(plan, topics=topics)
 
 
-def _without(whole: RestoredPartition, reasons: Mapping[str, str]) -> RestoredPartition:
+def _without_segments(partition: RestoredPartition, reasons: Mapping[str, str]) -> RestoredPartition:
     """Replaces a partition's damaged segments with losses. `reasons` is keyed by segment ID."""
-    kept = tuple(backed for backed in whole.segments if backed.segment.id not in reasons)
-    gone = [backed for backed in whole.segments if backed.segment.id in reasons]
-    if not gone:
-        return whole
-    left = whole.left
-    first = kept[0].segment.base_offset if kept else whole.end if left is None else left.base_offset
-    end = whole.end if left is not None or not kept else kept[-1].end_offset
-    losses = [Loss(backed.segment.base_offset, backed.end_offset, reasons[backed.segment.id]) for backed in gone]
-    losses = sorted([*whole.losses, *losses], key=lambda loss: loss.start)
-    return replace(whole, segments=kept, start=max(whole.start, first), end=end, losses=tuple(losses), damages=())
+    kept = tuple(backed for backed in partition.segments if backed.segment.id not in reasons)
+    damaged = [backed for backed in partition.segments if backed.segment.id in reasons]
+    if not damaged:
+        return partition
+    left = partition.left
+    first = kept[0].segment.base_offset if kept else partition.end if left is None else left.base_offset
+    end = partition.end if left is not None or not kept else kept[-1].end_offset
+    losses = [Loss(backed.segment.base_offset, backed.end_offset, reasons[backed.segment.id]) for backed in damaged]
+    losses = sorted([*partition.losses, *losses], key=lambda loss: loss.start)
+    return replace(
+        partition, segments=kept, start=max(partition.start, first), end=end, losses=tuple(losses), damages=()
+    )
 
 
-def _topic(
+def _plan_topic(
     backup: Backup,
     topic: BackedTopic,
     objects: Mapping[str, ListedObject],
@@ -160,8 +162,8 @@ def _topic(
         key = (topic.id, index)
         backed = backup.tier.get(key)
         section = newest_section(left.get(key, ()), () if backed is None else backed.segments)
-        traces = _Traces(key, topic.diskless, backed, backup.extents.get(key), section)
-        partitions.append(_partition(traces, epoch, objects))
+        evidence = _PartitionEvidence(key, topic.diskless, backed, backup.extents.get(key), section)
+        partitions.append(_plan_partition(evidence, epoch, objects))
     restored = RestoredTopic(topic, tuple(partitions))
     return _with_schemas(restored, backup) if topic.name == SCHEMAS_TOPIC else restored
 
@@ -212,7 +214,7 @@ def without_open_transactions(batches: bytes) -> bytes:
 
 
 @dataclass(frozen=True, slots=True)
-class _Traces:
+class _PartitionEvidence:
     """The evidence about one partition in the backup and the journals. Any part may be absent."""
 
     key: TopicIdPartition
@@ -239,54 +241,61 @@ class _Traces:
 
     @property
     def newest_epoch(self) -> int:
-        of_segments = [epoch for backed in self.chain for epoch, _ in backed.segment.epochs]
-        of_leaders = [trace.leader_epoch for trace in (self.backed, self.extent, self.left) if trace is not None]
-        return max([*of_segments, *of_leaders], default=-1)
+        segment_epochs = [epoch for backed in self.chain for epoch, _ in backed.segment.epochs]
+        leader_epochs = [source.leader_epoch for source in (self.backed, self.extent, self.left) if source is not None]
+        return max([*segment_epochs, *leader_epochs], default=-1)
 
 
-def _partition(traces: _Traces, leader_epoch: int, objects: Mapping[str, ListedObject]) -> RestoredPartition:
+def _plan_partition(
+    evidence: _PartitionEvidence, leader_epoch: int, objects: Mapping[str, ListedObject]
+) -> RestoredPartition:
     """Continues the log after its journal section, or else after its segments, or else leaves it empty."""
-    kept, losses = _kept_segments(traces, objects)
-    tier_end = _tier_end(traces, kept)
-    left = traces.left if traces.left is not None and traces.left.end_offset > tier_end else None
+    kept, losses = _kept_segments(evidence, objects)
+    tier_end = _tier_end(evidence, kept)
+    left = evidence.left if evidence.left is not None and evidence.left.end_offset > tier_end else None
     if left is not None:
-        start = max(traces.log_start, kept[0].segment.base_offset if kept else left.base_offset)
+        start = max(evidence.log_start, kept[0].segment.base_offset if kept else left.base_offset)
         end = left.end_offset
         losses += _lost_in_journal(left, tier_end, start)
     elif kept:
-        start = max(traces.log_start, kept[0].segment.base_offset)
+        start = max(evidence.log_start, kept[0].segment.base_offset)
         end = tier_end
     else:
-        start = end = max([traces.committed, traces.log_start, *(backed.end_offset for backed in traces.chain)])
-        if traces.log_start < end:
-            losses.append(Loss(traces.log_start, end, "no record was in the tier", expected=not traces.diskless))
+        start = end = max([evidence.committed, evidence.log_start, *(backed.end_offset for backed in evidence.chain)])
+        if evidence.log_start < end:
+            losses.append(Loss(evidence.log_start, end, "no record was in the tier", expected=not evidence.diskless))
     return RestoredPartition(
-        index=traces.key[1],
+        index=evidence.key[1],
         start=start,
         end=end,
-        leader_epoch=max(leader_epoch, traces.newest_epoch) + LEADER_EPOCHS_SKIPPED,
+        leader_epoch=max(leader_epoch, evidence.newest_epoch) + LEADER_EPOCHS_SKIPPED,
         segments=tuple(kept),
-        claimed_epoch=traces.claimed_epoch,
-        losses=(*losses, *_lost_behind(traces, end)),
-        damages=tuple(damage for backed in kept for damage in _damages(traces.key, backed, objects)),
+        claimed_epoch=evidence.claimed_epoch,
+        losses=(*losses, *_lost_after_end(evidence, end)),
+        damages=tuple(damage for backed in kept for damage in _damages(evidence.key, backed, objects)),
         left=left,
     )
 
 
-def _kept_segments(traces: _Traces, objects: Mapping[str, ListedObject]) -> tuple[list[BackedSegment], list[Loss]]:
-    """Returns the segments above the log's start, and the loss of the first ones if the bucket lacks these.
+def _kept_segments(
+    evidence: _PartitionEvidence, objects: Mapping[str, ListedObject]
+) -> tuple[list[BackedSegment], list[Loss]]:
+    """Returns the segments above the log start offset, and the losses from deleted leading segments and gaps.
 
-    A cluster deletes no object that its backup names, and deletes the manifest of a segment first."""
-    needed = [backed for backed in traces.chain if backed.end_offset > traces.log_start]
-    first = next((at for at, backed in enumerate(needed) if objects_of(traces.key, backed.segment)[-1] in objects), 0)
+    A cluster deletes no object that its backup references, and deletes a segment's manifest first.
+    """
+    needed = [backed for backed in evidence.chain if backed.end_offset > evidence.log_start]
+    first = next(
+        (index for index, backed in enumerate(needed) if objects_of(evidence.key, backed.segment)[-1] in objects), 0
+    )
     why = "deleted from the bucket by another program, such as a lifecycle rule"
     losses = [
-        Loss(max(backed.segment.base_offset, traces.log_start), backed.end_offset, why, expected=False)
+        Loss(max(backed.segment.base_offset, evidence.log_start), backed.end_offset, why, expected=False)
         for backed in needed[:first]
     ]
     losses += [
         Loss(hole.start, hole.stop, "is a gap between two segments", expected=False, is_hole=True)
-        for hole in holes_in(traces.chain, traces.log_start)
+        for hole in holes_in(evidence.chain, evidence.log_start)
     ]
     return needed[first:], losses
 
@@ -297,33 +306,33 @@ def holes_in(chain: Sequence[BackedSegment], log_start: int) -> list[range]:
     return uncovered(covered, max(log_start, covered[0].start), covered[-1].stop) if covered else []
 
 
-def _tier_end(traces: _Traces, kept: Sequence[BackedSegment]) -> int:
-    """Returns the offset from which on a journal must have the records."""
+def _tier_end(evidence: _PartitionEvidence, kept: Sequence[BackedSegment]) -> int:
+    """Returns the first offset that must come from a journal."""
     if kept:
         return kept[-1].end_offset
-    if traces.left is not None and traces.extent is None and traces.backed is not None:
-        return traces.left.base_offset  # its segments were deleted before the backup was written
-    return traces.log_start
+    if evidence.left is not None and evidence.extent is None and evidence.backed is not None:
+        return evidence.left.base_offset  # its segments were deleted before the backup was written
+    return evidence.log_start
 
 
 def _lost_in_journal(left: LeftRecords, tier_end: int, start: int) -> Iterable[Loss]:
     if tier_end < left.base_offset:
         yield Loss(tier_end, left.base_offset, "is in no segment and in no journal", expected=False)
-    yield from _undecided(left, start)
+    yield from _undecided_transactions(left, start)
 
 
-def _lost_behind(traces: _Traces, end: int) -> Iterable[Loss]:
-    """Names the records past the restored end. The newest segment of a log with a disk is never in the tier."""
-    if end < traces.committed:
-        why = "is in no journal" if traces.diskless else "was not uploaded yet"
-        yield Loss(end, traces.committed, why, expected=not traces.diskless)
-    elif not traces.diskless and (traces.extent is None or end > traces.committed):
+def _lost_after_end(evidence: _PartitionEvidence, end: int) -> Iterable[Loss]:
+    """Yields the losses past the restored end. The newest segment of a log with a disk is never in the tier."""
+    if end < evidence.committed:
+        why = "is in no journal" if evidence.diskless else "was not uploaded yet"
+        yield Loss(end, evidence.committed, why, expected=not evidence.diskless)
+    elif not evidence.diskless and (evidence.extent is None or end > evidence.committed):
         yield Loss(
             end, UNKNOWN, "the backup does not record the log end offset, so the number of lost records is unknown"
         )
 
 
-def _undecided(left: LeftRecords, start: int) -> Iterable[Loss]:
+def _undecided_transactions(left: LeftRecords, start: int) -> Iterable[Loss]:
     """Names the transactions that the first leader will abort.
 
     A coordinator acknowledges a commit before it writes the markers, and the bucket does not have its decision."""
@@ -354,7 +363,7 @@ def _damages(key: TopicIdPartition, backed: BackedSegment, objects: Mapping[str,
 def tier_records(
     topic_id: UUID, partition: RestoredPartition, node_id: int, now_ms: int, token: Callable[[], str]
 ) -> list[TierRecord]:
-    """Returns the records that `__sprawl_tier` needs, so that nodes find the restored segments."""
+    """Returns the records that `__sprawl_tier` needs, so that brokers find the restored segments."""
 
     def record(kind: RecordKind, segment: TierSegment | None = None, offset: int = -1) -> TierRecord:
         epoch = max(partition.claimed_epoch, 0)

@@ -39,7 +39,7 @@ from sprawl.broker.tiers.backup.backup import (
 )
 from sprawl.broker.tiers.bucket.former_objects import FormerObjects, mark_inherited
 from sprawl.broker.tiers.catalog.segments import TierSegment
-from sprawl.broker.tiers.catalog.topic import home_of
+from sprawl.broker.tiers.catalog.topic import catalog_partition_for
 from sprawl.broker.tiers.restore.restorable import Restorable
 from sprawl.broker.tiers.restore.restore import OFFSETS_TOPIC, RestorePlan
 from sprawl.cluster.metadata.image import SCHEMAS_TOPIC, TopicIdPartition
@@ -60,7 +60,7 @@ async def adopt(
 
     Raises `StoreError`, or `BadBackup` if a concurrent restore won.
     """
-    await uncover_journals(
+    await rewind_journal_starts(
         store, (partition.left for topic in plan.topics for partition in topic.partitions if partition.left)
     )
     for section in _sections(plan, cluster_id, node_id, groups, now_ms):
@@ -118,22 +118,21 @@ async def inherit(
     ends: Mapping[TopicIdPartition, int],
     deleted: Collection[str] = (),
 ) -> None:
-    """Records the objects that the new cluster may delete in time: the segments that it has `used`, those that the
-    former cluster was about to delete, and journals without a record past the `ends`.
+    """Records which of the former cluster's objects the new cluster may eventually delete. Raises `StoreError`.
 
-    Raises `StoreError`.
+    These are the `used` segments, those that were about to be `deleted`, and journals without records past `ends`.
     """
-    needless = {*deleted, *await list_journals(store)}.difference(map(journal_in, contents.unreadable))
+    deletable = {*deleted, *await list_journals(store)}.difference(map(journal_in, contents.unreadable))
     for key, sections in contents.left.items():
-        needless -= {left.section.rpartition("/")[0] for left in sections if left.end_offset > ends.get(key, -1)}
+        deletable -= {left.section.rpartition("/")[0] for left in sections if left.end_offset > ends.get(key, -1)}
     if (marker := await read_marker(store)) is not None:
-        needless -= await FormerObjects.of_owner(store, marker).kept(needless)  # from an earlier recovery
+        deletable -= await FormerObjects.of_owner(store, marker).kept(deletable)  # from an earlier recovery
     ids = {segment.id for chain in used.values() for segment in chain if not segment.paged}
     pages = {key: [segment for segment in chain if segment.paged] for key, chain in used.items()}
-    await mark_inherited(store, recovery_id, ids | needless, pages)
+    await mark_inherited(store, recovery_id, ids | deletable, pages)
 
 
-async def uncover_journals(store: ObjectStore, sections: Iterable[LeftRecords]) -> None:
+async def rewind_journal_starts(store: ObjectStore, sections: Iterable[LeftRecords]) -> None:
     """Makes the first leaders also read the objects that the former owner was about to delete.
 
     Their segments may be younger than the backup. Raises `StoreError`.
@@ -153,13 +152,17 @@ def _sections(
     """Returns sections of epoch 0, which the cluster's own sections replace."""
     topics, extents = [], []
     tier: dict[int, list[BackedPartition]] = {}
-    for each in plan.topics:
-        epochs = tuple(one.leader_epoch for one in each.partitions)
-        topics.append(BackedTopic(each.topic.name, each.topic.id, epochs, each.topic.replicas, each.topic.configs))
-        for one in each.partitions:
-            key: tuple[UUID, int] = (each.topic.id, one.index)
-            tier.setdefault(home_of(*key), []).append(BackedPartition(key, one.claimed_epoch, one.segments))
-            extents.append(LogExtent(key, one.leader_epoch, one.start, one.end))
+    for restored in plan.topics:
+        epochs = tuple(partition.leader_epoch for partition in restored.partitions)
+        topics.append(
+            BackedTopic(restored.topic.name, restored.topic.id, epochs, restored.topic.replicas, restored.topic.configs)
+        )
+        for partition in restored.partitions:
+            key: tuple[UUID, int] = (restored.topic.id, partition.index)
+            tier.setdefault(catalog_partition_for(*key), []).append(
+                BackedPartition(key, partition.claimed_epoch, partition.segments)
+            )
+            extents.append(LogExtent(key, partition.leader_epoch, partition.start, partition.end))
     topics += [topic for topic in plan.backup.cluster.topics if topic.name == OFFSETS_TOPIC]
     bodies = {
         **{f"{TIER}{index}": TierBody(tuple(partitions)).to_json() for index, partitions in tier.items()},

@@ -52,19 +52,19 @@ from sprawl_protocol.identifiers import new_uuid, uuid_of
 from sprawl_protocol.primitives import NO_ID
 from sprawl_protocol.records import Record, build_batch, headers
 
-_SYNCED: Final = replace(TopicConfig(), retention_ms=-1, retention_bytes=-1, sprawl_durability=Durability.FSYNC)
+_FSYNC_CONFIG: Final = replace(TopicConfig(), retention_ms=-1, retention_bytes=-1, sprawl_durability=Durability.FSYNC)
 _REPLICAS: Final = 3
 """Replication factor of internal topics, if there are enough brokers."""
-_OPEN_AT_ONCE: Final = 500
+_MAX_OPEN_LOGS: Final = 500
 """Maximum number of open logs, because each needs several file descriptors."""
-_BATCH: Final = 500
+_RECORDS_PER_BATCH: Final = 500
 """Records in one batch."""
-_EPOCH: Final = 1
+_METADATA_EPOCH: Final = 1
 """Leader epoch of the metadata log."""
 
 
 @dataclass(frozen=True, slots=True)
-class Restored:
+class RestoredState:
     """Contents of the new directory besides the topics' data."""
 
     cluster_id: str
@@ -79,49 +79,51 @@ class Restored:
     """Feature levels, users, ACLs, quotas, and the record of the restore."""
 
 
-class _Homes:
-    """Places replicas: the first node has one of each partition, the others take turns, so that each leads some."""
+class _RestorePlacement:
+    """Places a replica of every partition on the first broker, and rotates the other replicas and the leaders."""
 
     def __init__(self, identity: Identity, others: Sequence[int], replicas: int) -> None:
-        self.me = identity.node_id
+        self.node_id = identity.node_id
         self.directory = uuid_of(identity.directory_id)
         self._others = others
         self._count = min(replicas, 1 + len(others))
 
     def of(self, index: int) -> tuple[int, ...]:
         others = [self._others[(index + n) % len(self._others)] for n in range(self._count - 1)]
-        at = index % self._count
-        return (*others[:at], self.me, *others[at:])
+        position = index % self._count
+        return (*others[:position], self.node_id, *others[position:])
 
 
-async def build_directory(runtime: Runtime, directory: str, plan: RestorePlan, restored: Restored) -> Identity:
+async def build_directory(runtime: Runtime, directory: str, plan: RestorePlan, restored: RestoredState) -> Identity:
     """Writes the data directory, which must be missing or empty. Raises `OSError`, `ApiError`, `ConfigError`."""
     runtime.files.make_dirs(directory)
-    identity = _identify(runtime, directory, restored)
+    identity = _create_identity(runtime, directory, restored)
     image = _image(runtime, plan, restored, identity)
-    wanted = [(topic.topic, partition) for topic in plan.topics for partition in topic.partitions]
-    for at in range(0, len(wanted), _OPEN_AT_ONCE):
+    partitions = [(topic.topic, partition) for topic in plan.topics for partition in topic.partitions]
+    for first in range(0, len(partitions), _MAX_OPEN_LOGS):
         async with logs_to_restore(runtime, directory) as logs:
-            for topic, partition in wanted[at : at + _OPEN_AT_ONCE]:
-                log = await logs.open(topic.id, topic.name, partition.index, _SYNCED)
+            for topic, partition in partitions[first : first + _MAX_OPEN_LOGS]:
+                log = await logs.open(topic.id, topic.name, partition.index, _FSYNC_CONFIG)
                 await begin_log(log, partition, restored.producers.get((topic.id, partition.index), b""))
     async with logs_to_restore(runtime, directory) as logs:
         tier = image.topics[TIER_TOPIC]
         now_ms = runtime.clock.wall_ms()
         records: dict[int, list[tuple[bytes, bytes]]] = {}
-        for topic, partition in wanted:
-            found = tier_records(topic.id, partition, identity.node_id, now_ms, lambda: runtime.token_bytes(16).hex())
+        for topic, partition in partitions:
+            catalog_records = tier_records(
+                topic.id, partition, identity.node_id, now_ms, lambda: runtime.token_bytes(16).hex()
+            )
             index = partition_of(tier, topic.id, partition.index)
-            records.setdefault(index, []).extend((each.key(), each.pack()) for each in found)
-        await _fill(runtime, logs, tier, records)
+            records.setdefault(index, []).extend((record.key(), record.pack()) for record in catalog_records)
+        await _fill_topic(runtime, logs, tier, records)
         offsets = image.topics.get(OFFSETS_TOPIC)
         if offsets is not None:
-            await _fill(runtime, logs, offsets, restored.groups)
-        await _keep_metadata(runtime, logs, image, identity)
+            await _fill_topic(runtime, logs, offsets, restored.groups)
+        await _write_metadata(runtime, logs, image, identity)
     return identity
 
 
-def _identify(runtime: Runtime, directory: str, restored: Restored) -> Identity:
+def _create_identity(runtime: Runtime, directory: str, restored: RestoredState) -> Identity:
     with closing(open_kept_twice(runtime, directory)) as state:
         identity = establish(state, runtime, node_id=restored.node_id, cluster_id=restored.cluster_id)
     runtime.files.write_atomic(f"{directory}/{SECRET_FILE}", new_secret(runtime))
@@ -131,22 +133,22 @@ def _identify(runtime: Runtime, directory: str, restored: Restored) -> Identity:
 # -- metadata --------------------------------------------------------------------------------------------------
 
 
-def _image(runtime: Runtime, plan: RestorePlan, restored: Restored, identity: Identity) -> MetadataImage:
+def _image(runtime: Runtime, plan: RestorePlan, restored: RestoredState, identity: Identity) -> MetadataImage:
     records = [*restored.metadata, floor_record(plan.backup.cluster.schema_id_floor)]
     for topic in plan.topics:
         epochs = [partition.leader_epoch for partition in topic.partitions]
-        homes = _Homes(identity, restored.others, topic.topic.replicas)
-        records += _topic(topic.topic.name, topic.topic.id, epochs, homes)
-        if len(homes.of(0)) < topic.topic.replicas and topic.topic.name != SCHEMAS_TOPIC:
+        placement = _RestorePlacement(identity, restored.others, topic.topic.replicas)
+        records += _topic_records(topic.topic.name, topic.topic.id, epochs, placement)
+        if len(placement.of(0)) < topic.topic.replicas and topic.topic.name != SCHEMAS_TOPIC:
             records.append(WantedReplicas(topic.topic.id, topic.topic.replicas, Shortage.RECOVERY).to_record())
-    taken = {topic.topic.id for topic in plan.topics}
-    own = _Homes(identity, restored.others, _REPLICAS)
-    records += _topic(TIER_TOPIC, new_uuid(runtime.token_bytes, taken), [0] * PARTITIONS, own)
-    for each in plan.backup.cluster.topics:
-        if each.name == OFFSETS_TOPIC:
-            records += _topic(each.name, each.id, [0] * len(each.leader_epochs), own)
+    used_ids = {topic.topic.id for topic in plan.topics}
+    internal_placement = _RestorePlacement(identity, restored.others, _REPLICAS)
+    records += _topic_records(TIER_TOPIC, new_uuid(runtime.token_bytes, used_ids), [0] * PARTITIONS, internal_placement)
+    for backed in plan.backup.cluster.topics:
+        if backed.name == OFFSETS_TOPIC:
+            records += _topic_records(backed.name, backed.id, [0] * len(backed.leader_epochs), internal_placement)
     records += restored_settings(plan).records
-    return apply(MetadataImage(identity.cluster_id), records, offset=len(records), epoch=_EPOCH)
+    return apply(MetadataImage(identity.cluster_id), records, offset=len(records), epoch=_METADATA_EPOCH)
 
 
 def restored_settings(plan: RestorePlan) -> TopicAdmission:
@@ -162,43 +164,47 @@ def restored_settings(plan: RestorePlan) -> TopicAdmission:
     records += defaults.records
     topics = [restored.topic for restored in plan.topics]
     topics += [topic for topic in cluster.topics if topic.name == OFFSETS_TOPIC]
-    shapes = {topic.name: _shape(topic.name, len(topic.leader_epochs), topic.replicas) for topic in topics}
-    shapes[TIER_TOPIC] = _shape(TIER_TOPIC, PARTITIONS, _REPLICAS)
-    image = apply(MetadataImage(plan.backup.cluster_id, topics=shapes), records, offset=0)
+    placeholders = {
+        topic.name: _placeholder_topic(topic.name, len(topic.leader_epochs), topic.replicas) for topic in topics
+    }
+    placeholders[TIER_TOPIC] = _placeholder_topic(TIER_TOPIC, PARTITIONS, _REPLICAS)
+    image = apply(MetadataImage(plan.backup.cluster_id, topics=placeholders), records, offset=0)
     admission = admit_restored(image, {TIER_TOPIC: CONFIGS} | {topic.name: topic.configs for topic in topics})
     return TopicAdmission(records + admission.records, [*defaults.report, *admission.report])
 
 
-def _shape(name: str, partitions: int, replicas: int) -> TopicImage:
-    """Returns a topic without real nodes, because a plan has none yet."""
+def _placeholder_topic(name: str, partitions: int, replicas: int) -> TopicImage:
+    """Returns a topic with placeholder broker IDs, because replicas are not assigned yet."""
     partition = PartitionImage(0, -1, 0, 0, tuple(range(replicas)), ())
     return TopicImage(name, NO_ID, (partition,) * partitions, name in INTERNAL_TOPICS)
 
 
-def _topic(name: str, id_: UUID, leader_epochs: Sequence[int], homes: _Homes) -> Iterable[MetadataRecord]:
-    """Leaves the partitions without a leader: the controller elects the node when it has started."""
+def _topic_records(
+    name: str, id_: UUID, leader_epochs: Sequence[int], placement: _RestorePlacement
+) -> Iterable[MetadataRecord]:
+    """Yields the records that create a topic without leaders. The controller elects the broker once it has started."""
     topic = TopicImage(name, id_, (), name in INTERNAL_TOPICS)
     yield TopicRecord(name=name, topic_id=id_)
     for index, epoch in enumerate(leader_epochs):
-        replicas = homes.of(index)
-        directories = tuple(homes.directory if replica == homes.me else NO_ID for replica in replicas)
-        partition = PartitionImage(index, -1, epoch, 0, replicas, (homes.me,), directories=directories)
+        replicas = placement.of(index)
+        directories = tuple(placement.directory if replica == placement.node_id else NO_ID for replica in replicas)
+        partition = PartitionImage(index, -1, epoch, 0, replicas, (placement.node_id,), directories=directories)
         yield partition_record(topic, partition)
 
 
-async def _keep_metadata(runtime: Runtime, logs: LogManager, image: MetadataImage, identity: Identity) -> None:
-    replica = await logs.open(METADATA_TOPIC_ID, METADATA_TOPIC, 0, _SYNCED)
+async def _write_metadata(runtime: Runtime, logs: LogManager, image: MetadataImage, identity: Identity) -> None:
+    replica = await logs.open(METADATA_TOPIC_ID, METADATA_TOPIC, 0, _FSYNC_CONFIG)
     voters = Voters({ReplicaKey(identity.node_id, uuid_of(identity.directory_id)): None})
     data = write_snapshot(Snapshot(image, voters.to_record()), runtime.clock.wall_ms())
     metadata = MetadataLog(replica, replica.directory, runtime, identity.cluster_id)
-    await metadata.install(data, MetadataSnapshotId(image.offset + 1, _EPOCH))
+    await metadata.install(data, MetadataSnapshotId(image.offset + 1, _METADATA_EPOCH))
 
 
 # -- logs ------------------------------------------------------------------------------------------------------
 
 
 async def begin_log(log: Log, partition: RestoredPartition, producers: bytes) -> None:
-    """Begins an empty log where the restored part ends. `producers`: their states there, as dumped."""
+    """Starts an empty log at the end of the restored records. `producers` is the producer snapshot at that offset."""
     if partition.batches:
         await fill_with_batches(log, partition.batches)
         return
@@ -207,35 +213,35 @@ async def begin_log(log: Log, partition: RestoredPartition, producers: bytes) ->
         return
     catalog = Catalog()
     for record in tier_records(log.topic_id, partition, 0, 0, lambda: ""):
-        refusal = catalog.apply(record)
-        assert refusal is None, f"the backup has a chain that can be read: {refusal}"
+        rejection = catalog.apply(record)
+        assert rejection is None, f"the backup has a chain that can be read: {rejection}"
     states = ProducerStates.load(producers) if producers else ProducerStates()
     # A marker may not have been uploaded, but the manifests list the aborted transactions among the records.
     states.end_open_transactions()
     await log.truncation.reset_to_tier_end(partition.end, partition.start, catalog.epochs(), states)
 
 
-async def _fill(
+async def _fill_topic(
     runtime: Runtime, logs: LogManager, topic: TopicImage, records: Mapping[int, Sequence[tuple[bytes, bytes]]]
 ) -> None:
     now_ms = runtime.clock.wall_ms()
     for partition in topic.partitions:
-        log = await logs.open(topic.id, topic.name, partition.index, _SYNCED)
+        log = await logs.open(topic.id, topic.name, partition.index, _FSYNC_CONFIG)
         await append_records(log, records.get(partition.index, ()), 0, now_ms)
 
 
 async def append_records(log: Log, records: Sequence[tuple[bytes, bytes]], epoch: int, now_ms: int) -> None:
-    for at in range(0, len(records), _BATCH):
-        some = records[at : at + _BATCH]
-        batch = build_batch([Record(n, now_ms, key, value, []) for n, (key, value) in enumerate(some)])
+    for first in range(0, len(records), _RECORDS_PER_BATCH):
+        batch_records = records[first : first + _RECORDS_PER_BATCH]
+        batch = build_batch([Record(n, now_ms, key, value, []) for n, (key, value) in enumerate(batch_records)])
         log.append(memoryview(batch), headers(batch), epoch, now_ms)
         await log.make_stable()
 
 
 async def fill_with_batches(log: Log, batches: bytes) -> None:
     """Replaces all records of the log. The batches keep their offsets."""
-    held = memoryview(bytearray(batches))
-    listed = headers(held)
-    await log.truncation.reset_to(listed[0][1].base_offset)
-    write_now(log, held, listed)
+    buffer = memoryview(bytearray(batches))
+    batch_headers = headers(buffer)
+    await log.truncation.reset_to(batch_headers[0][1].base_offset)
+    write_now(log, buffer, batch_headers)
     await log.make_stable()

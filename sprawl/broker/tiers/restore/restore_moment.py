@@ -34,7 +34,7 @@ from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.records import headers
 from sprawl_protocol.transaction_markers import read_marker
 
-_CLOCKS_DIFFER_MS: Final = 1000
+_CLOCK_SKEW_MS: Final = 1000
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -51,7 +51,7 @@ def find_moment(plan: RestorePlan, *, has_journals: bool) -> RestoreMoment | Non
     Pure.
     """
     backup = plan.backup
-    margin_ms = _CLOCKS_DIFFER_MS * (sum(name.startswith(NODE) for name in backup.histories) > 1)
+    margin_ms = _CLOCK_SKEW_MS * (sum(name.startswith(NODE) for name in backup.histories) > 1)
     moments = (
         RestoreMoment(max(_complete_until(backup, topic, partition) - margin_ms, 0), f"{topic.name}-{partition.index}")
         for topic, partition in _partitions(plan, topics_without_backup(plan))
@@ -68,12 +68,12 @@ def topics_without_backup(plan: RestorePlan) -> list[str]:
     backup = plan.backup
     names = set(backup.left_out)
     for topic, partition in _partitions(plan, names):
-        seen = backup.histories[CLUSTER].of(left_out_key(topic.id))
-        left_out_until = max((time_ms for time_ms, value in seen if value is not None), default=0)
-        ends_then = (
+        observations = backup.histories[CLUSTER].of(left_out_key(topic.id))
+        left_out_until = max((time_ms for time_ms, value in observations if value is not None), default=0)
+        earlier_ends = (
             end for time_ms, end in _committed_ends(backup, (topic.id, partition.index)) if time_ms <= left_out_until
         )
-        if max(ends_then, default=0) > _first_lost(partition):
+        if max(earlier_ends, default=0) > _first_lost(partition):
             names.add(topic.name)
     return sorted(names)
 
@@ -87,8 +87,8 @@ def _partitions(plan: RestorePlan, left_out: Iterable[str] = ()) -> Iterator[tup
 
 def _first_lost(partition: RestoredPartition) -> int:
     undecided = () if partition.left is None else partition.left.undecided.values()
-    at_the_end = (loss.start for loss in partition.losses if loss.end >= partition.end)
-    return min([partition.end, *at_the_end, *(offsets.start for offsets in undecided)])
+    tail_losses = (loss.start for loss in partition.losses if loss.end >= partition.end)
+    return min([partition.end, *tail_losses, *(offsets.start for offsets in undecided)])
 
 
 def _complete_until(backup: Backup, topic: BackedTopic, partition: RestoredPartition) -> int:
@@ -104,7 +104,7 @@ def _complete_until(backup: Backup, topic: BackedTopic, partition: RestoredParti
 
 
 def _committed_ends(backup: Backup, key: TopicIdPartition) -> Iterator[tuple[int, int]]:
-    """Yields times and offsets, from all nodes that have led the partition."""
+    """Yields the timestamped high watermarks from all brokers that have led the partition."""
     for name, history in backup.histories.items():
         if name.startswith(NODE):
             yield from ((time_ms, int(end)) for time_ms, end in history.of(log_key(key)) if end is not None)
@@ -113,25 +113,28 @@ def _committed_ends(backup: Backup, key: TopicIdPartition) -> Iterator[tuple[int
 async def find_doubtful_transactions(
     store: ObjectStore, plan: RestorePlan, moment: RestoreMoment
 ) -> tuple[list[DoubtfulTransactions], list[Damage]]:
-    """Reads the records since that moment, of partitions with transactional producers. Raises `StoreError`."""
+    """Finds the transactions that ended after `moment`, and so may be incomplete. Raises `StoreError`.
+
+    Only partitions with transactional producers are read. Also returns the damage that these reads detect.
+    """
     doubtful: list[DoubtfulTransactions] = []
     damages: list[Damage] = []
     for topic, partition in _partitions(plan):
         key = (topic.id, partition.index)
-        ends = (seen for seen in _committed_ends(plan.backup, key) if seen[0] <= moment.time_ms)
+        ends = (observation for observation in _committed_ends(plan.backup, key) if observation[0] <= moment.time_ms)
         _, since = max(ends, default=(0, 0))
         late = _LateTransactions(since)
         async for backed in _segments_since(store, key, partition.segments, since):
             try:
                 await _read_segment(store, key, backed, late)
             except (BadSegment, Corrupt, ProtocolError) as problem:
-                what = f"{object_name(*key, backed.segment)}: {problem}"
-                damages.append(Damage(key, backed.segment.id, what, backed.segment.base_offset))
+                reason = f"{object_name(*key, backed.segment)}: {problem}"
+                damages.append(Damage(key, backed.segment.id, reason, backed.segment.base_offset))
         if partition.left is not None and partition.left.has_transactions:
             journal, _, section = partition.left.section.rpartition("/")
             for number in range(partition.left.first, partition.left.until):
                 for _, batches in await load(store, journal, number, [int(section)]):
-                    late.take(batches, partition.end)
+                    late.add_batches(batches, partition.end)
         doubtful += [
             DoubtfulTransactions(producer_id, topic.name, partition.index, len(spans), spans[0][0], spans[-1][1])
             for producer_id, spans in late.by_producer().items()
@@ -142,7 +145,7 @@ async def find_doubtful_transactions(
 async def _segments_since(
     store: ObjectStore, key: TopicIdPartition, chain: Sequence[BackedSegment], offset: int
 ) -> AsyncIterator[BackedSegment]:
-    """Begins with the last segment before the offset."""
+    """Yields the chain's segments, starting with the last one that ends at or before the offset."""
     previous: BackedSegment | None = None
     first = max(sum(backed.end_offset <= offset for backed in chain) - 1, 0)
     async for backed in CatalogReader(store).walk(key, chain[first:]):
@@ -166,7 +169,7 @@ class _LateTransactions:
         self._next_offset = offset
         self._open = {producer_id: (first, offset - 1) for producer_id, first in producers.unstable.open.items()}
 
-    def take(self, batches: Buffer, end: int) -> None:
+    def add_batches(self, batches: Buffer, end: int) -> None:
         for position, header in headers(batches):
             if not header.is_transactional or not self._next_offset <= header.base_offset < end:
                 continue
@@ -198,4 +201,4 @@ async def _read_segment(
             return
     pieces = stream(store, object_name(*key, backed.segment) + LOG, crc32c=manifest.crc32c)
     async for batches in whole_batches(pieces, without_thread):
-        late.take(batches, backed.end_offset)
+        late.add_batches(batches, backed.end_offset)

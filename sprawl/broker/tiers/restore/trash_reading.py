@@ -29,48 +29,48 @@ async def read_trash(store: ObjectStore) -> list[TrashMarker]:
 
     Raises `StoreError`, and `NoCluster`, because a mistyped prefix must not look like an empty trash.
     """
-    notes = await read_trash_markers(store, await trashed_names(store))
-    if not notes:
+    markers = await read_trash_markers(store, await trashed_names(store))
+    if not markers:
         await owner_of(store)
-    names = {note.topic_id: note.topic for note in sorted(notes, key=attrgetter("stored_ms")) if note.topic}
-    return [with_fields(note, topic=names.get(note.topic_id)) for note in sorted(notes, key=attrgetter("name"))]
+    names = {marker.topic_id: marker.topic for marker in sorted(markers, key=attrgetter("stored_ms")) if marker.topic}
+    return [with_fields(marker, topic=names.get(marker.topic_id)) for marker in sorted(markers, key=attrgetter("name"))]
 
 
-def trash_rows(notes: Iterable[TrashMarker]) -> list[TrashedRecords]:
-    alike = defaultdict[tuple[str, UUID, int, str], list[TrashMarker]](list)
-    for note in notes:
-        alike[note.topic or "", note.topic_id, note.partition, note.reason].append(note)
+def trash_rows(markers: Iterable[TrashMarker]) -> list[TrashedRecords]:
+    grouped = defaultdict[tuple[str, UUID, int, str], list[TrashMarker]](list)
+    for marker in markers:
+        grouped[marker.topic or "", marker.topic_id, marker.partition, marker.reason].append(marker)
     return [
         TrashedRecords(
             topic=topic or None,
             topic_id=str(topic_id),
             partition=partition,
             reason=reason,
-            first_offset=min(note.base_offset for note in segments),
-            last_offset=max((note.end_offset - 1 for note in segments if note.end_offset), default=None),
+            first_offset=min(marker.base_offset for marker in segments),
+            last_offset=max((marker.end_offset - 1 for marker in segments if marker.end_offset), default=None),
             segments=len(segments),
-            bytes=sum(note.size for note in segments),
-            first_expiry=timestamp_text(min(note.until_ms for note in segments)),
-            last_expiry=timestamp_text(max(note.until_ms for note in segments)),
+            bytes=sum(marker.size for marker in segments),
+            first_expiry=timestamp_text(min(marker.until_ms for marker in segments)),
+            last_expiry=timestamp_text(max(marker.until_ms for marker in segments)),
         )
-        for (topic, topic_id, partition, reason), segments in sorted(alike.items())
+        for (topic, topic_id, partition, reason), segments in sorted(grouped.items())
     ]
 
 
-async def trashed_batches(store: ObjectStore, notes: Iterable[TrashMarker]) -> AsyncIterator[Buffer]:
+async def trashed_batches(store: ObjectStore, markers: Iterable[TrashMarker]) -> AsyncIterator[Buffer]:
     """Yields the batches of one partition in order, each once, without aborted transactions.
 
     The batches of a segment without a manifest keep their producers and markers, because only these tell the outcomes.
     Raises `StoreError`, `ProtocolError`."""
-    spans = [(range(note.base_offset, await _end_of(store, note)), note) for note in notes]
+    spans = [(range(marker.base_offset, await _end_of(store, marker)), marker) for marker in markers]
     next_offset = 0
-    for offsets, note in _choose_sources(spans):
-        aborted = AbortedBatches(TransactionIndexEntry(*span, -1) for span in note.aborted)
-        async for header, batch in _batches_of(store, note):
+    for offsets, marker in _choose_sources(spans):
+        aborted = AbortedBatches(TransactionIndexEntry(*span, -1) for span in marker.aborted)
+        async for header, batch in _batches_of(store, marker):
             if header.last_offset not in offsets or header.base_offset < next_offset or not header.record_count:
                 continue
             next_offset = header.next_offset
-            if note.end_offset is None or header.is_control or not header.is_transactional:
+            if marker.end_offset is None or header.is_control or not header.is_transactional:
                 yield batch
             elif aborted.transaction_of(header) is None:
                 yield without_producer(header, header.last_offset_delta, batch[HEADER_SIZE:])
@@ -80,29 +80,31 @@ def _choose_sources(spans: Iterable[tuple[range, TrashMarker]]) -> list[tuple[ra
     """Gives each offset to the oldest whole segment that has it, because a later one may be compacted. Pure."""
     waiting = sorted(spans, key=lambda span: span[0].start, reverse=True)
     bounds = sorted({bound for offsets, _ in waiting for bound in (offsets.start, offsets.stop)})
-    present: list[tuple[range, TrashMarker]] = []
+    covering: list[tuple[range, TrashMarker]] = []
     chosen: list[tuple[range, TrashMarker]] = []
     for start, stop in pairwise(bounds):
         while waiting and waiting[-1][0].start <= start:
-            present.append(waiting.pop())
-        present = [span for span in present if start in span[0]]
-        if present:
-            _, note = min(present, key=lambda span: (span[1].end_offset is None, span[1].stored_ms, span[1].deleted_ms))
-            first = chosen.pop()[0].start if chosen and chosen[-1][1] is note else start
-            chosen.append((range(first, stop), note))
+            covering.append(waiting.pop())
+        covering = [span for span in covering if start in span[0]]
+        if covering:
+            _, marker = min(
+                covering, key=lambda span: (span[1].end_offset is None, span[1].stored_ms, span[1].deleted_ms)
+            )
+            first = chosen.pop()[0].start if chosen and chosen[-1][1] is marker else start
+            chosen.append((range(first, stop), marker))
     return chosen
 
 
-async def _end_of(store: ObjectStore, note: TrashMarker) -> int:
-    if note.end_offset is not None:
-        return note.end_offset
-    end = note.base_offset
-    async for header, _ in _batches_of(store, note):
+async def _end_of(store: ObjectStore, marker: TrashMarker) -> int:
+    if marker.end_offset is not None:
+        return marker.end_offset
+    end = marker.base_offset
+    async for header, _ in _batches_of(store, marker):
         end = header.next_offset
     return end
 
 
-async def _batches_of(store: ObjectStore, note: TrashMarker) -> AsyncIterator[tuple[BatchHeader, memoryview]]:
-    async for batches in whole_batches(stream(store, note.name + LOG, crc32c=note.crc32c), without_thread):
+async def _batches_of(store: ObjectStore, marker: TrashMarker) -> AsyncIterator[tuple[BatchHeader, memoryview]]:
+    async for batches in whole_batches(stream(store, marker.name + LOG, crc32c=marker.crc32c), without_thread):
         for position, header in headers(batches):
             yield header, batches[position : position + header.size]

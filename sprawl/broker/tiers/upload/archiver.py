@@ -9,7 +9,7 @@ A failed round is retried with backoff, and only local retention waits for it. E
 3. Start deleting unfinished uploads, and segments that are past retention or below the log start offset. After the
    grace period, a separate task moves their objects to the trash (`delete_objects`), so that uploads never wait for
    that.
-4. Fill the tier's gaps (`gap_repair.py`). Then upload closed segments that are due (`is_ripe`) and below the last
+4. Fill the tier's gaps (`gap_repair.py`). Then upload closed segments that are due (`is_upload_due`) and below the last
    stable offset, so that their transactions are decided. They are uploaded in parallel and published in order
    (`ordered_uploads.py`), or one at a time after a failure. Also upload the start of the active segment before the
    backup gets too old (`backup/backup_age.py`). That segment stays open, to avoid small local files.
@@ -47,7 +47,7 @@ from sprawl.broker.tiers.cleanup.trash_keeper import must_be_erased
 from sprawl.broker.tiers.upload.compacting import TierCompaction
 from sprawl.broker.tiers.upload.gap_repair import GapRepair
 from sprawl.broker.tiers.upload.joining import SegmentJoining
-from sprawl.broker.tiers.upload.ordered_uploads import OrderedUploads, Turn
+from sprawl.broker.tiers.upload.ordered_uploads import OrderedUploads, WaitForEarlier
 from sprawl.broker.tiers.upload.paging import CatalogPaging
 from sprawl.broker.tiers.upload.segment_repair import TierSegmentRepair
 from sprawl.broker.tiers.upload.uploads import Uploads
@@ -62,59 +62,59 @@ from sprawl_protocol.errors import ApiError
 
 log = logging.getLogger("sprawl.tiers.archiver")
 
-_MIN_PAUSE: Final = 0.5
-_MAX_PAUSE: Final = 60.0
-_DELETION_PAUSE: Final = 60.0
-"""Seconds after a failed deletion of objects. Uploads go on meanwhile, because the disk waits for them only."""
-_PAGES_AT_ONCE: Final = 4
-_PAGES_A_ROUND: Final = 8
+_MIN_BACKOFF: Final = 0.5
+_MAX_BACKOFF: Final = 60.0
+_DELETION_BACKOFF: Final = 60.0
+"""Retry delay after a failed deletion. Uploads continue meanwhile, because local retention depends only on them."""
+_MAX_CONCURRENT_PAGES: Final = 4
+_PAGES_PER_ROUND: Final = 8
 _GAP_SEGMENTS_PER_ROUND: Final = 32
 _COMPACTION_STEPS_PER_ROUND: Final = 4
 """A round uploads one segment, which takes two steps to compact. Compaction must be faster than that to catch up."""
-_DELETING_AT_ONCE: Final = 4
-"""Partitions at a time, so that uploads have most of the store's request slots."""
+_MAX_CONCURRENT_DELETIONS: Final = 4
+"""Limits the partitions that delete concurrently, so that uploads get most of the store's request slots."""
 _DELETED_PER_ITERATION: Final = 100
 """Segments to delete before yielding to other partitions."""
-_PART_OF_AGE: Final = 0.9
+_UPLOAD_AGE_FRACTION: Final = 0.9
 """Fraction of `sprawl.tier.backup.age.ms` after which an upload begins. The rest is for the upload itself."""
 _STOP_UPLOAD_SECONDS: Final = 5.0
 _STOP_RECORD_SECONDS: Final = 1.0
 """Timeouts at shutdown: for the last uploads, and for their catalog records."""
-_AT_ONCE_AT_STOP: Final = 64
-"""Partitions at a time. Fewer of them upload, the others sync or wait."""
+_SHUTDOWN_CONCURRENCY: Final = 64
+"""Partitions that are flushed concurrently at shutdown. The upload slots still limit how many of them upload."""
 _STABLE_SECONDS: Final = 1.0
 _POLL_SECONDS: Final = 0.02
 """Poll interval while a stopping broker waits for open transactions and replicas."""
 
 
-class Superseded(Exception):
-    """Another node leads the partition by now."""
+class ArchiverFenced(Exception):
+    """The leadership has moved, or the catalog has rejected this leader's record."""
 
 
-class Disputed(Exception):
+class TierDiverged(Exception):
     """The tier has committed records that the leader lacks. Only an operator may discard them."""
 
-    def __init__(self, partition: Partition, split: int, end: int) -> None:
+    def __init__(self, partition: Partition, diverging_offset: int, end: int) -> None:
         if partition.log.damaged is not None:
             super().__init__(
-                f"the log is damaged, but the tier has intact records from offset {split} to {end}, so uploads and "
-                f"deletions are suspended. Start a replica of {partition} that has these records"
+                f"the log is damaged, but the tier has intact records from offset {diverging_offset} to {end}, so "
+                f"uploads and deletions are suspended. Start a replica of {partition} that has these records"
             )
             return
         super().__init__(
-            f"the tier has diverged from the leader's log at offsets {split} to {end}, so uploads and deletions are "
-            f"suspended. Start a replica of {partition} that has the tier's records, or set "
+            f"the tier has diverged from the leader's log at offsets {diverging_offset} to {end}, so uploads and "
+            f"deletions are suspended. Start a replica of {partition} that has the tier's records, or set "
             "unclean.leader.election.enable=true on the topic to discard the tier's conflicting records"
         )
 
 
-ROUND_ERRORS: Final = (StoreError, ApiError, ClientError, TimeoutError, OSError, ValueError, BadSegment, Disputed)
+ROUND_ERRORS: Final = (StoreError, ApiError, ClientError, TimeoutError, OSError, ValueError, BadSegment, TierDiverged)
 """Errors after which a round is tried again."""
 
 
 @dataclass(slots=True)
 class ArchiverDependencies:
-    """Services that all archivers of a node share."""
+    """Services that all archivers of a broker share."""
 
     bucket: TierBucket
     uploads: Uploads
@@ -126,7 +126,7 @@ class ArchiverDependencies:
     retention_seconds: float
     """Seconds between two checks of retention."""
     upload_seconds: float
-    """Longest time of an upload. Older unfinished uploads may be deleted."""
+    """The timeout of an upload. Older unfinished uploads may be deleted."""
     ages: BackupAges
     unwritten: Callable[[Log], int | None]
     """See `RetentionLimits`."""
@@ -134,8 +134,8 @@ class ArchiverDependencies:
     """Returns 0 while the cluster writes no pages."""
     joining: asyncio.Lock = field(default_factory=asyncio.Lock)
     """Lets one partition join segments at a time, so that uploads of new records have the other slots."""
-    paging: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(_PAGES_AT_ONCE))
-    deleting: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(_DELETING_AT_ONCE))
+    paging: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(_MAX_CONCURRENT_PAGES))
+    deleting: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(_MAX_CONCURRENT_DELETIONS))
 
 
 class Archiver:
@@ -154,7 +154,7 @@ class Archiver:
             dependencies.page_segments,
             lambda: dependencies.repair.damages.offsets(self._key),
         )
-        self._claimed = -1
+        self._claimed_epoch = -1
         self._failures = 0
         self._not_before = 0.0
         self._next_retention = 0.0
@@ -168,7 +168,7 @@ class Archiver:
 
     @property
     def due(self) -> bool:
-        """Returns True if a round has work. Called often, so it is cheap also for a large tier."""
+        """Returns True if a round has work. It is polled often, so it must stay cheap even for a large tier."""
         partition = self.partition
         if not partition.replica.established or self._clock.monotonic() < self._not_before:
             return False
@@ -176,9 +176,9 @@ class Archiver:
         if not partition.config.remote_storage_enable and not len(catalog):
             return False
         return (
-            self._claimed != partition.leader_epoch
+            self._claimed_epoch != partition.leader_epoch
             or self._next_closed(catalog.end_offset) is not None
-            or (self._is_aging() if self._active_end is None else self._is_stable(self._active_end))
+            or (self._is_backup_due() if self._active_end is None else self._is_stable(self._active_end))
             or self._clock.monotonic() >= self._next_retention
             or (catalog.first is not None and self._is_deletable(catalog.first))
             or self._dependencies.repair.due(self._key)
@@ -186,7 +186,7 @@ class Archiver:
             or self._paging.due
             or self._may_compact()
             or self._may_join()
-            or self._has_unnoted_trim
+            or self._has_unrecorded_trim
             or any(map(self._is_deletable, catalog.unfinished))
         )
 
@@ -195,13 +195,15 @@ class Archiver:
         try:
             await self._round()
             self._failures = 0
-        except Superseded:
-            self._claimed = -1
+        except ArchiverFenced:
+            self._claimed_epoch = -1
         except ROUND_ERRORS as problem:
-            self._claimed = -1  # An unacknowledged record may have taken effect. The next claim is read back after it.
+            self._claimed_epoch = (
+                -1
+            )  # An unacknowledged record may have taken effect. The next claim is read back after it.
             self._failures += 1
-            pause = backoff_delay(self._failures, _MIN_PAUSE, _MAX_PAUSE, self._bucket.runtime.rng)
-            self._not_before = self._clock.monotonic() + pause
+            backoff = backoff_delay(self._failures, _MIN_BACKOFF, _MAX_BACKOFF, self._bucket.runtime.rng)
+            self._not_before = self._clock.monotonic() + backoff
             self._bucket.counters.copy_errors += 1
             retriable = self._failures == 1 and isinstance(problem, ApiError) and problem.code.retriable
             level = logging.INFO if retriable else logging.WARNING  # for example, during a leader election
@@ -209,7 +211,7 @@ class Archiver:
                 level,
                 "%s: tiering failed; retrying in %.1f s: %s",
                 self.partition,
-                pause,
+                backoff,
                 str(problem) or repr(problem),
             )
 
@@ -217,11 +219,11 @@ class Archiver:
         partition = self.partition
         epoch = partition.leader_epoch
         await self._claim(epoch)
-        self._move_start()
+        self._advance_log_start()
         await partition.log.start.until_stored()  # or a restart would look for records that the tier has deleted
         await self._trim(epoch)
         await self._fill_gaps(epoch)
-        if self._active_end is None and self._is_aging():
+        if self._active_end is None and self._is_backup_due():
             await self._record_active_end()
         if self._has_part(self._catalog.end_offset):
             await self._upload(epoch)
@@ -239,12 +241,12 @@ class Archiver:
             await self._join(epoch)
 
     async def _claim(self, epoch: int) -> None:
-        if self._claimed != epoch:
+        if self._claimed_epoch != epoch:
             self._active_end = None  # the log may have been truncated since
             await self._write(epoch, RecordKind.CLAIM)
             await self._reconcile(epoch)
             self._dependencies.ages.disputed.discard(self._key)
-            self._claimed = epoch
+            self._claimed_epoch = epoch
 
     def _leads(self, epoch: int) -> bool:
         return self.partition.leading and self.partition.leader_epoch == epoch
@@ -252,33 +254,39 @@ class Archiver:
     async def _write(self, epoch: int, kind: RecordKind, **fields: Any) -> None:
         """Writes a catalog record.
 
-        Raises `Superseded` if it is fenced or ignored, and the errors of `TierTopic.write`.
+        Raises `ArchiverFenced` if it is fenced or ignored, and the errors of `TierTopic.write`.
         """
         if not self._leads(epoch):
-            raise Superseded
-        refusal = await self._bucket.write(kind, self._key, epoch, **fields)
-        if refusal is not None:
-            log.info("%s: %s ignored: %s", self.partition, kind.value, refusal)
-            raise Superseded
+            raise ArchiverFenced
+        rejection = await self._bucket.write(kind, self._key, epoch, **fields)
+        if rejection is not None:
+            log.info("%s: %s ignored: %s", self.partition, kind.value, rejection)
+            raise ArchiverFenced
 
     async def _reconcile(self, epoch: int) -> None:
         """Reconciles the tier with the log. Call it after the claim, when all segments of former leaders are known."""
-        catalog, here = self._catalog, self.partition.log
+        catalog, local_log = self._catalog, self.partition.log
         if catalog.is_abandoned(self._bucket.fence.segment_tag):
-            log.warning("%s: uploading again from offset %d to the new bucket", self.partition, here.local_start_offset)
+            log.warning(
+                "%s: uploading again from offset %d to the new bucket", self.partition, local_log.local_start_offset
+            )
             await self._write(epoch, RecordKind.CUT, offset=0)
         if not catalog.chain:
             return
-        split = _divergence_from(catalog, here)
-        if split is not None:
-            if here.damaged is not None or not self.partition.config.unclean_leader_election_enable:
+        diverging_offset = _divergence_from(catalog, local_log)
+        if diverging_offset is not None:
+            if local_log.damaged is not None or not self.partition.config.unclean_leader_election_enable:
                 self._dependencies.ages.disputed.add(self._key)
-                raise Disputed(self.partition, split, catalog.end_offset)
-            log.error("%s: the tier diverges from the leader at offset %d; truncating the tier", self.partition, split)
-            if (page := catalog.page_at(split)) is not None:
+                raise TierDiverged(self.partition, diverging_offset, catalog.end_offset)
+            log.error(
+                "%s: the tier diverges from the leader at offset %d; truncating the tier",
+                self.partition,
+                diverging_offset,
+            )
+            if (page := catalog.page_at(diverging_offset)) is not None:
                 await self._paging.open(page, epoch)
-            await self._write(epoch, RecordKind.CUT, offset=split)
-        here.epochs.precede(catalog.epochs())
+            await self._write(epoch, RecordKind.CUT, offset=diverging_offset)
+        local_log.epochs.precede(catalog.epochs())
 
     async def _fill_gaps(self, epoch: int) -> None:
         dependencies = self._dependencies
@@ -294,7 +302,7 @@ class Archiver:
         return bool(self._dependencies.gaps.gaps_of(self.partition))
 
     async def _page(self, epoch: int) -> None:
-        for _ in range(_PAGES_A_ROUND):
+        for _ in range(_PAGES_PER_ROUND):
             if not self._paging.due:
                 return
             async with self._dependencies.paging:
@@ -308,9 +316,9 @@ class Archiver:
 
     async def _compact(self, epoch: int) -> None:
         async with self._dependencies.slots, asyncio.timeout(self._dependencies.upload_seconds):
-            done = await self._dependencies.compaction.step(self.partition, self._catalog, epoch)
-        if done is not None:
-            await self._write(epoch, RecordKind.COMPACTED, offset=done.until, dated=done.dated_until)
+            compacted = await self._dependencies.compaction.step(self.partition, self._catalog, epoch)
+        if compacted is not None:
+            await self._write(epoch, RecordKind.COMPACTED, offset=compacted.until, dated=compacted.dated_until)
 
     def _may_join(self) -> bool:
         """Returns whether segments may be merged. Their boundaries must not change during a compaction run."""
@@ -325,33 +333,37 @@ class Archiver:
 
     # -- trimming -------------------------------------------------------------------------------------------
 
-    def _move_start(self) -> None:
-        here, catalog = self.partition.log, self._catalog
+    def _advance_log_start(self) -> None:
+        local_log, catalog = self.partition.log, self._catalog
         self._next_retention = self._clock.monotonic() + self._dependencies.retention_seconds
         start = self._log_start(catalog, self._clock.expiry_ms())
-        if start > here.log_start_offset:
+        if start > local_log.log_start_offset:
             log.info("%s: log start moved to %d", self.partition, start)
-            here.start.advance(start)
+            local_log.start.advance(start)
 
     def _log_start(self, catalog: Catalog, now_ms: int) -> int:
         """Returns the offset at which the log should begin now."""
-        here, config = self.partition.log, self.partition.config
-        start = here.log_start_offset
-        if start < here.local_start_offset and not config.remote_storage_enable:  # otherwise `GapRepair` decides
+        local_log, config = self.partition.log, self.partition.config
+        start = local_log.log_start_offset
+        if start < local_log.local_start_offset and not config.remote_storage_enable:  # otherwise `GapRepair` decides
             start = max(
-                start, min(catalog.start_offset if catalog.chain else here.local_start_offset, here.local_start_offset)
+                start,
+                min(
+                    catalog.start_offset if catalog.chain else local_log.local_start_offset,
+                    local_log.local_start_offset,
+                ),
             )
-        if self._is_given_up:
-            return max(start, here.local_start_offset)
-        untiered = untiered_bytes(here.segments.all, catalog.chain)
-        table_end_offset = self._dependencies.unwritten(here)
+        if self._deletes_on_disable:
+            return max(start, local_log.local_start_offset)
+        untiered = untiered_bytes(local_log.segments.all, catalog.chain)
+        table_end_offset = self._dependencies.unwritten(local_log)
         start = start_after_retention(
-            catalog.chain, untiered, config, now_ms, start, table_end_offset, retention_hold_of(here)
+            catalog.chain, untiered, config, now_ms, start, table_end_offset, retention_hold_of(local_log)
         )
         return min(start, self.partition.high_watermark)
 
     @property
-    def _is_given_up(self) -> bool:
+    def _deletes_on_disable(self) -> bool:
         """True if the topic is no longer tiered, and its segments must be deleted."""
         config = self.partition.config
         return not config.remote_storage_enable and config.remote_log_delete_on_disable
@@ -362,10 +374,10 @@ class Archiver:
         An unfinished upload is a former leader's, because this leader's own uploads end within a round.
         """
         if entry.state is SegmentState.COPY_FINISHED:
-            return self._is_given_up or entry.end_offset <= self.partition.log.log_start_offset
+            return self._deletes_on_disable or entry.end_offset <= self.partition.log.log_start_offset
         return entry.state is SegmentState.COPY_STARTED
 
-    def _is_due(self, entry: Entry, now_ms: int) -> bool:
+    def _is_deletion_due(self, entry: Entry, now_ms: int) -> bool:
         """Returns True if the segment's objects are to be deleted now."""
         return (
             entry.state is SegmentState.DELETE_STARTED
@@ -374,13 +386,13 @@ class Archiver:
         )
 
     @property
-    def _has_unnoted_trim(self) -> bool:
+    def _has_unrecorded_trim(self) -> bool:
         """True if the catalog lacks a trim of uploaded records, which it needs because these skip the trash."""
         tail = self._catalog.tail
         return tail.log_start < min(self.partition.trimmed_until, tail.tiered)
 
     async def _trim(self, epoch: int) -> None:
-        if self._has_unnoted_trim:
+        if self._has_unrecorded_trim:
             await self._write(epoch, RecordKind.START, offset=self.partition.trimmed_until)
         catalog = self._catalog
         for entry in [*itertools.takewhile(self._is_deletable, catalog.chain), *catalog.unfinished]:
@@ -389,29 +401,29 @@ class Archiver:
 
     @property
     def has_objects_to_delete(self) -> bool:
-        if self._claimed != self.partition.leader_epoch:
+        if self._claimed_epoch != self.partition.leader_epoch:
             return False
         now_ms = self._clock.expiry_ms()
-        return any(self._is_due(entry, now_ms) for entry in self._catalog.unfinished)
+        return any(self._is_deletion_due(entry, now_ms) for entry in self._catalog.unfinished)
 
     async def delete_objects(self) -> None:
         """Deletes due objects, concurrently with the rounds. Expected errors are logged instead of raised."""
-        epoch = self._claimed
+        epoch = self._claimed_epoch
         try:
             async with self._dependencies.deleting:
                 await self._delete_objects(epoch)
-        except Superseded:
+        except ArchiverFenced:
             log.debug("%s: deletions left to the next leader", self.partition)
         except ROUND_ERRORS as problem:
-            pause = _DELETION_PAUSE if isinstance(problem, StoreError) else _MIN_PAUSE
-            self._next_deletion = self._clock.monotonic() + pause
+            backoff = _DELETION_BACKOFF if isinstance(problem, StoreError) else _MIN_BACKOFF
+            self._next_deletion = self._clock.monotonic() + backoff
             cause = str(problem) or repr(problem)
-            log.warning("%s: cannot delete old segments, retrying in %.0f s: %s", self.partition, pause, cause)
+            log.warning("%s: cannot delete old segments, retrying in %.0f s: %s", self.partition, backoff, cause)
 
     async def _delete_objects(self, epoch: int) -> None:
-        """Deletes the objects of segments whose grace time has passed. Raises `StoreError`, and as `_write`."""
+        """Deletes the objects of segments whose grace period has passed. Raises `StoreError`, and as `_write`."""
         now_ms = self._clock.expiry_ms()
-        due = [entry for entry in self._catalog.unfinished if self._is_due(entry, now_ms)]
+        due = [entry for entry in self._catalog.unfinished if self._is_deletion_due(entry, now_ms)]
         deleted = 0
         for entry in due:
             if deleted >= _DELETED_PER_ITERATION or not self._leads(epoch):
@@ -434,32 +446,36 @@ class Archiver:
         await self._bucket.discard_segment(name, reason, -1 if has_successor else entry.segment.max_timestamp)
 
     def _reason_for(self, entry: Entry) -> TrashReason:
-        if self._is_given_up:
+        if self._deletes_on_disable:
             return TrashReason.DISABLED
         if entry.end_offset <= self.partition.log.log_start_offset:
             return TrashReason.RETENTION
-        here = self.partition.log
-        start = max(entry.segment.base_offset, here.log_start_offset)
-        split = divergence(entry.segment.epochs, entry.end_offset, here.epochs.entries, start, here.log_end_offset)
-        return TrashReason.REPLACED if split is None else TrashReason.CUT
+        local_log = self.partition.log
+        start = max(entry.segment.base_offset, local_log.log_start_offset)
+        diverging_offset = divergence(
+            entry.segment.epochs, entry.end_offset, local_log.epochs.entries, start, local_log.log_end_offset
+        )
+        return TrashReason.REPLACED if diverging_offset is None else TrashReason.CUT
 
     # -- uploading ------------------------------------------------------------------------------------------
 
-    def _continues(self, uploaded: int) -> bool:
+    def _has_records_after(self, uploaded: int) -> bool:
         """Returns True if the local log has the records that follow this offset."""
-        here = self.partition.log
-        return here.local_start_offset <= max(uploaded, here.log_start_offset)
+        local_log = self.partition.log
+        return local_log.local_start_offset <= max(uploaded, local_log.log_start_offset)
 
     def _next_closed(self, uploaded: int) -> Segment | None:
-        """Returns the next segment to upload, after all records below that offset."""
-        config, here = self.partition.config, self.partition.log
-        if not config.remote_storage_enable or config.remote_log_copy_disable or here.damaged is not None:
+        """Returns the next closed segment that is due for upload, given that the tier ends at `uploaded`."""
+        config, local_log = self.partition.config, self.partition.log
+        if not config.remote_storage_enable or config.remote_log_copy_disable or local_log.damaged is not None:
             return None
-        if not self._continues(uploaded):
+        if not self._has_records_after(uploaded):
             return None
-        closed = here.reader.next_closed(max(uploaded, here.log_start_offset), self.partition.last_stable_offset)
-        ripe = closed is not None and is_ripe(closed, here.segments.all, config, self._clock.agreed_ms())
-        return closed if ripe else None
+        closed = local_log.reader.next_closed(
+            max(uploaded, local_log.log_start_offset), self.partition.last_stable_offset
+        )
+        is_due = closed is not None and is_upload_due(closed, local_log.segments.all, config, self._clock.agreed_ms())
+        return closed if is_due else None
 
     @property
     def _uploads_active_segment(self) -> bool:
@@ -468,25 +484,25 @@ class Archiver:
         is_exempt = config.diskless_enable or self.partition.topic in STATE_TOPICS  # the bucket has these in other ways
         return is_wanted and not is_exempt and self.partition.log.is_steady()
 
-    def _is_aging(self) -> bool:
+    def _is_backup_due(self) -> bool:
         """Returns True if the bucket lacks records that are old, or of unknown age."""
         ages = self._dependencies.ages
         if ages.target_seconds is None or not self._uploads_active_segment:
             return False
-        if not self._continues(self._catalog.end_offset):
+        if not self._has_records_after(self._catalog.end_offset):
             return False
         age = ages.age(self.partition)
-        return age is None or age > _PART_OF_AGE * ages.target_seconds
+        return age is None or age > _UPLOAD_AGE_FRACTION * ages.target_seconds
 
     async def _record_active_end(self) -> None:
         """Sets the end of the next upload from the active segment.
 
         It syncs the log, because a power failure could otherwise leave the tier with records that the leader lacks.
         """
-        here = self.partition.log
-        end = here.reader.active_end()
-        self._dependencies.ages.record_upload(self.partition, here.log_end_offset)
-        await here.make_stable()
+        local_log = self.partition.log
+        end = local_log.reader.active_end()
+        self._dependencies.ages.record_upload(self.partition, local_log.log_end_offset)
+        await local_log.make_stable()
         self._active_end = end
 
     def _is_stable(self, end: SegmentEnd) -> bool:
@@ -496,12 +512,12 @@ class Archiver:
         if self._next_closed(uploaded) is not None:
             return True
         end, start = self._active_end, max(uploaded, self.partition.log.log_start_offset)
-        if end is None or not self._uploads_active_segment or not self._continues(uploaded):
+        if end is None or not self._uploads_active_segment or not self._has_records_after(uploaded):
             return False
         return self._is_stable(end) and end.position > 0 and start < end.offset
 
     async def _next_part(self, uploaded: int) -> ClosedPart | None:
-        """Returns the part past that offset: the rest of a closed segment, or else of the active one."""
+        """Returns the next part to upload after `uploaded`: the rest of a closed segment, or else of the active one."""
         reader, start = self.partition.log.reader, max(uploaded, self.partition.log.log_start_offset)
         if not self._has_part(uploaded):
             return None
@@ -512,7 +528,7 @@ class Archiver:
     async def _upload(self, epoch: int) -> None:
         uploaded = self._catalog.end_offset
         async with OrderedUploads() as ordered:
-            while self._has_part(uploaded) and self._leads(epoch) and not ordered.broken:
+            while self._has_part(uploaded) and self._leads(epoch) and not ordered.has_failed:
                 await self._dependencies.slots.acquire()
                 with ExitStack() as slot:
                     slot.callback(self._dependencies.slots.release)
@@ -526,15 +542,15 @@ class Archiver:
 
     @property
     def waiting_bytes(self) -> int:
-        """Estimates the bytes that a stopping node should upload; 0 if there are none."""
+        """Estimates the bytes that a stopping broker should upload; 0 if there are none."""
         if not self._uploads_active_segment or self._dependencies.ages.age(self.partition) == 0:
             return 0
         return max(untiered_bytes(self.partition.log.segments.all, self._catalog.chain), 1)
 
-    async def store_rest(self, stored: list[TierSegment]) -> None:
-        """Uploads all stable records for a stopping node, and adds their segments to `stored`. No round may run.
+    async def upload_remaining(self, stored: list[TierSegment]) -> None:
+        """Uploads all stable records for a stopping broker, and adds their segments to `stored`. No round may run.
 
-        Raises as `_round`."""
+        Raises the errors of `_round`."""
         epoch = self.partition.leader_epoch
         await self._claim(epoch)
         await self._record_active_end()
@@ -549,22 +565,25 @@ class Archiver:
                 stored.append(await self._dependencies.uploads.store(self.partition, part, epoch))
                 uploaded = part.end_offset
 
-    def lacks_after(self, stored: Sequence[TierSegment]) -> bool:
+    def has_records_beyond(self, stored: Sequence[TierSegment]) -> bool:
         return (stored[-1].end_offset if stored else self._catalog.end_offset) < self.partition.log.log_end_offset
 
     async def announce(self, stored: list[TierSegment]) -> None:
-        """Publishes the segments of `store_rest`, so that the next leader need not upload them. Raises as `_round`."""
+        """Publishes the segments of `upload_remaining`, so that the next leader need not upload them.
+
+        Raises the same errors as `_round`.
+        """
         for segment in stored:
-            if not await self._dependencies.uploads.announce(self.partition, segment, self._claimed):
+            if not await self._dependencies.uploads.announce(self.partition, segment, self._claimed_epoch):
                 return
 
-    async def _copy(self, part: ClosedPart, epoch: int, turn: Turn) -> None:
+    async def _copy(self, part: ClosedPart, epoch: int, wait_for_earlier: WaitForEarlier) -> None:
         async with asyncio.timeout(self._dependencies.upload_seconds):
-            if not await self._dependencies.uploads.copy(self.partition, part, epoch, turn):
-                raise Superseded
+            if not await self._dependencies.uploads.copy(self.partition, part, epoch, wait_for_earlier):
+                raise ArchiverFenced
 
 
-def is_ripe(segment: Segment, segments: Sequence[Segment], config: TopicConfig, now_ms: int) -> bool:
+def is_upload_due(segment: Segment, segments: Sequence[Segment], config: TopicConfig, now_ms: int) -> bool:
     """Returns True if a closed segment has reached one of its limits, `remote.copy.lag.ms` or `remote.copy.lag.bytes`
     (KIP-1241). A late upload saves space, because the segment is in both places for a shorter time.
 
@@ -575,21 +594,23 @@ def is_ripe(segment: Segment, segments: Sequence[Segment], config: TopicConfig, 
     newest = segment.newest_ms
     if min_ms > 0 and not 0 <= now_ms - newest < min_ms:
         return True
-    behind = (later.size for later in segments if later.base_offset >= segment.next_offset)
-    return min_bytes > 0 and sum(behind) >= min_bytes
+    later_sizes = (later.size for later in segments if later.base_offset >= segment.next_offset)
+    return min_bytes > 0 and sum(later_sizes) >= min_bytes
 
 
 def untiered_bytes(segments: Sequence[Segment], chain: Sequence[Entry]) -> int:
-    """Returns the bytes of a log past the tier's end, which may be within a segment.
+    """Returns the size of the log past the tier's end, which may be within a local segment.
 
-    They may be too few if a segment of the tier begins before that one.
+    The result is an underestimate if a tiered segment spans the start of that local segment.
     """
     end = chain[-1].end_offset if chain else -1
-    behind = [segment for segment in segments if segment.next_offset > end]
-    if not behind:
+    untiered = [segment for segment in segments if segment.next_offset > end]
+    if not untiered:
         return 0
-    in_both = itertools.takewhile(lambda entry: entry.end_offset > behind[0].base_offset, reversed(chain))
-    return sum(segment.size for segment in behind) - min(sum(entry.segment.size for entry in in_both), behind[0].size)
+    overlapping = itertools.takewhile(lambda entry: entry.end_offset > untiered[0].base_offset, reversed(chain))
+    return sum(segment.size for segment in untiered) - min(
+        sum(entry.segment.size for entry in overlapping), untiered[0].size
+    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -631,8 +652,10 @@ def start_after_retention(
 
 
 def _extents(chain: Sequence[Entry], now_ms: int) -> list[_Extent]:
-    """Gives each segment a time. Records without a timestamp count from their upload, but never as newer than the
-    next segment, because compaction uploads old segments again.
+    """Returns the size, timestamp and end offset by which retention evaluates each segment.
+
+    A segment without timestamps ages from its upload, but never counts as newer than the next segment, because
+    compaction uploads old segments again.
     """
     extents: list[_Extent] = []
     following = now_ms
@@ -643,22 +666,24 @@ def _extents(chain: Sequence[Entry], now_ms: int) -> list[_Extent]:
     return extents[::-1]
 
 
-Entries = Sequence[tuple[int, int]]
+EpochEntries = Sequence[tuple[int, int]]
 
 
-def divergence(tier: Entries, tier_end: int, here: Entries, here_start: int, here_end: int) -> int | None:
+def divergence(
+    tier: EpochEntries, tier_end: int, local_epochs: EpochEntries, local_start: int, local_end: int
+) -> int | None:
     """Returns the first offset at which the tier diverges from the leader's log, or None.
 
     Only an unclean election causes this. Compares leader epochs (KIP-101).
-    Does not compare records below `here_start`, which the leader has no longer.
+    Does not compare records below `local_start`, which the leader has no longer.
     """
-    uploaded, kept = LeaderEpochs(tier), LeaderEpochs(here)
-    end = min(tier_end, here_end)
-    starts = {start for _, start in [*tier, *here] if here_start < start < end} | {here_start}
+    uploaded, local = LeaderEpochs(tier), LeaderEpochs(local_epochs)
+    end = min(tier_end, local_end)
+    starts = {start for _, start in [*tier, *local_epochs] if local_start < start < end} | {local_start}
     for start in sorted(starts):
-        if start < end and kept.epoch_of(start) >= 0 and uploaded.epoch_of(start) not in (-1, kept.epoch_of(start)):
+        if start < end and local.epoch_of(start) >= 0 and uploaded.epoch_of(start) not in (-1, local.epoch_of(start)):
             return start
-    return here_end if here_end < tier_end else None
+    return local_end if local_end < tier_end else None
 
 
 def _divergence_from(catalog: Catalog, local: Log) -> int | None:
@@ -666,8 +691,10 @@ def _divergence_from(catalog: Catalog, local: Log) -> int | None:
     epochs = catalog.epochs()
     for run in catalog.runs:
         start = max(run.start, local.local_start_offset)
-        if (split := divergence(epochs, run.stop, local.epochs.entries, start, local.log_end_offset)) is not None:
-            return split
+        if (
+            diverging_offset := divergence(epochs, run.stop, local.epochs.entries, start, local.log_end_offset)
+        ) is not None:
+            return diverging_offset
     return None
 
 
@@ -675,12 +702,12 @@ def uploaded_until(catalog: Catalog, local: Log) -> int:
     """Returns the offset below which the tier has every record of the local log."""
     gaps = catalog.missing(local.local_start_offset, catalog.end_offset)
     end = gaps[0].start if gaps else catalog.end_offset
-    split = _divergence_from(catalog, local)
-    return end if split is None else min(end, split)
+    diverging_offset = _divergence_from(catalog, local)
+    return end if diverging_offset is None else min(end, diverging_offset)
 
 
 class Archivers:
-    """Runs the archivers of a node: one for each tiered partition that it leads."""
+    """Runs the archivers of a broker: one for each tiered partition that it leads."""
 
     def __init__(
         self, partitions: Callable[[], Iterable[Partition]], dependencies: ArchiverDependencies, interval: float
@@ -718,10 +745,10 @@ class Archivers:
                 archiver = self._archivers[key] = Archiver(partition, self._dependencies)
             if not self._is_stopping and key not in self._rounds and archiver.due:
                 task = self._rounds[key] = asyncio.create_task(archiver.round(), name=f"tier {partition}")
-                task.add_done_callback(partial(self._ended, self._rounds, key))
+                task.add_done_callback(partial(self._on_task_done, self._rounds, key))
             if not self._is_stopping and key not in self._deletions and archiver.has_objects_to_delete:
                 task = self._deletions[key] = asyncio.create_task(archiver.delete_objects(), name=f"trash {partition}")
-                task.add_done_callback(partial(self._ended, self._deletions, key))
+                task.add_done_callback(partial(self._on_task_done, self._deletions, key))
 
     async def upload_before_stop(self) -> None:
         """Ends all rounds, and uploads the newest records of as many partitions as the time allows, the smallest
@@ -731,19 +758,19 @@ class Archivers:
         self.poll()
         sizes = {archiver: archiver.waiting_bytes async for archiver in cooperatively(list(self._archivers.values()))}
         stored = {archiver: list[TierSegment]() for archiver in sorted(sizes, key=sizes.__getitem__) if sizes[archiver]}
-        await _each_within(_STOP_UPLOAD_SECONDS, stored, Archiver.store_rest)
-        table_end_offset = [
-            str(archiver.partition) for archiver, segments in stored.items() if archiver.lacks_after(segments)
+        await _run_shutdown_step(_STOP_UPLOAD_SECONDS, stored, Archiver.upload_remaining)
+        incomplete = [
+            str(archiver.partition) for archiver, segments in stored.items() if archiver.has_records_beyond(segments)
         ]
-        if table_end_offset:
+        if incomplete:
             log.warning(
                 "stopping while the bucket lacks records of %d partitions, such as %s",
-                len(table_end_offset),
-                table_end_offset[0],
+                len(incomplete),
+                incomplete[0],
             )
-        await _each_within(_STOP_RECORD_SECONDS, stored, Archiver.announce)
+        await _run_shutdown_step(_STOP_RECORD_SECONDS, stored, Archiver.announce)
 
-    def _ended(
+    def _on_task_done(
         self, running: dict[TopicIdPartition, asyncio.Task[None]], key: TopicIdPartition, task: asyncio.Task[None]
     ) -> None:
         running.pop(key, None)
@@ -751,21 +778,21 @@ class Archivers:
             log.critical("%s: archiver failed; this is a bug, please report it", key, exc_info=task.exception())
 
 
-async def _each_within(
+async def _run_shutdown_step(
     seconds: float,
     stored: Mapping[Archiver, list[TierSegment]],
     step: Callable[[Archiver, list[TierSegment]], Awaitable[None]],
 ) -> None:
     """Runs one shutdown step for each partition. One partition's failure does not block the others."""
 
-    async def take(archiver: Archiver) -> None:
+    async def run_step(archiver: Archiver) -> None:
         try:
             await step(archiver, stored[archiver])
-        except (Superseded, *ROUND_ERRORS) as problem:
+        except (ArchiverFenced, *ROUND_ERRORS) as problem:
             log.info(
                 "%s: the last upload did not finish; the next leader will repeat it: %r", archiver.partition, problem
             )
 
     with suppress(TimeoutError):
         async with asyncio.timeout(seconds):
-            await for_each_concurrently(list(stored), take, _AT_ONCE_AT_STOP)
+            await for_each_concurrently(list(stored), run_step, _SHUTDOWN_CONCURRENCY)

@@ -17,8 +17,8 @@ from sprawl.broker.partitions.partition import Partition
 from sprawl.cluster.calls.node_calls import NodeCalls
 from sprawl.cluster.metadata.image import MetadataImage
 
-_MIN_PAUSE: Final = 0.25
-_LONGEST_PAUSE: Final = 60.0
+_MIN_POLL_SECONDS: Final = 0.25
+_MAX_POLL_SECONDS: Final = 60.0
 
 
 def _compacted_until(partition: Partition) -> int:
@@ -34,7 +34,7 @@ class CompactedReplicas:
         self._image = image
         self._partitions = partitions
         self._until: dict[tuple[Partition, int], int] = {}
-        """By led partition and its leader epoch."""
+        """The offset below which all replicas are compacted, by led partition and leader epoch."""
 
     def until(self, partition: Partition) -> int:
         """Returns the offset below which all replicas are compacted.
@@ -50,32 +50,32 @@ class CompactedReplicas:
             offsets.append(0 if partition is None or partition.leader_epoch != epoch else _compacted_until(partition))
         return offsets
 
-    async def run(self, pause: Callable[[], float]) -> None:
+    async def run(self, interval: Callable[[], float]) -> None:
         """Polls the replicas periodically, until the broker stops."""
         while True:
-            await sleep(min(max(pause(), _MIN_PAUSE), _LONGEST_PAUSE))
+            await sleep(min(max(interval(), _MIN_POLL_SECONDS), _MAX_POLL_SECONDS))
             await self._scan()
 
     async def _scan(self) -> None:
-        """Reads the leader's offset first.
+        """Updates the offsets by querying all replicas.
 
-        A follower that loses its disk after its response then copies a clean log.
+        The leader's offset is read first, so that a follower that loses its disk after responding copies a clean log.
         """
-        own = {
+        leader_offsets = {
             (partition, partition.leader_epoch): _compacted_until(partition)
             async for partition in cooperatively(self._partitions())
             if partition.leading and partition.config.compacts and partition.config.remote_storage_enable
         }
-        self._until = {term: self._until.get(term, 0) for term in own}
+        self._until = {leadership: self._until.get(leadership, 0) for leadership in leader_offsets}
         replicas = {
             (partition, epoch): state.replicas
-            for (partition, epoch), offset in own.items()
+            for (partition, epoch), offset in leader_offsets.items()
             if offset > self._until[partition, epoch]
             and (state := self._image().partition(partition.topic_id, partition.index))
         }
         query = CompactedQuery([(partition.topic_id, partition.index, epoch) for partition, epoch in replicas])
         nodes = sorted({node for holders in replicas.values() for node in holders})
-        answers = (await self._calls.ask(COMPACTED_UNTIL, query, nodes=nodes)).by_node
-        for place, (term, holders) in enumerate(replicas.items()):
-            lowest = min(answers[node][place] if node in answers else 0 for node in holders)
-            self._until[term] = max(self._until[term], min(own[term], lowest))
+        responses = (await self._calls.ask(COMPACTED_UNTIL, query, nodes=nodes)).by_node
+        for index, (leadership, holders) in enumerate(replicas.items()):
+            lowest = min(responses[node][index] if node in responses else 0 for node in holders)
+            self._until[leadership] = max(self._until[leadership], min(leader_offsets[leadership], lowest))

@@ -53,9 +53,9 @@ from sprawl_protocol.records import HEADER_SIZE, BatchHeader, check_crc, read_he
 
 log = logging.getLogger("sprawl.tiers.compacting")
 
-_STEP: Final = 32 * 1024
+_WORK_PER_YIELD: Final = 32 * 1024
 """Work to do before yielding to other tasks, in the units of `cost_of`."""
-_ABANDONED: Final = 600.0
+_RUN_TIMEOUT_SECONDS: Final = 600.0
 """Seconds without a step after which a run has ended, as when its partition's uploads keep failing."""
 
 
@@ -64,31 +64,31 @@ class _CompactionRun:
     key: TopicIdPartition
     leader_epoch: int
     start: int
-    """Keys are learnt from here on: the records were never compacted, or not on all disks by the last run."""
+    """The first offset for the key map. Later records were never compacted, or not on all disks by the last run."""
     until: int
     dated_from: int
     dated_until: int
-    """Tombstones and markers in between get their delete horizon."""
-    stepped: float
+    """Tombstones and markers from `dated_from` up to this offset get their delete horizon."""
+    last_step_at: float
     newest: KeyMap
     unfinished: set[int] = field(default_factory=set)
-    """Producers that have a batch left, of a transaction whose marker comes later."""
+    """Producers with a retained batch whose transaction marker has not been reached yet."""
     tally: TombstoneTally = field(default_factory=TombstoneTally)
-    learning: bool = True
-    at: int = 0
-    """All segments below are done."""
+    is_mapping_keys: bool = True
+    next_offset: int = 0
+    """The current phase has processed all segments below this offset."""
 
 
 @dataclass(frozen=True, slots=True)
 class Compacted:
-    """Offsets for the tier's records at the end of a run."""
+    """The result of a run: the offsets for the catalog's `COMPACTED` record."""
 
     until: int
     dated_until: int
 
 
 class _MergedSegments:
-    """Segments that follow each other and become one."""
+    """Consecutive segments that are merged into one."""
 
     def __init__(self, sources: Sequence[tuple[Entry, Manifest]]) -> None:
         self.sources = sources
@@ -107,16 +107,16 @@ class TierCompaction:
     ) -> None:
         """Starts with no compaction in progress. For `unwritten`, see `RetentionLimits`."""
         self._compacted_on_disks = compacted_on_disks
-        self._waiting: dict[TopicIdPartition, WaitingTombstones] = {}
+        self._waiting_tombstones: dict[TopicIdPartition, WaitingTombstones] = {}
         self._unwritten = unwritten
         self._settings = settings
         self._store = store
         self._uploads = uploads
         self._runtime = runtime
-        self._pace = IoThrottler(lambda: settings().bytes_per_second)
+        self._throttler = IoThrottler(lambda: settings().bytes_per_second)
         self._run: _CompactionRun | None = None
         self._failures: dict[TopicIdPartition, int] = {}
-        self._recheck: dict[TopicIdPartition, float] = {}
+        self._next_check: dict[TopicIdPartition, float] = {}
 
     def due(self, partition: Partition, catalog: Catalog) -> bool:
         """Returns True if `step` has work. Called often."""
@@ -126,15 +126,15 @@ class TierCompaction:
         if self._runtime.clock.in_doubt:
             return False  # tombstones expire by age
         key = (partition.topic_id, partition.index)
-        if self._run is not None and now - self._run.stepped < _ABANDONED:
+        if self._run is not None and now - self._run.last_step_at < _RUN_TIMEOUT_SECONDS:
             return self._run.key == key
-        if config.remote_log_copy_disable or self._recheck.get(key, 0.0) > now:
+        if config.remote_log_copy_disable or self._next_check.get(key, 0.0) > now:
             return False
-        self._recheck[key] = now + self._settings().backoff
+        self._next_check[key] = now + self._settings().backoff
         now_ms, on_disks = self._runtime.clock.wall_ms(), self._compacted_on_disks(partition)
         until = dirty_until(partition, catalog, now_ms, self._unwritten(partition.log))
         if until is None:
-            if key not in self._waiting or not self._waiting[key].are_due(on_disks, now_ms):
+            if key not in self._waiting_tombstones or not self._waiting_tombstones[key].are_due(on_disks, now_ms):
                 return False
             until = catalog.compacted_until
         dated_from = catalog.dated_until
@@ -147,15 +147,19 @@ class TierCompaction:
 
     def is_running(self, key: TopicIdPartition) -> bool:
         run = self._run
-        return run is not None and run.key == key and self._runtime.clock.monotonic() - run.stepped < _ABANDONED
+        return (
+            run is not None
+            and run.key == key
+            and self._runtime.clock.monotonic() - run.last_step_at < _RUN_TIMEOUT_SECONDS
+        )
 
     def keep(self, led: Container[TopicIdPartition]) -> None:
-        """Forgets partitions that were deleted, or that other nodes lead now."""
+        """Forgets partitions that were deleted, or that other brokers lead now."""
         if self._run is not None and self._run.key not in led:
             self._run = None  # or it would block all other partitions
-        self._recheck = {key: time for key, time in self._recheck.items() if key in led}
+        self._next_check = {key: time for key, time in self._next_check.items() if key in led}
         self._failures = {key: count for key, count in self._failures.items() if key in led}
-        self._waiting = {key: waiting for key, waiting in self._waiting.items() if key in led}
+        self._waiting_tombstones = {key: waiting for key, waiting in self._waiting_tombstones.items() if key in led}
 
     async def step(self, partition: Partition, catalog: Catalog, leader_epoch: int) -> Compacted | None:
         """Runs one step of compaction. Returns None until the run is complete. Raises as `Uploads.publish`."""
@@ -165,35 +169,39 @@ class TierCompaction:
         if run is None or (run.leader_epoch, run.dated_from) != (leader_epoch, catalog.dated_until):
             self._run = None
             return None
-        run.stepped = self._runtime.clock.monotonic()
-        entry = catalog.at_or_after(run.at)
+        run.last_step_at = self._runtime.clock.monotonic()
+        entry = catalog.at_or_after(run.next_offset)
         try:
             if entry is not None and entry.segment.base_offset < run.until:
-                await (self._learn(run, entry) if run.learning else self._rewrite(run, catalog, entry, partition))
-                if run.newest.has_skipped_records and not run.learning:  # the disks must keep later tombstones, too
+                await (
+                    self._map_keys(run, entry) if run.is_mapping_keys else self._rewrite(run, catalog, entry, partition)
+                )
+                if (
+                    run.newest.has_skipped_records and not run.is_mapping_keys
+                ):  # the disks must keep later tombstones, too
                     run.dated_until = min(run.dated_until, entry.segment.base_offset)
                 return None
         except BaseException as problem:
             self._run = None
             self._failures[run.key] = self._failures.get(run.key, 0) + 1
-            self._recheck[run.key] = run.stepped + retry_seconds(self._failures[run.key])
+            self._next_check[run.key] = run.last_step_at + retry_seconds(self._failures[run.key])
             if isinstance(problem, ProtocolError):
                 raise BadSegment(f"{partition} cannot be compacted in the tier: {problem}") from problem
             raise
-        if run.learning:
-            run.learning, run.at = False, 0
+        if run.is_mapping_keys:
+            run.is_mapping_keys, run.next_offset = False, 0
             return None
         self._run = None
         self._failures.pop(run.key, None)
-        self._waiting[run.key] = WaitingTombstones() if run.newest.has_skipped_records else run.tally.waiting
+        self._waiting_tombstones[run.key] = WaitingTombstones() if run.newest.has_skipped_records else run.tally.waiting
         if not partition.log.closed:
             partition.log.index.mark_tombstones(run.tally)
         log.info("%s: compacted the tier up to offset %d", partition, run.until)
         return Compacted(run.until, min(run.dated_until, run.until))
 
-    async def _learn(self, run: _CompactionRun, entry: Entry) -> None:
+    async def _map_keys(self, run: _CompactionRun, entry: Entry) -> None:
         """Records each key's latest offset. If memory runs out, the run's range ends there."""
-        run.at = entry.end_offset
+        run.next_offset = entry.end_offset
         if entry.end_offset <= run.start:
             return
         manifest = await self._manifest(run.key, entry)
@@ -208,18 +216,18 @@ class TierCompaction:
 
     async def _rewrite(self, run: _CompactionRun, catalog: Catalog, entry: Entry, partition: Partition) -> None:
         """Writes a segment again, or several small ones as one."""
-        run.at = entry.end_offset
+        run.next_offset = entry.end_offset
         if entry.end_offset != entry.segment.end_offset:
             run.newest.has_skipped_records = True
             return  # the log was truncated within the segment
         sources: list[tuple[Entry, Manifest]] = []
-        for neighbour in neighbours(catalog, entry, run.until, partition.config.max_segment_bytes):
-            manifest = await self._manifest(run.key, neighbour)
-            if sources and manifest.chunks[0].offset < neighbour.segment.base_offset:
+        for neighbor in mergeable_entries(catalog, entry, run.until, partition.config.max_segment_bytes):
+            manifest = await self._manifest(run.key, neighbor)
+            if sources and manifest.chunks[0].offset < neighbor.segment.base_offset:
                 break  # its first batch is also the last one of the segment before
-            sources.append((neighbour, manifest))
+            sources.append((neighbor, manifest))
         last, manifest = sources[-1]
-        run.at = last.end_offset
+        run.next_offset = last.end_offset
         rules = Rules(
             newest=run.newest,
             until=run.until,
@@ -272,18 +280,18 @@ class TierCompaction:
     async def _rewritten(
         self, run: _CompactionRun, part: _MergedSegments, rules: Rules, unfinished: set[int]
     ) -> AsyncIterator[Buffer]:
-        end, wanted = -1, part.sources[-1][0].end_offset
+        end, expected_end = -1, part.sources[-1][0].end_offset
         async with aclosing(self._compacted(run, part, rules, unfinished)) as batches:
             async for batch, _ in batches:
                 end = read_header(batch).next_offset
                 yield batch
-        if end != wanted:
-            raise BadSegment(f"after compaction, the segment would end at offset {end}, not {wanted}")
+        if end != expected_end:
+            raise BadSegment(f"after compaction, the segment would end at offset {end}, not {expected_end}")
 
     async def _compacted(
         self, run: _CompactionRun, part: _MergedSegments, rules: Rules, unfinished: set[int]
     ) -> AsyncGenerator[tuple[Buffer, bool], None]:
-        """Yields batches, and True from the first change on."""
+        """Yields each compacted batch, and whether compaction has changed anything so far."""
         compactor: Compactor | None = None
         epochs = LeaderEpochs(epochs_of(entry.segment for entry, _ in part.sources)).within
         for entry, manifest in part.sources:
@@ -310,21 +318,21 @@ class TierCompaction:
     ) -> AsyncGenerator[tuple[memoryview, BatchHeader], None]:
         """Yields each batch, and its header. Raises `StoreError`, `BadSegment`."""
         name = object_name(*key, entry.segment) + LOG
-        left, step = b"", 0
+        partial_batch, work = b"", 0
         async for piece in stream(self._store, name, crc32c=manifest.crc32c):
-            await self._pace.throttle(len(piece))
-            data = memoryview(left + piece)
-            at = 0
-            while (size := _size_of_batch(data, at)) is not None:
-                batch = data[at : at + size]
-                header = _checked(batch, name)
+            await self._throttler.throttle(len(piece))
+            data = memoryview(partial_batch + piece)
+            position = 0
+            while (size := _size_of_batch(data, position)) is not None:
+                batch = data[position : position + size]
+                header = _validated_header(batch, name)
                 yield batch, header
-                at, step = at + size, step + cost_of(header)
-                if step >= _STEP:
-                    step = 0
+                position, work = position + size, work + cost_of(header)
+                if work >= _WORK_PER_YIELD:
+                    work = 0
                     await sleep(0)
-            left = bytes(data[at:])
-        if left:
+            partial_batch = bytes(data[position:])
+        if partial_batch:
             raise BadSegment(f"{name} ends within a batch")
 
 
@@ -332,7 +340,7 @@ def _aborted_in(manifests: Iterable[Manifest]) -> AbortedBatches:
     return AbortedBatches(aborted for manifest in manifests for aborted in manifest.aborted)
 
 
-def neighbours(catalog: Catalog, first: Entry, until: int, segment_bytes: int) -> list[Entry]:
+def mergeable_entries(catalog: Catalog, first: Entry, until: int, segment_bytes: int) -> list[Entry]:
     """Returns `first` and the next entries that fit into one segment with it. Each is smaller than half of one.
     Pure."""
     run, size = [first], first.segment.size
@@ -348,9 +356,12 @@ def neighbours(catalog: Catalog, first: Entry, until: int, segment_bytes: int) -
     return run
 
 
-def dirty_until(partition: Partition, catalog: Catalog, now_ms: int, lacking: int | None) -> int | None:
-    """Returns the offset up to which the tier should be compacted now; None if too little is new, and
-    `max.compaction.lag.ms` has not passed. `lacking`: see `RetentionLimits`. Pure."""
+def dirty_until(partition: Partition, catalog: Catalog, now_ms: int, table_end_offset: int | None) -> int | None:
+    """Returns the offset up to which the tier should be compacted now. Pure.
+
+    Returns None if the dirty ratio is too low and `max.compaction.lag.ms` has not passed. For `table_end_offset`, see
+    `RetentionLimits`.
+    """
     config, until = partition.config, catalog.compacted_until
     clean = dirty = 0
     is_overdue = False
@@ -359,7 +370,7 @@ def dirty_until(partition: Partition, catalog: Catalog, now_ms: int, lacking: in
             clean += entry.segment.size
             continue
         newest = entry.segment.max_timestamp if entry.segment.max_timestamp >= 0 else entry.since_ms
-        if is_uncleanable(config, now_ms - newest, entry.end_offset, lacking):
+        if is_uncleanable(config, now_ms - newest, entry.end_offset, table_end_offset):
             break
         dirty += entry.segment.size
         until = entry.end_offset
@@ -367,17 +378,17 @@ def dirty_until(partition: Partition, catalog: Catalog, now_ms: int, lacking: in
     return until if dirty and (is_overdue or dirty / (clean + dirty) >= config.min_cleanable_dirty_ratio) else None
 
 
-def _size_of_batch(data: memoryview, at: int) -> int | None:
-    """Returns None if the batch is incomplete."""
-    if len(data) - at < HEADER_SIZE:
+def _size_of_batch(data: memoryview, position: int) -> int | None:
+    """Returns the size of the batch at `position`, or None if it is incomplete."""
+    if len(data) - position < HEADER_SIZE:
         return None
-    size = size_at(data, at)
+    size = size_at(data, position)
     if size < HEADER_SIZE:
-        raise BadSegment(f"no batch at byte {at}")
-    return size if len(data) - at >= size else None
+        raise BadSegment(f"no batch at byte {position}")
+    return size if len(data) - position >= size else None
 
 
-def _checked(batch: memoryview, name: str) -> BatchHeader:
+def _validated_header(batch: memoryview, name: str) -> BatchHeader:
     try:
         header = read_header(batch)
     except ProtocolError as problem:

@@ -63,7 +63,7 @@ class _FailedRepair:
 
 
 class GapSegment:
-    """Collects consecutive batches for one segment at the start of some offsets."""
+    """Collects consecutive batches into one segment, which fills the beginning of an offset range."""
 
     def __init__(self, offsets: range) -> None:
         self.base_offset = offsets.start
@@ -146,7 +146,7 @@ class GapRepair:
         return [BackupRisk(f"the cloud tier has a gap at {some_names(gaps, 5)}", GAP_STEP)] if gaps else []
 
     async def step(self, partition: Partition, leader_epoch: int) -> None:
-        """Shrinks one gap, or records why none can shrink. Raises as `Uploads.publish`."""
+        """Shrinks one gap, or records why none can shrink. Raises the errors of `Uploads.publish`."""
         key = _key_of(partition)
         copies = PartitionCopies(())
         if not partition.config.diskless_enable:

@@ -31,22 +31,22 @@ from sprawl.storage.files.transactions import AbortedBatches
 
 log = logging.getLogger("sprawl.tiers.joining")
 
-_FEWEST: Final = 8
-_MAXIMUM: Final = 128
+_MIN_SOURCES: Final = 8
+_MAX_SOURCES: Final = 128
 """Minimum and maximum number of segments per merge. Uploads of the partition wait while they are read, and later while
 they are deleted."""
-_GROWTH: Final = 4
+_MIN_GROWTH: Final = 4
 """Minimum size ratio of a merged segment to its largest source, so that each record is copied only a few times."""
 _MAX_BYTES: Final = 256 * 1024 * 1024
-_MAX_MS: Final = 7 * 86_400_000
-_PARTS_OF_RETENTION: Final = 50
-_SET_ASIDE: Final = 600.0
+_MAX_SPAN_MS: Final = 7 * 86_400_000
+_MIN_SEGMENTS_PER_RETENTION: Final = 50
+_RETRY_SECONDS: Final = 600.0
 """Retry delay in seconds after a failed merge."""
 
 
 @dataclass(frozen=True, slots=True)
 class JoinLimits:
-    """The largest joined segment."""
+    """The maximum size and time span of a merged segment."""
 
     size: int
     span_ms: int
@@ -54,37 +54,38 @@ class JoinLimits:
     @classmethod
     def of(cls, config: TopicConfig) -> Self:
         size = min(config.internal_segment_bytes or config.segment_bytes, _MAX_BYTES)
-        span_ms = _MAX_MS
+        span_ms = _MAX_SPAN_MS
         if config.deletes and config.retention_bytes >= 0:
-            size = min(size, config.retention_bytes // _PARTS_OF_RETENTION)
+            size = min(size, config.retention_bytes // _MIN_SEGMENTS_PER_RETENTION)
         if config.deletes and config.retention_ms >= 0:
-            span_ms = min(span_ms, config.retention_ms // _PARTS_OF_RETENTION)
+            span_ms = min(span_ms, config.retention_ms // _MIN_SEGMENTS_PER_RETENTION)
         return cls(size, span_ms)
 
 
 def segments_to_join(
-    chain: Sequence[Entry], limits: JoinLimits, compacted_until: int = 0, left_out: Container[str] = ()
+    chain: Sequence[Entry], limits: JoinLimits, compacted_until: int = 0, excluded_ids: Container[str] = ()
 ) -> Sequence[Entry]:
     """Returns the oldest adjacent segments that should become one segment, or nothing. Pure.
 
     A segment's time span starts at its predecessor's max timestamp. So the chain's first segment stays as it is.
-    Compacted segments are not joined with others, because compaction counts their bytes. `left_out`: ids of segments.
+    Compacted segments are not joined with others, because compaction counts their bytes. Segments in `excluded_ids` are
+    skipped.
     """
-    for first in range(1, len(chain) - _FEWEST + 1):
+    for first in range(1, len(chain) - _MIN_SOURCES + 1):
         oldest_ms = newest_ms = chain[first - 1].segment.max_timestamp
         size = largest = count = 0
-        for at in range(first, min(first + _MAXIMUM, len(chain))):
-            segment = chain[at].segment
+        for index in range(first, min(first + _MAX_SOURCES, len(chain))):
+            segment = chain[index].segment
             size += segment.size
             largest = max(largest, segment.size)
             oldest_ms = min(oldest_ms, segment.max_timestamp)
             newest_ms = max(newest_ms, segment.max_timestamp)
-            follows = at == first or chain[at - 1].end_offset == segment.base_offset != compacted_until
+            follows = index == first or chain[index - 1].end_offset == segment.base_offset != compacted_until
             fits = size <= limits.size and newest_ms - oldest_ms <= limits.span_ms
-            if not follows or not fits or not _is_joinable(chain[at], limits) or segment.id in left_out:
+            if not follows or not fits or not _is_joinable(chain[index], limits) or segment.id in excluded_ids:
                 break
-            if at - first + 1 >= _FEWEST and largest * _GROWTH <= size:
-                count = at - first + 1
+            if index - first + 1 >= _MIN_SOURCES and largest * _MIN_GROWTH <= size:
+                count = index - first + 1
         if count:
             return chain[first : first + count]
     return ()
@@ -96,7 +97,7 @@ def _is_joinable(entry: Entry, limits: JoinLimits) -> bool:
     Also for one without timestamps, because its retention counts from its upload.
     """
     segment = entry.segment
-    is_small = not segment.paged and segment.size * _FEWEST < limits.size
+    is_small = not segment.paged and segment.size * _MIN_SOURCES < limits.size
     return is_small and entry.end_offset == segment.end_offset and segment.max_timestamp > 0
 
 
@@ -109,40 +110,40 @@ class SegmentJoining:
         self._uploads = uploads
         self._runtime = bucket.runtime
         self._key = (partition.topic_id, partition.index)
-        self._finished_at = -1
+        self._checked_end = -1
         """The tier's end at which nothing was left to join."""
         self._not_before = 0.0
-        self._left_out: set[str] = set()
-        """Ids of segments that are damaged, or whose first batch begins in their predecessor."""
+        self._excluded_ids: set[str] = set()
+        """IDs of segments that are damaged, or whose first batch begins in their predecessor."""
 
     def due(self, catalog: Catalog) -> bool:
         """Returns True if `join` may have work. Called often."""
         config = self._partition.config
         return (
-            catalog.end_offset != self._finished_at
-            and len(catalog) > _FEWEST
+            catalog.end_offset != self._checked_end
+            and len(catalog) > _MIN_SOURCES
             and config.remote_storage_enable
             and not config.remote_log_copy_disable
             and self._runtime.clock.monotonic() >= self._not_before
-            and len(catalog.unfinished) < _MAXIMUM  # the sources of former joins go first
+            and len(catalog.unfinished) < _MAX_SOURCES  # the sources of former joins go first
         )
 
     async def join(self, catalog: Catalog, leader_epoch: int) -> None:
-        """Makes one joined segment, if there is any to make. Raises as `Uploads.publish`."""
+        """Merges one run of small segments, if there is one. Raises the same errors as `Uploads.publish`."""
         end, limits = catalog.end_offset, JoinLimits.of(self._partition.config)
         sources = await self._runtime.in_thread(
-            partial(segments_to_join, catalog.chain, limits, catalog.compacted_until, self._left_out)
+            partial(segments_to_join, catalog.chain, limits, catalog.compacted_until, self._excluded_ids)
         )
         if not sources:
-            self._finished_at = end
+            self._checked_end = end
             return
         try:
             await self._publish([entry.segment for entry in sources], leader_epoch)
         except _Unjoinable as problem:
-            self._left_out.add(problem.segment_id)
+            self._excluded_ids.add(problem.segment_id)
             log.warning("%s: cannot merge segment %s in the tier: %s", self._partition, problem.segment_id, problem)
         except BaseException:
-            self._not_before = self._runtime.clock.monotonic() + _SET_ASIDE
+            self._not_before = self._runtime.clock.monotonic() + _RETRY_SECONDS
             raise
 
     async def _publish(self, sources: Sequence[TierSegment], leader_epoch: int) -> None:
@@ -188,6 +189,6 @@ class SegmentJoining:
 
 
 class _Unjoinable(Exception):
-    def __init__(self, segment_id: str, why: str) -> None:
-        super().__init__(why)
+    def __init__(self, segment_id: str, reason: str) -> None:
+        super().__init__(reason)
         self.segment_id = segment_id

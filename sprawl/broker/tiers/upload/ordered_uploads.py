@@ -15,58 +15,58 @@ from collections import deque
 from collections.abc import Awaitable, Callable
 from typing import Self
 
-Turn = Callable[[], Awaitable[None]]
-"""Returns when all uploads before have succeeded; is cancelled if one has failed."""
+WaitForEarlier = Callable[[], Awaitable[None]]
+"""Waits until all earlier uploads have succeeded, and is canceled if one of them fails."""
 
 
 class OrderedUploads:
     def __init__(self) -> None:
-        self._under_way: deque[asyncio.Task[None]] = deque()
+        self._uploads: deque[asyncio.Task[None]] = deque()
         """Uploads in offset order, including failed ones."""
 
     @property
-    def broken(self) -> bool:
+    def has_failed(self) -> bool:
         """True if an upload has failed, so that a new one would be cancelled immediately."""
-        return any(_failed(each) for each in self._under_way)
+        return any(_failed(upload) for upload in self._uploads)
 
-    def send(self, work: Callable[[Turn], Awaitable[None]], then: Callable[[], None]) -> None:
+    def send(self, work: Callable[[WaitForEarlier], Awaitable[None]], then: Callable[[], None]) -> None:
         """Starts an upload, and calls `then` when it ends, even if it failed."""
-        before = self._under_way[-1] if self._under_way else None
+        previous = self._uploads[-1] if self._uploads else None
 
-        async def one() -> None:
-            await work(lambda: _succeeded(before))
+        async def upload() -> None:
+            await work(lambda: _wait_for_success(previous))
 
-        task = asyncio.create_task(one())
-        self._under_way.append(task)
+        task = asyncio.create_task(upload())
+        self._uploads.append(task)
         task.add_done_callback(lambda _: then())
-        task.add_done_callback(self._ended)
+        task.add_done_callback(self._on_upload_done)
 
     async def __aenter__(self) -> Self:
         return self
 
-    async def __aexit__(self, kind: object, error: BaseException | None, at: object) -> None:
+    async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
         if isinstance(error, asyncio.CancelledError):
-            self._give_up(0)
-        outcomes = await asyncio.gather(*self._under_way, return_exceptions=True)
+            self._cancel_from(0)
+        outcomes = await asyncio.gather(*self._uploads, return_exceptions=True)
         failures = [outcome for outcome in outcomes if outcome is not None]
         if error is None and failures:
             raise failures[0]
 
-    def _ended(self, task: asyncio.Task[None]) -> None:
+    def _on_upload_done(self, task: asyncio.Task[None]) -> None:
         if _failed(task):
-            self._give_up(self._under_way.index(task) + 1)
-        while self._under_way and self._under_way[0].done() and not _failed(self._under_way[0]):
-            self._under_way.popleft()
+            self._cancel_from(self._uploads.index(task) + 1)
+        while self._uploads and self._uploads[0].done() and not _failed(self._uploads[0]):
+            self._uploads.popleft()
 
-    def _give_up(self, first: int) -> None:
-        for each in list(self._under_way)[first:]:
-            each.cancel()
+    def _cancel_from(self, first: int) -> None:
+        for upload in list(self._uploads)[first:]:
+            upload.cancel()
 
 
-async def _succeeded(before: asyncio.Task[None] | None) -> None:
-    if before is not None:
-        await asyncio.wait([before])
-        if _failed(before):
+async def _wait_for_success(previous: asyncio.Task[None] | None) -> None:
+    if previous is not None:
+        await asyncio.wait([previous])
+        if _failed(previous):
             raise asyncio.CancelledError
 
 

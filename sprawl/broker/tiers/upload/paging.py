@@ -31,25 +31,27 @@ from sprawl_protocol.errors import ApiError
 
 log = logging.getLogger("sprawl.tiers.paging")
 
-_KEPT: Final = 30
+_UNPAGED_SEGMENTS: Final = 30
 """Segments at each end of the chain that stay in memory. Joining needs up to seven of each size."""
-_STEP: Final = 60
-"""The fewest segments that are moved at a time. The last page grows by such steps."""
+_MIN_PAGED_SEGMENTS: Final = 60
+"""Minimum number of segments to move to a page in one step, including when the last page grows."""
 _MAX_EPOCHS: Final = 10_000
 """Keeps the record that opens a page below the limit of a batch."""
-_SET_ASIDE: Final = 60.0
+_RETRY_SECONDS: Final = 60.0
 """Seconds until a partition is tried again after the store has failed."""
 _FEATURE: Final = Capability.CATALOG_PAGES.feature
 
 
-def pages_are_on(image: MetadataImage) -> bool:
+def are_pages_enabled(image: MetadataImage) -> bool:
     return bool(image.features.get(_FEATURE))
 
 
-async def turn_pages_on(quorum: MetadataQuorum, catalogs: Catalogs, size: int, interval: float) -> None:
-    """Lets the controller raise the feature's level once a partition fills a page. Older versions then refuse to start,
-    because they would delete the segments of pages as orphans."""
-    while not pages_are_on(quorum.image):
+async def enable_pages_when_needed(quorum: MetadataQuorum, catalogs: Catalogs, size: int, interval: float) -> None:
+    """Enables catalog pages, on the controller, once a partition has enough segments to fill one.
+
+    Older versions then cannot start, because they would delete the segments of pages as orphans.
+    """
+    while not are_pages_enabled(quorum.image):
         await quorum.until_leading()
         await sleep(interval)
         if not quorum.is_active_controller or brokers_without(quorum.proposed, Capability.CATALOG_PAGES):
@@ -67,20 +69,20 @@ def entries_to_page(chain: Sequence[Entry], size: int, damaged: Collection[int] 
 
     The first of them may be a page with room left. `damaged`: base offsets of segments that await their repair.
     """
-    kept, step = (max(min(maximum, size // 2), 1) for maximum in (_KEPT, _STEP))
-    first = next((at for at, entry in enumerate(chain[:kept]) if entry.segment.paged), kept)
+    kept, step = (max(min(maximum, size // 2), 1) for maximum in (_UNPAGED_SEGMENTS, _MIN_PAGED_SEGMENTS))
+    first = next((index for index, entry in enumerate(chain[:kept]) if entry.segment.paged), kept)
     run: list[Entry] = []
     count = epochs = 0
     for entry in chain[max(first, 1) : -kept]:
         segment = entry.segment
-        is_fit = entry.end_offset == segment.end_offset and segment.max_timestamp > 0
-        is_fit = is_fit and segment.base_offset not in damaged and segment.paged + step <= size
+        is_eligible = entry.end_offset == segment.end_offset and segment.max_timestamp > 0
+        is_eligible = is_eligible and segment.base_offset not in damaged and segment.paged + step <= size
         follows = bool(run) and run[-1].end_offset == segment.base_offset and not segment.paged
-        if not (is_fit and follows and count < size and epochs < _MAX_EPOCHS):
+        if not (is_eligible and follows and count < size and epochs < _MAX_EPOCHS):
             if run and count - run[0].segment.paged >= step:
                 return run
             run, count, epochs = [], 0, 0
-        if is_fit:
+        if is_eligible:
             run.append(entry)
             count += segment.count
             epochs += len(segment.epochs)
@@ -111,7 +113,7 @@ class CatalogPaging:
         self._damaged = damaged
         self._clock = bucket.runtime.clock
         self._key = (partition.topic_id, partition.index)
-        self._finished_at: tuple[object, ...] = ()
+        self._checked_state: tuple[object, ...] = ()
         self._next_opening = 0.0
         self._next_page = 0.0
 
@@ -125,7 +127,7 @@ class CatalogPaging:
         return self._page_to_open() is not None or bool(self._entries_to_page())
 
     async def step(self, leader_epoch: int) -> None:
-        """Opens or writes one page. A failure of the store holds up no upload. Raises as `write`."""
+        """Opens or writes one page. A failure of the store holds up no upload. Raises the errors of `write`."""
         page = self._page_to_open()
         try:
             if page is not None:
@@ -134,9 +136,9 @@ class CatalogPaging:
                 await self._write_page(sources, leader_epoch)
         except StoreError as problem:
             if page is None:
-                self._next_page = self._clock.monotonic() + _SET_ASIDE
+                self._next_page = self._clock.monotonic() + _RETRY_SECONDS
             else:
-                self._next_opening = self._clock.monotonic() + _SET_ASIDE
+                self._next_opening = self._clock.monotonic() + _RETRY_SECONDS
             log.warning("%s: cannot update a catalog page, retrying: %s", self._partition, problem)
 
     async def open(self, page: Entry, leader_epoch: int) -> None:
@@ -158,10 +160,10 @@ class CatalogPaging:
             return ()
         damaged = self._damaged()
         state = (catalog.end_offset, catalog.length, size, len(damaged))
-        if state == self._finished_at:
+        if state == self._checked_state:
             return ()
         sources = entries_to_page(catalog.chain, size, damaged)
-        self._finished_at = () if sources else state
+        self._checked_state = () if sources else state
         return sources
 
     async def _write_page(self, sources: Sequence[Entry], leader_epoch: int) -> None:

@@ -49,14 +49,14 @@ _REPAIR_ERRORS: Final = (
     ValueError,
     BadSegment,
 )
-_EMPTY_READS: Final = 20
+_MAX_EMPTY_READS: Final = 20
 """Maximum consecutive empty reads while the tier is downloading the records."""
 
 
 class WriteEvent(Protocol):
     """The signature of `EventLog.record`."""
 
-    def __call__(self, kind: str, subject: str, reason: str, **more: object) -> None: ...
+    def __call__(self, kind: str, subject: str, reason: str, **details: object) -> None: ...
 
 
 class TierSegmentRepair:
@@ -66,14 +66,14 @@ class TierSegmentRepair:
         uploads: Uploads,
         bucket: TierBucket,
         fetching: TierFetching,
-        elsewhere: ReplicaReader,
+        replica_reader: ReplicaReader,
         record_event: WriteEvent,
     ) -> None:
         self.damages = damages
         self._uploads = uploads
         self._bucket = bucket
         self._fetching = fetching
-        self._elsewhere = elsewhere
+        self._replica_reader = replica_reader
         self._clock = bucket.runtime.clock
         self._record_event = record_event
 
@@ -86,31 +86,31 @@ class TierSegmentRepair:
         for damage in self.damages.due(key, self._clock.monotonic()):
             entry = catalog.get(damage.segment_id)
             if entry is None and catalog.page_at(damage.base_offset) is not None:  # `paging.py` opens the page
-                damage.not_before = self._clock.monotonic() + _MIN_PAUSE
+                damage.not_before = self._clock.monotonic() + _MIN_BACKOFF
                 continue
             if entry is None or entry.state is not SegmentState.COPY_FINISHED:
-                self.damages.over(key, damage.segment_id)
+                self.damages.remove(key, damage.segment_id)
                 continue
             if await self._repair(partition, entry, leader_epoch, damage):
-                self.damages.over(key, damage.segment_id)
+                self.damages.remove(key, damage.segment_id)
             else:
-                self.damages.remains(damage, self._clock.monotonic())
+                self.damages.schedule_retry(damage, self._clock.monotonic())
 
     async def _repair(self, partition: Partition, entry: Entry, leader_epoch: int, damage: DamagedSegment) -> bool:
         segment = entry.segment
         offsets = {"start": segment.base_offset, "end": entry.end_offset}
-        anew = replace(segment, end_offset=entry.end_offset, manifest_crc32c=-1)
+        replacement = replace(segment, end_offset=entry.end_offset, manifest_crc32c=-1)
         producers, manifest_is_intact = await self._producers(partition, entry)
         sources = [self._from_replicas]
         if not manifest_is_intact:
             sources.append(self._from_object)
-        why: Exception | None = None
+        last_error: Exception | None = None
         for source in sources:
             try:
                 aborted = await self.aborted_in(partition, entry.end_offset, source(partition, entry))
                 published = await self._uploads.publish(
                     partition,
-                    replace(anew, id=self._uploads.new_id()),
+                    replace(replacement, id=self._uploads.new_id()),
                     source(partition, entry),
                     producers,
                     leader_epoch,
@@ -119,15 +119,15 @@ class TierSegmentRepair:
                     dated=segment.base_offset,  # a disk may have records that compaction removed from the tier
                 )
             except _REPAIR_ERRORS as problem:
-                why = problem
+                last_error = problem
                 log.info("%s: cannot upload offsets %s again, retrying later: %r", partition, offsets, problem)
                 continue
             if published:
                 self._bucket.counters.repaired_segments += 1
-                self._record_event("tier-mended", str(partition), f"uploaded again: {damage.what}", **offsets)
+                self._record_event("tier-mended", str(partition), f"uploaded again: {damage.reason}", **offsets)
             return published
-        if damage.tries == 0:
-            reason = f"{damage.what}; no replica has the records, so reads of them fail: {why}"
+        if damage.attempts == 0:
+            reason = f"{damage.reason}; no replica has the records, so reads of them fail: {last_error}"
             log.error("%s, offsets %s: %s", partition, offsets, reason)
             self._record_event("tier-damaged", str(partition), reason, **offsets)
         return False
@@ -139,8 +139,8 @@ class TierSegmentRepair:
             manifest = await self._fetching.manifest((partition.topic_id, partition.index), entry.segment)
         except (StoreError, BadSegment):
             return recorded, False
-        whole = entry.end_offset == entry.segment.end_offset
-        return (manifest.producers if whole and manifest.producers is not None else recorded), True
+        is_untruncated = entry.end_offset == entry.segment.end_offset
+        return (manifest.producers if is_untruncated and manifest.producers is not None else recorded), True
 
     async def aborted_in(
         self, partition: Partition, end_offset: int, pieces: AsyncGenerator[Buffer, None]
@@ -163,24 +163,24 @@ class TierSegmentRepair:
     async def _from_replicas(self, partition: Partition, entry: Entry) -> AsyncGenerator[Buffer, None]:
         """Streams a segment's batches from the replicas, in chunks. Raises `ApiError` if no replica has them."""
         offset, size = entry.segment.base_offset, self._uploads.chunk_bytes
-        waiting = bytearray()
+        buffered = bytearray()
         while offset < entry.end_offset:
             read = await self._read(partition, offset, size)
             for buffer in read.buffers:
-                waiting += _below(buffer, entry.end_offset)
+                buffered += _batches_below(buffer, entry.end_offset)
             offset = read.next_offset
-            while len(waiting) >= size:
-                yield bytes(waiting[:size])
-                del waiting[:size]
-        if waiting:
-            yield bytes(waiting)
+            while len(buffered) >= size:
+                yield bytes(buffered[:size])
+                del buffered[:size]
+        if buffered:
+            yield bytes(buffered)
 
     async def _read(self, partition: Partition, offset: int, size: int) -> LogRead:
-        read = await self._here(partition, offset, size)
-        return read if read is not None else await self._elsewhere.read(partition, offset, size)
+        read = await self._read_locally(partition, offset, size)
+        return read if read is not None else await self._replica_reader.read(partition, offset, size)
 
-    async def _here(self, partition: Partition, offset: int, size: int) -> LogRead | None:
-        for _ in range(_EMPTY_READS):
+    async def _read_locally(self, partition: Partition, offset: int, size: int) -> LogRead | None:
+        for _ in range(_MAX_EMPTY_READS):
             try:
                 read = await partition.read(offset, size, partition.high_watermark, minimum_one=True)
             except ApiError:
@@ -195,14 +195,14 @@ class TierSegmentRepair:
         if entry.end_offset != segment.end_offset:
             raise BadSegment("the log was truncated within the segment, and only the manifest has the truncation point")
         name = object_name(partition.topic_id, partition.index, segment) + LOG
-        for at in range(0, segment.size, size):
-            data = await self._bucket.store.get(name, at, min(size, segment.size - at))
-            if len(data) != min(size, segment.size - at):
-                raise BadSegment(f"{name} ends at byte {at + len(data)}, not {segment.size}")
+        for position in range(0, segment.size, size):
+            data = await self._bucket.store.get(name, position, min(size, segment.size - position))
+            if len(data) != min(size, segment.size - position):
+                raise BadSegment(f"{name} ends at byte {position + len(data)}, not {segment.size}")
             yield data
 
 
-def _below(buffer: Buffer, end: int) -> Buffer:
+def _batches_below(buffer: Buffer, end: int) -> Buffer:
     """Returns the batches that begin below `end`."""
     for position, header in headers(buffer):
         if header.base_offset >= end:
@@ -217,7 +217,7 @@ class TransactionOutcomes:
         """Tracks the transactions of a segment that ends at `end_offset` (exclusive)."""
         self._end = end_offset
         self._open: dict[int, int] = {}
-        """First offsets in the segment, by producer id."""
+        """First offsets in the segment, by producer ID."""
         self.aborted: list[TransactionIndexEntry] = []
 
     @property
@@ -239,23 +239,23 @@ class TransactionOutcomes:
                 self._open.setdefault(header.producer_id, header.base_offset)
 
 
-_MIN_PAUSE: Final = 10.0
-_MAX_PAUSE: Final = 3600.0
+_MIN_BACKOFF: Final = 10.0
+_MAX_BACKOFF: Final = 3600.0
 
 
 @dataclass(slots=True)
 class DamagedSegment:
     segment_id: str
     base_offset: int
-    what: str
-    tries: int = 0
+    reason: str
+    attempts: int = 0
     not_before: float = 0.0
     """Monotonic seconds."""
 
 
 class DamagedSegments:
     """Lists the segments that readers and the auditor found damaged, and when their repair is due. Covers only
-    partitions that this node leads."""
+    partitions that this broker leads."""
 
     def __init__(self) -> None:
         self._known: dict[TopicIdPartition, dict[str, DamagedSegment]] = {}
@@ -263,30 +263,30 @@ class DamagedSegments:
     def __len__(self) -> int:
         return sum(map(len, self._known.values()))
 
-    def found(self, key: TopicIdPartition, segment_id: str, base_offset: int, what: str) -> bool:
+    def add(self, key: TopicIdPartition, segment_id: str, base_offset: int, reason: str) -> bool:
         """Records a damaged segment. Returns True if it is new."""
         known = self._known.setdefault(key, {})
         if segment_id in known:
             return False
-        known[segment_id] = DamagedSegment(segment_id, base_offset, what)
+        known[segment_id] = DamagedSegment(segment_id, base_offset, reason)
         return True
 
     def unrepairable(self) -> list[DamagedSegment]:
         """Returns the segments whose repair has failed at least once."""
-        return [damage for known in self._known.values() for damage in known.values() if damage.tries]
+        return [damage for known in self._known.values() for damage in known.values() if damage.attempts]
 
     def offsets(self, key: TopicIdPartition) -> set[int]:
         return {damage.base_offset for damage in self._known.get(key, {}).values()}
 
     def due(self, key: TopicIdPartition, now: float) -> list[DamagedSegment]:
-        return [each for each in self._known.get(key, {}).values() if each.not_before <= now]
+        return [damage for damage in self._known.get(key, {}).values() if damage.not_before <= now]
 
-    def remains(self, damage: DamagedSegment, now: float) -> None:
+    def schedule_retry(self, damage: DamagedSegment, now: float) -> None:
         """Schedules a retry of a failed repair, because another replica may be online by then."""
-        damage.not_before = now + backoff_delay(damage.tries, _MIN_PAUSE, _MAX_PAUSE)
-        damage.tries += 1
+        damage.not_before = now + backoff_delay(damage.attempts, _MIN_BACKOFF, _MAX_BACKOFF)
+        damage.attempts += 1
 
-    def over(self, key: TopicIdPartition, segment_id: str) -> None:
+    def remove(self, key: TopicIdPartition, segment_id: str) -> None:
         """Removes a segment that is repaired or no longer needed."""
         known = self._known.get(key, {})
         known.pop(segment_id, None)
@@ -294,6 +294,6 @@ class DamagedSegments:
             self._known.pop(key, None)
 
     def keep(self, led: Collection[TopicIdPartition]) -> None:
-        """Forgets partitions that other nodes lead now."""
+        """Forgets partitions that other brokers lead now."""
         for key in [key for key in self._known if key not in led]:
             del self._known[key]

@@ -24,14 +24,14 @@ from sprawl.broker.tiers.bucket.bucket import TierBucket
 from sprawl.broker.tiers.catalog.manifest import CHUNK_BYTES, BadSegment, ManifestBuilder, Origin
 from sprawl.broker.tiers.catalog.records import RecordKind
 from sprawl.broker.tiers.catalog.segments import LOG, MANIFEST, TierSegment, object_name
-from sprawl.broker.tiers.upload.ordered_uploads import Turn
+from sprawl.broker.tiers.upload.ordered_uploads import WaitForEarlier
 from sprawl.cluster.metadata.image import TopicIdPartition
 from sprawl.storage.files.transactions import AbortedBatches
 from sprawl.storage.log.log_reader import ClosedPart
 
 log = logging.getLogger("sprawl.tiers.uploads")
 
-_AT_ONCE: Final = 8
+_CHUNKS_PER_READ: Final = 8
 """Chunks that are read together: one part of the upload (`sprawl.base.objects.store.Policy`)."""
 
 
@@ -39,13 +39,13 @@ class Uploads:
     def __init__(
         self,
         bucket: TierBucket,
-        described: Callable[[UUID], tuple[int, Mapping[str, str]]],
+        describe_topic: Callable[[UUID], tuple[int, Mapping[str, str]]],
         chunk_bytes: int = CHUNK_BYTES,
     ) -> None:
-        """Uploads to `bucket`. `described` returns a topic's partition count and settings."""
+        """Uploads to `bucket`. `describe_topic` returns a topic's partition count and settings."""
         self._bucket = bucket
         self._runtime = bucket.runtime
-        self._described = described
+        self._describe_topic = describe_topic
         self.chunk_bytes = chunk_bytes
 
     def new_id(self) -> str:
@@ -53,25 +53,33 @@ class Uploads:
         tag = self._bucket.fence.segment_tag
         return self._bucket.former.recovery_id() + self._runtime.token_bytes(16).hex()[len(tag) :] + tag
 
-    async def copy(self, partition: Partition, part: ClosedPart, leader_epoch: int, turn: Turn) -> bool:
-        """Publishes a part of the log on the disk. Raises as `publish`."""
+    async def copy(
+        self, partition: Partition, part: ClosedPart, leader_epoch: int, wait_for_earlier: WaitForEarlier
+    ) -> bool:
+        """Publishes a part of the log on the disk. Raises the errors of `publish`."""
         segment, aborted = self._segment_of(part), AbortedBatches(part.aborted)
         return await self.publish(
-            partition, segment, self._pieces(part), part.producers, leader_epoch, aborted, turn=turn
+            partition,
+            segment,
+            self._pieces(part),
+            part.producers,
+            leader_epoch,
+            aborted,
+            wait_for_earlier=wait_for_earlier,
         )
 
     async def store(self, partition: Partition, part: ClosedPart, leader_epoch: int) -> TierSegment:
-        """Uploads a part without any record, for a stopping node: the tier's topic may have lost its leaders already.
+        """Uploads a part without any record, for a stopping broker: the tier's topic may have lost its leaders already.
 
         A restore finds the objects anyway (`backup/later_segments.py`). Without `announce`, the cluster deletes them as
-        orphans later. Raises as `publish`."""
+        orphans later. Raises the errors of `publish`."""
         segment, aborted = self._segment_of(part), AbortedBatches(part.aborted)
         return await self._put(partition, segment, self._pieces(part), part.producers, leader_epoch, aborted)
 
     async def announce(self, partition: Partition, stored: TierSegment, leader_epoch: int) -> bool:
         """Publishes a result of `store`. Returns and raises as `publish`."""
         key = (partition.topic_id, partition.index)
-        if await self._void(RecordKind.COPY_STARTED, key, leader_epoch, segment=stored):
+        if await self._write_is_rejected(RecordKind.COPY_STARTED, key, leader_epoch, segment=stored):
             return False
         return await self._finish(partition, stored, leader_epoch)
 
@@ -90,23 +98,23 @@ class Uploads:
         aborted: AbortedBatches,
         replaces: str = "",
         dated: int = -1,
-        turn: Turn | None = None,
+        wait_for_earlier: WaitForEarlier | None = None,
     ) -> bool:
         """Uploads a segment and adds it to the catalog. Returns False if the leadership has moved.
 
         The size of each piece except the last is a multiple of `chunk_bytes`. `aborted` must cover a piece's batches
-        when the piece arrives. `replaces` identifies the segment to replace, and `dated` is as in `TierRecord`. `turn`
-        is awaited after the upload and before the segment becomes visible.
+        when the piece arrives. `replaces` identifies the segment to replace, and `dated` is as in `TierRecord`.
+        `wait_for_earlier` is awaited after the upload and before the segment becomes visible.
 
         Raises `StoreError`, `ApiError`, `ClientError`, `TimeoutError`, `OSError`, `ValueError`, `BadSegment`. The
         caller may then retry with a new segment ID.
         """
         key = (partition.topic_id, partition.index)
-        if await self._void(RecordKind.COPY_STARTED, key, leader_epoch, segment=segment):
+        if await self._write_is_rejected(RecordKind.COPY_STARTED, key, leader_epoch, segment=segment):
             return False
         finished = await self._put(partition, segment, pieces, producers, leader_epoch, aborted)
-        if turn is not None:
-            await turn()
+        if wait_for_earlier is not None:
+            await wait_for_earlier()
         return await self._finish(partition, finished, leader_epoch, replaces, dated)
 
     async def _put(
@@ -118,11 +126,11 @@ class Uploads:
         leader_epoch: int,
         aborted: AbortedBatches,
     ) -> TierSegment:
-        """Puts batches and manifest. Returns the segment with its true size and checksum."""
+        """Uploads the batches and the manifest, and returns the segment with its actual size and checksum."""
         await self._bucket.confirm()
         name = object_name(partition.topic_id, partition.index, segment)
         builder = ManifestBuilder(segment.base_offset, segment.end_offset, self.chunk_bytes, segment.epochs, aborted)
-        info = await self._bucket.store.put_stream(name + LOG, self._inspected(pieces, builder), if_absent=True)
+        info = await self._bucket.store.put_stream(name + LOG, self._validated(pieces, builder), if_absent=True)
         manifest = builder.finish(self._origin(partition, leader_epoch), segment, producers)
         if info.size != manifest.segment.size or info.crc32c not in (None, manifest.crc32c):
             raise BadSegment(
@@ -139,7 +147,7 @@ class Uploads:
         key = (partition.topic_id, partition.index)
         if partition.leader_epoch != leader_epoch or not partition.leading:
             return False
-        if await self._void(
+        if await self._write_is_rejected(
             RecordKind.COPY_FINISHED,
             key,
             leader_epoch,
@@ -155,16 +163,18 @@ class Uploads:
         log.info("%s: uploaded offsets %d to %d", partition, finished.base_offset, finished.end_offset - 1)
         return True
 
-    async def _void(self, kind: RecordKind, key: TopicIdPartition, leader_epoch: int, **fields: Any) -> bool:
-        """Writes a record. Returns True if it is void."""
-        refusal = await self._bucket.write(kind, key, leader_epoch, **fields)
-        if refusal is not None:
+    async def _write_is_rejected(
+        self, kind: RecordKind, key: TopicIdPartition, leader_epoch: int, **fields: Any
+    ) -> bool:
+        """Writes a catalog record, and returns True if the catalog rejects it."""
+        rejection = await self._bucket.write(kind, key, leader_epoch, **fields)
+        if rejection is not None:
             self._bucket.counters.copies_refused += 1
-            log.info("%s-%d: %s ignored: %s", *key, kind.value, refusal)
-        return refusal is not None
+            log.info("%s-%d: %s ignored: %s", *key, kind.value, rejection)
+        return rejection is not None
 
     def _origin(self, partition: Partition, leader_epoch: int) -> Origin:
-        partitions, configs = self._described(partition.topic_id)
+        partitions, configs = self._describe_topic(partition.topic_id)
         return Origin(
             self._bucket.cluster_id,
             partition.topic,
@@ -177,20 +187,20 @@ class Uploads:
             self._runtime.clock.agreed_ms(),
         )
 
-    async def _inspected(self, pieces: AsyncIterator[Buffer], builder: ManifestBuilder) -> AsyncIterator[Buffer]:
-        def inspect_piece(piece: Buffer) -> None:
-            for at in range(0, len(piece), self.chunk_bytes):
-                builder.feed(memoryview(piece)[at : at + self.chunk_bytes])
+    async def _validated(self, pieces: AsyncIterator[Buffer], builder: ManifestBuilder) -> AsyncIterator[Buffer]:
+        def validate_piece(piece: Buffer) -> None:
+            for position in range(0, len(piece), self.chunk_bytes):
+                builder.feed(memoryview(piece)[position : position + self.chunk_bytes])
 
         async for piece in pieces:
-            await self._runtime.in_thread(partial(inspect_piece, piece))
+            await self._runtime.in_thread(partial(validate_piece, piece))
             yield piece
 
     async def _pieces(self, part: ClosedPart) -> AsyncIterator[Buffer]:
-        at, maximum = 0, _AT_ONCE * self.chunk_bytes
-        while at < part.size:
-            piece = await part.read(at, maximum)
-            if len(piece) != min(maximum, part.size - at):
-                raise BadSegment(f"{part.segment.file.path} ends at byte {part.position + at + len(piece)}")
+        position, max_bytes = 0, _CHUNKS_PER_READ * self.chunk_bytes
+        while position < part.size:
+            piece = await part.read(position, max_bytes)
+            if len(piece) != min(max_bytes, part.size - position):
+                raise BadSegment(f"{part.segment.file.path} ends at byte {part.position + position + len(piece)}")
             yield piece
-            at += len(piece)
+            position += len(piece)

@@ -81,7 +81,7 @@ def test_a_leader_repairs_what_the_controller_on_another_broker_has_found():
     ("method", "old", "new"),
     [
         ("_sample", "await self._report_to_leaders(report.findings)", "pass"),
-        ("_read", "self._repair(key, segment, cause)", "pass"),
+        ("_verify_entry", "self._repair(key, segment, cause)", "pass"),
     ],
 )
 def test_planted_auditor_that_only_reports_is_caught(method, old, new):

@@ -70,12 +70,12 @@ def test_a_segment_is_looked_at_again_if_the_store_did_not_answer(monkeypatch: p
 
 def test_repair_of_damaged_tier_segment_backs_off() -> None:
     damages, key = DamagedSegments(), (TOPIC, 0)
-    assert damages.found(key, "one", 0, "missing")
-    assert not damages.found(key, "one", 0, "missing")
+    assert damages.add(key, "one", 0, "missing")
+    assert not damages.add(key, "one", 0, "missing")
     now, tried = 0.0, []
     while len(tried) < 12:
         for each in damages.due(key, now):
-            damages.remains(each, now)
+            damages.schedule_retry(each, now)
             tried.append(now)
         now += 5.0
     pauses = [later - earlier for earlier, later in itertools.pairwise(tried)]

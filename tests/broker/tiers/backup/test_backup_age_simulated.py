@@ -45,7 +45,7 @@ def test_arrival_times_are_never_too_recent_and_need_few_marks() -> None:
     assert arrivals.age(100_009, 100_009, 100_000) == 0
     for second in (0, 5, 777, 60_000, 99_990):
         assert 100_000 - second <= arrivals.age(10 + second, 100_009, 100_000) <= 100_000 - second * 7 / 8 + 1
-    assert len(arrivals._marks) < 100
+    assert len(arrivals._samples) < 100
 
 
 @pytest.mark.long

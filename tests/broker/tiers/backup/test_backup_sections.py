@@ -18,7 +18,7 @@ class Sections(Backups):
         self.sections = sections
         self.tried = 0
 
-    def _due(self, there: Any) -> Any:
+    def _pending_sections(self, existing_keys: Any) -> Any:
         return iter(self.sections)
 
     async def _write(self, due: Any) -> None:

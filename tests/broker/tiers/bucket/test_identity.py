@@ -9,7 +9,7 @@ import pytest
 from sprawl.base.contract.buckets import Region
 from sprawl.base.objects.errors import BucketTaken, ForeignBucket
 from sprawl.base.objects.marker import Marker
-from sprawl.broker.tiers.bucket.identity import BackupTrace, ExpectedBucket
+from sprawl.broker.tiers.bucket.identity import BackupEvidence, ExpectedBucket
 from sprawl.cluster.metadata.buckets import BucketBinding
 
 OWN = Marker("own", 1)
@@ -18,7 +18,7 @@ NEW = ExpectedBucket(Region.FIRST, OWN, None, was_used=False)
 UPGRADING = replace(NEW, was_used=True)
 BOUND = replace(UPGRADING, binding=BucketBinding("aa", offset=50))
 RECOVERED = replace(BOUND, own=replace(OWN, recovery="r1"))
-NO_BACKUP, OLD_BACKUP, BACKUP = BackupTrace(), BackupTrace("own", 49), BackupTrace("own", 50)
+NO_BACKUP, OLD_BACKUP, BACKUP = BackupEvidence(), BackupEvidence("own", 49), BackupEvidence("own", 50)
 
 
 @pytest.mark.parametrize(
@@ -49,7 +49,7 @@ def test_own_bucket_is_accepted(expected, marker, trace, wanted):
         pytest.param(RECOVERED, replace(OWN, bucket_id="bb"), NO_BACKUP, "tier reset", id="recovery in a wrong store"),
         pytest.param(replace(BOUND, region=Region.SECOND), None, NO_BACKUP, "reset --second-region", id="second"),
         pytest.param(NEW, Marker("other", 1), NO_BACKUP, "cluster restore", id="another cluster"),
-        pytest.param(NEW, None, BackupTrace("other"), "cluster restore", id="another cluster without its marker"),
+        pytest.param(NEW, None, BackupEvidence("other"), "cluster restore", id="another cluster without its marker"),
         pytest.param(BOUND, Marker("new", 1, ("own",), "r1", "aa"), NO_BACKUP, "tier reclaim", id="restored from"),
         pytest.param(BOUND, replace(BOUND_MARKER, recovery="r1"), NO_BACKUP, "recover-quorum", id="other recovery"),
     ],

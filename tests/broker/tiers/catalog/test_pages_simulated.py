@@ -16,7 +16,7 @@ from sprawl.broker.tiers.catalog import condensing
 from sprawl.broker.tiers.catalog.pages import CatalogReader, read_page
 from sprawl.broker.tiers.catalog.records import RecordKind, TierRecord
 from sprawl.broker.tiers.catalog.segments import LOG, MANIFEST, PAGES, ROOT, object_name, objects_of, page_name
-from sprawl.broker.tiers.catalog.topic import TierTopic, home_of
+from sprawl.broker.tiers.catalog.topic import TierTopic, catalog_partition_for
 from sprawl.cluster.metadata.capabilities import Capability
 from sprawl.cluster.metadata.features import REGISTERED
 from sprawl.cluster.metadata.image import TIER_TOPIC
@@ -246,7 +246,7 @@ def test_a_power_cut_before_and_after_each_record_of_a_conversion_loses_nothing(
 
 @pytest.mark.long
 def test_a_node_that_loads_the_catalog_is_not_available_and_no_other_may_stop() -> None:
-    taken = TierTopic._taken
+    taken = TierTopic._try_apply_fetched
 
     async def story(world: TieredWorld) -> None:
         await fill(world, 3)
@@ -257,7 +257,9 @@ def test_a_node_that_loads_the_catalog_is_not_available_and_no_other_may_stop() 
             (other, StopsFeature.request_stop),
         )
         await until(other, StopsFeature.may_stop)
-        with patch.object(TierTopic, "_taken", lambda topic, *more: topic._quorum.node_id != 3 and taken(topic, *more)):
+        with patch.object(
+            TierTopic, "_try_apply_fetched", lambda topic, *more: topic._quorum.node_id != 3 and taken(topic, *more)
+        ):
             await slow.stop()
             slow.start()
             await asyncio.sleep(10)
@@ -279,13 +281,13 @@ def test_a_snapshot_from_before_the_conversion_is_replaced() -> None:
             return member.node.services.records.partitions.find(TIER_TOPIC, index).log.log_start_offset
 
         await fill(world)
-        index = home_of(world.leader.topic_id, 0)
-        with patch.multiple(condensing, MIN_RECORDS=5, _FOR_EACH=1):
+        index = catalog_partition_for(world.leader.topic_id, 0)
+        with patch.multiple(condensing, MIN_RECORDS=5, _RECORDS_PER_ENTRY=1):
             await asyncio.sleep(3)
         before = start()
         member.config["sprawl.tier.page.segments"] = "12"
         member.restart()
-        with patch.multiple(condensing, MIN_RECORDS=5, _FOR_EACH=1):
+        with patch.multiple(condensing, MIN_RECORDS=5, _RECORDS_PER_ENTRY=1):
             await asyncio.sleep(10)
         assert start() > before > 0
 

@@ -12,7 +12,7 @@ from sprawl.broker.tiers.catalog.catalog import Catalog
 from sprawl.broker.tiers.catalog.catalogs import Catalogs
 from sprawl.broker.tiers.catalog.records import TierRecord
 from sprawl.broker.tiers.catalog.snapshot import SnapshotPart, split
-from sprawl.broker.tiers.catalog.topic import CatchingUp
+from sprawl.broker.tiers.catalog.topic import SnapshotLoader
 from tests.broker.tiers.catalog.test_catalog import record, segment
 
 KEYS = [(UUID(int=number), number % 3) for number in range(1, 5)]
@@ -59,7 +59,7 @@ def test_a_node_that_begins_behind_the_first_records_comes_to_the_same_catalogs(
     for each in records[as_of:]:
         early.apply(each)
 
-    late, catching_up = Catalogs(), CatchingUp(start)
+    late, catching_up = Catalogs(), SnapshotLoader(start)
     older = SnapshotPart("old", start - 1, 0, 1, ())
     assert catching_up.take(older) is None, "what came after it is gone in part"
     for offset in range(start, ends):
@@ -68,7 +68,7 @@ def test_a_node_that_begins_behind_the_first_records_comes_to_the_same_catalogs(
         assert catching_up.take(part) is None
     caught = catching_up.take(parts[-1])
     assert caught is not None
-    late.begin_anew([], caught.catalogs)
+    late.load_snapshot([], caught.catalogs)
     for each in [*caught.records, *records[ends:]]:
         late.apply(each)
     assert known(late) == known(early)

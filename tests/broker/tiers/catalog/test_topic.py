@@ -109,7 +109,7 @@ async def test_partition_that_cannot_be_read_does_not_hold_up_the_others() -> No
     catalogs, clock = Catalogs(), SimpleNamespace(monotonic=lambda: 1.0)
     topic = TierTopic(dependencies(quorum, serve, clock), catalogs, lambda: True)
     read = asyncio.Event()
-    catalogs.when_changed(lambda _: read.set())
+    catalogs.subscribe(lambda _: read.set())
     reading = asyncio.create_task(topic.run())
     try:
         async with asyncio.timeout(10):

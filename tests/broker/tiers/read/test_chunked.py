@@ -6,7 +6,7 @@ import pytest
 
 from sprawl.base.objects.contract import Content
 from sprawl.broker.tiers.catalog.manifest import BadSegment
-from sprawl.broker.tiers.read.chunked import Missing, read_chunks
+from sprawl.broker.tiers.read.chunked import ChunkNotLoaded, read_chunks
 from tests.broker.tiers.catalog.test_manifest import CHUNK, batches, built
 
 LAYOUTS = [[10] * 50, [3000, 10, 10, 2500, 10], [900] * 7, [1], [5000], [932, 1, 1]]
@@ -38,7 +38,7 @@ def test_chunked_read_returns_right_batches_for_every_offset_and_size(sizes: lis
                     try:
                         found = read_chunks(manifest, offset, max_bytes, until, held.get)
                         break
-                    except Missing as missing:
+                    except ChunkNotLoaded as missing:
                         assert missing.number not in held
                         held[missing.number] = data[missing.number * CHUNK : (missing.number + 1) * CHUNK]
                 assert (b"".join(found.buffers), found.next_offset) == expected(parts, offset, max_bytes, until)

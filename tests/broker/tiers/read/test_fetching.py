@@ -21,7 +21,7 @@ from sprawl.broker.tiers.catalog.manifest import Manifest
 from sprawl.broker.tiers.catalog.segments import LOG, MANIFEST, TierSegment, object_name
 from sprawl.broker.tiers.read.cache import ChunkCache
 from sprawl.broker.tiers.read.fetching import TierFetching
-from sprawl.broker.tiers.read.reading import Readers, ReadTimeouts, TieredRecords
+from sprawl.broker.tiers.read.reading import ReadTimeouts, SequentialReads, TieredRecords
 from sprawl.storage.files.volume import Volume
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import headers
@@ -64,7 +64,7 @@ class Tier:
 
     def records(self, timeout: float = 5.0) -> RemoteLog:
         return TieredRecords(
-            KEY, self.catalogs, self.fetching, Readers(), lambda: ReadTimeouts(timeout, 5.0), lambda _: True
+            KEY, self.catalogs, self.fetching, SequentialReads(), lambda: ReadTimeouts(timeout, 5.0), lambda _: True
         )
 
 

@@ -29,10 +29,10 @@ async def test_a_segment_that_is_read_often_comes_as_a_whole_and_stays_while_oth
     await tier.start()
     placing = HotSegmentCache(HotSegments(1 << 19), tier.fetching, tier.cache, moment, tier.counters)
     placing.read(KEY, tier.finished, tier.manifest.segment.size)
-    await placing.once()
+    await placing.update()
     assert tier.counters.fetched_bytes == 0, "once is not often"
     placing.read(KEY, tier.finished, tier.manifest.segment.size)
-    await placing.once()
+    await placing.update()
     await all_here(tier)
     assert tier.counters.placed_segments == 1
     assert tier.counters.fetched_bytes == tier.manifest.segment.size
@@ -41,7 +41,7 @@ async def test_a_segment_that_is_read_often_comes_as_a_whole_and_stays_while_oth
     await all_here(tier)
     assert not tier.cache.on_disk(("another", 0)), "what others read made room"
     moment.now = 7200.0
-    await placing.once()
+    await placing.update()
     assert tier.counters.released_segments == 1
     for number in range(30):
         await tier.cache.put(("third", number), b"x" * 50_000)
@@ -57,7 +57,7 @@ async def test_a_store_that_is_away_costs_a_segment_its_place_and_nothing_else(t
     for _ in range(2):
         placing.read(KEY, tier.finished, tier.manifest.segment.size)
     tier.bucket.objects.clear()
-    await placing.once()
+    await placing.update()
     assert placement.placed == frozenset()
     assert tier.counters.placed_segments == 0
     await tier.fetching.stop()

@@ -61,7 +61,7 @@ def test_removed_segment_is_cached_again_only_after_new_reads() -> None:
     placement = HotSegments(100)
     passes(placement, "a", 2, 0.0)
     placement.decide(0.0)
-    placement.gone("a")
+    placement.remove("a")
     assert placement.decide(1.0) == HotSegmentChanges((), ())
     passes(placement, "a", 2, 2.0)
     assert placement.decide(2.0) == HotSegmentChanges(("a",), ())

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from sprawl.broker.tiers.catalog.catalogs import Catalogs
 from sprawl.broker.tiers.catalog.segments import epochs_of
-from sprawl.broker.tiers.region.mirror import Behind, Mirror
+from sprawl.broker.tiers.region.mirror import Mirror, RegionLag
 from tests.broker.tiers.catalog.test_catalog import TOPIC, record, segment
 
 KEY = (TOPIC, 0)
@@ -30,12 +30,12 @@ def spoken_of(mirror: Mirror) -> list[int]:
 
 def test_mirror_copies_oldest_segment_first_and_each_only_once() -> None:
     mirror = Mirror(catalogs(10, 20))
-    mirror.answer_for([KEY])
+    mirror.set_owned([KEY])
     assert mirror.next_due(0) is None, "nobody has looked what is there"
-    mirror.found(KEY, [])
+    mirror.record_listing(KEY, [])
     first = mirror.next_due(0)
     assert first is not None
-    first.under_way = True
+    first.in_flight = True
     second = mirror.next_due(0)
     assert second is not None
     assert (first.entry.end_offset, second.entry.end_offset) == (10, 20)
@@ -47,52 +47,52 @@ def test_mirror_copies_oldest_segment_first_and_each_only_once() -> None:
 def test_the_backup_there_speaks_of_no_segment_behind_one_that_is_missing() -> None:
     known = catalogs(10, 20, 30)
     mirror = Mirror(known)
-    mirror.answer_for([KEY])
-    mirror.found(KEY, ["id0", "id20"])
+    mirror.set_owned([KEY])
+    mirror.record_listing(KEY, ["id0", "id20"])
     assert spoken_of(mirror) == [10]
     version = mirror.version(KEY)
     due = mirror.next_due(0)
     assert due is not None
-    mirror.copied(due)
+    mirror.record_copy(due)
     assert spoken_of(mirror) == [10, 20, 30]
     assert mirror.version(KEY) != version
-    mirror.lost(KEY, ["id0"])
+    mirror.record_loss(KEY, ["id0"])
     assert spoken_of(mirror) == []
 
 
 def test_mirror_lag_counts_segments_not_yet_checked() -> None:
     known = catalogs(10, 20)
     mirror = Mirror(known)
-    assert mirror.behind(50_000) == Behind(0, 0, 0.0), "others answer for it"
-    mirror.answer_for([KEY])
-    assert mirror.behind(50_000) == Behind(2, 200, 40.0)
-    mirror.found(KEY, ["id0"])
-    assert mirror.behind(50_000) == Behind(1, 100, 30.0)
+    assert mirror.lag(50_000) == RegionLag(0, 0, 0.0), "others answer for it"
+    mirror.set_owned([KEY])
+    assert mirror.lag(50_000) == RegionLag(2, 200, 40.0)
+    mirror.record_listing(KEY, ["id0"])
+    assert mirror.lag(50_000) == RegionLag(1, 100, 30.0)
     publish(known, 30)
     known.apply(record("delete-started", "id10"))
-    assert mirror.behind(50_000) == Behind(1, 100, 20.0)
-    mirror.answer_for([])
-    assert mirror.behind(50_000) == Behind(0, 0, 0.0)
+    assert mirror.lag(50_000) == RegionLag(1, 100, 20.0)
+    mirror.set_owned([])
+    assert mirror.lag(50_000) == RegionLag(0, 0, 0.0)
 
 
 def test_a_segment_deleted_while_it_was_copied_is_not_spoken_of() -> None:
     known = catalogs(10, 20)
     mirror = Mirror(known)
-    mirror.answer_for([KEY])
-    mirror.found(KEY, [])
+    mirror.set_owned([KEY])
+    mirror.record_listing(KEY, [])
     due = mirror.next_due(0)
     assert due is not None
     known.apply(record("delete-started", "id0"))
-    mirror.copied(due)
+    mirror.record_copy(due)
     assert spoken_of(mirror) == []
-    assert mirror.behind(0).segments == 1
+    assert mirror.lag(0).segments == 1
 
 
 def test_a_replaced_segment_is_spoken_of_until_the_new_one_has_arrived() -> None:
     known = catalogs(10, 20)
     mirror = Mirror(known)
-    mirror.answer_for([KEY])
-    mirror.found(KEY, ["id0", "id10"])
+    mirror.set_owned([KEY])
+    mirror.record_listing(KEY, ["id0", "id10"])
     assert spoken_of(mirror) == [10, 20]
     better = segment(0, 10, id_="better")
     known.apply(record("copy-started", better))
@@ -100,15 +100,15 @@ def test_a_replaced_segment_is_spoken_of_until_the_new_one_has_arrived() -> None
     assert [each.segment.id for each in mirror.in_bucket(KEY)] == ["id0", "id10"]
     due = mirror.next_due(0)
     assert due is not None
-    mirror.copied(due)
+    mirror.record_copy(due)
     assert [each.segment.id for each in mirror.in_bucket(KEY)] == ["better", "id10"]
 
 
 def test_segments_that_became_one_are_spoken_of_until_that_one_has_arrived() -> None:
     known = catalogs(10, 20, 30)
     mirror = Mirror(known)
-    mirror.answer_for([KEY])
-    mirror.found(KEY, ["id0", "id10", "id20"])
+    mirror.set_owned([KEY])
+    mirror.record_listing(KEY, ["id0", "id10", "id20"])
     assert spoken_of(mirror) == [10, 20, 30]
     joined = segment(0, 20, "joined", epochs_of([segment(0, 10), segment(10, 20)]))
     assert joined.epochs == ((1, 0),)
@@ -117,23 +117,23 @@ def test_segments_that_became_one_are_spoken_of_until_that_one_has_arrived() -> 
     assert spoken_of(mirror) == spoken_of(mirror) == [10, 20, 30]
     due = mirror.next_due(0)
     assert due is not None
-    mirror.copied(due)
+    mirror.record_copy(due)
     assert spoken_of(mirror) == [20, 30]
 
 
 def test_a_segment_without_its_tombstones_is_not_named_behind_one_that_still_has_their_values():
     known = catalogs(10, 20)
     mirror = Mirror(known)
-    mirror.answer_for([KEY])
-    mirror.found(KEY, ["id0", "id10"])
+    mirror.set_owned([KEY])
+    mirror.record_listing(KEY, ["id0", "id10"])
     assert spoken_of(mirror) == [10, 20]
     for start in (0, 10):
         compacted = replace(segment(start, start + 10, id_=f"compacted{start}"), size=50)
         known.apply(record("copy-started", compacted))
         known.apply(record("copy-finished", compacted, replaces=f"id{start}"))
     slow = mirror.next_due(0)
-    slow.under_way = True
-    mirror.copied(mirror.next_due(0))
+    slow.in_flight = True
+    mirror.record_copy(mirror.next_due(0))
     assert [entry.segment.id for entry in mirror.in_bucket(KEY)] == ["id0", "id10"]
-    mirror.copied(slow)
+    mirror.record_copy(slow)
     assert [entry.segment.id for entry in mirror.in_bucket(KEY)] == ["compacted0", "compacted10"]

@@ -11,7 +11,7 @@ from sprawl.base.objects.store import ObjectStore
 from sprawl.base.objects.streaming import list_all
 from sprawl.broker.tiers.backup.backup_reading import read_backup
 from sprawl.broker.tiers.catalog.segments import ROOT
-from sprawl.broker.tiers.region.mirror import Behind
+from sprawl.broker.tiers.region.mirror import RegionLag
 from sprawl.broker.tiers.region.second_region import SecondRegion
 from sprawl.broker.tiers.restore.restore import RestoredPartition, plan_restore
 from tests.broker.tiers.test_tier_faults import bad_day
@@ -28,9 +28,9 @@ def regions(world: TieredWorld) -> list[SecondRegion]:
     return [each for each in found if each is not None]
 
 
-def behind(world: TieredWorld) -> Behind:
-    told = [each.behind for each in regions(world)]
-    return Behind(sum(b.segments for b in told), sum(b.bytes for b in told), max(b.seconds for b in told))
+def behind(world: TieredWorld) -> RegionLag:
+    told = [each.lag for each in regions(world)]
+    return RegionLag(sum(b.segments for b in told), sum(b.bytes for b in told), max(b.seconds for b in told))
 
 
 async def restored(world: TieredWorld) -> RestoredPartition | None:
@@ -71,7 +71,7 @@ def test_it_has_what_the_first_has_and_loses_what_that_lost() -> None:
         await world.settled()
         await until_equal(world)
         await asyncio.sleep(2)
-        assert behind(world) == Behind(0, 0, 0.0)
+        assert behind(world) == RegionLag(0, 0, 0.0)
         found, leader = await restored(world), world.leader
         assert found is not None and leader is not None
         assert (found.start, found.end) == (leader.log.log_start_offset, world.tier_end())

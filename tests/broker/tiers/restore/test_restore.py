@@ -17,10 +17,10 @@ from sprawl.broker.tiers.restore.restore import (
     UNKNOWN,
     Loss,
     RestoredPartition,
-    leave_out,
     newest_section,
     plan_restore,
     tier_records,
+    without_damaged_segments,
 )
 from tests.broker.tiers.catalog.test_catalog import segment
 
@@ -154,12 +154,12 @@ def test_an_object_of_another_size_or_without_its_manifest_is_damage() -> None:
 
 def test_damaged_segments_can_be_left_out() -> None:
     plan = plan_restore(backup(CHAIN, LogExtent(KEY, 3, 0, 30)), sizes(CHAIN[0], CHAIN[2]))
-    (partition,) = leave_out(plan, plan.damages).topics[0].partitions
+    (partition,) = without_damaged_segments(plan, plan.damages).topics[0].partitions
     assert [each.segment.base_offset for each in partition.segments] == [0, 20]
     assert (partition.start, partition.end, partition.damages) == (0, 30, ())
     assert [(each.start, each.end) for each in partition.losses] == [(10, 20)]
     plan = plan_restore(backup(CHAIN, LogExtent(KEY, 3, 0, 30)), sizes(*CHAIN[:2]))
-    (partition,) = leave_out(plan, plan.damages).topics[0].partitions
+    (partition,) = without_damaged_segments(plan, plan.damages).topics[0].partitions
     assert partition.end == 20
 
 

@@ -13,7 +13,7 @@ from sprawl.admin.cluster_restore import RestoreRequest, restore
 from sprawl.admin.operations.errors import ClusterRefusedError
 from sprawl.base.config.identity import SECRET_FILE, establish, open_kept_twice
 from sprawl.broker.tiers.catalog.segments import MANIFEST
-from sprawl.broker.tiers.catalog.topic import home_of
+from sprawl.broker.tiers.catalog.topic import catalog_partition_for
 from sprawl.broker.tiers.upload.backups import Backups
 from sprawl.cluster.metadata.image import TIER_TOPIC, ConfigKind
 from sprawl_protocol.messages import CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic
@@ -134,7 +134,7 @@ def test_a_replaced_leader_of_the_tiers_topic_deletes_no_segments_of_its_success
         world.produce(0.1)
         await world.until(lambda: world.tier_end() > 0)
         image = world.cluster.members[1].node.services.quorum.image
-        former = image.topics[TIER_TOPIC].partitions[home_of(image.topics[TOPIC].id, 0)].leader
+        former = image.topics[TIER_TOPIC].partitions[catalog_partition_for(image.topics[TOPIC].id, 0)].leader
         name = world.cluster.members[former].name
         world.world.links.isolate(name)
         await asyncio.sleep(60)

@@ -124,7 +124,7 @@ def test_records_that_the_backup_does_not_know_are_newer_than_the_time_of_their_
 
         async def of_some(backups: Backups, *, topics_only: bool = False) -> None:
             if (backups._bucket.node_id == node_id) == (cut_off_from == "cluster"):
-                backups._put.clear()  # as if some other partition had changed
+                backups._stored.clear()  # as if some other partition had changed
                 await round_(backups, topics_only=topics_only)
 
         with mock.patch.object(Backups, "round", of_some):

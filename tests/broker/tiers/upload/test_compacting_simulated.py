@@ -118,10 +118,10 @@ def test_one_failure_delays_an_erasure_in_the_tier_by_seconds(monkeypatch) -> No
         await world.start(configs=CONFIGS | {"max.compaction.lag.ms": "2000"})
         await produce(world, b"key", b"private")
         await world.until(lambda: world.catalog().compacted_until > 0)
-        monkeypatch.setattr(TierCompaction, "_learn", fail_once)
+        monkeypatch.setattr(TierCompaction, "_map_keys", fail_once)
         await produce(world, b"key", None)
         await asyncio.sleep(60)
-        assert TierCompaction._learn is not fail_once
+        assert TierCompaction._map_keys is not fail_once
         assert not [name for name in holders(world, b"private") if "topics/" in name]
 
     tell(1, story, settings=SETTINGS)
@@ -157,7 +157,7 @@ def test_tombstones_of_a_backed_up_topic_wait_for_an_absent_replica_and_then_exp
             "silence counts",
             "sprawl.broker.tiers.upload.compacted_replicas:CompactedReplicas._scan",
             "else 0",
-            "else own[term]",
+            "else leader_offsets[leadership]",
         ),
     ],
     ids=lambda bug: bug.name,

@@ -7,7 +7,7 @@ import random
 
 import pytest
 
-from sprawl.broker.tiers.upload.ordered_uploads import OrderedUploads, Turn
+from sprawl.broker.tiers.upload.ordered_uploads import OrderedUploads, WaitForEarlier
 
 
 class Port:
@@ -19,7 +19,7 @@ class Port:
         self.loaded = [asyncio.Event() for _ in range(5)]
 
     def send(self, convoy: OrderedUploads, number: int, *, sinks: bool = False) -> None:
-        async def work(turn: Turn) -> None:
+        async def work(turn: WaitForEarlier) -> None:
             await self.loaded[number].wait()
             if sinks:
                 raise OSError(f"{number} sank")
@@ -53,7 +53,7 @@ async def test_failed_upload_cancels_only_later_uploads() -> None:
             port.loaded[2].set()
             while 4 not in port.ended:
                 await asyncio.sleep(0)
-            assert convoy.broken
+            assert convoy.has_failed
             assert port.arrived == []
             port.loaded[0].set()
             port.loaded[1].set()

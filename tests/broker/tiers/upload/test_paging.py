@@ -118,13 +118,13 @@ def test_only_a_section_with_pages_is_closed_to_older_versions() -> None:
 def test_the_second_region_s_backup_does_not_shrink_while_a_page_changes() -> None:
     catalogs = with_page()
     mirror = Mirror(catalogs)
-    mirror.answer_for([KEY])
-    mirror.found(KEY, [entry.segment.id for entry in catalogs[KEY].chain])
+    mirror.set_owned([KEY])
+    mirror.record_listing(KEY, [entry.segment.id for entry in catalogs[KEY].chain])
     before = mirror.in_bucket(KEY)
     catalogs.apply(opened(catalogs[KEY].pages[0]))
     while due := mirror.next_due(0):
         assert mirror.in_bucket(KEY) == before
-        mirror.copied(due)
+        mirror.record_copy(due)
     assert [entry.segment for entry in mirror.in_bucket(KEY)] == numbered(0, 10)
 
 
