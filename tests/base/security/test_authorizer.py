@@ -14,6 +14,7 @@ from sprawl.base.security import authorizer as module
 from sprawl.base.security.access import (
     CLUSTER,
     NODE,
+    NOWHERE,
     UNKNOWN_GROUPS,
     Operation,
     Principal,
@@ -303,3 +304,12 @@ def test_a_user_with_unknown_groups_has_the_denials_of_all_groups_and_the_rights
     assert [name for name in ("bills", "notes", "pay") if authorizer.authorize(unknown, READ, topic(name))] == ["notes"]
     assert authorizer.authorize(Asking(), READ, topic("bills"))
     assert authorizer.scope(unknown, READ, ResourceType.TOPIC) != authorizer.scope(Asking(), READ, ResourceType.TOPIC)
+
+
+@pytest.mark.parametrize("open_by_default", [False, True])
+def test_scope_is_empty_until_the_acls_are_loaded(open_by_default: bool) -> None:
+    acls = World(loaded=False, open_by_default=open_by_default)
+    acls.change([entry("allow ann read orders")])
+    assert acls.authorizer.scope(Asking(), READ, ResourceType.TOPIC) == NOWHERE
+    acls.loaded = True
+    assert acls.authorizer.scope(Asking(), READ, ResourceType.TOPIC) != NOWHERE

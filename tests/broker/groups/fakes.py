@@ -177,6 +177,12 @@ class FakeLog:
         self.trims.append(before_offset)
         self.partitions[partition] = [each for each in self.partitions[partition] if each[0] >= before_offset]
 
+    def replace_with(self, snapshot: Iterable[Sequence[KeyValue]]) -> None:
+        """Leaves only the snapshot in partition 0, as a compaction does."""
+        records = [record for chunk in snapshot for record in chunk]
+        self.partitions[0] = [(offset, *record) for offset, record in enumerate(records, self.end_offset(0))]
+        self.ends[0] += len(records)
+
     def stable_offset(self, partition: int) -> int:
         began: dict[int, int] = {}
         for offset, _, _ in self.partitions.get(partition, ()):

@@ -52,11 +52,12 @@ class Serving:
         self.log = FakeLog()
         self.created: list[tuple[str, int, int]] = []
         self.refusal: ApiError | None = None
+        self.isolation = Isolation()
         self.service = GroupService(
             cast(Runtime, FakeRuntime()),
             replace(DEFAULTS, limits=AT_ONCE, topic=replace(DEFAULTS.topic, partitions=3)),
             unguarded.coordinator_node(
-                ME, lambda: cast(MetadataImage, self.image), self._settled, self._create, Isolation()
+                ME, lambda: cast(MetadataImage, self.image), self._settled, self._create, self.isolation
             ),
             self.log,
             FakeShareStates(),
@@ -158,3 +159,20 @@ async def test_recreated_offsets_topic_has_no_groups() -> None:
         it.change(topic(TOPIC, 101, [ME]))
         await settle()
         assert it.service.coordinator.list_groups() == ([], ErrorCode.NONE)
+
+
+@on_virtual_time
+async def test_start_offset_of_an_added_partition_is_retried_after_a_failed_write() -> None:
+    groups = topic(TOPIC, 100, [ME])
+    async with Serving(FakeImage(1, groups, topic("t", 1, [ME]))) as it:
+        await it.commit("g")
+        starting = asyncio.create_task(it.service.start_added_partitions())
+        it.log.refuses = [ApiError(ErrorCode.NOT_ENOUGH_REPLICAS, "one left")]
+        before = it.image
+        it.image = FakeImage(2, groups, topic("t", 1, [ME, ME]))
+        it.service.image_changed(before, it.image)
+        await asyncio.sleep(30)
+        starting.cancel()
+
+        assert not it.log.refuses
+        assert it.service.topic.led.shard(0).committed("g", TopicNamePartition("t", 1)) == 0

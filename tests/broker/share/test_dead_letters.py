@@ -7,6 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -156,3 +157,19 @@ def test_a_copy_keeps_its_headers_before_those_of_the_letter() -> None:
     original = Record(5, 0, b"k", b"v", [("trace", b"17"), ("empty", None)])
     (batch,) = letter_batches(ORIGIN, LETTERS, {5: original}, 9, 10**6)
     assert batch[0].headers[:3] == [*original.headers, ("__dlq.errors.topic", ORIGIN.topic.encode())]
+
+
+@pytest.mark.parametrize("log_start", [0, 8], ids=["unreadable", "deleted by retention"])
+async def test_dead_letters_are_written_without_content_if_the_records_cannot_be_read(log_start: int) -> None:
+    cluster = Cluster(**{"errors.deadletterqueue.copy.record.enable": "true"})
+    source = SimpleNamespace(
+        topic="orders",
+        index=0,
+        high_watermark=8,
+        log=SimpleNamespace(log_start_offset=log_start),
+        read=AsyncMock(side_effect=ApiError(ErrorCode.KAFKA_STORAGE_ERROR, "I/O error")),
+    )
+    queue = cluster.queue()
+    await queue.send("g", source, LETTERS)
+    assert [record.value for _, record in cluster.written] == [None] * 3
+    assert queue.lost == 0

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -128,3 +129,22 @@ async def test_a_compacted_log_has_all_states() -> None:
         shard = it.led.shard(0)
         records = [record for chunk in shard.snapshot() for record in chunk]
         assert len(records) == 3
+
+
+@on_virtual_time
+async def test_initialization_reports_that_the_state_topic_cannot_be_created() -> None:
+    async with ShareStates() as it:
+        error = ApiError(ErrorCode.COORDINATOR_NOT_AVAILABLE, "no controller")
+        it.leader = None
+        it.ensure_topic = AsyncMock(side_effect=error)
+        assert await it.client.initialize("g", 1, {(TOPIC, 0): 5}) == {(TOPIC, 0): error}
+
+
+@on_virtual_time
+async def test_failed_cleanup_of_a_deleted_topic_is_logged_and_keeps_the_state(caplog) -> None:
+    async with ShareStates() as it:
+        await it.client.initialize("g", 1, {(TOPIC, 0): 5})
+        it.log.refuses = [ApiError(ErrorCode.NOT_ENOUGH_REPLICAS, "one left")]
+        await it.coordinator.forget_topics(frozenset({TOPIC}))
+        assert it.coordinator.summary(KEY).start_offset == 5
+        assert "sprawl.share.state_service" in {record.name for record in caplog.records}

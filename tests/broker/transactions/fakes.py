@@ -105,11 +105,14 @@ class TransactionCoordinating:
         self.clock = FakeClock()
         self.clock_in_doubt = False
         self.last_id = 100
+        self.first_valid_id = 0
         self.sender = MarkerSender(lambda: self.image, self.leaders, settings.marker_retry_ms)
         self.led = unguarded.led_partitions(
             settings.topic,
             self.log,
-            lambda writer: TransactionShard(writer, self.clock.wall_ms, self._take_id, self.sender, 0.05, 0),
+            lambda writer: TransactionShard(
+                writer, self.clock.wall_ms, self._take_id, self.sender, 0.05, self.first_valid_id
+            ),
             lambda: 1,
             sweeps_of(settings),
             clock_in_doubt=lambda: self.clock_in_doubt,

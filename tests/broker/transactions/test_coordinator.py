@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable
+from dataclasses import replace
 
 import pytest
 
@@ -12,7 +13,7 @@ from sprawl.broker.transactions.metadata import ProducerIdentity, TransactionPar
 from sprawl_protocol.errors import ApiError, ErrorCode
 from tests.api_errors import raises_code
 from tests.broker.groups.fakes import FakeLog, on_virtual_time, settle
-from tests.broker.transactions.fakes import ID, V1, V2, FakeLeaders, TransactionCoordinating, image_of, topic_of
+from tests.broker.transactions.fakes import ID, QUICK, V1, V2, FakeLeaders, TransactionCoordinating, image_of, topic_of
 
 RETRIED = (
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
@@ -279,3 +280,18 @@ async def test_list_transactions_fails_instead_of_omitting_a_loading_partition()
         it.led.lead(0, it.log.epoch + 1)
         with raises_code(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS):
             await it.coordinator.list_transactions(TransactionFilter())
+
+
+@on_virtual_time
+async def test_transactional_ids_do_not_expire_while_the_clock_is_in_doubt() -> None:
+    settings = replace(QUICK, id_expiration_ms=1000, expiration_check_interval_ms=1000)
+    async with TransactionCoordinating(settings=settings) as it:
+        identity = await it.init()
+        it.clock_in_doubt = True
+        await asyncio.sleep(5)
+        assert it.now.identity == identity
+
+        it.clock_in_doubt = False
+        await asyncio.sleep(5)
+        with raises_code(ErrorCode.TRANSACTIONAL_ID_NOT_FOUND):
+            it.coordinator.describe(ID)

@@ -17,6 +17,7 @@ from sprawl_protocol.messages import (
     AddPartitionsToTxnResult,
     AddPartitionsToTxnTopicResult,
 )
+from tests.api_errors import raises_code
 from tests.broker.groups.fakes import on_virtual_time
 from tests.broker.transactions.fakes import image_of
 
@@ -95,3 +96,22 @@ async def test_verification_fails_if_the_coordinator_is_unavailable() -> None:
     assert await code("one") is ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
     coordinators.away = True
     assert await code("one") is ErrorCode.NETWORK_EXCEPTION
+
+
+@on_virtual_time
+async def test_verification_fails_if_the_response_omits_the_transaction() -> None:
+    coordinators = Coordinators()
+    coordinators.error = ErrorCode.NONE  # a successful response without results
+    client = CoordinatorClient(COORDINATORS.get, coordinators, image_of)
+    with raises_code(ErrorCode.COORDINATOR_NOT_AVAILABLE):
+        await asyncio.wait_for(client.verify("one", 7, 0, [T0], add=True), 60)
+
+
+@on_virtual_time
+async def test_verifications_beyond_the_batch_limit_all_get_a_result() -> None:
+    coordinators = Coordinators()
+    client = CoordinatorClient(COORDINATORS.get, coordinators, image_of)
+    async with asyncio.timeout(60):
+        results = await asyncio.gather(*(client.verify("one", 7, 0, [T0], add=True) for _ in range(500)))
+    assert results == [{}] * 500
+    assert len(coordinators.requests) > 1

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -14,6 +15,7 @@ from sprawl.admin.operations.topics.topics import create_topic
 from sprawl.admin.session import Session, Target
 from sprawl.base.contract.topics import NewTopic
 from sprawl.broker.groups.coordinator import retention_waits
+from sprawl_protocol.errors import ApiError, ErrorCode
 from tests.node.collectors.watched import Watched, watched
 
 
@@ -81,3 +83,20 @@ async def test_low_disk_space_overrides_the_retention_wait_and_emits_one_event(
         while events.due:
             await asyncio.sleep(0.01)
         assert [event["kind"] for event in await events.past(100)].count("retention-stops-waiting") == 1
+
+
+async def test_retention_keeps_waiting_while_offsets_or_free_space_are_unknown(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with staged(tmp_path, monkeypatch) as stage:
+        for group in ("billing", "audit"):
+            await stage.world.commit(group, "orders", 15)
+        waits = stage.services.groups.retention_waits
+        await waits.poll()
+
+        loading = ApiError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, "loading")
+        monkeypatch.setattr(waits._cluster, "ask", Mock(side_effect=loading))
+        monkeypatch.setattr(waits, "_free_fraction", Mock(side_effect=OSError("I/O error")))
+        await waits.poll()
+        monkeypatch.setattr(waits, "_coordinator_of", lambda group: -1)
+        assert await stage.start_after_retention() == 10

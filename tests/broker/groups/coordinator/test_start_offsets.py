@@ -1,5 +1,6 @@
 """Members' start offsets in the coordinator's log: write cost, both formats, recovery and cleanup."""
 
+import asyncio
 from dataclasses import replace
 from uuid import UUID
 
@@ -13,7 +14,7 @@ from sprawl.broker.groups.service import _live_records
 from sprawl.cluster.metadata.capabilities import Capability
 from sprawl.cluster.metadata.features import REGISTERED
 from sprawl.cluster.metadata.image import BrokerImage, MetadataImage, PartitionImage, TopicImage
-from sprawl_protocol.errors import ProtocolError
+from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.message import StoredRecord
 from tests.broker.groups.fakes import EPOCH, GROUP, Coordinating, FakeLog, on_virtual_time, settle
 from tools.simulate.planting import Mutant, planted
@@ -204,6 +205,23 @@ def test_a_record_with_fewer_offsets_than_partitions_is_rejected():
     value = MemberStartsValue(saved=[SavedTopicStarts(partitions=[0, 1], offsets=[5])])
     with pytest.raises(ProtocolError):
         decode(MemberStartsKey(group=GROUP).stored(MEMBER_STARTS_KEY), value.stored())
+
+
+@on_virtual_time
+async def test_release_of_a_held_start_offset_is_retried_after_a_failed_write():
+    async with StartsCoordinator() as it:
+        member = await it.stable(session_timeout_ms=600_000)
+        await it.starts_in_a_pause()
+        await it.shard.pauses.resume(GROUP, "")
+        await settle()
+        member = await it.stable(member_id=member.member_id, session_timeout_ms=600_000)
+        await asyncio.sleep(5.5)
+        await it.commit(7, member, topic_id=TOPIC_ID)
+        it.log.refuses = [ApiError(ErrorCode.NOT_ENOUGH_REPLICAS, "one left")]
+        await asyncio.sleep(5)
+
+        assert not it.log.refuses
+        assert it.shard.pauses.starts(GROUP).partitions(SaveReason.PAUSED_START) == [(TOPIC_ID, 1), (TOPIC_ID, 2)]
 
 
 SHARD = "sprawl.broker.groups.coordinator.shard:Shard"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import replace
+from unittest.mock import patch
 from uuid import UUID
 
 import pytest
@@ -357,3 +358,19 @@ async def test_lost_group_adopts_its_states_and_can_reset_them() -> None:
 
         await it.coordinator.reset_share_offsets(GROUP, dict.fromkeys(all_of("t"), 9))
         assert it.share_states.epoch > 40
+
+
+@on_virtual_time
+async def test_failed_recreation_of_a_lost_state_is_retried_by_the_next_heartbeat() -> None:
+    async with Sharers() as it:
+        joined = await it.beat(topics=("u",))
+        it.share_states.offsets.clear()
+        errors = dict.fromkeys(all_of("u"), ApiError(ErrorCode.COORDINATOR_NOT_AVAILABLE, "no leader"))
+        with patch.object(it.share_states, "initialize", return_value=errors) as initialize:
+            await it.beat(epoch=joined.epoch)
+            await asyncio.sleep(1)
+        initialize.assert_awaited_once()
+
+        await it.beat(epoch=joined.epoch)
+        await asyncio.sleep(1)
+        assert it.share_states.offsets == dict.fromkeys(all_of("u"), 0)
