@@ -16,7 +16,7 @@ from sprawl_protocol.errors import ApiError
 
 
 class CoordinatorShard(Protocol):
-    """One partition, in one leader epoch of this node. Each attempt to load the partition makes a new shard."""
+    """The state of one partition during one leader epoch. Each load attempt creates a new shard."""
 
     def replay(self, record: KeyedRecord) -> bool:
         """Applies one record of the log. Returns False if its kind is unknown or it is damaged."""

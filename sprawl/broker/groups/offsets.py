@@ -144,8 +144,8 @@ class GroupOffsets:
         for topic, partitions in self._topics.items():
             if not is_subscribed_to(topic):
                 for partition, committed in partitions.items():
-                    kept_until = (committed.committed_ms if since is None else since) + retention_ms
-                    expires_ms = kept_until if committed.expires_ms is None else committed.expires_ms
+                    default_expiry_ms = (committed.committed_ms if since is None else since) + retention_ms
+                    expires_ms = default_expiry_ms if committed.expires_ms is None else committed.expires_ms
                     yield TopicNamePartition(topic, partition), expires_ms
 
 

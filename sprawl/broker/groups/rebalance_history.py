@@ -22,10 +22,10 @@ _MAX_REASON_LENGTH: Final = 200
 
 
 class RebalanceHistory:
-    __slots__ = ("_members", "_past", "_started_ms")
+    __slots__ = ("_members", "_rebalances", "_started_ms")
 
     def __init__(self) -> None:
-        self._past: deque[Rebalance] = deque(maxlen=KEPT)
+        self._rebalances: deque[Rebalance] = deque(maxlen=KEPT)
         self._members: dict[str, RebalanceMember] = {}
         """Members of the last generation. Static members are keyed by instance ID, because their member IDs change."""
         self._started_ms = 0.0
@@ -33,38 +33,40 @@ class RebalanceHistory:
 
     @property
     def past(self) -> Sequence[Rebalance]:
-        return tuple(self._past)
+        return tuple(self._rebalances)
 
     def begins(self, generation: int, reason: str, now: Instant) -> None:
         self._end(RebalanceOutcome.INTERRUPTED, now)
         self._started_ms = now.monotonic_ms
-        self._past.append(Rebalance(generation, now.wall_ms, reason=reason[:_MAX_REASON_LENGTH]))
+        self._rebalances.append(Rebalance(generation, now.wall_ms, reason=reason[:_MAX_REASON_LENGTH]))
 
     def formed(self, generation: int, members: Iterable[GroupMember | StoredMember]) -> None:
         """Records the members of the new generation."""
         assert self._is_open, "a generation without a rebalance"
-        self._past[-1] = self._with_member_changes(with_fields(self._past[-1], generation=generation), members)
+        self._rebalances[-1] = self._with_member_changes(
+            with_fields(self._rebalances[-1], generation=generation), members
+        )
 
     def done(self, now: Instant) -> None:
         self._end(RebalanceOutcome.DONE, now)
 
     def logged(self, stored: StoredGroup) -> None:
         """Adds a generation from the log, ignoring the duplicates that rejoining static members cause."""
-        if self._past and stored.generation <= self._past[-1].generation:
+        if self._rebalances and stored.generation <= self._rebalances[-1].generation:
             return
-        if not self._past and stored.generation > 1:
+        if not self._rebalances and stored.generation > 1:
             self._replace_members(stored.members)  # the log no longer shows which of them joined with it
         rebalance = Rebalance(stored.generation, stored.since_ms, outcome=RebalanceOutcome.DONE)
-        self._past.append(self._with_member_changes(rebalance, stored.members))
+        self._rebalances.append(self._with_member_changes(rebalance, stored.members))
 
     @property
     def _is_open(self) -> bool:
-        return bool(self._past) and self._past[-1].outcome is RebalanceOutcome.UNDER_WAY
+        return bool(self._rebalances) and self._rebalances[-1].outcome is RebalanceOutcome.UNDER_WAY
 
     def _end(self, outcome: RebalanceOutcome, now: Instant) -> None:
         if self._is_open:
             duration_ms = round(now.monotonic_ms - self._started_ms)
-            self._past[-1] = with_fields(self._past[-1], outcome=outcome, took_ms=duration_ms)
+            self._rebalances[-1] = with_fields(self._rebalances[-1], outcome=outcome, took_ms=duration_ms)
 
     def _replace_members(self, members: Iterable[GroupMember | StoredMember]) -> dict[str, RebalanceMember]:
         self._members = {

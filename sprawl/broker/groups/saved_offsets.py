@@ -15,7 +15,7 @@ from uuid import UUID
 from sprawl.broker.groups.offsets import CommittedOffset
 
 NO_OFFSET: Final = -1
-"""Saved for a partition in which the group had no offset before its seek, or whose start offset is unknown."""
+"""Placeholder for a partition that had no committed offset before a seek, or whose start offset is unknown."""
 
 
 class SaveReason(IntEnum):

@@ -72,7 +72,7 @@ class RecordFormat(Generic[V, S]):
     key_type: int
     """Kafka's number for this kind of record. The key begins with it."""
     record: type[Any]
-    """A dataclass with the fields `group_id` and `value`, and the name of a part between them if there are several."""
+    """The record's dataclass. Its fields are `group_id`, an optional key such as a member ID, and `value`."""
     schema: type[S]
     write: Callable[[V], S]
     read: Callable[[S], V]

@@ -116,7 +116,7 @@ class TransactionMetadata:
     next_producer_id: int = NO_PRODUCER_ID
     """Replaces `producer_id` when the markers are written, because the epochs of that ID are used up."""
     previous_epoch: int = NO_EPOCH
-    """The epoch of a producer that may repeat its last request, because the response may be lost. Not in the log."""
+    """The epoch before the last bump, which identifies a retry after a lost response. Not stored in the log."""
     is_fence: bool = False
     """True if `epoch` only fences a producer, so that no producer may get it. Not in the log."""
 

@@ -310,7 +310,7 @@ CAN_REBALANCE: Final = frozenset(
 
 @dataclass(slots=True)
 class BecameEmpty:
-    """The last member left; its LeaveGroup is answered once this is written."""
+    """The write of a group that has become empty. The last member's LeaveGroup waits for it."""
 
     leave: tuple[Ticket, LeaveResult] | None = None
 
@@ -339,8 +339,7 @@ WritePurpose = BecameEmpty | Assigned | Replaced
 
 
 class GroupOutbox:
-    """Collects a group's responses and log writes until the shell takes them, and tracks writes until they are
-    reported.
+    """Buffers a group's responses and log writes for the shell, and tracks the writes until they complete.
 
     `take` returns them as `Decisions`. `reported` returns the purpose of a write, so that the group can act on its
     result.

@@ -35,7 +35,7 @@ class MemberState(IntEnum):
     UNRELEASED_PARTITIONS = 2
     """The member waits for partitions that other members still have."""
     UNKNOWN = 127
-    """Written by a later version of Kafka."""
+    """A state that a later version of Kafka wrote. The member is fenced, and must rejoin."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,7 +66,7 @@ class MemberDetails:
 class CurrentAssignment:
     epoch: int = JOIN_EPOCH
     previous_epoch: int = JOIN_EPOCH
-    """The epoch of a member that has not received the last response yet."""
+    """The previous epoch, which is still accepted in case the last response was lost."""
     state: MemberState = MemberState.STABLE
     assigned: PartitionEpochs = field(default_factory=dict)
     revoking: PartitionEpochs = field(default_factory=dict)

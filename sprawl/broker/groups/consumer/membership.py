@@ -29,7 +29,7 @@ from sprawl.broker.groups.subscribed_topics import cached_topic_ids, topic_ids_o
 from sprawl.cluster.metadata.image import MetadataImage, TopicImage
 
 _MAX_INLINE_SIZE: Final = 300
-"""Up to this number of members and partitions, an assignment takes less than 2 ms for any subscriptions."""
+"""Maximum members plus partitions to assign on the event loop, which takes under 2 ms for any subscriptions."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -423,7 +423,7 @@ class GroupCoordinatorShard:
         return offsets
 
     def save_member_starts(self, group_id: str, ends: Mapping[TopicIdPartition, int]) -> None:
-        """Begins to write the log ends at which members start. No request waits for them. Raises `ApiError`."""
+        """Saves the members' starting log end offsets in the background. Raises `ApiError`."""
 
         def build(batch: list[TopicIdPartition], records: list[GroupsRecord]) -> list[KeyValue]:
             records.extend(self.pauses.starts(group_id).member_starts(batch, ends, self._now().wall_ms))

@@ -53,7 +53,7 @@ def unpausable_reason(group: AnyGroup) -> str | None:
 
 
 def holders(group: AnyGroup) -> list[RebalanceMember]:
-    """Returns the members that may still read or commit, or those that hold up their rebalance."""
+    """Returns the members that block a pause, because they may still consume or commit, or have not rejoined."""
     if not isinstance(group, ClassicGroup):
         return [
             RebalanceMember(member_id, details.client_id, details.client_host)
@@ -72,7 +72,7 @@ def _not_joined(members: Iterable[GroupMember]) -> list[GroupMember]:
 
 
 def _stored_owners(group: ClassicGroup) -> list[StoredMember]:
-    """Returns the stored generation's owners, which may commit at any coordinator until the next one is written."""
+    """Returns the partition owners in the stored generation, whose commits a new coordinator would accept."""
     members = () if group.stored is None else group.stored.members
     return [member for member in members if assigned_partitions(member.assignment)]
 

@@ -90,7 +90,7 @@ class RetentionWaits:
                 yield from filter(None, (self._find(topic.name, part.index) for part in topic.partitions))
 
     def _check_disk(self) -> None:
-        """Suspends waiting while the disk is nearly full, except for tiered topics, whose records leave it anyway."""
+        """Suspends waiting while the disk is nearly full. Tiered topics keep waiting, because that uses no disk."""
         topics = sorted({partition.topic for partition in self._waiting if not partition.config.remote_storage_enable})
         try:
             free = self._free_fraction() if topics else 1.0

@@ -303,7 +303,7 @@ class Shard:
                 self._apply_offset(OffsetRecord(group_id, key.topic, key.partition, committed), NO_PRODUCER_ID)
 
     def deleted(self, group_id: str, now: Instant) -> ClassicGroup | None:
-        """Handles the written tombstones of a group. Returns the group if it has to be ended.
+        """Removes a group whose tombstones are written. Returns it if the caller must fail its pending requests.
 
         Members may have joined during the write. The group then lives on, and its next generation is written again.
         """
@@ -352,7 +352,7 @@ class Shard:
                 del self._offsets[group_id]
 
     def committing_group(self, group_id: str) -> AnyGroup | None:
-        """Returns the group if it is of a kind that commits offsets."""
+        """Returns the group, unless it is a share group, which commits no offsets."""
         group = self.groups.get(group_id)
         return None if isinstance(group, ShareGroup) else group
 
@@ -524,11 +524,11 @@ class Shard:
         They depend only on the current state, so a coordinator that missed a change catches up. Repeat the call until
         it returns nothing.
         """
-        moves = list(islice(self._to_save(group_id, image), maximum))
-        moves = moves or list(islice(self._to_restore(group_id, image, now), maximum))
+        moves = list(islice(self._misplaced_offset_records(group_id, image), maximum))
+        moves = moves or list(islice(self._saved_offset_records(group_id, image, now), maximum))
         return list(chain.from_iterable(moves))
 
-    def _to_save(self, group_id: str, image: MetadataImage) -> Iterator[Sequence[GroupsRecord]]:
+    def _misplaced_offset_records(self, group_id: str, image: MetadataImage) -> Iterator[Sequence[GroupsRecord]]:
         """Yields records that save misplaced offsets, except where their tombstone would drop a pending offset."""
         for key, committed in self.offsets(group_id):
             if _is_misplaced(image, key, committed) and key not in self.pending_offsets(group_id):
@@ -541,7 +541,9 @@ class Shard:
         pending = ((key, self._transactional.latest(group_id, key)) for key in self.pending_offsets(group_id))
         return {offset.topic_id for key, offset in pending if offset is not None and _is_misplaced(image, key, offset)}
 
-    def _to_restore(self, group_id: str, image: MetadataImage, now: Instant) -> Iterator[Sequence[GroupsRecord]]:
+    def _saved_offset_records(
+        self, group_id: str, image: MetadataImage, now: Instant
+    ) -> Iterator[Sequence[GroupsRecord]]:
         """Yields records that restore the saved offsets of undeleted topics, and delete those of purged topics."""
         commits = not isinstance(self.groups.get(group_id), ShareGroup)
         for place, saved in self.saved(group_id, SaveReason.TOPIC_DELETED).items():
@@ -561,7 +563,7 @@ class Shard:
         Each record holds the state at the time of its chunk. Write every chunk before you apply later records.
         Replaying the snapshot and all records written after its first chunk then gives the final state.
         """
-        yield from in_chunks(self._parts())
+        yield from in_chunks(self._snapshot_parts())
         yield from in_chunks(self._member_start_parts(packed=pack_starts), _START_CHUNK_BYTES)
 
     def restorable_state(self) -> tuple[object, ...]:
@@ -572,7 +574,7 @@ class Shard:
         classic = (group.stored if isinstance(group, ClassicGroup) else None for group in self.groups.values())
         return *classic, *(offsets.last_change for offsets in self._offsets.values())
 
-    def _parts(self) -> Iterator[Sequence[KeyValue]]:
+    def _snapshot_parts(self) -> Iterator[Sequence[KeyValue]]:
         for group_id in tuple({**self.groups, **self._offsets, **self._saved, **self.pauses}):
             group = self.groups.get(group_id)
             if isinstance(group, ConsumerGroup):

@@ -121,7 +121,7 @@ class GroupStartOffsets:
             yield self._record(SaveReason.PAUSED_START, partition, start)
 
     def held(self, partition: TopicIdPartition) -> StartOffset | None:
-        """Returns the limit of `latest` for the group's members, if there is one."""
+        """Returns the held start offset, which the members get instead of the log end if they reset to `latest`."""
         start = self._paused_start(partition)
         if start is None or not self.is_uncommitted(partition):
             return None
@@ -136,8 +136,8 @@ class GroupStartOffsets:
         """
         if self._group_id in self._shard.pauses:
             return False
-        is_kept = find_kept(self._image, partition[0]) is not None
-        return self._group is None or not (is_kept or self.is_uncommitted(partition))
+        is_soft_deleted = find_kept(self._image, partition[0]) is not None
+        return self._group is None or not (is_soft_deleted or self.is_uncommitted(partition))
 
     def can_reset(self, partition: TopicIdPartition) -> bool:
         """Returns True if members can reset their position, because the group is stable and the partition is online."""

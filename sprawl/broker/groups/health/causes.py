@@ -43,7 +43,7 @@ from sprawl.broker.groups.health.progress import (
 from sprawl.broker.groups.health.symptom import FAULTS, TopicSymptom
 
 _POLL_SECONDS: Final = 15.0
-"""Time by which a poll may notice a commit later than it happened."""
+"""Maximum delay between a commit and the poll that detects it."""
 MIN_REPEATS: Final = 3
 RESTART_SECONDS: Final = 600.0
 """Longest pause between two starts of a crash loop. Kubernetes waits up to five minutes."""
@@ -160,7 +160,7 @@ class TopicCase:
 
     def verdict(self) -> Verdict:
         if self.facts.pause is not None:
-            cause = f"is {self.facts.pause}" + (f": {self._backlog()}" if self.behind else "")
+            cause = f"is {self.facts.pause}" + (f": {self._backlog_text()}" if self.behind else "")
             step = "resume the group when its consumers can continue"
             return self.build_verdict(VerdictKind.PAUSED_BY_OPERATOR, Level.ADVICE, cause, step, self.command("resume"))
         is_late = self._limit is not None and self._symptom.delay > self._limit
@@ -172,9 +172,9 @@ class TopicCase:
         if causes:
             self._causes = tuple(causes)
             self._symptom.had_fault |= any(cause.kind in _FAULT_KINDS for cause in causes)
-            verdict = self._explained(Level.WARNING if is_loss else Level.ADVICE)
+            verdict = self._verdict_with_causes(Level.WARNING if is_loss else Level.ADVICE)
         else:
-            verdict = self._unexplained(is_late)
+            verdict = self._verdict_without_causes(is_late)
         if is_late:
             limit = duration_text(self._limit or 0.0)
             origin = (
@@ -196,21 +196,21 @@ class TopicCase:
             )
         return verdict
 
-    def _explained(self, level: Level) -> Verdict:
-        """Joins the causes. The step with the command comes last, because the command is printed after it."""
+    def _verdict_with_causes(self, level: Level) -> Verdict:
+        """Combines the causes into a verdict. The step with a command comes last, because the command follows it."""
         causes = self._causes
-        text = ". It also ".join(cause.cause for cause in causes) + (f". {self._backlog()}" if self.behind else "")
+        text = ". It also ".join(cause.cause for cause in causes) + (f". {self._backlog_text()}" if self.behind else "")
         leading = next((cause for cause in causes if cause.command), causes[-1])
         steps = [*(cause.step for cause in causes if cause is not leading), leading.step]
         return self.build_verdict(causes[0].kind, level, text, ". Also ".join(filter(None, steps)), leading.command)
 
-    def _unexplained(self, is_late: bool) -> Verdict:
+    def _verdict_without_causes(self, is_late: bool) -> Verdict:
         if not self.behind and not self.is_retired and self._symptom.history.waits_since_ms is not None:
             return self.build_verdict(
                 VerdictKind.UNKNOWN, Level.OK, f"was lagging on {self.topic}, and its delay is not known yet"
             )
         if not self.members and not self.is_moving and not is_late:
-            return self._idle()
+            return self._idle_verdict()
         is_absent = not self.members and not self.facts.uses_manual_assignment
         kept_up = f"kept up with {self.topic} at its latest commit"
         if is_absent:
@@ -226,17 +226,17 @@ class TopicCase:
             return self.build_verdict(VerdictKind.WELL, Level.OK, kept_up)
         if self.rates is not None and self._is_catching_up():
             seconds = self._records / (self.rates.total_read - self.rates.total_arrived)
-            cause = f"is catching up on {self.topic} (about {duration_text(seconds)} left): {self._backlog()}"
+            cause = f"is catching up on {self.topic} (about {duration_text(seconds)} left): {self._backlog_text()}"
             return with_fields(self.build_verdict(VerdictKind.CATCHING_UP, Level.OK, cause), done_in_seconds=seconds)
         return self.build_verdict(
-            VerdictKind.UNKNOWN, Level.OK, f"is lagging on {self.topic} for an unknown reason: {self._backlog()}"
+            VerdictKind.UNKNOWN, Level.OK, f"is lagging on {self.topic} for an unknown reason: {self._backlog_text()}"
         )
 
-    def _idle(self) -> Verdict:
+    def _idle_verdict(self) -> Verdict:
         cause = f"has moved from {self.topic} to other topics" if self.has_moved else f"is not consuming {self.topic}"
         if not self.behind:
             return self.build_verdict(VerdictKind.IDLE, Level.OK, cause)
-        cause += f": {self._backlog()}"
+        cause += f": {self._backlog_text()}"
         limit = self._symptom.limit(self.facts)
         if limit is None or self._symptom.delay <= limit or is_console_tool(self.group, self._symptom.history):
             return self.build_verdict(VerdictKind.IDLE, Level.OK, cause)
@@ -263,7 +263,7 @@ class TopicCase:
                 return [self._blocked_by_transaction(part)]
         starts = self._stays.restarts(self.now - MIN_REPEATS * RESTART_SECONDS)
         waiting = [part for part in self.partitions if part.lag.records]
-        return [self._restarts(len(starts), waiting)] if len(starts) >= MIN_REPEATS else []
+        return [self._crash_loop_cause(len(starts), waiting)] if len(starts) >= MIN_REPEATS else []
 
     def _all_causes(self, is_late: bool) -> list[VerdictCause]:
         """Collects the causes, omitting a guess where a known cause explains the same partitions."""
@@ -290,10 +290,10 @@ class TopicCase:
             causes.append(self._stalled_at(stalled))
         stuck.update(part.lag.partition for part in stalled)
         if not faults:
-            causes += self._growth(stuck, is_slowed=bool(slowdowns))
+            causes += self._growing_lag_causes(stuck, is_slowed=bool(slowdowns))
         is_long_empty = not self.members and self.now - self._stays.changed_at > RESTART_SECONDS / 2
         if (not causes or (is_long_empty and not self.facts.uses_manual_assignment)) and (
-            standstill := self._standstill(is_late)
+            standstill := self._no_progress_cause(is_late)
         ):
             causes.append(standstill)
         if (brokers := self.facts.overloaded.get(self.topic)) and self.is_moving:
@@ -305,7 +305,7 @@ class TopicCase:
     def _waits_for_commit(self, part: PartitionProgress) -> bool:
         return part.age_at_move < BEHIND_SECONDS and part.is_moving(self.now)
 
-    def _backlog(self) -> str:
+    def _backlog_text(self) -> str:
         return f"{counted(self._records, 'record')} of lag, up to {duration_text(self.age)} old"
 
     def _name(self, part: PartitionProgress) -> str:
@@ -316,7 +316,7 @@ class TopicCase:
 
     # Groups that are stuck
 
-    def _standstill(self, is_late: bool) -> VerdictCause | None:
+    def _no_progress_cause(self, is_late: bool) -> VerdictCause | None:
         if self.is_moving or self.is_retired:
             return None
         if not self.members:
@@ -364,7 +364,9 @@ class TopicCase:
             [f"{span.first} to {span.last} of {self.topic}-{span.partition}" for span in suspects]
         )
 
-    def _guess_at_records(self, kind: VerdictKind, evidence: str, parts: Sequence[PartitionProgress]) -> VerdictCause:
+    def _suspect_records_cause(
+        self, kind: VerdictKind, evidence: str, parts: Sequence[PartitionProgress]
+    ) -> VerdictCause:
         suspects = self._suspects(kind, parts)
         stuck_at = self.now - min(part.stalled_for(self.now) for part in parts)
         others_advance = any(
@@ -389,7 +391,7 @@ class TopicCase:
 
     def _retrying(self, parts: Sequence[PartitionProgress]) -> VerdictCause:
         places = some_names([f"offset {self._repeated_offset(part)} of {self._name(part)}" for part in parts])
-        return self._guess_at_records(VerdictKind.RETRYING, f"repeatedly fetches {places}", parts)
+        return self._suspect_records_cause(VerdictKind.RETRYING, f"repeatedly fetches {places}", parts)
 
     def _rewinding(self, parts: Sequence[PartitionProgress]) -> VerdictCause | None:
         for part in parts:
@@ -467,21 +469,23 @@ class TopicCase:
         counts = {}
         for part in parts:
             starts = (
-                self._starts_at(part) if part.stalled_for(self.now) >= _GRACE_SECONDS and _has_record(part.lag) else []
+                self._restart_times(part)
+                if part.stalled_for(self.now) >= _GRACE_SECONDS and _has_record(part.lag)
+                else []
             )
             is_repeated = (
                 len(starts) >= MIN_REPEATS and self.now - starts[-MIN_REPEATS] <= MIN_REPEATS * RESTART_SECONDS
             )
             if is_repeated and self.now - starts[-1] <= RESTART_SECONDS:
                 counts[part] = len(starts)
-        return self._restarts(max(counts.values()), list(counts)) if counts else None
+        return self._crash_loop_cause(max(counts.values()), list(counts)) if counts else None
 
-    def _restarts(self, count: int, parts: Sequence[PartitionProgress]) -> VerdictCause:
+    def _crash_loop_cause(self, count: int, parts: Sequence[PartitionProgress]) -> VerdictCause:
         place = self.topic if len(parts) == len(self.partitions) else some_names([self._name(part) for part in parts])
         evidence = f"has started {count} times without progress in {place}"
-        return self._guess_at_records(VerdictKind.CRASH_LOOP, evidence, parts)
+        return self._suspect_records_cause(VerdictKind.CRASH_LOOP, evidence, parts)
 
-    def _starts_at(self, part: PartitionProgress) -> list[float]:
+    def _restart_times(self, part: PartitionProgress) -> list[float]:
         """Returns the times at which consumers have come and gone without progress in a partition.
 
         Monitoring tools ask for offsets as `assign()` does. They do not fetch, so the leader must have seen it too."""
@@ -565,7 +569,7 @@ class TopicCase:
     def _is_catching_up(self) -> bool:
         return self.rates is not None and _CATCH_UP_RATIO * self.rates.total_arrived < self.rates.total_read
 
-    def _growth(self, stuck: set[int], *, is_slowed: bool) -> list[VerdictCause]:
+    def _growing_lag_causes(self, stuck: set[int], *, is_slowed: bool) -> list[VerdictCause]:
         """Explains growing lag in the partitions that are not `stuck`. Blames no consumers if the group `is_slowed`."""
         behind = [part for part in self.behind if part.lag.partition not in stuck]
         if self.rates is None or len(self.rates.arrived) < len(self.partitions):
@@ -587,7 +591,7 @@ class TopicCase:
             self.wanted_keys.append((self.topic, hottest.lag.partition))
         if self._progress.growing_since is None or is_slowed:
             return []
-        causes = self._with_skew(hottest, behind, rates, arrived / total) if is_hot else []
+        causes = self._skew_causes(hottest, behind, rates, arrived / total) if is_hot else []
         first, *others = causes or [self._too_slow(behind, rates)]
         evidence = (
             f"is lagging on {self.topic}: it consumes {_rate_text(rates.total_read)} records/s, "
@@ -595,7 +599,7 @@ class TopicCase:
         )
         return [with_fields(first, cause=f"{evidence}. It {first.cause}"), *others]
 
-    def _with_skew(
+    def _skew_causes(
         self, hottest: PartitionProgress, behind: Sequence[PartitionProgress], rates: ReadingRates, share: float
     ) -> list[VerdictCause]:
         """Returns skew and consumer capacity as causes, ordered by the lag that each adds.
@@ -609,7 +613,7 @@ class TopicCase:
         capacity = None
         if others and owner is not None and len(self.members) < len(self.partitions):
             if self._consumers_needed(rates, pace) > len(self.members):
-                capacity = self._too_few(rates, pace, is_skewed=True)
+                capacity = self._too_few_consumers(rates, pace, is_skewed=True)
         elif others:
             capacity = self._too_slow(others, rates)
         arrived = rates.arrived[index]
@@ -657,12 +661,12 @@ class TopicCase:
             step = "check that member's host, and assign the same number of partitions to all members"
             return VerdictCause(VerdictKind.SLOW_MEMBER, cause, step, self.command("describe", "--members"))
         if self.members and (self.facts.is_share or len(self.members) < min(count, len(behind))):
-            return self._too_few(rates, rates.total_read / len(self.members), is_skewed=False)
+            return self._too_few_consumers(rates, rates.total_read / len(self.members), is_skewed=False)
         step = f"speed up the consumers to more than {_rate_text(rates.total_arrived)} records/s in total. "
         step += "Adding partitions and consumers helps only with new records, and breaks key order during the backlog"
         return VerdictCause(VerdictKind.TOO_SLOW, "processes records too slowly", step)
 
-    def _too_few(self, rates: ReadingRates, pace: float, *, is_skewed: bool) -> VerdictCause:
+    def _too_few_consumers(self, rates: ReadingRates, pace: float, *, is_skewed: bool) -> VerdictCause:
         """Diagnoses a shortage of consumers. `pace` is the rate of one busy member."""
         members, count = len(self.members), len(self.partitions)
         needed = self._consumers_needed(rates, pace)

@@ -18,9 +18,9 @@ from sprawl.storage.cleanup.log_retention import Extent, RetentionHold
 
 OFFSETS_EXPIRY: Final = "offsets.retention.minutes"
 TOMBSTONES_EXPIRY: Final = "delete.retention.ms"
-_BURST: Final = 1.25
+_BURST_FACTOR: Final = 1.25
 """Multiple of the expected rate above which the latest rate gets its own countdown."""
-_BURST_NOTICE: Final = 900.0
+_BURST_WARNING_SECONDS: Final = 900.0
 """Maximum advance warning during a burst, because most bursts end soon."""
 
 
@@ -85,9 +85,9 @@ def countdowns(facts: RetentionFacts, now_ms: int, arrivals: ExpectedArrivals, g
     """Yields the countdown at the expected traffic, and another as if a present burst went on."""
     if expected := _countdown(facts, now_ms, arrivals, group):
         yield expected
-    is_burst = arrivals.latest > _BURST * arrivals.rates[0]
+    is_burst = arrivals.latest > _BURST_FACTOR * arrivals.rates[0]
     if is_burst and (sooner := _countdown(facts, now_ms, ExpectedArrivals((arrivals.latest,)), group)):
-        yield replace(sooner, notice=min(sooner.notice, _BURST_NOTICE))
+        yield replace(sooner, notice=min(sooner.notice, _BURST_WARNING_SECONDS))
 
 
 def _countdown(facts: RetentionFacts, now_ms: int, arrivals: ExpectedArrivals, group: str) -> Countdown | None:

@@ -33,7 +33,7 @@ _PACE_TOLERANCE: Final = 0.1
 _AGE_TOLERANCE_SECONDS: Final = 15.0
 _SLOW_MEMBER_RATIO: Final = 0.8
 _MIN_GAIN: Final = 0.25
-"""Part of the expected gain that added members must bring."""
+"""Minimum fraction of the expected throughput gain that added members must deliver."""
 _MAX_SHARE_MEMBERS: Final = 200
 """The default of `group.share.max.size`."""
 _CAPACITY_CAUSES: Final = frozenset({VerdictKind.TOO_FEW_CONSUMERS, VerdictKind.TOO_SLOW, VerdictKind.SLOW_MEMBER})
@@ -125,7 +125,7 @@ class ConsumerDemand:
         return with_fields(verdict, cause=cause, members=members, consumers_wanted=self.wanted)
 
     def _measure(self, facts: GroupFacts, cases: Sequence[TopicCase]) -> bool:
-        """Updates the pace. Returns True if members are busy, and more of them would read more."""
+        """Updates the per-member rate. Returns True if members are busy, and adding more would raise throughput."""
         previous_samples, self._samples = self._samples, dict(_commit_samples(facts, cases))
         busy: list[float] = []
         others: list[float] = []

@@ -59,7 +59,7 @@ class MemberFacts:
     poll_seconds: float
     """The rebalance timeout, which is `max.poll.interval.ms` of consumers."""
     is_silent: bool = False
-    """True if the member sends no heartbeats, as a static member while it restarts."""
+    """True if the member has stopped sending heartbeats, like a static member during a restart."""
     assigned: Mapping[str, Sequence[int]] = field(default_factory=dict)
     """The member's partitions by topic. Set only while the group is lagging."""
     subscribed: frozenset[str] | None = None

@@ -29,7 +29,7 @@ _ABANDONED_SECONDS: Final = 14 * _DAY
 _OUTLOOK_SECONDS: Final = 3 * _DAY
 """Longest countdown that a verdict reports. It covers a weekend."""
 _SKIPPED_SECONDS: Final = 1800.0
-"""How long a loss remains the verdict after the group has moved past it."""
+"""How long a loss is still reported after the group has moved past it."""
 _REPORT_SECONDS: Final = 600.0
 """Minimum time between two reports of deleted records, because retention deletes more with each segment."""
 _LOSS_PHRASES: Final = {OFFSETS_EXPIRY: "deletes its offset in", TOMBSTONES_EXPIRY: "removes unread tombstones of"}
@@ -40,7 +40,7 @@ class LossMemory:
     """The losses of one group and topic that were reported."""
 
     skipped: dict[int, tuple[float, UnreadLoss]] = field(default_factory=dict)
-    """Time and offsets of the latest loss that a consumer does not notice, by partition."""
+    """Time and offsets of each partition's latest silent loss, such as an offset reset."""
     rewound_at: dict[int, float] = field(default_factory=dict)
     reported_at: float = -inf
     reported_ends: dict[int, int] = field(default_factory=dict)
@@ -289,11 +289,14 @@ class LossCase:
             for countdown in countdowns(unread.retention, case.facts.wall_ms, lag.arrivals, case.group):
                 yield countdown, unread.retention.segment_end
         if unread is not None and unread.tombstones is not None and not unread.tombstones.are_kept and part.done:
-            kept_for = unread.tombstones.retention_ms / 1000
-            yield Countdown(kept_for, -inf, TOMBSTONES_EXPIRY), lag.end  # compaction has not seen the newest records
+            retention_seconds = unread.tombstones.retention_ms / 1000
+            yield (
+                Countdown(retention_seconds, -inf, TOMBSTONES_EXPIRY),
+                lag.end,
+            )  # compaction has not seen the newest records
             for span in self._needed_tombstones(part):
                 seconds = max(span.horizon_ms - case.facts.wall_ms, 0) / 1000
-                yield Countdown(seconds, notice_for(kept_for), TOMBSTONES_EXPIRY), span.last_offset + 1
+                yield Countdown(seconds, notice_for(retention_seconds), TOMBSTONES_EXPIRY), span.last_offset + 1
 
     def _expiry(self, part: PartitionProgress) -> Iterator[Countdown]:
         facts, lag = self._case.facts, part.lag

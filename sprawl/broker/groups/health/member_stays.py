@@ -52,7 +52,7 @@ class MemberStay:
 
     @property
     def has_lost_session(self) -> bool:
-        """Returns True if the coordinator has removed a member whose process lived on."""
+        """Returns True if the member's session expired while its process was still running."""
         return self.has_returned and not self.has_left
 
     def follows(self, earlier: MemberStay) -> bool:
@@ -72,8 +72,8 @@ class MemberStay:
 
 class MemberStays:
     def __init__(self) -> None:
-        self._present: dict[str, MemberStay] = {}
-        self._past: deque[MemberStay] = deque(maxlen=_MAX_STAYS)
+        self._active: dict[str, MemberStay] = {}
+        self._finished: deque[MemberStay] = deque(maxlen=_MAX_STAYS)
         self._offset_fetches: dict[int, float] = {}
         """Time at which each connection first asked for the group's offsets, the oldest first."""
         self.changed_at = -inf
@@ -90,13 +90,13 @@ class MemberStays:
                 if len(self._offset_fetches) > _MAX_STAYS:
                     del self._offset_fetches[next(iter(self._offset_fetches))]
         members = {member.id: member for member in facts.members}
-        for member_id in [member_id for member_id in self._present if member_id not in members]:
+        for member_id in [member_id for member_id in self._active if member_id not in members]:
             self._end(member_id, facts.now)
         for member_id, member in members.items():
-            if member_id not in self._present:
-                self._present[member_id] = MemberStay(member, -inf, None)
-        while self._past and facts.now - self._past[0].ended > _RETENTION_SECONDS:
-            self._past.popleft()
+            if member_id not in self._active:
+                self._active[member_id] = MemberStay(member, -inf, None)
+        while self._finished and facts.now - self._finished[0].ended > _RETENTION_SECONDS:
+            self._finished.popleft()
 
     @property
     def latest(self) -> MemberStay | None:
@@ -104,31 +104,31 @@ class MemberStays:
 
         A removal is detected only at the next poll, by which time the member's successor may already have left.
         """
-        if not self._past:
+        if not self._finished:
             return None
-        last = self._past[-1]
-        before = self._past[-2] if len(self._past) > 1 else last
-        is_succeeded = not last.has_left and before.began > max(last.began, last.ended - _DETECTION_DELAY_SECONDS)
-        return before if is_succeeded else last
+        last = self._finished[-1]
+        before = self._finished[-2] if len(self._finished) > 1 else last
+        has_successor = not last.has_left and before.began > max(last.began, last.ended - _DETECTION_DELAY_SECONDS)
+        return before if has_successor else last
 
     def changes(self, now: float, wall_ms: int) -> list[GroupMemberChange]:
         """Returns the joins and departures that this coordinator has seen, the latest last."""
-        stays = (*self._past, *self._present.values())
+        stays = (*self._finished, *self._active.values())
         joins = [stay.change(MemberChangeKind.JOINED, now, wall_ms) for stay in stays if stay.began > -inf]
-        departures = [stay.departure(now, wall_ms) for stay in self._past]
+        departures = [stay.departure(now, wall_ms) for stay in self._finished]
         return sorted([*joins[-_MAX_STAYS:], *departures], key=lambda change: change.at)
 
     def lost_sessions(self, since: float) -> list[MemberStay]:
-        return [stay for stay in self._past if stay.has_lost_session and stay.ended >= since]
+        return [stay for stay in self._finished if stay.has_lost_session and stay.ended >= since]
 
     def slow(self, now: float) -> list[MemberStay]:
         """Returns the stays that have lately ended by `max.poll.interval.ms`, the latest last."""
-        return [stay for stay in self._past if stay.is_slow and now - stay.ended <= slow_window(stay)]
+        return [stay for stay in self._finished if stay.is_slow and now - stay.ended <= slow_window(stay)]
 
     def restarts(self, since: float) -> list[MemberStay]:
         """Returns short stays that followed one another since a time. Members that run concurrently count once."""
         chain: list[MemberStay] = []
-        for stay in self._past:
+        for stay in self._finished:
             follows = stay.follows(chain[-1]) if chain else stay.began >= since
             process_survived = stay.is_proven_slow or stay.has_lost_session
             if follows and stay.ended - stay.began <= _SHORT_STAY_SECONDS and not process_survived:
@@ -140,20 +140,20 @@ class MemberStays:
         return [at for at in self._offset_fetches.values() if at >= since]
 
     def _joined(self, event: MemberJoined) -> None:
-        existing = self._present.get(event.member.id)
+        existing = self._active.get(event.member.id)
         if existing is not None:
             existing.began = event.at if existing.connection is None else existing.began
             existing.connection = event.connection
         else:
-            for stay in _of_connection(self._present.values(), event.connection):
+            for stay in _of_connection(self._active.values(), event.connection):
                 self._end(stay.member.id, event.at)
-            self._present[event.member.id] = MemberStay(event.member, event.at, event.connection)
-        for stay in _of_connection(self._past, event.connection):
+            self._active[event.member.id] = MemberStay(event.member, event.at, event.connection)
+        for stay in _of_connection(self._finished, event.connection):
             stay.has_returned = True
         self.changed_at = event.at
 
     def _left(self, event: MemberLeft) -> None:
-        stay = self._present.get(event.member_id)
+        stay = self._active.get(event.member_id)
         if stay is not None:
             stay.has_left = True
             stay.exceeded_poll_interval = _POLL_REASON in event.reason
@@ -161,13 +161,13 @@ class MemberStays:
             self._end(event.member_id, event.at)
 
     def _end(self, member_id: str, at: float) -> None:
-        stay = self._present.pop(member_id)
+        stay = self._active.pop(member_id)
         stay.ended = self.changed_at = at
-        self._past.append(stay)
+        self._finished.append(stay)
 
 
 def slow_window(stay: MemberStay) -> float:
-    """Returns the seconds for which a slow stay counts."""
+    """Returns for how many seconds a `max.poll.interval.ms` violation counts toward a diagnosis."""
     return max(600.0, 3 * stay.member.poll_seconds)
 
 

@@ -53,9 +53,9 @@ class PartitionProgress:
         self.lost_at: float | None = None
         """Time of the first poll that found unread records deleted."""
         self.done_before = self.done or 0
-        """`done` at the poll before the latest one."""
+        """The value of `done` at the previous poll."""
         self.reported_until = 0
-        """Offset past the skipped records that were reported."""
+        """End offset of the skipped records that were already reported."""
         self.rewinds: CommitRewinds | None = None
         self._failure: tuple[VerdictKind, int] | None = None
         self._end_at_failure = 0

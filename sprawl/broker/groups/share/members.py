@@ -23,7 +23,7 @@ class ShareMemberDetails:
 class ShareAssignment:
     epoch: int = JOIN_EPOCH
     previous_epoch: int = JOIN_EPOCH
-    """The epoch of a member that has not received the last response yet."""
+    """The previous epoch, which is still accepted in case the last response was lost."""
     partitions: Partitions = frozenset()
 
 

@@ -36,7 +36,7 @@ from sprawl.cluster.metadata.image import MetadataImage
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 SMALL: Final = 300
-"""Up to this number of members and tasks, an assignment takes less than 2 ms."""
+"""Maximum members plus tasks to assign on the event loop, which takes under 2 ms."""
 
 
 @dataclass(frozen=True, slots=True)

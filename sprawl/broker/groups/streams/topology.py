@@ -183,7 +183,7 @@ NO_TASKS = AssignedTasks()
 class CurrentTasks:
     epoch: int = JOIN_EPOCH
     previous_epoch: int = JOIN_EPOCH
-    """The epoch of a member that has not received the last response yet."""
+    """The previous epoch, which is still accepted in case the last response was lost."""
     state: MemberState = MemberState.STABLE
     active: TaskEpochs = field(default_factory=dict)
     standby: TaskIds = frozenset()
