@@ -3,12 +3,14 @@
 import asyncio
 
 import pytest
+from crc32c import crc32c
 
 from sprawl.base.contract.queues import ReceiptsQuery, ReceivedRecords
 from sprawl.base.security.access import AllowAll, ResourceType
 from sprawl.broker.share.partition_state import SharePartitionKey
 from sprawl.broker.share.receipt_handler import ReceiptHandler
-from sprawl_protocol.batches import with_records
+from sprawl_protocol.batches import CRC_FROM, with_records
+from sprawl_protocol.compression import Codec
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import Record, build_batch, read_header
 from tests.api_errors import raises_code
@@ -130,4 +132,15 @@ async def test_corrupt_batch_found_by_read_ahead_is_reported_by_the_next_fetch(t
         await settle()
 
         (result,) = (await member.raw_fetch()).responses[0].partitions
+        assert result.error_code == ErrorCode.CORRUPT_MESSAGE
+
+
+@on_virtual_time
+async def test_ordered_fetch_reports_a_corrupt_batch_that_is_decompressed_in_pieces(tmp_path):
+    batch = memoryview(bytearray(build_batch([Record(0, 1_000, b"a", bytes(200_000))], compression=Codec.GZIP)))
+    batch[-8] ^= 1  # the gzip checksum, which is verified last
+    batch[CRC_FROM - 4 : CRC_FROM] = crc32c(batch[CRC_FROM:]).to_bytes(4)
+    async with ordered(tmp_path) as node:
+        await node.led.append(batch, read_header(batch), all_replicas=True).wait()
+        (result,) = (await Member(node).raw_fetch()).responses[0].partitions
         assert result.error_code == ErrorCode.CORRUPT_MESSAGE
