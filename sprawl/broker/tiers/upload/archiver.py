@@ -725,12 +725,14 @@ class Archivers:
         """Polls the archivers for work, until the broker stops."""
         try:
             while True:
-                self.poll()
+                self._update_archivers()
+                await self._start_due_work()
                 await sleep(self._interval)
         finally:
             await cancel_all([*self._rounds.values(), *self._deletions.values()])
 
-    def poll(self) -> None:
+    def _update_archivers(self) -> None:
+        """Keeps one archiver for each led partition."""
         led = {
             (partition.topic_id, partition.index): partition for partition in self._partitions() if partition.leading
         }
@@ -742,11 +744,18 @@ class Archivers:
         for key, partition in led.items():
             archiver = self._archivers.get(key)
             if archiver is None or archiver.partition is not partition:
-                archiver = self._archivers[key] = Archiver(partition, self._dependencies)
-            if not self._is_stopping and key not in self._rounds and archiver.due:
+                self._archivers[key] = Archiver(partition, self._dependencies)
+
+    async def _start_due_work(self) -> None:
+        async for partition in cooperatively(list(self._partitions())):
+            key = partition.topic_id, partition.index
+            archiver = self._archivers.get(key) if partition.leading else None
+            if archiver is None or self._is_stopping:
+                continue
+            if key not in self._rounds and archiver.due:
                 task = self._rounds[key] = asyncio.create_task(archiver.round(), name=f"tier {partition}")
                 task.add_done_callback(partial(self._on_task_done, self._rounds, key))
-            if not self._is_stopping and key not in self._deletions and archiver.has_objects_to_delete:
+            if key not in self._deletions and archiver.has_objects_to_delete:
                 task = self._deletions[key] = asyncio.create_task(archiver.delete_objects(), name=f"trash {partition}")
                 task.add_done_callback(partial(self._on_task_done, self._deletions, key))
 
@@ -755,7 +764,7 @@ class Archivers:
         first."""
         self._is_stopping = True
         await cancel_all([*self._rounds.values(), *self._deletions.values()])
-        self.poll()
+        self._update_archivers()
         sizes = {archiver: archiver.waiting_bytes async for archiver in cooperatively(list(self._archivers.values()))}
         stored = {archiver: list[TierSegment]() for archiver in sorted(sizes, key=sizes.__getitem__) if sizes[archiver]}
         await _run_shutdown_step(_STOP_UPLOAD_SECONDS, stored, Archiver.upload_remaining)

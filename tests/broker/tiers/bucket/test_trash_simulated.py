@@ -173,7 +173,7 @@ def test_trimmed_records_skip_the_trash_although_their_leader_dies_with_its_answ
         await write(world, 0, 60)
         await asyncio.sleep(60)
         leader = next(node for node, replica in world.replicas().items() if replica.leading)
-        world.tiering(leader)._archivers.poll = lambda: None  # its next round comes too late
+        world.tiering(leader)._archivers._is_stopping = True  # its next round comes too late
         await asyncio.sleep(1)
         await world.delete_records(-1)
         world.cluster.members[leader].kill()
