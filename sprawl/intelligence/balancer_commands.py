@@ -82,19 +82,19 @@ def balancer_apply(
 
     Example: `sprawl-admin balancer apply --yes`
     """
-    waiting = None if plan and yes else ask(where, "GET", "/v1/balancer", answer=BalancerState).plan
+    pending = None if plan and yes else ask(where, "GET", "/v1/balancer", answer=BalancerState).plan
     if not plan:
-        if waiting is None:
+        if pending is None:
             click.echo("No plan is waiting for approval.", err=True)
             if not for_people(output):
                 show_rows([], output)
             return
-        plan = waiting.id
+        plan = pending.id
     if not yes:
-        if waiting is not None and waiting.id == plan:
-            print_plan(approval_plan(waiting))
+        if pending is not None and pending.id == plan:
+            print_plan(approval_plan(pending))
         click.confirm(f"Execute plan {plan}?", abort=True)
-    _done(ask(where, "POST", "/v1/balancer/approve", PlanApproval(plan), answer=MadeMoves), output)
+    _show_executed(ask(where, "POST", "/v1/balancer/approve", PlanApproval(plan), answer=MadeMoves), output)
 
 
 @app.command("undo")
@@ -109,7 +109,7 @@ def balancer_undo(where: NodeTarget, yes: Confirmed = False, output: OutputOptio
         except ClusterRefusedError as problem:
             fail_by(problem)
         click.confirm("Revert the moves of the last plan?", abort=True)
-    _done(ask(where, "POST", "/v1/balancer/undo", answer=MadeMoves), output)
+    _show_executed(ask(where, "POST", "/v1/balancer/undo", answer=MadeMoves), output)
 
 
 @app.command("pause")
@@ -174,10 +174,10 @@ def balancer_history(
     show_rows(moves, output, columns=_move_cells)
 
 
-def _done(done: MadeMoves, output: Output | None) -> None:
-    show_rows(done.moves, output, columns=_move_cells)
-    if done.refused:
-        fail(f"the remaining moves were canceled: {done.refused}", PARTIAL if done.moves else CONFLICT)
+def _show_executed(result: MadeMoves, output: Output | None) -> None:
+    show_rows(result.moves, output, columns=_move_cells)
+    if result.refused:
+        fail(f"the remaining moves were canceled: {result.refused}", PARTIAL if result.moves else CONFLICT)
 
 
 def _move_cells(move: MoveRow) -> Cells:
@@ -187,11 +187,11 @@ def _move_cells(move: MoveRow) -> Cells:
         "what": move.what,
         "from": move.source,
         "to": move.target,
-        "predicted": _parts(move.predicted or move.foreseen),
-        "measured": _parts(move.came),
+        "predicted": _percentages(move.predicted or move.foreseen),
+        "measured": _percentages(move.came),
         "reason": move.reason,
     }
 
 
-def _parts(used: list[float] | None) -> str:
-    return "-" if used is None else " ".join(f"{part:.0%}" for part in used)
+def _percentages(used: list[float] | None) -> str:
+    return "-" if used is None else " ".join(f"{load:.0%}" for load in used)

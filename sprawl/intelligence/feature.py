@@ -22,7 +22,7 @@ from sprawl.base.reporting.metrics import Registry
 from sprawl.broker.groups.health.consumer_lag import ConsumerLag
 from sprawl.broker.internal_topics.common_topic import TopicDependencies
 from sprawl.broker.partitions.manager import PartitionManager
-from sprawl.intelligence.balancer.orders import Orders
+from sprawl.intelligence.balancer.orders import BalancerRequests
 from sprawl.intelligence.balancer.service import BalancerService
 from sprawl.intelligence.hotspots.hotspot_queries import HotspotQueries
 from sprawl.intelligence.hotspots.hotspot_samples import HotspotSampler
@@ -62,18 +62,18 @@ class IntelligenceFeature(OptionalFeature):
             (lambda: None) if monitor is None else monitor.latest,
             _no_refresh if monitor is None else monitor.refresh_outlook,
         )
-        orders = Orders(self.balancer, self.scaling, metadata.authorizer)
-        metadata.calls.serve(BALANCER_STATE, orders.state)
-        metadata.calls.serve(PLAN_MOVES, orders.plan)
-        metadata.calls.serve(PAUSE, orders.pause)
-        metadata.calls.serve(PIN_TOPIC, orders.pin)
-        metadata.calls.serve(APPROVE, orders.approve)
-        metadata.calls.serve(UNDO_MOVES, orders.undo)
-        metadata.calls.serve(MOVES, orders.history)
+        requests = BalancerRequests(self.balancer, self.scaling, metadata.authorizer)
+        metadata.calls.serve(BALANCER_STATE, requests.state)
+        metadata.calls.serve(PLAN_MOVES, requests.plan)
+        metadata.calls.serve(PAUSE, requests.pause)
+        metadata.calls.serve(PIN_TOPIC, requests.pin)
+        metadata.calls.serve(APPROVE, requests.approve)
+        metadata.calls.serve(UNDO_MOVES, requests.undo)
+        metadata.calls.serve(MOVES, requests.history)
         metadata.calls.serve(RECENT_LOAD, recent_load.report)
         metadata.calls.serve(FORECAST, ForecastQueries(monitor, node.image, metadata.authorizer).forecast)
         hotspots = HotspotQueries(
-            monitor, orders, metadata.calls, node.image, node.present, runtime, metadata.authorizer
+            monitor, requests, metadata.calls, node.image, node.present, runtime, metadata.authorizer
         )
         metadata.calls.serve(HOTSPOTS, hotspots.hotspots)
         metadata.calls.serve(HOT_SAMPLES, HotspotSampler(records.partitions.find, runtime, metadata.authorizer).samples)

@@ -1,8 +1,8 @@
 """Runs the forecaster process on the active controller: feeds it, requests forecasts, and stores its model.
 
-It reads a single broker's load files and the load topic from the beginning, and provides a new `Expectation` every five
-minutes. The forecaster retrains every six hours, once it has 12 hours of history. If the process exits, it is restarted
-with backoff, and the last forecast stays valid for 15 minutes.
+It reads a single broker's load files and the load topic from the beginning, and provides a new `TrafficForecast` every
+five minutes. The forecaster retrains every six hours, once it has 12 hours of history. If the process exits, it is
+restarted with backoff, and the last forecast stays valid for 15 minutes.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from sprawl.base.wire.client import ClientError
 from sprawl.broker.internal_topics.common_topic import CommonTopic
 from sprawl.intelligence.forecast import messages
 from sprawl.intelligence.forecast.grid import Grid
-from sprawl.intelligence.forecast.messages import Begin, Expectation, Learn, Predict, Take
+from sprawl.intelligence.forecast.messages import Begin, Learn, Predict, Take, TrafficForecast
 from sprawl.intelligence.load.diary import LocalReports
 from sprawl_protocol.batches import headers
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -31,81 +31,82 @@ log = logging.getLogger("sprawl.intelligence.forecast_service")
 
 FUNCTION: Final = "sprawl.intelligence.forecast.forecaster:Forecaster"
 TREES_FILE: Final = "forecast.trees"
-_FRESH_MS: Final = 900_000
+_FORECAST_TTL_MS: Final = 900_000
 """Time for which a forecast is valid."""
 _STEP_MS: Final = Grid().step_seconds * 1000
 _REPORTS_LATE_MS: Final = 20_000
 """Time to wait for the last reports after the end of a step."""
-_LEARN_EVERY_MS: Final = 6 * 3_600_000
-_TRY_AGAIN_MS: Final = 3_600_000
+_TRAINING_INTERVAL_MS: Final = 6 * 3_600_000
+_TRAINING_RETRY_MS: Final = 3_600_000
 _PARTITION_BYTES: Final = 260_000
 """Peak memory of the forecaster per partition; 70 KB of it are for batches."""
 _BASE_BYTES: Final = 400_000_000
 """Memory of the forecaster itself while it learns."""
 _REQUEST_TIMEOUT: Final = 5.0
-_HUNG: Final = 3600.0
+_WORKER_TIMEOUT: Final = 3600.0
 """Response timeout. Processing a week of thousands of partitions takes minutes, and longer on a busy machine."""
-_PAUSE: Final = 1.0
+_POLL_SECONDS: Final = 1.0
 _HAND_OVER_MS: Final = 5000
 """Time without further old reports after which their hand-over counts as complete."""
-_MAX_LOCAL: Final = 60
+_MAX_LOCAL_BATCHES: Final = 60
 
 
-class Forecasting:
+class ForecastService:
     def __init__(self, runtime: Runtime, topic: CommonTopic, directory: str, memory_bytes: int) -> None:
         self._runtime = runtime
         self._topic = topic
         self._local_reports = LocalReports(runtime, directory)
-        self.local_batches: deque[bytes] = deque(maxlen=_MAX_LOCAL)
+        self.local_batches: deque[bytes] = deque(maxlen=_MAX_LOCAL_BATCHES)
         """New reports of a single node, which has no load topic."""
         self._trees_file = f"{directory}/{TREES_FILE}"
         self._memory_bytes = memory_bytes
         self.backoff = Backoff(first=5.0, longest=1800.0, healthy=3600.0)
-        self._expected: Expectation | None = None
+        self._latest: TrafficForecast | None = None
         self.starts = 0
         self._problem = ""
         """The last logged reason why there are no trees."""
         self._failure = ""
         """Reason why the process has ended, until the next one responds."""
-        self._followed = ""
+        self._logged_source = ""
         self._offset: int | None = None
         self._predict_at = self._learn_at = 0
-        """Wall-clock times."""
+        """Wall-clock times of the next forecast and the next training, in milliseconds."""
 
     @property
     def problem(self) -> str:
         """Returns what delays forecasts; empty if nothing does."""
         return self._failure or self._problem
 
-    def latest(self) -> Expectation | None:
+    def latest(self) -> TrafficForecast | None:
         """Returns the latest forecast; None if there is none or it is too old."""
-        expectation = self._expected
-        fresh = expectation is not None and self._runtime.clock.wall_ms() - expectation.at_ms < _FRESH_MS
-        return expectation if fresh else None
+        forecast = self._latest
+        fresh = forecast is not None and self._runtime.clock.wall_ms() - forecast.at_ms < _FORECAST_TTL_MS
+        return forecast if fresh else None
 
-    async def run(self, wanted: Callable[[], bool]) -> None:
-        """Keeps the forecaster running as long as `wanted` returns True."""
-        while wanted():
-            began = self._runtime.clock.monotonic()
+    async def run(self, should_run: Callable[[], bool]) -> None:
+        """Keeps the forecaster running as long as `should_run` returns True."""
+        while should_run():
+            started_at = self._runtime.clock.monotonic()
             try:
-                await self._keep(wanted)
+                await self._run_worker(should_run)
             except (OSError, TimeoutError) as problem:
-                pause = self.backoff.after(self._runtime.clock.monotonic() - began)
-                log.warning("forecaster: %s; restarting it in %g s", str(problem) or "no answer", pause)
+                delay = self.backoff.after(self._runtime.clock.monotonic() - started_at)
+                log.warning("forecaster: %s; restarting it in %g s", str(problem) or "no answer", delay)
                 self._failure = f"the forecaster has failed, and is restarting: {str(problem) or 'no answer'}"
-                await sleep(pause)
+                await sleep(delay)
 
-    async def _keep(self, wanted: Callable[[], bool]) -> None:
-        """Runs and feeds the forecaster process while `wanted` returns True. Raises `OSError`, `TimeoutError`."""
+    async def _run_worker(self, should_run: Callable[[], bool]) -> None:
+        """Runs and feeds the forecaster process while `should_run` returns True. Raises `OSError`, `TimeoutError`."""
         worker = await self._runtime.start_worker(FUNCTION, self._memory_bytes)
         self.starts += 1
         try:
-            maximum = max(64, (self._memory_bytes - _BASE_BYTES) // _PARTITION_BYTES)
-            self._log_problem(messages.lesson(await self._ask(worker, Begin(maximum, await self._trees()))))
+            max_partitions = max(64, (self._memory_bytes - _BASE_BYTES) // _PARTITION_BYTES)
+            begin = Begin(max_partitions, await self._read_trees())
+            self._log_problem(messages.parse_training_status(await self._ask(worker, begin)))
             self._offset, self._predict_at, self._learn_at = None, 0, 0
             async for data in self._local_reports.read(0):
-                await self._take(worker, data)
-            while wanted():
+                await self._send_reports(worker, data)
+            while should_run():
                 worker.check()
                 try:
                     if not await self._feed(worker):
@@ -114,7 +115,7 @@ class Forecasting:
                     log.debug("load topic not readable, retrying: %s", problem)
                     if isinstance(problem, ApiError) and problem.code is ErrorCode.OFFSET_OUT_OF_RANGE:
                         self._offset = None  # the offset has expired
-                    await sleep(_PAUSE)
+                    await sleep(_POLL_SECONDS)
         finally:
             await worker.stop()
 
@@ -123,22 +124,22 @@ class Forecasting:
 
         Raises `ApiError`, `ClientError`, `OSError`, `TimeoutError`.
         """
-        busy = self._runtime.clock.wall_ms() >= min(self._predict_at, self._learn_at)
+        is_work_due = self._runtime.clock.wall_ms() >= min(self._predict_at, self._learn_at)
         if self.local_batches:
-            await self._take(worker, self.local_batches.popleft())
+            await self._send_reports(worker, self.local_batches.popleft())
             return True
         if not self._topic.exists:
-            await sleep(0.0 if busy else _PAUSE)
+            await sleep(0.0 if is_work_due else _POLL_SECONDS)
             return bool(self.local_batches)
         if self._offset is None:
             self._offset = await self._topic.offset(EARLIEST)
-        data = await self._topic.read(self._offset, 0.0 if busy else _REQUEST_TIMEOUT)
+        data = await self._topic.read(self._offset, 0.0 if is_work_due else _REQUEST_TIMEOUT)
         if data:
-            await self._take(worker, data)
+            await self._send_reports(worker, data)
             self._offset = [header.next_offset for _, header in headers(data)][-1]
         return bool(data)
 
-    async def _take(self, worker: Worker, batches: bytes) -> None:
+    async def _send_reports(self, worker: Worker, batches: bytes) -> None:
         clock = self._runtime.clock
         if await self._ask(worker, Take(clock.wall_ms(), batches)) == messages.OUTDATED:
             self._predict_at = self._learn_at = clock.wall_ms() + _HAND_OVER_MS
@@ -147,27 +148,27 @@ class Forecasting:
         """Requests a forecast or a learning step, once all reports are passed on. Raises `OSError`, `TimeoutError`."""
         now = self._runtime.clock.wall_ms()
         if now >= self._predict_at:
-            expectation = messages.expectation(await self._ask(worker, Predict(now - _REPORTS_LATE_MS)))
+            forecast = messages.parse_forecast(await self._ask(worker, Predict(now - _REPORTS_LATE_MS)))
             self._predict_at = (now - _REPORTS_LATE_MS) // _STEP_MS * _STEP_MS + _STEP_MS + _REPORTS_LATE_MS
             self._failure = ""
-            if expectation is not None:
-                self._expected = expectation
-                self._log_source(expectation)
+            if forecast is not None:
+                self._latest = forecast
+                self._log_source(forecast)
         elif now >= self._learn_at:
-            lesson = messages.lesson(await self._ask(worker, Learn()))
-            self._log_problem(lesson)
-            if lesson.trees:
-                text = checksummed(b"\n" + lesson.trees.encode())  # earlier releases skip the first line
+            status = messages.parse_training_status(await self._ask(worker, Learn()))
+            self._log_problem(status)
+            if status.trees:
+                text = checksummed(b"\n" + status.trees.encode())  # earlier releases skip the first line
                 await self._runtime.in_thread(lambda: self._runtime.files.write_atomic(self._trees_file, text))
                 self._predict_at = now
-            if not lesson.more:
-                self._learn_at = now + (_LEARN_EVERY_MS if lesson.trees else _TRY_AGAIN_MS)
+            if not status.more:
+                self._learn_at = now + (_TRAINING_INTERVAL_MS if status.trees else _TRAINING_RETRY_MS)
 
-    async def _ask(self, worker: Worker, question: messages.Question) -> bytes:
-        async with asyncio.timeout(_HUNG):
-            return await worker.ask(messages.pack(question))
+    async def _ask(self, worker: Worker, request: messages.ForecasterRequest) -> bytes:
+        async with asyncio.timeout(_WORKER_TIMEOUT):
+            return await worker.ask(messages.pack(request))
 
-    async def _trees(self) -> str:
+    async def _read_trees(self) -> str:
         """Returns the stored trees; empty if there are none, or if they are damaged."""
         files = self._runtime.files
         if not files.exists(self._trees_file):
@@ -180,17 +181,17 @@ class Forecasting:
             return ""
         return trees.lstrip().decode(errors="replace")
 
-    def _log_problem(self, lesson: messages.Lesson) -> None:
-        if lesson.problem and lesson.problem != self._problem:
-            log.warning("%s", lesson.problem)
-        self._problem = lesson.problem or self._problem
+    def _log_problem(self, status: messages.TrainingStatus) -> None:
+        if status.problem and status.problem != self._problem:
+            log.warning("%s", status.problem)
+        self._problem = status.problem or self._problem
 
-    def _log_source(self, expectation: Expectation) -> None:
-        if expectation.by != self._followed:
-            errors = ", ".join(f"{whose} {part:.1%}" for whose, part in expectation.errors.items())
+    def _log_source(self, forecast: TrafficForecast) -> None:
+        if forecast.by != self._logged_source:
+            errors = ", ".join(f"{source} {error:.1%}" for source, error in forecast.errors.items())
             log.info(
                 "forecasts now use the '%s' source (recent error of 15-minute forecasts: %s)",
-                expectation.by,
+                forecast.by,
                 errors or "none",
             )
-            self._followed = expectation.by
+            self._logged_source = forecast.by

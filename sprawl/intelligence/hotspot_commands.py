@@ -23,7 +23,7 @@ from sprawl.base.contract.hotspots import BusyBroker, ClusterHotspots, Hotspot
 from sprawl.base.contract.loads import LoadCause, LoadCauseKind
 
 app = CommandSet()
-_OF_PARTITION: Final = (LoadCauseKind.HOT_KEY, LoadCauseKind.UNEVEN_PARTITIONER, LoadCauseKind.OVERSIZED_PARTITION)
+_PARTITION_CAUSES: Final = (LoadCauseKind.HOT_KEY, LoadCauseKind.UNEVEN_PARTITIONER, LoadCauseKind.OVERSIZED_PARTITION)
 
 
 @app.command("hotspots")
@@ -32,28 +32,28 @@ def hotspots(where: NodeTarget, output: OutputOption = None) -> None:
 
     Example: `sprawl-admin hotspots`
     """
-    answer = ask(where, "GET", HOTSPOTS_ROUTE, answer=ClusterHotspots)
+    response = ask(where, "GET", HOTSPOTS_ROUTE, answer=ClusterHotspots)
     if not for_people(output):
         show(
-            answer,
+            response,
             output,
-            [{"id": f"{hotspot.topic}-{hotspot.partition}", "text": hotspot.text} for hotspot in answer.hotspots],
+            [{"id": f"{hotspot.topic}-{hotspot.partition}", "text": hotspot.text} for hotspot in response.hotspots],
         )
         return
-    if answer.hotspots:
-        print_table([hotspot_cells(hotspot) for hotspot in answer.hotspots])
+    if response.hotspots:
+        print_table([hotspot_cells(hotspot) for hotspot in response.hotspots])
         if sys.stdout.isatty():
             say("Traffic is in+out, including replication.")
-    for broker in answer.brokers:
+    for broker in response.brokers:
         say("")
         _print_broker(broker)
-    for hotspot in answer.hotspots:
+    for hotspot in response.hotspots:
         _print_details(hotspot)
-    lines = [] if answer.hotspots or answer.brokers else [answer.summary]
-    shown = answer.hotspots[0] if answer.hotspots else answer.busiest
+    lines = [] if response.hotspots or response.brokers else [response.summary]
+    shown = response.hotspots[0] if response.hotspots else response.busiest
     if shown and (chart := course_chart(shown)):
         lines += ["", *chart, ""]
-    for line in (*lines, *(f"{title}: {text}" for title, text in closing_notes(answer))):
+    for line in (*lines, *(f"{title}: {text}" for title, text in closing_notes(response))):
         say(visible(line))
 
 
@@ -75,15 +75,15 @@ def _print_causes(causes: Sequence[LoadCause]) -> None:
 
 
 def _print_details(hotspot: Hotspot) -> None:
-    """For a partition that fills its leader, prints only what the leader's diagnosis lacks."""
+    """Prints a hotspot's causes. If it saturates its leader, omits those that the leader's diagnosis already shows."""
     notes, diagnosis = cause_notes(hotspot), hotspot.diagnosis
     samples = [f"{title}: {text}" for title, text in notes if title in ("keys", "producers", "consumers")]
     if diagnosis is not None and hotspot.fills_leader:
-        own = [cause for cause in hotspot.cause.causes if cause.kind in _OF_PARTITION] if hotspot.cause else []
-        if own:
+        causes = [cause for cause in hotspot.cause.causes if cause.kind in _PARTITION_CAUSES] if hotspot.cause else []
+        if causes:
             say("")
             print_diagnosis(with_fields(diagnosis, cause=hotspot.text, step=None, command=None), details=samples)
-            _print_causes(own)
+            _print_causes(causes)
         return
     say("")
     if diagnosis is not None and sys.stdout.isatty():

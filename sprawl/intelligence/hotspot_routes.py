@@ -32,12 +32,12 @@ from sprawl.base.schemas.framing import RecordPart
 from sprawl.base.security.access import Operation, topic
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.reading.key_sample import key_text
-from sprawl.intelligence.hotspots.hotspot_causes import NAMED, explain
+from sprawl.intelligence.hotspots.hotspot_causes import MAX_LISTED, explain
 from sprawl.intelligence.hotspots.hotspot_texts import diagnosis_of
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.records import Record
 
-_SAMPLED: Final = 5
+_MAX_SAMPLED: Final = 5
 _MIN_SHARE: Final = 0.1
 _DECODED_CHARACTERS: Final = 300
 
@@ -46,27 +46,27 @@ class HotspotRoutes(HttpRoutes):
     @route("GET", "/v1/hotspots")
     async def list_hotspots(self, call: ApiCall) -> ClusterHotspots:
         """Overloaded brokers and current or predicted hot partitions, with their causes and fixes."""
-        answer = await self._cluster.calls.ask_controller(HOTSPOTS, NoQuery(), call.caller)
+        response = await self._cluster.calls.ask_controller(HOTSPOTS, NoQuery(), call.caller)
         by_leader: defaultdict[int, list[Hotspot]] = defaultdict(list)
-        for hotspot in answer.hotspots:
+        for hotspot in response.hotspots:
             if not is_hot_now(hotspot):
                 hotspot.no_cause = "not hot yet"
             elif hotspot.leader < 0:
                 hotspot.no_cause = "the partition is offline"
-            elif sum(map(len, by_leader.values())) >= _SAMPLED:
-                hotspot.no_cause = f"only the first {_SAMPLED} are sampled"
+            elif sum(map(len, by_leader.values())) >= _MAX_SAMPLED:
+                hotspot.no_cause = f"only the first {_MAX_SAMPLED} are sampled"
             else:
                 by_leader[hotspot.leader].append(hotspot)
-        causes = {broker.node: broker.attribution.causes for broker in answer.brokers if broker.attribution}
+        causes = {broker.node: broker.attribution.causes for broker in response.brokers if broker.attribution}
         await asyncio.gather(
             *(self._add_causes(call, leader, led, causes.get(leader, ())) for leader, led in by_leader.items())
         )
-        for hotspot in answer.hotspots:
+        for hotspot in response.hotspots:
             hotspot.diagnosis = diagnosis_of(hotspot, self._cluster.runtime.clock.wall_ms())
-        return answer
+        return response
 
     async def _add_causes(
-        self, call: ApiCall, leader: int, hotspots: Sequence[Hotspot], of_leader: Sequence[LoadCause]
+        self, call: ApiCall, leader: int, hotspots: Sequence[Hotspot], leader_causes: Sequence[LoadCause]
     ) -> None:
         query = SamplesQuery([(hotspot.topic, hotspot.partition) for hotspot in hotspots])
         try:
@@ -81,16 +81,17 @@ class HotspotRoutes(HttpRoutes):
                 hotspot.no_cause = f"broker {leader} cannot read the partition now"
             else:
                 keys = await self._keys(call, hotspot, sample)
-                hotspot.cause = explain(hotspot, sample, keys, of_leader, len(known_topic.partitions))
+                hotspot.cause = explain(hotspot, sample, keys, leader_causes, len(known_topic.partitions))
 
     async def _keys(self, call: ApiCall, hotspot: Hotspot, sample: PartitionSample) -> list[HotKey]:
         def share(key: SampledKey) -> float:
             return key.bytes_share if hotspot.course.measure is LoadMeasure.BYTES else key.records_share
 
-        frequent = [key for key in sorted(sample.keys, key=share, reverse=True)[:NAMED] if share(key) >= _MIN_SHARE]
-        return [HotKey(await self._visible(call, hotspot.topic, key), round(share(key), 2)) for key in frequent]
+        top_keys = sorted(sample.keys, key=share, reverse=True)[:MAX_LISTED]
+        frequent = [key for key in top_keys if share(key) >= _MIN_SHARE]
+        return [HotKey(await self._visible_key(call, hotspot.topic, key), round(share(key), 2)) for key in frequent]
 
-    async def _visible(self, call: ApiCall, name: str, key: SampledKey) -> str | None:
+    async def _visible_key(self, call: ApiCall, name: str, key: SampledKey) -> str | None:
         """Returns the key, or None unless the caller may see all of it.
 
         Raises `ApiError` if the ACLs may be outdated.

@@ -14,7 +14,7 @@ from sprawl_protocol.records import records_of
 _DAY_MINUTES: Final = 1440
 
 
-class LastingTraffic:
+class SustainedTraffic:
     """Detects sustained traffic: clients have used their topics in `BUSY_MINUTES` minutes of one day."""
 
     def __init__(self) -> None:
@@ -25,14 +25,14 @@ class LastingTraffic:
         return len(self._minutes)
 
     @property
-    def lasts(self) -> bool:
+    def is_sustained(self) -> bool:
         return self.busy_minutes >= BUSY_MINUTES
 
     def take(self, batches: bytes | bytearray, now_ms: int, image: MetadataImage) -> None:
         """Consumes record batches of load reports, until the traffic counts as sustained."""
         oldest = now_ms // MINUTE_MS - _DAY_MINUTES
         for position, header in headers(batches):
-            if self.lasts:
+            if self.is_sustained:
                 return
             if header.is_control or header.max_timestamp // MINUTE_MS < oldest:
                 continue

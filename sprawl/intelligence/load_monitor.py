@@ -27,8 +27,8 @@ from sprawl.base.wire.client import ClientError
 from sprawl.broker.internal_topics.common_topic import CommonTopic, TopicDependencies
 from sprawl.broker.partitions.partition import Partition
 from sprawl.cluster.metadata.image import LOAD_TOPIC
-from sprawl.intelligence.lasting_traffic import LastingTraffic
-from sprawl.intelligence.load.diary import LocalReports, hours
+from sprawl.intelligence.lasting_traffic import SustainedTraffic
+from sprawl.intelligence.load.diary import LocalReports, hourly_groups
 from sprawl.intelligence.load.meter import SPAN_SECONDS, Lags
 from sprawl.intelligence.load.report import MINUTE_MS, LoadReport, LoadReporter
 from sprawl_protocol.compression import Codec
@@ -36,9 +36,9 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 
 if TYPE_CHECKING:
     from sprawl.intelligence.balancer.projection import Outlook
-    from sprawl.intelligence.forecast.messages import Expectation
-    from sprawl.intelligence.forecast_service import Forecasting
-    from sprawl.intelligence.load.picture import ClusterLoad, Past
+    from sprawl.intelligence.forecast.messages import TrafficForecast
+    from sprawl.intelligence.forecast_service import ForecastService
+    from sprawl.intelligence.load.picture import ClusterLoad, UsageHistory
 
 log = logging.getLogger("sprawl.intelligence.load_monitor")
 
@@ -49,8 +49,8 @@ _CONFIGS: Final = {
     "segment.ms": str(_DAY_MS),
     "segment.bytes": str(64 << 20),
 }
-_LAGS_SECONDS: Final = 5.0
-_MAX_WAITING: Final = 10
+_LAGS_TIMEOUT: Final = 5.0
+_MAX_PENDING_REPORTS: Final = 10
 _REQUEST_TIMEOUT: Final = 10.0
 _PAUSE: Final = 1.0
 
@@ -80,7 +80,7 @@ class LoadMonitor:
         self._cpu_seconds = cpu_seconds
         self._group_lags = lags
         self._reporter = LoadReporter(dependencies.quorum.node_id)
-        self._waiting: deque[bytes] = deque(maxlen=_MAX_WAITING)
+        self._pending_reports: deque[bytes] = deque(maxlen=_MAX_PENDING_REPORTS)
         """Reports that are not written yet."""
         self._local_reports = LocalReports(runtime, directory)
         self._cluster_load: ClusterLoad | None = None
@@ -90,13 +90,13 @@ class LoadMonitor:
         self._since_ms = 0
         """Time from which reports are read."""
         self._outlook: Outlook | None = None
-        self._outlook_forecast: Expectation | None = None
+        self._outlook_forecast: TrafficForecast | None = None
         self._has_new_reports = False
         """True if reports have arrived since the outlook was computed."""
         self._computing = asyncio.Lock()
         """Held while a thread uses `_cluster_load`, and while it is dropped."""
-        self.traffic = LastingTraffic()
-        self.forecasting: Forecasting | None = None
+        self.traffic = SustainedTraffic()
+        self.forecasting: ForecastService | None = None
 
     def outlook(self) -> Outlook | None:
         """Returns the latest outlook, which follows new reports and forecasts within about a second.
@@ -120,7 +120,7 @@ class LoadMonitor:
         async with self._computing:
             return await self._compute_outlook(recent, self.latest())
 
-    async def _compute_outlook(self, recent: Sequence[LoadReport], forecast: Expectation | None) -> Outlook | None:
+    async def _compute_outlook(self, recent: Sequence[LoadReport], forecast: TrafficForecast | None) -> Outlook | None:
         cluster_load, now_ms, image = self._cluster_load, self._clock.wall_ms(), self._quorum.image
         if cluster_load is None:
             return None
@@ -138,15 +138,15 @@ class LoadMonitor:
     async def recent_report(self) -> bytes | None:
         return await self._runtime.in_thread(self._reporter.recent)
 
-    def past(self) -> Past:
+    def past(self) -> UsageHistory:
         """Returns the usage of all nodes since this time yesterday; empty on nodes other than the controller."""
-        return {} if self._cluster_load is None else self._cluster_load.course.past(self._clock.wall_ms())
+        return {} if self._cluster_load is None else self._cluster_load.usage.past(self._clock.wall_ms())
 
     def errors(self) -> Mapping[str, float]:
-        """Returns the recent errors of forecasts (`Expectation.errors`); empty if unknown."""
+        """Returns the recent errors of forecasts (`TrafficForecast.errors`); empty if unknown."""
         return {} if (latest := self.latest()) is None else latest.errors
 
-    def latest(self) -> Expectation | None:
+    def latest(self) -> TrafficForecast | None:
         return None if self.forecasting is None else self.forecasting.latest()
 
     async def run(self) -> None:
@@ -154,7 +154,7 @@ class LoadMonitor:
         try:
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(_forever(self._report_load), name="telling loads")
-                tasks.create_task(_forever(self._gather), name="gathering loads")
+                tasks.create_task(_forever(self._collect_reports), name="gathering loads")
                 tasks.create_task(_forever(self._keep_outlook_current), name="refreshing the outlook")
                 tasks.create_task(_forever(self._forecast), name="foreseeing loads")
         finally:
@@ -164,58 +164,58 @@ class LoadMonitor:
 
     async def _report_load(self) -> None:
         """Measures at multiples of ten seconds, so that minutes are the same on all nodes."""
-        await sleep(max(0.0, self._until_poll() - _LAGS_SECONDS))
+        await sleep(max(0.0, self._seconds_until_sample() - _LAGS_TIMEOUT))
         lags = await self._lags()
-        await sleep(self._until_poll())
+        await sleep(self._seconds_until_sample())
         watched = (partition for partition in self._partitions() if partition.topic != LOAD_TOPIC)
         now, now_ms, cpu_seconds = self._clock.monotonic(), self._clock.wall_ms(), self._cpu_seconds()
         minute = await finish_cooperatively(self._reporter.sampling(now, now_ms, watched, cpu_seconds, lags))
         if minute is not None and (report := await self._runtime.in_thread(partial(self._reporter.close, minute))):
-            self._waiting.append(report)
-        if not self._waiting:
+            self._pending_reports.append(report)
+        if not self._pending_reports:
             return
         if not self._topic.exists:
             if len(self._quorum.image.brokers) == 1:
-                await self._keep_own()
+                await self._store_locally()
                 return
             if self._reporter.idle:
                 return  # an idle cluster needs no topic
             await self._topic.make()
             await self._quorum.until(lambda image: LOAD_TOPIC in image.topics)
-        if self._local_reports.begun:
-            await self._hand_over()
-        reports = list(self._waiting)
+        if self._local_reports.exists:
+            await self._publish_local_reports()
+        reports = list(self._pending_reports)
         await self._topic.write([(str(self._quorum.node_id), report) for report in reports])
         for _ in reports:
-            self._waiting.popleft()
+            self._pending_reports.popleft()
 
     async def _lags(self) -> Lags:
         """Returns the groups' lags, or none if they do not arrive in time, so that traffic is still reported."""
         try:
-            async with asyncio.timeout(_LAGS_SECONDS):
+            async with asyncio.timeout(_LAGS_TIMEOUT):
                 return await self._group_lags()
         except (ApiError, ClientError, TimeoutError) as problem:
             log.debug("consumer lags unknown for now: %s", problem)
             return {}
 
-    def _until_poll(self) -> float:
+    def _seconds_until_sample(self) -> float:
         return SPAN_SECONDS - self._clock.wall_ms() / 1000 % SPAN_SECONDS
 
-    async def _keep_own(self) -> None:
+    async def _store_locally(self) -> None:
         now_ms = self._clock.wall_ms()
-        while self._waiting:
+        while self._pending_reports:
             try:
-                batch = self._local_reports.add(self._waiting[0], now_ms)
+                batch = self._local_reports.add(self._pending_reports[0], now_ms)
             except OSError as problem:
                 log.warning("load report not stored, retrying: %s", problem)
                 return
-            self._waiting.popleft()
+            self._pending_reports.popleft()
             if self._cluster_load is not None:
-                await self._take(batch)
+                await self._add_reports(batch)
             if self.forecasting is not None:
                 self.forecasting.local_batches.append(batch)
 
-    async def _hand_over(self) -> None:
+    async def _publish_local_reports(self) -> None:
         """Writes the stored reports of a formerly single node to the topic.
 
         If it is interrupted, it starts again, because readers take each minute only once. Raises `ApiError`,
@@ -223,13 +223,13 @@ class LoadMonitor:
         """
         key = str(self._quorum.node_id)
         async for data in self._local_reports.read(0):
-            for at_ms, reports in hours(data):
+            for at_ms, reports in hourly_groups(data):
                 await self._topic.write([(key, report) for report in reports], at_ms)
         self._local_reports.remove()
 
     # -- the active controller --------------------------------------------------------------------------------
 
-    async def _gather(self) -> None:
+    async def _collect_reports(self) -> None:
         """Reads the next reports. Raises `ApiError`, `ClientError`."""
         if not self._quorum.leading:
             async with self._computing:
@@ -237,26 +237,26 @@ class LoadMonitor:
             await self._quorum.until_leading()
             return
         if self._cluster_load is None:
-            from sprawl.intelligence.load.picture import SEEN_MS, ClusterLoad
+            from sprawl.intelligence.load.picture import HISTORY_MS, ClusterLoad
 
             self._cluster_load = ClusterLoad()
-            self._since_ms = self._clock.wall_ms() - SEEN_MS
+            self._since_ms = self._clock.wall_ms() - HISTORY_MS
             async for data in self._local_reports.read(self._since_ms):
-                await self._take(data)
+                await self._add_reports(data)
         if self._cluster_load is None or not self._topic.exists:
             await sleep(_PAUSE)
             return
         try:
             if self._offset is None:
-                found = await self._topic.offset(self._since_ms)
-                self._offset = found if found >= 0 else await self._topic.offset(EARLIEST)
+                offset = await self._topic.offset(self._since_ms)
+                self._offset = offset if offset >= 0 else await self._topic.offset(EARLIEST)
             data = await self._topic.read(self._offset, _REQUEST_TIMEOUT)
         except ApiError as problem:
             if problem.code is ErrorCode.OFFSET_OUT_OF_RANGE:
                 self._offset = None  # the offset has expired
             raise
         if data and self._quorum.leading:
-            self._offset = await self._take(data)
+            self._offset = await self._add_reports(data)
 
     async def _keep_outlook_current(self) -> None:
         await self._quorum.until_leading()
@@ -268,26 +268,26 @@ class LoadMonitor:
         await sleep(_PAUSE)
         if self._can_forecast():
             await import_in_thread(self._runtime.in_thread, "sprawl.intelligence.forecast_service")
-            from sprawl.intelligence.forecast_service import Forecasting  # with NumPy, which takes 250 ms
+            from sprawl.intelligence.forecast_service import ForecastService  # with NumPy, which takes 250 ms
 
-            self.forecasting = Forecasting(self._runtime, self._topic, self._directory, self._memory_bytes)
+            self.forecasting = ForecastService(self._runtime, self._topic, self._directory, self._memory_bytes)
             try:
                 await self.forecasting.run(self._can_forecast)
             finally:
                 self.forecasting = None
 
     def _can_forecast(self) -> bool:
-        return self._quorum.leading and self.traffic.lasts
+        return self._quorum.leading and self.traffic.is_sustained
 
-    async def _take(self, data: bytes | bytearray) -> int:
+    async def _add_reports(self, data: bytes | bytearray) -> int:
         """Takes record batches and returns the next offset."""
-        collected = self._cluster_load
-        assert collected is not None, "only the controller collects reports"
+        cluster_load = self._cluster_load
+        assert cluster_load is not None, "only the controller collects reports"
         now_ms, image = self._clock.wall_ms(), self._quorum.image
 
         def take() -> int:
             self.traffic.take(data, now_ms, image)
-            return collected.take(data, now_ms)
+            return cluster_load.take(data, now_ms)
 
         async with self._computing:
             self._has_new_reports = True

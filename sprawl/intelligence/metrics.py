@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 HOTTEST: Final = 10
-_WATCHED: Final = 1
+_REPORTED_HORIZON: Final = 1
 """Index of the horizon of 15 minutes."""
 
 
@@ -39,7 +39,7 @@ def measure_forecast(
         outlook = load_monitor.outlook()
         rows = [] if outlook is None else hottest(outlook, image(), HOTTEST)
         return [
-            ((row.topic, str(row.partition), quantile), ahead[_WATCHED])
+            ((row.topic, str(row.partition), quantile), ahead[_REPORTED_HORIZON])
             for row in rows
             for quantile, ahead in (("0.5", row.median), ("0.9", row.upper))
         ]
@@ -92,7 +92,7 @@ def expected_core_shares(outlook: Outlook, image: MetadataImage) -> dict[tuple[s
         return {}
     peaks = np.nan_to_num(np.maximum(outlook.expected[Goal.CPU].median.max(axis=0), outlook.load[Goal.CPU]))
     topics = image.topics_by_id
-    shares = [(outlook.partitions[at], float(peaks[at])) for at in np.argsort(-peaks)[:HOTTEST].tolist()]
+    shares = [(outlook.partitions[index], float(peaks[index])) for index in np.argsort(-peaks)[:HOTTEST].tolist()]
     return {
         (topics[topic].name, partition): share for (topic, partition), share in shares if share > 0 and topic in topics
     }

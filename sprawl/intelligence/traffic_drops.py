@@ -35,7 +35,7 @@ log: Final = logging.getLogger("sprawl.collectors.traffic_drops")
 _MINUTE_MS: Final = 60_000
 _STORE_MINUTES: Final = 60
 _MAX_TOPICS: Final = 2000
-"""Each takes 8 KB."""
+"""Maximum number of monitored topics. Each takes 8 KB."""
 _TOPICS_PER_ITERATION: Final = 50
 _CHECKSUM_ID: Final = UUID(int=0)
 """The stored entry whose `slot` is the CRC-32C of the others. Releases up to 0.8.0 take it for a deleted topic."""
@@ -114,35 +114,37 @@ class TrafficDropWatch:
             if files.exists(self._path):
                 data = await self._runtime.in_thread(partial(files.read_bytes, self._path))
                 stored = _decode(data)
-                self._topics = {topic_id: UsualTraffic(past) async for topic_id, past in cooperatively(stored.items())}
+                self._topics = {
+                    topic_id: UsualTraffic(history) async for topic_id, history in cooperatively(stored.items())
+                }
         except (OSError, ValueError, msgspec.DecodeError) as problem:
             log.warning(
                 "%s: cannot be read, so the usual traffic of topics is learned from scratch: %s", self._path, problem
             )
 
     async def _store(self) -> None:
-        pasts = {topic_id: traffic.past() async for topic_id, traffic in cooperatively(self._topics.items())}
-        data = _encode(pasts)
+        histories = {topic_id: traffic.past() async for topic_id, traffic in cooperatively(self._topics.items())}
+        data = _encode(histories)
         try:
             await self._runtime.in_thread(partial(self._runtime.files.write_atomic, self._path, data))
         except OSError as problem:
             log.warning("%s: write failed, retrying in an hour: %s", self._path, problem)
 
 
-def _encode(pasts: dict[UUID, TrafficPast]) -> bytes:
-    checksum = crc32c(msgspec.msgpack.encode(pasts))
-    return msgspec.msgpack.encode({**pasts, _CHECKSUM_ID: TrafficPast(slot=checksum)})
+def _encode(histories: dict[UUID, TrafficPast]) -> bytes:
+    checksum = crc32c(msgspec.msgpack.encode(histories))
+    return msgspec.msgpack.encode({**histories, _CHECKSUM_ID: TrafficPast(slot=checksum)})
 
 
 def _decode(data: bytes) -> dict[UUID, TrafficPast]:
     """Verifies and decodes the stored traffic. Raises `ValueError`, `msgspec.DecodeError`."""
     encoded = msgspec.msgpack.decode(data, type=dict[UUID, msgspec.Raw])
-    pasts = {topic_id: msgspec.msgpack.decode(past, type=TrafficPast) for topic_id, past in encoded.items()}
+    histories = {topic_id: msgspec.msgpack.decode(history, type=TrafficPast) for topic_id, history in encoded.items()}
     if _CHECKSUM_ID in encoded:
         del encoded[_CHECKSUM_ID]
-        if pasts.pop(_CHECKSUM_ID).slot != crc32c(msgspec.msgpack.encode(encoded)):
+        if histories.pop(_CHECKSUM_ID).slot != crc32c(msgspec.msgpack.encode(encoded)):
             raise ValueError("its checksum does not match")
-    return pasts
+    return histories
 
 
 def _drop(topic: str, level: Level, shortfall: TrafficShortfall) -> TrafficDrop:

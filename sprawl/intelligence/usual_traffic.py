@@ -25,13 +25,13 @@ _KEPT_SLOTS: Final = _DAYS * _DAY_SLOTS + _WINDOW_SLOTS
 _MIN_DAYS: Final = 2
 """Days of history that the median needs. The threshold needs as many further days."""
 _MIN_RECORDS: Final = 50
-"""Expected records below which their absence may be chance."""
+"""Minimum number of expected records for a drop to be statistically meaningful."""
 _MARGIN: Final = 0.75
 """The threshold, as a fraction of a typical day's lowest ratio."""
 _RECOVERY: Final = 1.2
 """Multiple of the threshold at which a drop ends."""
 _STOP_MINUTES: Final = 3
-_STOP_RUNS: Final = 10
+_STOP_REPORT_FACTOR: Final = 10
 """A stop is reported for this multiple of the traffic's duration, because a one-time import also stops."""
 
 
@@ -71,8 +71,8 @@ class UsualTraffic:
         """Length of the latest run of minutes with records."""
         self._run_records = 0
         self._pause_minutes = 0
-        self._limit = 0.0
-        self._below_limit: TrafficShortfall | None = None
+        self._threshold = 0.0
+        self._shortfall: TrafficShortfall | None = None
 
     def past(self) -> TrafficPast:
         return TrafficPast(self._slot, self._counts.tobytes(), self._lowest_ratios, self._longest_pauses)
@@ -89,10 +89,11 @@ class UsualTraffic:
             self._compare(minute // _DAY_MINUTES)
 
     def shortfall(self) -> TrafficShortfall | None:
-        if self._limit:
-            return self._below_limit
+        if self._threshold:
+            return self._shortfall
         pause = self._pause_minutes
-        if min(pause, self._run_minutes) < _STOP_MINUTES or pause > min(_STOP_RUNS * self._run_minutes, _DAY_MINUTES):
+        max_pause = min(_STOP_REPORT_FACTOR * self._run_minutes, _DAY_MINUTES)
+        if min(pause, self._run_minutes) < _STOP_MINUTES or pause > max_pause:
             return None
         usual = pause * self._run_records / self._run_minutes
         is_unusual = usual >= _MIN_RECORDS and pause > 2 * max(self._longest_pauses.values(), default=0)
@@ -110,13 +111,13 @@ class UsualTraffic:
         self._run_records += records
 
     def _close_slot(self, slot: int) -> None:
-        passed = slot - self._slot
-        if passed == 1 and self._end_at_slot is not None:
+        elapsed_slots = slot - self._slot
+        if elapsed_slots == 1 and self._end_at_slot is not None:
             self._counts.append(self.end - self._end_at_slot)
-        elif passed < 0:
-            del self._counts[passed:]
+        elif elapsed_slots < 0:
+            del self._counts[elapsed_slots:]
         elif self._counts:
-            self._counts.extend([nan] * min(passed, _KEPT_SLOTS))
+            self._counts.extend([nan] * min(elapsed_slots, _KEPT_SLOTS))
         del self._counts[:-_KEPT_SLOTS]
         self._slot, self._end_at_slot = slot, self.end
 
@@ -137,14 +138,14 @@ class UsualTraffic:
         self._longest_pauses = {day: pause for day, pause in self._longest_pauses.items() if day in week}
         # The median, because one outage must not hide the next.
         earlier = [ratio for day, ratio in self._lowest_ratios.items() if day < today]
-        self._limit = _MARGIN * median_low(earlier) if len(earlier) >= _MIN_DAYS else 0.0
+        self._threshold = _MARGIN * median_low(earlier) if len(earlier) >= _MIN_DAYS else 0.0
         records, usual = self._window(0), self._usual()
         if isnan(records):
             return
         if usual < _MIN_RECORDS:
-            self._below_limit = None
+            self._shortfall = None
             return
         ratio = records / usual
         self._lowest_ratios[today] = min(self._lowest_ratios.get(today, 1.0), ratio)
-        is_low = ratio < (self._limit if self._below_limit is None else self._limit * _RECOVERY)
-        self._below_limit = TrafficShortfall(_WINDOW_MINUTES, records, usual, self._limit) if is_low else None
+        is_low = ratio < (self._threshold if self._shortfall is None else self._threshold * _RECOVERY)
+        self._shortfall = TrafficShortfall(_WINDOW_MINUTES, records, usual, self._threshold) if is_low else None

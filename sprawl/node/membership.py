@@ -305,7 +305,7 @@ class Membership:
             life = f"{member.life}" if event.what is MemberChange.JOINED else f"{member.life}.{member.incarnation}"
             self.findings.append(GossipFinding(now_ms, member.node_id, event.what.value, [self._me.node_id], life))
         if event.what in _WELL:
-            self._controller.brokers.heartbeats.lives(event.member.node_id)
+            self._controller.brokers.heartbeats.mark_alive(event.member.node_id)
         self._doubts.set()
 
     async def _settle_doubts(self, gossip: Gossip, group: asyncio.TaskGroup) -> None:
@@ -339,14 +339,14 @@ class Membership:
             if self._doubts_life_of(gossip, node_id):
                 self._judge(node_id, problem)
         else:
-            self._controller.brokers.heartbeats.lives(node_id)
+            self._controller.brokers.heartbeats.mark_alive(node_id)
         finally:
             self._asking.discard(node_id)
 
     def _judge(self, node_id: int, problem: ClientError) -> None:
         dead = isinstance(problem, NotListeningError)
         if dead:
-            self._controller.brokers.heartbeats.died(node_id)
+            self._controller.brokers.heartbeats.mark_dead(node_id)
         if self._found_dead.get(node_id) is not dead:
             self._found_dead[node_id] = dead
             verdict = (

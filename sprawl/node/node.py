@@ -50,12 +50,12 @@ from sprawl.broker.handlers.node_logins import NodeLogins
 from sprawl.cluster.controller.controller_client import ServeHere
 from sprawl.cluster.gossip.digest import Digest
 from sprawl.cluster.gossip.members import GossipMember, State
-from sprawl.cluster.metadata.addresses import AddressBook, speaks_tls
+from sprawl.cluster.metadata.addresses import AddressBook, listener_uses_tls
 from sprawl.cluster.metadata.image import METADATA_TOPIC, METADATA_TOPIC_ID, MetadataImage
-from sprawl.cluster.metadata.new_cluster_defaults import founding_defaults
+from sprawl.cluster.metadata.new_cluster_defaults import initial_default_records
 from sprawl.cluster.metadata.records import MetadataRecord
 from sprawl.cluster.metadata.settings import ClusterSettings
-from sprawl.cluster.metadata.voters import Address, state_in
+from sprawl.cluster.metadata.voters import Address, load_quorum_state
 from sprawl.cluster.raft.bootstrap import Bootstrap
 from sprawl.cluster.raft.last_contact import persist_last_contact
 from sprawl.cluster.raft.metadata_log import MetadataLog, metadata_topic_config
@@ -595,7 +595,7 @@ class BrokerNode:
     def _speaks_tls(self, host: str, port: int) -> bool:
         """Returns True if the inter-broker listener at an address uses TLS. An unknown one is assumed to match ours."""
         brokers = () if self._quorum is None else self._quorum.image.brokers.values()
-        known = speaks_tls(brokers, Address(host, port))
+        known = listener_uses_tls(brokers, Address(host, port))
         return self._config.endpoints[0].encrypted if known is None else known
 
     def _read_secrets(self) -> ClusterSecrets:
@@ -623,10 +623,14 @@ class BrokerNode:
         metadata_log = MetadataLog(
             replica, replica.directory, runtime, identity.cluster_id, logs.quarantine, logs.repairs
         )
-        if power_failed(state, runtime) is False and not state_in(state).others_vote and directory.stored is None:
+        if (
+            power_failed(state, runtime) is False
+            and not load_quorum_state(state).others_vote
+            and directory.stored is None
+        ):
             await metadata_log.reset_if_covered()
         joining = False
-        self._is_new = metadata_log.end_offset == 0 and not state_in(state).begun
+        self._is_new = metadata_log.end_offset == 0 and not load_quorum_state(state).begun
         if addresses.seeds and self._is_new:
             metadata_read.set()
             bootstrap = Bootstrap(directory.me, addresses.seeds, peers)
@@ -649,7 +653,7 @@ class BrokerNode:
                 max_age_ms=config.metadata_log_max_snapshot_interval_ms,
             ),
             QuorumDependencies(peers, addresses, lambda: self._listeners.address, runtime.rng, joining),
-            founding=[*founding, *founding_defaults()],
+            founding=[*founding, *initial_default_records()],
         )
         know_peers(addresses, quorum, state)
         self._quorum = quorum

@@ -101,7 +101,7 @@ class PeerSearch:
 
     async def _meet_seed(self, seed: Address) -> None:
         if (node_id := await self._node_at(seed)) is not None:
-            self._addresses.met(node_id, seed)
+            self._addresses.mark_verified(node_id, seed)
 
     async def _find(self, node_id: int) -> None:
         known = self._addresses.all_of(node_id)
@@ -111,7 +111,7 @@ class PeerSearch:
         if node_id in answering and answering[0] != node_id:
             found = known[answering.index(node_id)]
             log.info("broker %d is reachable at %s", node_id, listeners.address(*found))
-            self._addresses.met(node_id, found)
+            self._addresses.mark_verified(node_id, found)
 
     async def _node_at(self, address: Address) -> int | None:
         """Returns None if no node of this cluster answers there."""

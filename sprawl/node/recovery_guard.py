@@ -27,7 +27,7 @@ from sprawl.base.security.peers import PeerIdentity, PeerRefused
 from sprawl.base.wire.client import ClientError
 from sprawl.base.wire.given_up import PeerExcluded
 from sprawl.base.wire.peers import PeerConnections
-from sprawl.cluster.controller.survivors import given_up_directories, went_on_without
+from sprawl.cluster.controller.survivors import given_up_directories, has_advanced_past
 from sprawl.cluster.metadata.recoveries import ClusterRecovery, recoveries_of
 from sprawl.cluster.raft.quorum import MetadataQuorum
 from sprawl.storage.files.directory_stamps import DirectoryStamps
@@ -142,7 +142,7 @@ class RecoveryGuard:
             return ""
         if any(self._me.directory_id not in recovery.directories for recovery in missed):
             return given_up_by(peer.node_id)
-        if went_on_without(missed[0], image):
+        if has_advanced_past(missed[0], image):
             return (
                 f"`sprawl recover-quorum` was run on broker {missed[0].node_id}, but this broker has newer data, "
                 "which it would lose by joining. To keep that data, stop the recovered brokers, and run the command "

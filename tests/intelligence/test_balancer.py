@@ -10,7 +10,7 @@ import pytest
 from sprawl.base.config.balance import BalancerMode
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.intelligence.balancer.balancer import Balancer, Proposal
-from sprawl.intelligence.balancer.move_history import MOVED, OUTCOME, BalancerMove, MoveHistory, outcome_in_words
+from sprawl.intelligence.balancer.move_history import MOVED, OUTCOME, BalancerMove, MoveHistory, describe_outcome
 from sprawl.intelligence.balancer.moves import HoldReason
 from tests.cluster.controller.placed import at, placed
 from tests.intelligence.test_survey import of, outlook
@@ -30,7 +30,7 @@ def events(move_history: MoveHistory) -> list[dict[str, object]]:
         {"kind": MOVED, "time": each.time_ms, "reason": each.reason, "subject": each.subject, **each.event_fields()}
         for each in move_history
     ]
-    told += [{"kind": OUTCOME, "move": each.id, "used": list(each.came)} for each in move_history if each.came]
+    told += [{"kind": OUTCOME, "move": each.id, "used": list(each.measured)} for each in move_history if each.measured]
     return [json.loads(json.dumps(each)) for each in told]
 
 
@@ -60,11 +60,11 @@ def test_the_last_plan_is_taken_back_once_the_last_move_first() -> None:
     made = proposed(balancer).moves
     for each in made:
         balancer.move_history.add(each)
-    back = balancer.back(MINUTE)
+    back = balancer.reverting_moves(MINUTE)
     assert [(each.undoes, each.after) for each in back] == [(each.id, each.before) for each in reversed(made)]
     for each in back:
         balancer.move_history.add(each)
-    assert balancer.back(2 * MINUTE) == []
+    assert balancer.reverting_moves(2 * MINUTE) == []
 
 
 def test_when_its_time_has_come_a_move_is_judged_by_what_its_nodes_use() -> None:
@@ -76,7 +76,7 @@ def test_when_its_time_has_come_a_move_is_judged_by_what_its_nodes_use() -> None
     ((judged, used),) = balancer.outcomes(made.due_ms, survey)
     assert judged.id == made.id
     assert used == (pytest.approx(1.0), pytest.approx(0.625))
-    assert "measured load: broker 1 100%, broker 2 62%" in outcome_in_words(judged, used)
+    assert "measured load: broker 1 100%, broker 2 62%" in describe_outcome(judged, used)
     assert not list(balancer.outcomes(made.due_ms, survey)), "once"
     assert list(MoveHistory(events(balancer.move_history))) == list(balancer.move_history)
 
@@ -93,7 +93,7 @@ def test_revert_suspends_automatic_moves_from_its_broker_also_after_a_failover(m
     survey = of(placed(*[at([1, 2, 3], 1, [1, 2, 3])] * 12), outlook([0.1] * 12))
     for move in balancer.poll(0, survey, mode).moves:
         balancer.move_history.add(move)
-    for move in balancer.back(MINUTE):
+    for move in balancer.reverting_moves(MINUTE):
         balancer.move_history.add(move)
     successor = Balancer(300, MoveHistory(events(balancer.move_history)))
     suspended = successor.poll(16 * MINUTE - 1, survey, mode)

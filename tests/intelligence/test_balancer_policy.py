@@ -7,10 +7,16 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from sprawl.intelligence.balancer.cluster import FOLLOWER, NOBODY, ClusterArrays, leader_moves, replica_moves
+from sprawl.intelligence.balancer.cluster import (
+    DEFAULT_FOLLOWER_SHARE,
+    NOBODY,
+    ClusterArrays,
+    leader_moves,
+    replica_moves,
+)
 from sprawl.intelligence.balancer.moves import BalancePlan, Goal, HoldReason, MoveKind, PlannedMove
 from sprawl.intelligence.balancer.policy import BalancingPolicy, PolicySettings
-from sprawl.intelligence.balancer.projection import Expected, Margin, NodeResource
+from sprawl.intelligence.balancer.projection import ForecastQuantiles, Margin, NodeResource
 from sprawl.intelligence.forecast.grid import Array
 
 MINUTES = (5, 15, 30)
@@ -31,14 +37,14 @@ def cluster(replicas: list[list[int]], nodes: int = 3, racks: list[int] | None =
     )
 
 
-def expected(*by_horizon: list[float], doubt: float = 0.0) -> Expected:
+def expected(*by_horizon: list[float], doubt: float = 0.0) -> ForecastQuantiles:
     median = np.array(by_horizon if len(by_horizon) == len(MINUTES) else by_horizon * len(MINUTES))
-    return Expected(median, median * (1 + doubt))
+    return ForecastQuantiles(median, median * (1 + doubt))
 
 
 def plan(
     on: ClusterArrays,
-    what: Expected,
+    what: ForecastQuantiles,
     settings: PolicySettings = CALM,
     balancer: BalancingPolicy | None = None,
     now: float = 0.0,
@@ -62,7 +68,7 @@ BUSY_NODE_0 = [[0, 1, 2], [0, 1, 2], [1, 2, 0], [2, 0, 1]]
 
 def test_a_leader_carries_its_whole_load_and_followers_a_part() -> None:
     shares = cluster([[0, 1, NOBODY]]).shares()
-    np.testing.assert_array_equal(shares, [[1, FOLLOWER, 0]])
+    np.testing.assert_array_equal(shares, [[1, DEFAULT_FOLLOWER_SHARE, 0]])
 
 
 def test_nothing_moves_while_all_have_room() -> None:
@@ -239,16 +245,16 @@ def test_the_margin_grows_with_loads_beyond_it_and_shrinks_without(truth: float,
     margin = Margin((1,))
     shares = np.eye(2)
     for _ in range(50):
-        margin.learn(np.full(2, truth), shares, Expected(np.ones((1, 2)), np.full((1, 2), 1.1)))
-    assert (margin.doubts[0] > 1) == grows
+        margin.learn(np.full(2, truth), shares, ForecastQuantiles(np.ones((1, 2)), np.full((1, 2), 1.1)))
+    assert (margin.spreads[0] > 1) == grows
 
 
 def test_the_margin_survives_a_time_without_partitions() -> None:
     margin = Margin((1,))
-    margin.learn(np.ones(2), np.eye(2), Expected(np.ones((1, 2)), np.ones((1, 2))))
+    margin.learn(np.ones(2), np.eye(2), ForecastQuantiles(np.ones((1, 2)), np.ones((1, 2))))
     margin.renumber(np.zeros(0, dtype=np.int64))
     margin.renumber(np.array([-1, -1]))
-    margin.learn(np.ones(2), np.eye(2), Expected(np.ones((1, 2)), np.ones((1, 2))))
+    margin.learn(np.ones(2), np.eye(2), ForecastQuantiles(np.ones((1, 2)), np.ones((1, 2))))
 
 
 def test_no_replica_moves_onto_the_machine_of_another_or_into_a_fuller_rack() -> None:

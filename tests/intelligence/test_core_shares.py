@@ -8,7 +8,7 @@ import numpy as np
 
 from sprawl.cluster.metadata.image import MetadataImage, TopicImage
 from sprawl.intelligence.balancer.moves import Goal
-from sprawl.intelligence.balancer.projection import Expected, Outlook
+from sprawl.intelligence.balancer.projection import ForecastQuantiles, Outlook
 from sprawl.intelligence.metrics import HOTTEST, expected_core_shares
 
 ORDERS, GONE = UUID(int=1), UUID(int=2)
@@ -16,7 +16,7 @@ IMAGE = MetadataImage("c" * 22, topics_by_id={ORDERS: TopicImage("orders", ORDER
 
 
 def foreseen(now: list[float], later: list[float], topics: list[UUID]) -> dict:
-    expected = Expected(np.array([now, now, later]), np.array([now, now, later]) + 1)
+    expected = ForecastQuantiles(np.array([now, now, later]), np.array([now, now, later]) + 1)
     keys = tuple((topic, number) for number, topic in enumerate(topics))
     outlook = Outlook(0, keys, {Goal.CPU: np.array(now)}, {Goal.CPU: expected}, "model")
     return expected_core_shares(outlook, IMAGE)

@@ -16,14 +16,14 @@ from sprawl.intelligence.balancer.move_history import CHECKED, MoveHistory
 from sprawl.intelligence.balancer.moves import Goal, HoldReason
 from sprawl.intelligence.balancer.projection import Outlook
 from sprawl.intelligence.balancer.survey import ClusterSurvey
-from sprawl.intelligence.forecast.messages import Expectation
+from sprawl.intelligence.forecast.messages import TrafficForecast
 from sprawl.intelligence.load.costs import CostModel, NodeMinute
 from sprawl.intelligence.load.meter import PartitionTraffic, Span
 from sprawl.intelligence.load.picture import ClusterLoad
-from sprawl.intelligence.load.present import Present, with_forecast
+from sprawl.intelligence.load.present import CurrentLoad, with_forecast
 from sprawl.intelligence.load.report import pack, parse
 from sprawl.intelligence.metrics import expected_core_shares
-from sprawl.intelligence.scaling.advice import ScalingRules, Sizing, demand_of
+from sprawl.intelligence.scaling.advice import ScalingAdvisor, ScalingRules, demand_of
 from sprawl_protocol.records import Record, build_batch
 from tests.cluster.controller.placed import TOPIC, at, placed
 from tests.intelligence.test_balancer import events
@@ -50,7 +50,7 @@ def traffic(batches: float, size: int, readers: int = 1) -> PartitionTraffic:
 
 def reported(*minutes: tuple[Sequence[float], PartitionTraffic], image: MetadataImage = HOT) -> Outlook:
     """Each minute has the fullness of the three nodes, and the traffic of each partition."""
-    present = Present()
+    present = CurrentLoad()
     for minute, (fullness, carried) in enumerate(minutes, MINUTE):
         for node, full in zip(NODES, fullness, strict=True):
             led = {(TOPIC, each.index): carried for each in image.topics["t"].partitions if each.leader == node}
@@ -63,8 +63,10 @@ def reported(*minutes: tuple[Sequence[float], PartitionTraffic], image: Metadata
 def forecast(now: Outlook, growth: float, batch_size_growth: float = 1.0) -> Outlook:
     assert now.traffic is not None
 
-    def expected(rates: np.ndarray) -> Expectation:
-        return Expectation(0, now.partitions, np.stack([rates * growth] * 3), np.stack([rates * growth] * 3), "model")
+    def expected(rates: np.ndarray) -> TrafficForecast:
+        return TrafficForecast(
+            0, now.partitions, np.stack([rates * growth] * 3), np.stack([rates * growth] * 3), "model"
+        )
 
     batches = expected((now.traffic[2] + now.traffic[3]) / batch_size_growth)
     return with_forecast(now, replace(expected(now.load[Goal.NETWORK]), batches=batches))
@@ -81,7 +83,7 @@ def leader_ahead(outlook: Outlook, image: MetadataImage) -> tuple[float, float]:
     surveyed = of(image, outlook)
     cpu = surveyed.resources[Goal.CPU]
     median, upper = (replace(cpu, load=loads[0]) for loads in (cpu.expected.median, cpu.expected.upper))
-    return cpu.shown(median.used(surveyed.cluster))[2], cpu.shown(upper.used(surveyed.cluster))[2]
+    return cpu.to_reported_load(median.used(surveyed.cluster))[2], cpu.to_reported_load(upper.used(surveyed.cluster))[2]
 
 
 SMALL_BATCHES = ([0.71, 0.63, 1.08], traffic(33, 90))
@@ -157,7 +159,7 @@ def test_leaders_move_for_bytes_and_readers_with_an_accurate_prediction(
 ) -> None:
     moves = Balancer(300, MoveHistory()).poll(0, with_batching(minute, 1.0)).moves
     assert {move.target for move in moves} == {1, 2}
-    assert all(move.foreseen.target == pytest.approx(measured, abs=0.2) for move in moves)
+    assert all(move.forecast.target == pytest.approx(measured, abs=0.2) for move in moves)
 
 
 SHARED_ROUNDS = ([0.48, 0.42, 1.15], traffic(11, 54_000, readers=4)._replace(requests_out=60 * 11 * 4))
@@ -201,7 +203,7 @@ def test_plan_that_has_harmed_clients_is_not_tried_with_other_partitions_by_the_
 def test_calm_forecast_hides_no_present_overload() -> None:
     outlook = forecast(reported(LARGE_BATCHES), 0.2)
     assert leader_ahead(outlook, HOT) == pytest.approx((2.0, 2.0))
-    assert planned(outlook).moves[0].foreseen.minutes == 0
+    assert planned(outlook).moves[0].forecast.minutes == 0
     assert demand_of(of(HOT, outlook)).uses["cpu"].soon > 2.4
 
 
@@ -218,7 +220,7 @@ def test_traffic_far_beyond_the_past_gives_a_range_and_no_alert() -> None:
     median, upper = leader_ahead(outlook, image)
     assert median < 0.2 < 1 < upper
     assert expected_core_shares(outlook, image)["t", 0] < 0.2
-    sizing = Sizing()
+    sizing = ScalingAdvisor()
     *_, advice = [sizing.poll(300.0 * poll, demand_of(of(image, outlook)), ScalingRules()) for poll in range(3)]
     assert advice is not None
     assert advice.nodes == 3

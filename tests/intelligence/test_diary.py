@@ -8,7 +8,7 @@ import pytest
 
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.cluster.metadata.image import MetadataImage
-from sprawl.intelligence.load.diary import LocalReports, hours
+from sprawl.intelligence.load.diary import LocalReports, hourly_groups
 from sprawl.intelligence.load.meter import Span
 from sprawl.intelligence.load.picture import ClusterLoad, ClusterUsage
 from sprawl.intelligence.load.report import pack, parse
@@ -23,7 +23,7 @@ async def kept(diary: LocalReports, since_minute: int = 0) -> list[int]:
     return [
         parse(report).minute
         async for data in diary.read(since_minute * 60_000)
-        for _, reports in hours(data)
+        for _, reports in hourly_groups(data)
         for report in reports
     ]
 
@@ -35,7 +35,7 @@ def write(diary: LocalReports, *minutes: int) -> None:
 
 async def test_reports_outlive_their_node_and_a_torn_end_costs_only_itself(tmp_path: Path) -> None:
     diary = LocalReports(RealRuntime(), str(tmp_path))
-    assert not diary.begun
+    assert not diary.exists
     assert await kept(diary) == []
     write(diary, MINUTE, MINUTE + 1, MINUTE + 2)
     diary.close()
@@ -45,7 +45,7 @@ async def test_reports_outlive_their_node_and_a_torn_end_costs_only_itself(tmp_p
     write(again, MINUTE + 5)
     assert await kept(again) == [MINUTE, MINUTE + 1, MINUTE + 5]
     again.remove()
-    assert not again.begun
+    assert not again.exists
     write(again, MINUTE + 6)
     assert await kept(again) == [MINUTE + 6]
     again.close()
@@ -66,7 +66,7 @@ async def test_reports_are_handed_over_by_the_hour(tmp_path: Path) -> None:
     diary = LocalReports(RealRuntime(), str(tmp_path))
     write(diary, *range(MINUTE, MINUTE + 130))
     diary.close()
-    found = [each async for data in diary.read(0) for each in hours(data)]
+    found = [each async for data in diary.read(0) for each in hourly_groups(data)]
     assert [(at_ms // 60_000 - MINUTE, len(reports)) for at_ms, reports in found] == [(60, 60), (120, 60), (130, 10)]
 
 
@@ -97,7 +97,7 @@ def test_new_controller_restores_cluster_load_from_stored_reports(tmp_path: Path
     picture.take(data, now * 60_000)
     found = picture.outlook(now * 60_000, image(1))
     assert found is not None
-    past = picture.course.past(now * 60_000)["network"]
+    past = picture.usage.past(now * 60_000)["network"]
     assert 24 * 6 + 3 < len(past) <= 25 * 6 + 1
     assert {round(used, -1) for _, used in past} == {1000}
     assert ClusterLoad().outlook(0, MetadataImage("a")) is None

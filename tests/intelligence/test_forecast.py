@@ -12,10 +12,17 @@ from numpy.lib.stride_tricks import sliding_window_view
 
 from sprawl.intelligence.forecast import shipped, sums, trees
 from sprawl.intelligence.forecast.baselines import CANDIDATES, BaselineKind, Baselines, tuned
-from sprawl.intelligence.forecast.features import ahead, names, recent_history, topic_context
-from sprawl.intelligence.forecast.grid import Array, Grid, Integers, SeriesRings, filled
-from sprawl.intelligence.forecast.judge import Answers, Calibration, ForecastSource, Judge, LoadForecast, Selection
-from sprawl.intelligence.forecast.online import Online, Whose
+from sprawl.intelligence.forecast.features import feature_names, horizon_features, recent_history, topic_context
+from sprawl.intelligence.forecast.grid import Array, Grid, Integers, SeriesRings, forward_filled
+from sprawl.intelligence.forecast.judge import (
+    Calibration,
+    ForecastSelector,
+    ForecastSource,
+    LoadForecast,
+    Selection,
+    SourceForecasts,
+)
+from sprawl.intelligence.forecast.online import OnlineForecaster, ScoredSource
 
 GRID = Grid()
 NAN = float("nan")
@@ -28,11 +35,11 @@ def waves(series: int, steps: int, seed: int = 0) -> Array:
 
 
 def features_at(values: Array, step: int, horizon: int) -> Array:
-    padded = np.hstack([np.full((len(values), GRID.history), NAN), filled(values)])
+    padded = np.hstack([np.full((len(values), GRID.history), NAN), forward_filled(values)])
     window = padded[:, step + 1 : step + 1 + GRID.history]
     topic = topic_context(window[:, -37:], np.zeros(len(values), dtype=np.int64))
     times = np.full(len(values), 300.0 * step)
-    return ahead(recent_history(window, GRID), times, horizon, GRID, topic, window[:, -1:])
+    return horizon_features(recent_history(window, GRID), times, horizon, GRID, topic, window[:, -1:])
 
 
 def test_features_do_not_change_with_what_comes_later() -> None:
@@ -45,18 +52,18 @@ def test_features_do_not_change_with_what_comes_later() -> None:
 
 
 def test_every_feature_has_a_name() -> None:
-    assert features_at(waves(2, GRID.day), 100, 1).shape == (2, len(names(1)))
+    assert features_at(waves(2, GRID.day), 100, 1).shape == (2, len(feature_names(1)))
 
 
 def test_features_are_the_same_for_a_load_a_thousand_times_as_large() -> None:
     values = waves(2, 2 * GRID.day)
     small, large = (features_at(each, GRID.day, 3) for each in (values, 1000 * values))
-    by_size = [number for number, name in enumerate(names(1)) if name == "log day's mean"]
+    by_size = [number for number, name in enumerate(feature_names(1)) if name == "log day's mean"]
     np.testing.assert_allclose(np.delete(small, by_size, 1), np.delete(large, by_size, 1), rtol=1e-5, atol=1e-5)
 
 
 def test_gaps_in_load_history_are_filled_with_last_known_value() -> None:
-    np.testing.assert_array_equal(filled(np.array([[NAN, 2.0, NAN, NAN, 0.0]])), [[NAN, 2.0, 2.0, 2.0, 0.0]])
+    np.testing.assert_array_equal(forward_filled(np.array([[NAN, 2.0, NAN, NAN, 0.0]])), [[NAN, 2.0, 2.0, 2.0, 0.0]])
 
 
 def test_load_rings_equal_filled_history_and_mark_silent_series() -> None:
@@ -64,7 +71,7 @@ def test_load_rings_equal_filled_history_and_mark_silent_series() -> None:
     rings = SeriesRings(2, 4)
     for step in range(4):
         rings.add(values[:, step])
-    np.testing.assert_array_equal(rings.window(), filled(values))
+    np.testing.assert_array_equal(rings.window(), forward_filled(values))
     np.testing.assert_array_equal(rings.silent(2), [False, True])
 
 
@@ -164,34 +171,40 @@ def test_unforeseen_burst_does_not_change_forecast_source() -> None:
 def test_forecast_of_integer_series_is_rounded() -> None:
     selection = Selection(1, 1, 2, GRID)
     selection.learn(0, np.ones((1, 2)), np.ones(2), np.array([3.0, 3.5]))
-    offers = selection.offers(0, np.full((1, 2), 2.2), np.full(2, 2.7), None)
+    offers = selection.by_source(0, np.full((1, 2), 2.2), np.full(2, 2.7), None)
     np.testing.assert_array_equal(offers[ForecastSource.MODEL], [3.0, 2.7])
     np.testing.assert_array_equal(offers[ForecastSource.BASELINE], [2.0, 2.2])
 
 
 def test_without_a_model_the_baseline_serves() -> None:
-    judge = Judge(1, 1, GRID)
+    judge = ForecastSelector(1, 1, GRID)
     nothing = np.full((6, 1), NAN)
-    forecast = judge.step(np.array([4.0]), Answers(np.full((6, 1, 1), 4.0), nothing, np.zeros((6, 1)), np.ones(1)))
+    forecast = judge.step(
+        np.array([4.0]), SourceForecasts(np.full((6, 1, 1), 4.0), nothing, np.zeros((6, 1)), np.ones(1))
+    )
     np.testing.assert_array_equal(forecast.median, np.full((6, 1), 4.0))
     assert (forecast.source == ForecastSource.BASELINE).all()
 
 
 def test_nothing_is_judged_before_its_time() -> None:
     """A forecast for half an hour ahead must not be compared with the load in five minutes."""
-    judge = Judge(1, 2, GRID)
-    answers = Answers(np.tile(np.array([[1.0], [9.0]]), (6, 1, 1)), np.full((6, 1), NAN), np.zeros((6, 1)), np.ones(1))
+    judge = ForecastSelector(1, 2, GRID)
+    answers = SourceForecasts(
+        np.tile(np.array([[1.0], [9.0]]), (6, 1, 1)), np.full((6, 1), NAN), np.zeros((6, 1)), np.ones(1)
+    )
     best = [judge.step(np.array([9.0]), answers).baseline[:, 0].tolist() for _ in range(7)]
     assert best == [[1] * step + [0] * (6 - step) for step in range(7)]
 
 
 def after_a_calm_day(values: list[float], *, shipped_knows: bool) -> list[LoadForecast]:
     """The cluster's own model has been the best, and goes on to expect 100."""
-    judge, forecasts, ones = Judge(1, 1, GRID), [], np.ones((6, 1))
+    judge, forecasts, ones = ForecastSelector(1, 1, GRID), [], np.ones((6, 1))
     traffic = [*[100.5] * GRID.day, *values]
     for came, coming in pairwise([*traffic, values[-1]]):
         from_shipped = ones * (5 + (coming if shipped_knows else 100))
-        answers = Answers(ones[:, None] * 90, ones * 100, ones * 2, np.zeros(1) + 0.01, None, from_shipped, ones * 2)
+        answers = SourceForecasts(
+            ones[:, None] * 90, ones * 100, ones * 2, np.zeros(1) + 0.01, None, from_shipped, ones * 2
+        )
         forecasts.append(judge.step(np.array([came]), answers))
     return forecasts[GRID.day :]
 
@@ -213,11 +226,11 @@ def test_bounds_widen_after_two_misses_and_narrow_again() -> None:
 def test_past_that_is_read_at_once_gives_the_forecast_of_single_steps() -> None:
     values = waves(3, 20)
     values[0, :7] = values[1, 12] = NAN
-    at_once, singly = (Online(3, GRID, shipped.load()) for _ in range(2))
+    at_once, singly = (OnlineForecaster(3, GRID, shipped.load()) for _ in range(2))
     at_once.warm(values, range(20))
     for step in values.T:
         singly.step(step, 0.0, None)
-    assert at_once.errors()[Whose.MODEL] == pytest.approx(singly.errors()[Whose.MODEL], rel=0.01)
+    assert at_once.errors()[ScoredSource.MODEL] == pytest.approx(singly.errors()[ScoredSource.MODEL], rel=0.01)
 
 
 def test_shipped_model_expects_a_launch_to_go_on() -> None:
@@ -272,7 +285,7 @@ def counts(days: int, seed: int = 5) -> Array:
     return rng.poisson(mean).astype(np.float64)
 
 
-def logs_of(series: Array, steps: Integers, times: float = 1.0) -> sums.Logs:
+def logs_of(series: Array, steps: Integers, times: float = 1.0) -> sums.LogFeatures:
     padded = np.hstack([np.full(GRID.history - 1, NAN), series * times])
     return sums.recent_history(recent_history(sliding_window_view(padded, GRID.history)[steps], GRID), GRID)
 
@@ -283,14 +296,16 @@ def test_a_weighted_sum_smooths_counts_better_than_a_rolling_median() -> None:
     rows = []
     for series in every:
         then = logs_of(series, learnt)
-        rows.append(sums.SumRows(sums.ahead(then, learnt * 300.0, horizon, GRID), then.of(series[learnt + horizon])))
+        rows.append(
+            sums.SumRows(sums.horizon_features(then, learnt * 300.0, horizon, GRID), then.of(series[learnt + horizon]))
+        )
     together = sums.joined(rows)
     assert together is not None
     (weights,) = sums.learn([together])
     errors = []
     for series in every:
         now, came = logs_of(series, judged), series[judged + horizon]
-        expected = now.back(sums.ahead(now, judged * 300.0, horizon, GRID) @ weights)
+        expected = now.to_values(sums.horizon_features(now, judged * 300.0, horizon, GRID) @ weights)
         median = np.median(sliding_window_view(series, 9)[judged - 8], axis=1)
         errors.append([np.abs(expected - came).mean(), np.abs(median - came).mean()])
     ours, theirs = np.mean(errors, axis=0)
@@ -300,18 +315,20 @@ def test_a_weighted_sum_smooths_counts_better_than_a_rolling_median() -> None:
 def test_a_weighted_sum_expects_a_thousand_times_as_much_of_a_load_a_thousand_times_as_large() -> None:
     series, steps, rng = counts(3), np.arange(300, 800, 50), np.random.default_rng(1)
     small, large = logs_of(series, steps), logs_of(series, steps, 1000)
-    features = [sums.ahead(logs, steps * 300.0, 3, GRID) for logs in (small, large)]
+    features = [sums.horizon_features(logs, steps * 300.0, 3, GRID) for logs in (small, large)]
     np.testing.assert_allclose(features[0], features[1], atol=1e-4)
     weights = rng.normal(0, 0.05, features[0].shape[1])
-    np.testing.assert_allclose(large.back(features[1] @ weights), 1000 * small.back(features[0] @ weights), rtol=1e-3)
+    np.testing.assert_allclose(
+        large.to_values(features[1] @ weights), 1000 * small.to_values(features[0] @ weights), rtol=1e-3
+    )
 
 
 def test_a_partition_that_wakes_after_a_day_of_nought_is_not_expected_beyond_all_bounds() -> None:
     series = np.hstack([np.zeros(400), np.full(20, 5000.0)])
     logs = logs_of(series, np.arange(380, 420))
-    features = sums.ahead(logs, np.arange(40) * 300.0, 1, GRID)
+    features = sums.horizon_features(logs, np.arange(40) * 300.0, 1, GRID)
     assert np.isfinite(features).all()
-    assert np.isfinite(logs.back(features.sum(axis=1))).all()
+    assert np.isfinite(logs.to_values(features.sum(axis=1))).all()
 
 
 def test_the_weights_of_the_sum_are_kept_with_the_trees() -> None:
@@ -325,8 +342,8 @@ def test_the_weights_of_the_sum_are_kept_with_the_trees() -> None:
 
 
 def test_where_the_sum_knows_nothing_the_baseline_serves() -> None:
-    judge, nothing = Judge(1, 1, GRID), np.full((6, 1), NAN)
-    answers = Answers(np.full((6, 1, 1), 7.5), np.full((6, 1), 1.5), np.zeros((6, 1)), np.ones(1), nothing)
+    judge, nothing = ForecastSelector(1, 1, GRID), np.full((6, 1), NAN)
+    answers = SourceForecasts(np.full((6, 1, 1), 7.5), np.full((6, 1), 1.5), np.zeros((6, 1)), np.ones(1), nothing)
     for _ in range(GRID.day):
         forecast = judge.step(np.array([7.5]), answers)
     assert np.isfinite(forecast.median).all()

@@ -19,15 +19,15 @@ from sprawl.broker.internal_topics.common_topic import CommonTopic
 from sprawl.intelligence import forecast_service
 from sprawl.intelligence.forecast import messages
 from sprawl.intelligence.forecast.forecaster import Forecaster
-from sprawl.intelligence.forecast.messages import Begin, Expectation, Learn, Predict
-from sprawl.intelligence.forecast_service import TREES_FILE, Forecasting
+from sprawl.intelligence.forecast.messages import Begin, Learn, Predict, TrafficForecast
+from sprawl.intelligence.forecast_service import TREES_FILE, ForecastService
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import Record, build_batch
 from tests.intelligence.test_forecaster import report
 from tools.simulated_runtime import Simulation
 
 MEMORY = 1 << 30
-asked: list[messages.Question] = []
+asked: list[messages.ForecasterRequest] = []
 
 
 class Topic:
@@ -57,14 +57,14 @@ def recorded() -> Callable[[bytes], bytes]:
     forecaster = Forecaster()
 
     def answer(message: bytes) -> bytes:
-        question = messages.question(message)
+        question = messages.parse_request(message)
         asked.append(question)
         if isinstance(question, Predict) and sum(isinstance(each, Predict) for each in asked) == 2:
             raise OSError("the process ended")
         if isinstance(question, Learn):
-            return messages.pack(messages.Lesson(more=False, trees="learnt"))
+            return messages.pack(messages.TrainingStatus(more=False, trees="learnt"))
         if isinstance(question, Begin):
-            return messages.pack(messages.Lesson(more=False, problem="no library"))
+            return messages.pack(messages.TrainingStatus(more=False, problem="no library"))
         return forecaster(message)
 
     return answer
@@ -79,7 +79,7 @@ def test_forecaster_process_is_fed_queried_and_restarted(
     async def story() -> None:
         runtime = world.driver.runtime
         runtime.files.make_dirs("/data")
-        sampling = Forecasting(runtime, cast(CommonTopic, Topic(runtime)), "/data", MEMORY)
+        sampling = ForecastService(runtime, cast(CommonTopic, Topic(runtime)), "/data", MEMORY)
         assert sampling.latest() is None
         running = asyncio.create_task(sampling.run(lambda: runtime.clock.monotonic() < stop))
         stop = runtime.clock.monotonic() + 1200
@@ -118,7 +118,7 @@ def test_corrupt_model_file_is_not_loaded(stored: bytes | None, expected: str) -
         runtime.files.write_atomic(f"/data/{TREES_FILE}", stored or b"trees")
         if stored is None:
             world.driver.disk.make_unreadable(f"/data/{TREES_FILE}", 0)
-        return await Forecasting(runtime, cast(CommonTopic, Topic(runtime)), "/data", MEMORY)._trees()
+        return await ForecastService(runtime, cast(CommonTopic, Topic(runtime)), "/data", MEMORY)._read_trees()
 
     with Simulation(3, strict=False) as world:
         assert world.run(story()) == expected
@@ -137,7 +137,7 @@ class Noting(RealRuntime):
         return worker
 
 
-async def foreseen(sampling: Forecasting, after: Expectation | None) -> Expectation:
+async def foreseen(sampling: ForecastService, after: TrafficForecast | None) -> TrafficForecast:
     while (found := sampling.latest()) is None or found is after:
         await asyncio.sleep(0.05)
     return found
@@ -147,7 +147,7 @@ async def foreseen(sampling: Forecasting, after: Expectation | None) -> Expectat
 def test_killed_forecaster_process_restarts_and_predicts_again(tmp_path: Path) -> None:
     async def story() -> None:
         runtime = Noting()
-        sampling = Forecasting(runtime, cast(CommonTopic, Topic(runtime)), str(tmp_path), MEMORY)
+        sampling = ForecastService(runtime, cast(CommonTopic, Topic(runtime)), str(tmp_path), MEMORY)
         sampling.backoff = Backoff(first=0.01)
         running = asyncio.create_task(sampling.run(lambda: True))
         first_pid = await runtime.started.get()

@@ -14,10 +14,10 @@ from sprawl.intelligence.forecast import learning as lessons
 from sprawl.intelligence.forecast import messages, shipped, trees
 from sprawl.intelligence.forecast.forecaster import Forecaster, History
 from sprawl.intelligence.forecast.grid import Grid
-from sprawl.intelligence.forecast.messages import Begin, Expectation, Learn, Predict, Take
+from sprawl.intelligence.forecast.messages import Begin, Learn, Predict, Take, TrafficForecast
 from sprawl.intelligence.load.hottest import hottest
 from sprawl.intelligence.load.meter import PartitionTraffic, Span
-from sprawl.intelligence.load.present import Present, with_forecast
+from sprawl.intelligence.load.present import CurrentLoad, with_forecast
 from sprawl.intelligence.load.report import pack, parse
 from sprawl_protocol.records import Record, build_batch
 from tests.intelligence.test_load import image
@@ -49,13 +49,15 @@ def tell(forecaster: Forecaster, minutes: range, partitions: int, load: Load = s
     assert forecaster(messages.pack(Take(minutes.stop * 60_000, batches))) == messages.NOTHING
 
 
-def predict(forecaster: Forecaster, minute: int) -> Expectation | None:
-    return messages.expectation(forecaster(messages.pack(Predict(minute * 60_000))))
+def predict(forecaster: Forecaster, minute: int) -> TrafficForecast | None:
+    return messages.parse_forecast(forecaster(messages.pack(Predict(minute * 60_000))))
 
 
 def begun(maximum: int = 100) -> Forecaster:
     forecaster = Forecaster()
-    assert messages.lesson(forecaster(messages.pack(Begin(maximum)))) == messages.Lesson(more=False)
+    assert messages.parse_training_status(forecaster(messages.pack(Begin(maximum)))) == messages.TrainingStatus(
+        more=False
+    )
     return forecaster
 
 
@@ -112,7 +114,9 @@ def test_trees_of_a_version_with_other_features_are_replaced() -> None:
     rows = trees.TreeRows(rng.normal(size=(500, 4)), rng.normal(size=500), np.ones(500))
     stored = trees.learn([rows], 2).to_text()
     forecaster = Forecaster()
-    assert "a different version" in messages.lesson(forecaster(messages.pack(Begin(100, stored)))).problem
+    assert (
+        "a different version" in messages.parse_training_status(forecaster(messages.pack(Begin(100, stored)))).problem
+    )
     tell(forecaster, range(BEGIN, BEGIN + 60, 5), 3)
     found = predict(forecaster, BEGIN + 60)
     assert found is not None
@@ -129,12 +133,12 @@ def test_trees_are_learnt_little_by_little_and_taken_up_by_the_next_forecaster(
     tell(forecaster, range(BEGIN, now, 5), 12)
     assert predict(forecaster, now) is not None
     turns = 0
-    while (lesson := messages.lesson(forecaster(messages.pack(Learn())))).more:
+    while (lesson := messages.parse_training_status(forecaster(messages.pack(Learn())))).more:
         turns += 1
     assert turns >= 5
     assert lesson.trees.startswith("=== horizon 0 quantile 0.5\n")
     heir = Forecaster()
-    assert not messages.lesson(heir(messages.pack(Begin(100, lesson.trees)))).problem
+    assert not messages.parse_training_status(heir(messages.pack(Begin(100, lesson.trees)))).problem
     tell(heir, range(BEGIN, now, 5), 12)
     for each in (forecaster, heir):
         tell(each, range(now, now + 5, 5), 12)
@@ -154,11 +158,14 @@ def test_without_lightgbm_baselines_serve_and_say_why(monkeypatch: pytest.Monkey
     shipped.load.cache_clear()
     monkeypatch.setattr("sprawl.intelligence.forecast.forecaster.load_library", missing)
     forecaster = Forecaster()
-    assert "libgomp" in messages.lesson(forecaster(messages.pack(Begin(100, "=== horizon 0 quantile 0.5\n")))).problem
+    assert (
+        "libgomp"
+        in messages.parse_training_status(forecaster(messages.pack(Begin(100, "=== horizon 0 quantile 0.5\n")))).problem
+    )
     tell(forecaster, range(BEGIN, BEGIN + DAY, 5), 5)
     assert predict(forecaster, BEGIN + DAY) is not None
-    lesson = messages.lesson(forecaster(messages.pack(Learn())))
-    assert lesson == messages.Lesson(more=False, problem="libgomp.so.1 is missing")
+    lesson = messages.parse_training_status(forecaster(messages.pack(Learn())))
+    assert lesson == messages.TrainingStatus(more=False, problem="libgomp.so.1 is missing")
     found = predict(forecaster, BEGIN + DAY)
     assert found is not None
     assert found.by == "baseline"
@@ -226,7 +233,7 @@ def test_reports_that_are_read_again_change_nothing() -> None:
 def test_the_busiest_partitions_keep_their_place_when_there_are_too_many() -> None:
     history = begun_history(70, maximum=70)
     history.take(parse(report(1, BEGIN, {index: float(index) for index in range(70)})), BEGIN)
-    assert history.room == 70
+    assert history.capacity == 70
     history.take(parse(report(1, BEGIN + 1, {100: 5.0})), BEGIN + 1)
     assert (TOPIC, 69) in history.keys
     assert (TOPIC, 100) in history.keys
@@ -247,7 +254,7 @@ def test_forecaster_without_history_learns_nothing() -> None:
     """Steps are counted from 1970 on: an empty history must not reach back to there."""
     forecaster = begun()
     assert predict(forecaster, BEGIN) is None
-    assert messages.lesson(forecaster(messages.pack(Learn()))) == messages.Lesson(more=False)
+    assert messages.parse_training_status(forecaster(messages.pack(Learn()))) == messages.TrainingStatus(more=False)
     assert len(History(Grid(), 10).span) == 0
 
 
@@ -268,7 +275,7 @@ def test_more_batches_with_the_same_bytes_are_expected_to_need_more_cpu() -> Non
     forecaster(messages.pack(Take(now * 60_000, bytes(build_batch(records)))))
     expected = predict(forecaster, now)
     assert expected is not None
-    present = Present()
+    present = CurrentLoad()
     present.take(parse(minute_report(now - 1)))
     outlook = present.outlook(now * 60_000, image(1, 1))
     assert outlook is not None

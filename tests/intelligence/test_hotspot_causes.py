@@ -14,7 +14,7 @@ from sprawl.base.wire.dispatch import RequestContext
 from sprawl.broker.partitions.client_tally import PartitionClientCounters
 from sprawl.intelligence.hotspots.hotspot_causes import explain
 from sprawl.intelligence.hotspots.hotspot_loads import steady_traffic, with_loads
-from sprawl.intelligence.hotspots.hotspot_ranking import far_above
+from sprawl.intelligence.hotspots.hotspot_ranking import skewed_partitions
 from sprawl.intelligence.hotspots.hotspot_texts import diagnosis_of
 from tests.base.reporting.modeled_broker import MB, SECONDS, ModeledBroker, Writer, scaled_to, skewed
 from tests.intelligence.test_load import image
@@ -31,7 +31,7 @@ def hotspots(broker: ModeledBroker, skew: str) -> list[Hotspot]:
         Hotspot(
             *name, *steady_traffic(LoadMeasure.BYTES, rates[name], 0, None), 1, NodePeak(), "", "", topic_share=part
         )
-        for name, part in far_above(rates, minimum=1)
+        for name, part in skewed_partitions(rates, minimum=1)
     ]
     listed = with_loads(ranking, {1: load}, image(*[1] * len(writer.weights)), {}, 0)[:5]
     for hotspot in listed:

@@ -20,12 +20,12 @@ from sprawl.intelligence.forecast import hotspots
 from sprawl.intelligence.forecast.courses import EndedWarnings
 from sprawl.intelligence.forecast.grid import Grid
 from sprawl.intelligence.forecast.hotspots import WarningLedger
-from sprawl.intelligence.forecast.messages import Expectation, HotspotFindings
+from sprawl.intelligence.forecast.messages import HotspotFindings, TrafficForecast
 from sprawl.intelligence.hotspots import hotspot_texts as texts
 from sprawl.intelligence.hotspots.hotspot_loads import steady_traffic
-from sprawl.intelligence.hotspots.hotspot_ranking import expected_peaks, far_above, ranked
+from sprawl.intelligence.hotspots.hotspot_ranking import expected_peaks, ranked, skewed_partitions
 from sprawl.intelligence.load.meter import PartitionTraffic, Span
-from sprawl.intelligence.load.present import Present, with_forecast
+from sprawl.intelligence.load.present import CurrentLoad, with_forecast
 from sprawl.intelligence.load.report import pack, parse
 from tests.intelligence.test_forecaster import BEGIN, DAY, TOPIC, Load, begun, predict, report, tell
 from tests.intelligence.test_load import image
@@ -116,13 +116,15 @@ def test_ledger_counts_missed_hotspots_once_and_warnings_that_fail() -> None:
 
 @pytest.mark.parametrize(("growth", "full"), [(3, pytest.approx(0.57, abs=0.05)), (100, None)])
 def test_peak_of_a_node_follows_its_measured_costs_as_far_as_they_reach(growth: int, full: object) -> None:
-    present, now = Present(), (BEGIN + 1) * 60_000
+    present, now = CurrentLoad(), (BEGIN + 1) * 60_000
     present.take(parse(pack(1, BEGIN, Span(60, 12.0, {(TOPIC, 0): PartitionTraffic(6_000_000, 0, 12_000, 0)}))))
     outlook = present.outlook(now, image(1))
     assert outlook is not None
     size, batches = (np.full((3, 1), growth * rate) for rate in (100_000.0, 200.0))
     keys = outlook.partitions
-    expected = Expectation(now, keys, size, size, "model", batches=Expectation(now, keys, batches, batches, "model"))
+    expected = TrafficForecast(
+        now, keys, size, size, "model", batches=TrafficForecast(now, keys, batches, batches, "model")
+    )
     peak = expected_peaks(with_forecast(outlook, expected), image(1), 1_000_000)[1]
     assert (peak.full, peak.network) == (full, growth / 10)
 
@@ -146,7 +148,7 @@ def test_wording_of_proposals() -> None:
 
 def ranking(load: Load, steps: int, partitions: int, network_bytes: int = 0) -> list[Hotspot]:
     """Returns the hotspots of one node after so many steps."""
-    forecaster, present, now = begun(), Present(), BEGIN + 5 * steps
+    forecaster, present, now = begun(), CurrentLoad(), BEGIN + 5 * steps
     tell(forecaster, range(BEGIN - 5, now, 5), partitions, load)
     expected, cluster = predict(forecaster, now), image(*[1] * partitions)
     present.take(parse(report(1, now - 1, {index: load(now - 5, index) for index in range(partitions)})))
@@ -181,7 +183,7 @@ def test_short_jobs_are_named_in_each_step_of_the_half_hour() -> None:
 )
 def test_partitions_far_above_their_topic_are_hot(rates: list[float], hot: list[int]) -> None:
     by_key = {(TOPIC, index): rate for index, rate in enumerate(rates)}
-    assert [index for (_, index), _ in far_above(by_key, minimum=10)] == hot
+    assert [index for (_, index), _ in skewed_partitions(by_key, minimum=10)] == hot
 
 
 def test_warning_that_ends_without_its_hotspot_is_kept_for_half_an_hour() -> None:

@@ -17,7 +17,7 @@ from sprawl.base.runtime.cooperative import finish
 from sprawl.cluster.metadata.image import BrokerImage, MetadataImage, PartitionImage, TopicImage
 from sprawl.intelligence.balancer.moves import Goal
 from sprawl.intelligence.load.meter import PartitionTraffic, Span, TrafficMeter
-from sprawl.intelligence.load.present import Present
+from sprawl.intelligence.load.present import CurrentLoad
 from sprawl.intelligence.load.report import LoadReporter, pack, parse
 
 ORDERS, USERS = UUID(int=7), UUID(int=8)
@@ -182,7 +182,7 @@ def busy(rate: float, requests: float = 0) -> PartitionTraffic:
 
 
 def test_the_latest_reports_make_the_picture() -> None:
-    present = Present()
+    present = CurrentLoad()
     assert present.outlook(0, image(1, 2)) is None
     present.take(parse(told(1, MINUTE, {0: busy(1000)})))
     present.take(parse(told(2, MINUTE, {1: busy(500)})))
@@ -197,7 +197,7 @@ def test_the_latest_reports_make_the_picture() -> None:
 
 
 def test_a_partition_lags_as_its_slowest_group_does_and_unknown_is_not_nought() -> None:
-    present = Present()
+    present = CurrentLoad()
     present.take(parse(told(1, MINUTE, {0: busy(1), 1: busy(1)})))
     for node, minute, lag in ((1, MINUTE, 40), (2, MINUTE, 900), (1, MINUTE + 1, 30), (9, MINUTE, 10**6)):
         present.take(parse(pack(node, minute, Span(60, None, {}, {(ORDERS, 0): lag}))))
@@ -218,7 +218,7 @@ def test_a_partition_lags_as_its_slowest_group_does_and_unknown_is_not_nought() 
 
 
 def test_a_busy_node_that_is_silent_is_unknown_and_an_idle_one_is_idle() -> None:
-    present = Present()
+    present = CurrentLoad()
     present.take(parse(told(1, MINUTE, {0: busy(1000)})))
     present.take(parse(told(2, MINUTE, {1: busy(0)})))
     found = present.outlook((MINUTE + 30) * 60_000, image(1, 2))
@@ -231,7 +231,7 @@ def test_load_of_moved_partition_comes_from_current_leader_in_any_report_order()
     given = busy(100)._replace(leads=False)
     reports = told(1, MINUTE, {0: given}), told(2, MINUTE, {0: busy(900)}), told(1, MINUTE - 1, {0: busy(1000)})
     for order in permutations(reports):
-        present = Present()
+        present = CurrentLoad()
         for each in order:
             present.take(parse(each))
         found = present.outlook((MINUTE + 1) * 60_000, image(2))
@@ -240,7 +240,7 @@ def test_load_of_moved_partition_comes_from_current_leader_in_any_report_order()
 
 
 def test_recent_reports_replace_the_last_minute_only_in_their_view() -> None:
-    present, now_ms = Present(), (MINUTE + 1) * 60_000
+    present, now_ms = CurrentLoad(), (MINUTE + 1) * 60_000
     present.take(parse(told(2, MINUTE, {0: busy(1000), 1: busy(70)})))
     recent = [parse(told(1, MINUTE, {0: busy(9000)})), parse(told(2, MINUTE, {1: busy(50)}))]
     for view, loads in ((present.with_recent(recent, now_ms), [9000, 50]), (present, [1000, 70])):
@@ -276,7 +276,7 @@ def test_recent_report_ignores_load_that_was_measured_before_its_traffic() -> No
 
 
 def test_cluster_load_omits_deleted_and_unknown_partitions() -> None:
-    present = Present()
+    present = CurrentLoad()
     present.take(parse(told(1, MINUTE, {0: busy(1000), 9: busy(1)})))
     present.take(parse(told(3, MINUTE, {1: busy(1000)})))
     found = present.outlook((MINUTE + 1) * 60_000, image(1, 2))

@@ -10,7 +10,7 @@ import pytest
 
 from sprawl.cluster.metadata.image import BrokerImage, MetadataImage, PartitionImage, TopicImage
 from sprawl.intelligence.balancer.cluster import ClusterArrays, disk_move
-from sprawl.intelligence.balancer.move_history import BalancerMove, make_move
+from sprawl.intelligence.balancer.move_history import BalancerMove, execute_move
 from sprawl.intelligence.balancer.moves import Goal, MoveKind
 from sprawl_protocol.errors import ErrorCode
 from tests.api_errors import raises_code
@@ -42,5 +42,5 @@ async def test_nothing_is_moved_to_a_node_that_stops_or_has_stopped(state: dict[
         "a-0", "a", 0, "orders", 0, MoveKind.LEADER, Goal.LEADERS, 1, 2, before=(1, 2), after=(2, 1), reason=""
     )
     with raises_code(ErrorCode.BROKER_NOT_AVAILABLE, "broker 2") as refusal:
-        await make_move(NOBODY, NOBODY, image, move)
+        await execute_move(NOBODY, NOBODY, image, move)
     assert refusal.value.code is ErrorCode.BROKER_NOT_AVAILABLE

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from sprawl.base.contract.loads import LoadAttribution, LoadLimit, NodeLoad
-from sprawl.intelligence.balancer.node_watch import NodeWatch, PlanVerdict
+from sprawl.intelligence.balancer.node_watch import NodeWatch, PlanEffect
 
 
 def node(full: float, latency_ms: float = 10.0, records: float = 200.0) -> NodeLoad:
@@ -22,7 +22,7 @@ def after_a_plan(*, is_for_load: bool = True) -> NodeWatch:
     return watch
 
 
-def verdict_on(*loads: NodeLoad) -> PlanVerdict:
+def verdict_on(*loads: NodeLoad) -> PlanEffect:
     watch = after_a_plan()
     (verdict,) = filter(None, [watch.sample(loads) for _ in range(8)])
     assert watch.checked_plan is None

@@ -10,7 +10,15 @@ import pytest
 
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.config.definitions import ConfigError
-from sprawl.intelligence.scaling.steps import AGAIN_SECONDS, CallCommand, DrainNode, ForgetNode, KeepNode, Nodes, Steps
+from sprawl.intelligence.scaling.steps import (
+    RETRY_SECONDS,
+    CallCommand,
+    DrainNode,
+    KeepNode,
+    Nodes,
+    Steps,
+    UnregisterNode,
+)
 
 
 def nodes(active: Collection[int], drained: Collection[int] = (), holding: Collection[int] | None = None) -> Nodes:
@@ -28,7 +36,7 @@ def test_autoscaler_repeats_scale_up_command_if_no_node_joins() -> None:
     steps = Steps()
     assert steps.next(0, ALL, 6) == CallCommand(6)
     assert steps.next(1, ALL, 6) is None
-    assert steps.next(AGAIN_SECONDS, ALL, 6) == CallCommand(6)
+    assert steps.next(RETRY_SECONDS, ALL, 6) == CallCommand(6)
 
 
 def test_the_last_node_is_drained_stopped_and_forgotten() -> None:
@@ -39,7 +47,7 @@ def test_the_last_node_is_drained_stopped_and_forgotten() -> None:
     empty = nodes([1, 2, 3, 4], [4], [1, 2, 3])
     assert steps.next(3, empty, 3) == CallCommand(3, leaving=4)
     assert steps.next(4, empty, 3) is None
-    assert steps.next(5, nodes([1, 2, 3], [4], [1, 2, 3]), 3) == ForgetNode(4)
+    assert steps.next(5, nodes([1, 2, 3], [4], [1, 2, 3]), 3) == UnregisterNode(4)
     assert steps.next(6, Nodes({1, 2, 3}, {1, 2, 3}, set(), {1, 2, 3}), 3) is None
     assert steps.leaving is None
 

@@ -11,7 +11,7 @@ from sprawl.base.config.balance import BalancerMode
 from sprawl.intelligence.balancer.balancer import Balancer
 from sprawl.intelligence.balancer.move_history import BalancerMove, MoveHistory
 from sprawl.intelligence.load.meter import Span
-from sprawl.intelligence.load.present import Present
+from sprawl.intelligence.load.present import CurrentLoad
 from sprawl.intelligence.load.report import pack, parse
 from tests.cluster.controller.placed import TOPIC, at, placed
 from tests.intelligence.test_balancer_policy import cluster
@@ -28,7 +28,7 @@ POLICY = "sprawl.intelligence.balancer.policy"
 def steady_hour(leaders: list[int], batches: list[float], seed: int) -> tuple[list[BalancerMove], np.ndarray]:
     """Plans once a minute, as during an overload. Returns the automatic moves, and the brokers' final work."""
     rng, leaders = np.random.default_rng(seed), list(leaders)
-    present, balancer = Present(), Balancer(300, MoveHistory())
+    present, balancer = CurrentLoad(), Balancer(300, MoveHistory())
     kinds = PartitionKinds(np.full(len(leaders), BATCH_BYTES), np.ones(len(leaders)), np.ones(len(leaders)))
     for minute in range(MINUTE, MINUTE + 60):
         replicas = [[leader, *(broker for broker in NODES if broker != leader)] for leader in leaders]
@@ -73,7 +73,7 @@ def test_overloaded_leader_is_relieved_in_the_first_minutes_and_as_predicted() -
     assert max(move.time_ms for move in moves) <= (MINUTE + 3) * 60_000
     assert work.max() < 0.9
     last = moves[-1]
-    assert (last.foreseen.source, last.foreseen.target) == pytest.approx(work[[2, last.target - 1]], abs=0.2)
+    assert (last.forecast.source, last.forecast.target) == pytest.approx(work[[2, last.target - 1]], abs=0.2)
 
 
 @pytest.mark.long

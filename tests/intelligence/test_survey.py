@@ -11,7 +11,7 @@ from sprawl.base.contract.loads import LoadAttribution, LoadLimit, NodeLoad, Par
 from sprawl.broker.healing.healing_service import NodeDisk
 from sprawl.cluster.metadata.image import BrokerImage, MetadataImage
 from sprawl.intelligence.balancer.moves import Goal
-from sprawl.intelligence.balancer.projection import Expected, Outlook
+from sprawl.intelligence.balancer.projection import ForecastQuantiles, Outlook
 from sprawl.intelligence.balancer.survey import ClusterSurvey, NodeFacts, survey
 from tests.cluster.controller.placed import TOPIC, at, placed
 from tests.cluster.controller.test_slow_disks import with_slow
@@ -24,7 +24,7 @@ def outlook(cpu: list[float]) -> Outlook:
     same = np.stack([load] * 3)
     keys = tuple((TOPIC, each) for each in range(len(cpu)))
     loads = {Goal.CPU: load, Goal.NETWORK: load}
-    return Outlook(0, keys, loads, dict.fromkeys(loads, Expected(same, same)), "now")
+    return Outlook(0, keys, loads, dict.fromkeys(loads, ForecastQuantiles(same, same)), "now")
 
 
 def of(

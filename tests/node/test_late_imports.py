@@ -55,7 +55,7 @@ async def test_the_forecasts_of_a_new_controller(monkeypatch: pytest.MonkeyPatch
     monkeypatch.setattr("sprawl.intelligence.load_monitor._PAUSE", 0)
     monitor = object.__new__(LoadMonitor)
     monitor._quorum = leading_quorum()
-    monitor.traffic = SimpleNamespace(lasts=True)  # type: ignore[assignment]
+    monitor.traffic = SimpleNamespace(is_sustained=True)  # type: ignore[assignment]
     monitor._runtime = SimpleNamespace(in_thread=thread_for("sprawl.intelligence.forecast_service"))  # type: ignore[assignment]
     with pytest.raises(ImportedError):
         await monitor._forecast()
@@ -69,7 +69,7 @@ async def test_the_first_plan_of_the_balancer(
         monkeypatch.delitem(sys.modules, f"sprawl.intelligence.balancer.{module}", raising=False)
     balancer = object.__new__(BalancerService)
     balancer._quorum = leading_quorum()
-    balancer._busy, balancer._balancer = asyncio.Lock(), None
+    balancer._lock, balancer._balancer = asyncio.Lock(), None
     balancer._runtime = SimpleNamespace(in_thread=thread_for("sprawl.intelligence.balancer.survey"))  # type: ignore[assignment]
     with pytest.raises(ImportedError):
         await ask(balancer)

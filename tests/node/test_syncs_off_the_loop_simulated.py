@@ -6,7 +6,7 @@ from collections import Counter
 
 import pytest
 
-from sprawl.cluster.metadata.voters import state_in
+from sprawl.cluster.metadata.voters import load_quorum_state
 from sprawl.cluster.raft.raft import Raft
 from sprawl.node.node import BrokerNode
 from sprawl.storage.manager import LogManager
@@ -100,7 +100,7 @@ def test_votes_are_on_both_disks_before_they_count(monkeypatch):
         if answer.granted and not asked.pre_vote:
             for node_id in (raft.me.node_id, voter.node_id):
                 on_disk = cluster.members[node_id].node.services.quorum._state._state
-                stored_epochs.append(state_in(on_disk).epoch - answer.epoch)
+                stored_epochs.append(load_quorum_state(on_disk).epoch - answer.epoch)
         on_vote_response(raft, voter, asked, answer, now)
 
     async def elections():

@@ -17,7 +17,7 @@ from sprawl.base.security.access import ANONYMOUS
 from sprawl.cluster.calls.node_calls import CallUser
 from sprawl.cluster.metadata.image import CLUSTER_WIDE, ConfigKind, MetadataImage
 from sprawl.intelligence.balancer.moves import Goal
-from sprawl.intelligence.balancer.projection import Expected, Outlook
+from sprawl.intelligence.balancer.projection import ForecastQuantiles, Outlook
 from sprawl.intelligence.feature import IntelligenceFeature
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import (
@@ -46,7 +46,9 @@ def foreseen(image: MetadataImage, now: float, soon: float) -> Outlook:
     keys = [(topic.id, each.index) for topic in image.topics.values() for each in topic.partitions]
     ours = np.array([image.topics_by_id[topic].name == TOPIC for topic, _ in keys], float)
     median = np.stack([ours * soon] * 3)
-    return Outlook(0, tuple(keys), {Goal.CPU: ours * now}, {Goal.CPU: Expected(median, median * 1.02)}, "baseline")
+    return Outlook(
+        0, tuple(keys), {Goal.CPU: ours * now}, {Goal.CPU: ForecastQuantiles(median, median * 1.02)}, "baseline"
+    )
 
 
 class Story:
@@ -433,12 +435,12 @@ BALANCER = "sprawl.intelligence.balancer.balancer:Balancer"
             "copied without approval",
         ),
         (
-            Mutant("revert-ignores-pins", f"{SERVICE}._judge", "self._unpinned(", "list("),
+            Mutant("revert-ignores-pins", f"{SERVICE}._handle_plan_effect", "self._unpinned(", "list("),
             test_revert_does_not_override_a_later_manual_reassignment,
             "a pinned topic has moved",
         ),
         (
-            Mutant("harm-not-reverted", f"{SERVICE}._judge", "is_own_plan or ", ""),
+            Mutant("harm-not-reverted", f"{SERVICE}._handle_plan_effect", "is_own_plan or ", ""),
             lambda: test_moves_that_harm_clients_are_reverted_and_not_tried_again("leaders"),
             "still in effect",
         ),

@@ -18,7 +18,7 @@ from sprawl.intelligence.balancer.projection import Outlook
 from sprawl.intelligence.feature import IntelligenceFeature
 from sprawl.intelligence.load import picture, recent, report
 from sprawl.intelligence.load.hottest import ForecastQueries
-from sprawl.intelligence.load.present import Present
+from sprawl.intelligence.load.present import CurrentLoad
 from sprawl.intelligence.load.report import parse
 from sprawl_protocol.batches import headers
 from sprawl_protocol.messages import (
@@ -232,7 +232,7 @@ def test_a_node_alone_knows_its_load_after_a_restart_and_brings_it_into_a_cluste
 @pytest.mark.long
 def test_reports_and_outlooks_are_computed_off_the_event_loop(monkeypatch: pytest.MonkeyPatch) -> None:
     """With 10,000 partitions, each of these steps takes tens or hundreds of milliseconds."""
-    steps = [(report, "joined"), (report, "pack"), (picture, "parse"), (recent, "parse"), (Present, "outlook")]
+    steps = [(report, "merge_spans"), (report, "pack"), (picture, "parse"), (recent, "parse"), (CurrentLoad, "outlook")]
     calls: set[tuple[str, bool]] = set()
 
     def record_calls(owner: Any, name: str) -> None:

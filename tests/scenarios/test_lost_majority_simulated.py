@@ -562,7 +562,7 @@ def test_power_failure_at_any_step_leaves_the_old_cluster_or_the_new_one() -> No
 
 @pytest.mark.long
 def test_second_recovery_skips_the_counters_of_a_first_one_that_left_no_backup(monkeypatch):
-    monkeypatch.setattr(recoveries, "_at_random", lambda minimum, _: minimum)
+    monkeypatch.setattr(recoveries, "_random_skip", lambda minimum, _: minimum)
 
     async def story(disaster):
         await disaster.begin(settings=dict(TOPIC_SETTINGS))

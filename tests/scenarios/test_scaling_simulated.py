@@ -23,7 +23,7 @@ SETTINGS = {
 
 
 def test_the_command_is_called_until_the_node_is_there(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(steps, "AGAIN_SECONDS", 3.0)
+    monkeypatch.setattr(steps, "RETRY_SECONDS", 3.0)
     calls: list[tuple[Sequence[str], object]] = []
 
     def command(arguments: Sequence[str], given: bytes) -> int:

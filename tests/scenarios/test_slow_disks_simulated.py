@@ -9,7 +9,7 @@ from statistics import median
 import pytest
 
 from sprawl.cluster.controller.elections import Election, ElectionType, Reassignment
-from sprawl.cluster.controller.slow_disks import stepped_aside
+from sprawl.cluster.controller.slow_disks import demoted_brokers
 from sprawl.cluster.gossip.sync_times import FIRST_PROBATION
 from sprawl.cluster.metadata.image import ConfigKind, PartitionImage
 from sprawl.node.services import Services
@@ -64,7 +64,7 @@ class BusyCluster:
 
     @property
     def aside(self) -> frozenset[int]:
-        return stepped_aside(services_of(self.controller).image())
+        return demoted_brokers(services_of(self.controller).image())
 
     def leader_beside_controller(self) -> SimulatedMember:
         leaders = {partition.leader for partition in self.partitions}

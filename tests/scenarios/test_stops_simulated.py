@@ -89,7 +89,7 @@ def test_a_node_with_an_empty_disk_is_available_once_the_next_may_stop() -> None
 
 
 def test_a_probe_that_ignores_the_backlog_is_caught() -> None:
-    where = "sprawl.cluster.controller.stops:StopJudge.availability_obstacle"
+    where = "sprawl.cluster.controller.stops:StopSafety.availability_obstacle"
     with (
         planted(Mutant("always available", where, "self._backlog(hosts[broker])", "''")),
         pytest.raises(AssertionError, match="available too early"),

@@ -18,10 +18,10 @@ from sprawl.intelligence.forecast.grid import Array, Grid, Mask
 from sprawl.intelligence.forecast.hotspots import (
     WARNING_CHANCE,
     WarningLedger,
-    busiest,
     chance_soon,
     chances,
     hot_now,
+    top_count,
 )
 
 
@@ -52,7 +52,7 @@ def judge(load: Array, median: Array, upper: Array, grid: Grid) -> Hotspots | No
         warned[:, step] = ~hot[:, step] & (chance >= WARNING_CHANCE)
         if step >= first:
             ledger.step(step * step_ms, set(np.flatnonzero(hot[:, step])), set(np.flatnonzero(warned[:, step])))
-    top = busiest(partitions)
+    top = top_count(partitions)
     events = (hot & _new_and_lasting(load >= np.sort(load, axis=0)[-top], grid))[:, first:]
     recalled = events & _within_past(warned, max(1, hour // 2))[:, first:]
     alarms = (warned & ~_within_past(warned, hour))[:, first:]

@@ -17,8 +17,8 @@ import typer
 
 from sprawl.base.contract.hotspots import HotspotRecord
 from sprawl.intelligence.forecast import hotspots, shipped
-from sprawl.intelligence.forecast.grid import Array, filled
-from sprawl.intelligence.forecast.online import Online
+from sprawl.intelligence.forecast.grid import Array, forward_filled
+from sprawl.intelligence.forecast.online import OnlineForecaster
 from sprawl.intelligence.forecast.shipped import GRID
 from tools.forecast import traces
 
@@ -71,7 +71,8 @@ def of_shape(name: str, clusters: int, seed: int) -> ShapeScore:
 def of_family(family: traces.TraceFamily) -> ShapeScore:
     steps = shipped.WINDOW + GRID.day + _AHEAD
     series = [
-        row[: np.flatnonzero(~np.isnan(raw))[-1]] for row, raw in zip(filled(family.values), family.values, strict=True)
+        row[: np.flatnonzero(~np.isnan(raw))[-1]]
+        for row, raw in zip(forward_filled(family.values), family.values, strict=True)
     ]
     days = [
         [row[: len(row) - day * GRID.day][-steps:] / np.nanmean(row) for row in series] for day in range(_REAL_DAYS)
@@ -83,7 +84,7 @@ def score(traffic: Array, past: int, scored: int) -> ShapeScore:
     """`traffic` is `[cluster, partition, step]`. Errors and bounds count for the first `scored` partitions."""
     clusters, partitions, steps = traffic.shape
     rows = traffic.reshape(-1, steps)
-    online, ledger = Online(len(rows), GRID, shipped.load()), hotspots.WarningLedger(0)
+    online, ledger = OnlineForecaster(len(rows), GRID, shipped.load()), hotspots.WarningLedger(0)
     online.warm(rows[:, :past], range(past))
     held, errors, naive = [], [], []
     for step in range(past, steps - _AHEAD):

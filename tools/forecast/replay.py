@@ -26,8 +26,8 @@ import numpy as np
 from sprawl.intelligence.balancer.cluster import ClusterArrays
 from sprawl.intelligence.balancer.moves import Goal, MoveKind, PlannedMove
 from sprawl.intelligence.balancer.policy import BalancingPolicy, PolicySettings
-from sprawl.intelligence.balancer.projection import Expected, NodeResource
-from sprawl.intelligence.forecast.grid import HORIZON_MINUTES, MAIN_HORIZONS, Array, Grid, Integers, filled
+from sprawl.intelligence.balancer.projection import ForecastQuantiles, NodeResource
+from sprawl.intelligence.forecast.grid import HORIZON_MINUTES, MAIN_HORIZONS, Array, Grid, Integers, forward_filled
 from sprawl.intelligence.load.costs import BATCHES, BYTES_IN, CostFit, CostModel, LoadCosts, NodeMinute, work_from
 from tools.forecast.measured_nodes import MeasuredNodes, PartitionKinds, reported
 
@@ -116,7 +116,7 @@ def traffic(
     loads: list[Array] = []
     expected: dict[str, tuple[list[Array], list[Array]]] = {name: ([], []) for name in usable[0].expected}
     for source in usable:
-        held = filled(source.load)
+        held = forward_filled(source.load)
         for series in np.flatnonzero((np.isnan(source.load).mean(axis=1) < 0.3) & (source.peak > 0)):
             midnight = int(-source.clock[series] // grid.step_seconds % grid.day)
             for shift in shifts:
@@ -200,10 +200,10 @@ def run(
         if forecast is None:
             continue
         if forecast == NOW:
-            expected = Expected(load[None], load[None])
+            expected = ForecastQuantiles(load[None], load[None])
         else:
             median, upper = traffic.expected[forecast]
-            expected = Expected(median[MAIN_HORIZONS, :, step] / unit, upper[MAIN_HORIZONS, :, step] / unit)
+            expected = ForecastQuantiles(median[MAIN_HORIZONS, :, step] / unit, upper[MAIN_HORIZONS, :, step] / unit)
         resources = {Goal.CPU: reports.resource(world.nodes, carried, load, expected)}
         plan = balancer.plan(float(step * step_seconds), world.cluster, resources, world.busy)
         for move in plan.moves:
@@ -222,7 +222,7 @@ class _LearnedCosts:
         self._steps = 0
         self._rng = np.random.default_rng(1)
 
-    def resource(self, nodes: MeasuredNodes, work: Array, load: Array, expected: Expected) -> NodeResource:
+    def resource(self, nodes: MeasuredNodes, work: Array, load: Array, expected: ForecastQuantiles) -> NodeResource:
         counted = self._unit_traffic * load
         by_node = np.vstack([counted @ nodes.leads, counted[[BYTES_IN, BATCHES]] @ nodes.follows]).T
         fullness = reported(work, self._rng).tolist()
@@ -235,7 +235,9 @@ class _LearnedCosts:
             self._model.learn(node, minute)
         costs = LoadCosts.of(matched, self._unit_traffic, [])
         size, batches = self._unit_traffic[:2].sum(axis=0), self._unit_traffic[2:].sum(axis=0)
-        ahead = costs.expected(*(Expected(expected.median * rate, expected.upper * rate) for rate in (size, batches)))
+        ahead = costs.expected(
+            *(ForecastQuantiles(expected.median * rate, expected.upper * rate) for rate in (size, batches))
+        )
         work = costs.leading(size * load, batches * load)
         # The modeled producers never combine records, however busy their leader is.
         return costs.resource(list(latest), work, ahead, (size, batches), records_per_batch=1.0)

@@ -16,8 +16,8 @@ import numpy as np
 from sprawl.intelligence.forecast import shipped, sums, trees
 from sprawl.intelligence.forecast.baselines import BaselineKind, Tuning
 from sprawl.intelligence.forecast.grid import NEAREST_MAIN, Array, Integers
-from sprawl.intelligence.forecast.judge import Answers, Judge
-from sprawl.intelligence.forecast.learning import GAP, Past, TrainingTrace, joined, rows
+from sprawl.intelligence.forecast.judge import ForecastSelector, SourceForecasts
+from sprawl.intelligence.forecast.learning import GAP, ReplayedTrace, TrainingTrace, joined, rows
 
 ORIGINS: Final = (0.5, 0.67, 0.84)
 _GROUPS: Final = 6
@@ -67,7 +67,7 @@ Tell = Callable[[float], None]
 def roll(trace: TrainingTrace, effort: Effort, tell: Tell = lambda part: None) -> Rolled:
     horizons = trace.grid.horizons
     series, steps = trace.values.shape
-    past = Past(trace)
+    past = ReplayedTrace(trace)
     actual = past.actual
     tell(_PREPARED)
     origins = [int(steps * share) for share in effort.origins]
@@ -97,8 +97,8 @@ def roll(trace: TrainingTrace, effort: Effort, tell: Tell = lambda part: None) -
             for number in range(len(horizons) if model is not None else 0):
                 assert model is not None
                 assert model.weights is not None
-                features = sums.ahead(logs, times, horizons[number], trace.grid)
-                summed[number, each, origin:end] = logs.back(features @ model.weights[NEAREST_MAIN[number]])
+                features = sums.horizon_features(logs, times, horizons[number], trace.grid)
+                summed[number, each, origin:end] = logs.to_values(features @ model.weights[NEAREST_MAIN[number]])
                 table = past.table(recent, tuning, each, number, steps_here)
                 low, high = model.quantiles(NEAREST_MAIN[number], table.features)
                 median[number, each, origin:end] = np.maximum(table.base + low * recent.scale, 0.0)
@@ -112,7 +112,7 @@ def roll(trace: TrainingTrace, effort: Effort, tell: Tell = lambda part: None) -
     return Rolled(first, median, upper, source, simple, actual, naive, learnt)
 
 
-def _learn(past: Past, tuning: Tuning, origin: int, effort: Effort) -> trees.Trees | None:
+def _learn(past: ReplayedTrace, tuning: Tuning, origin: int, effort: Effort) -> trees.Trees | None:
     taught = max(int(past.trace.taught.sum()), 1)
     learnt_from = joined(rows(past, tuning, origin, effort.rows // taught, np.random.default_rng(origin)))
     return None if learnt_from is None else trees.learn(learnt_from, effort.rounds)
@@ -129,12 +129,12 @@ def _judge(
     from_shipped: Array,
 ) -> tuple[Array, Integers]:
     """Fills `median` with what was followed; the upper quantiles and the sources. The judge warms up a week before."""
-    judge = Judge(len(trace.values), len(BaselineKind), trace.grid)
+    judge = ForecastSelector(len(trace.values), len(BaselineKind), trace.grid)
     upper = np.full(median.shape, np.nan)
     source = np.full(median.shape, -1, dtype=np.int64)
     for step in range(max(0, first - trace.grid.week), trace.values.shape[1]):
         model = median[..., step].copy()  # what is followed takes its place, and it is judged later
-        answers = Answers(
+        answers = SourceForecasts(
             simple[..., step], model, spread[..., step], scale[:, step], summed[..., step], *from_shipped[..., step]
         )
         forecast = judge.step(trace.values[:, step], answers)

@@ -17,8 +17,8 @@ import typer
 from numpy.lib.stride_tricks import sliding_window_view
 
 from sprawl.intelligence.forecast import shipped, trees
-from sprawl.intelligence.forecast.grid import AHEAD_MINUTES, Array, Integers, filled
-from sprawl.intelligence.forecast.online import Online
+from sprawl.intelligence.forecast.grid import AHEAD_MINUTES, Array, Integers, forward_filled
+from sprawl.intelligence.forecast.online import OnlineForecaster
 from sprawl.intelligence.forecast.shipped import GRID, WINDOW, ShapeFeatures
 from tools.forecast import traces
 from tools.forecast.taught_shapes import TaughtShapes
@@ -67,7 +67,7 @@ def _from_midnight(family: TraceFamily, row: int) -> Array:
     """Returns the known part of a series from its first midnight on, as multiples of its mean."""
     known = np.flatnonzero(~np.isnan(family.values[row]))
     first = known[0] + -(family.starts[row] // GRID.step_seconds + known[0]) % GRID.day
-    values = filled(family.values[row : row + 1])[0, first : known[-1] + 1]
+    values = forward_filled(family.values[row : row + 1])[0, first : known[-1] + 1]
     return np.asarray(values / values.mean())
 
 
@@ -124,7 +124,7 @@ def measure(directory: Directory) -> None:
     for age in _MEASURED_AGES:
         errors, covered = [], []
         for model in (shipped.load(), None):
-            online = Online(len(windows), GRID, model)
+            online = OnlineForecaster(len(windows), GRID, model)
             online.warm(windows[:, WINDOW - age : WINDOW - 1], range(age - 1))
             forecast = online.step(windows[:, WINDOW - 1], 0.0, None)
             errors.append(np.abs(forecast.median - came).reshape(len(came), len(series), -1).mean(axis=2))

@@ -13,7 +13,7 @@ import numpy as np
 
 from sprawl.intelligence.forecast import shipped, sums, trees
 from sprawl.intelligence.forecast.baselines import BaselineKind
-from sprawl.intelligence.forecast.features import ahead, recent_history, topic_context
+from sprawl.intelligence.forecast.features import horizon_features, recent_history, topic_context
 from sprawl.intelligence.forecast.grid import MAIN_HORIZONS, NEAREST_MAIN, Array, Grid
 
 PARTITIONS: Final = 2_000
@@ -42,7 +42,10 @@ def measure(partitions: int = PARTITIONS, rounds: int = trees.ROUNDS) -> Speed:
         topic = topic_context(windows[:, -37:], topics)
         times = np.full(partitions, 1_700_000_000.0)
         return [
-            (ahead(recent, times, horizon, grid, topic, simple), sums.ahead(logs, times, horizon, grid))
+            (
+                horizon_features(recent, times, horizon, grid, topic, simple),
+                sums.horizon_features(logs, times, horizon, grid),
+            )
             for horizon in grid.horizons
         ]
 

@@ -37,7 +37,7 @@ from sprawl.cluster.controller.voter_changes import wanted_size
 from sprawl.cluster.metadata.image import MetadataImage, TopicIdPartition
 from sprawl.cluster.metadata.own_settings import topic_settings
 from sprawl.cluster.metadata.voters import KEY as QUORUM_KEY
-from sprawl.cluster.metadata.voters import NOBODY, QuorumState, ReplicaKey, state_in
+from sprawl.cluster.metadata.voters import NOBODY, QuorumState, ReplicaKey, load_quorum_state
 from sprawl.cluster.raft.raft import Role
 from sprawl.storage.files.index import log_id
 from sprawl.storage.log.log import Log
@@ -143,13 +143,13 @@ class Invariants:
             return
         self._quorum_looks[member.node_id] = looks
         _look_at_recovered(member, member.node.services.quorum._log._replica)
-        kept, believed = state_in(replica._state), replica.raft.state
+        kept, believed = load_quorum_state(replica._state), replica.raft.state
         if (believed.epoch, believed.voted_id) != (kept.epoch, kept.voted_id):
             raise InvariantError(
                 f"node {member.node_id} is in quorum epoch {believed.epoch} and voted for {believed.voted_id}; it "
                 f"stores epoch {kept.epoch} and {kept.voted_id}"
             )
-        self._look_at_vote(member, replica.me, state_in(on_disk))
+        self._look_at_vote(member, replica.me, load_quorum_state(on_disk))
         if replica.raft.role is Role.LEADER:
             epoch = replica.raft.epoch
             known = self._quorum_leaders.setdefault(epoch, member.node_id)

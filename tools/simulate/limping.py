@@ -21,7 +21,7 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import Final
 
-from sprawl.cluster.controller.slow_disks import stepped_aside
+from sprawl.cluster.controller.slow_disks import demoted_brokers
 from sprawl.cluster.gossip.sync_times import FIRST_PROBATION, LONGEST_PROBATION
 from sprawl.cluster.metadata.image import MetadataImage, PartitionImage
 from sprawl.cluster.metadata.own_settings import topic_settings
@@ -187,7 +187,7 @@ class LimpingDisks:
         if before is not None and image.offset <= before.offset:
             return
         self._image = image
-        aside, now = stepped_aside(image), self._cluster.world.now
+        aside, now = demoted_brokers(image), self._cluster.world.now
         for node in aside - self._aside_since.keys():
             self._aside_since[node] = now
             self.steps_aside += 1

@@ -63,7 +63,7 @@ from sprawl.broker.diskless.tail_copy import write_now
 from sprawl.broker.diskless.tails import parts_of, seal
 from sprawl.broker.diskless.writer import JOURNAL_POLICY, JournalLimits, JournalWriter
 from sprawl.cluster.metadata.image import INTERNAL_TOPICS, METADATA_TOPIC
-from sprawl.cluster.metadata.voters import NOBODY, keep, state_in
+from sprawl.cluster.metadata.voters import NOBODY, load_quorum_state, store_quorum_state
 from sprawl.storage.log.log import Log
 from sprawl.storage.manager import logs_to_restore
 from sprawl_protocol.errors import ApiError
@@ -255,9 +255,9 @@ class StoredNode:
                 await sleep(0)
             epoch = max((log.epochs.latest for log in logs.logs if log.topic == METADATA_TOPIC), default=0)
         with closing(open_kept_twice(self._runtime, self._directory)) as state:
-            known = state_in(state)
+            known = load_quorum_state(state)
             if known.epoch < epoch:
-                keep(state, replace(known, epoch=epoch, leader_id=NOBODY, voted_id=NOBODY, begun=True))
+                store_quorum_state(state, replace(known, epoch=epoch, leader_id=NOBODY, voted_id=NOBODY, begun=True))
         return batches
 
     # -- running --------------------------------------------------------------------------------------------------

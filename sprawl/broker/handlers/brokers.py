@@ -74,8 +74,8 @@ class BrokerHandlers(ApiHandlers):
             request.broker_id,
             request.broker_epoch,
             request.current_metadata_offset,
-            wants_to_be_fenced=request.want_fence,
-            wants_to_leave=request.want_shut_down,
+            wants_fence=request.want_fence,
+            wants_shutdown=request.want_shut_down,
         )
         outcome = self._controller.brokers.record_heartbeat(beat)
         if outcome is None:

@@ -47,7 +47,7 @@ from sprawl.cluster.metadata.image import (
     PartitionImage,
     TopicImage,
 )
-from sprawl.cluster.metadata.link_settings import is_expected
+from sprawl.cluster.metadata.link_settings import is_reserved_by_link
 from sprawl.cluster.raft.quorum import MetadataQuorum
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -251,7 +251,7 @@ class MetadataHandlers(ApiHandlers):
             self._mark_unmade(context, absent)
             return {}
         if absent and any(self._quorum.image.configured(ConfigKind.LINK)):
-            absent = [name for name in absent if not is_expected(self._quorum.image, name)]
+            absent = [name for name in absent if not is_reserved_by_link(self._quorum.image, name)]
         elif (
             self._broker.sprawl_follow or self._broker.sprawl_follow_config
         ) and LINKS not in self._quorum.image.features:

@@ -15,7 +15,7 @@ from sprawl.base.wire.dispatch import RequestContext
 from sprawl.broker.handlers.api import ApiHandlers, api
 from sprawl.broker.handlers.served_by import ActiveController
 from sprawl.cluster.controller.controller import Controller
-from sprawl.cluster.controller.elections import Election, ElectionType, Reassignment, elections, under_way
+from sprawl.cluster.controller.elections import Election, ElectionType, Reassignment, elections, ongoing_reassignments
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -76,7 +76,7 @@ class ReassignmentHandlers(ApiHandlers):
         requested = None
         if request.topics is not None:
             requested = {(topic.name, index) for topic in request.topics for index in topic.partition_indexes}
-        for name, moving in groupby(under_way(self._image()), key=lambda moved: moved[0].name):
+        for name, moving in groupby(ongoing_reassignments(self._image()), key=lambda moved: moved[0].name):
             partitions = [
                 OngoingPartitionReassignment(
                     partition_index=partition.index,

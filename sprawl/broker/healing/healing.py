@@ -29,10 +29,16 @@ from uuid import UUID
 
 from sprawl.base.config.definitions import text_of
 from sprawl.broker.internal_topics.replication import MIN_IN_SYNC, OWN_REPLICAS, best_homes, fit_replicas, min_in_sync
-from sprawl.cluster.controller.brokers import FULL, RAMP, RAMP_STEP_PERCENT, setting_of, weight_of
+from sprawl.cluster.controller.brokers import (
+    FULL_WEIGHT_PERCENT,
+    RAMP,
+    RAMP_STEP_PERCENT,
+    numeric_broker_setting,
+    weight_of,
+)
 from sprawl.cluster.controller.elections import Reassignment
 from sprawl.cluster.controller.leadership import all_partitions
-from sprawl.cluster.controller.slow_disks import stepped_aside
+from sprawl.cluster.controller.slow_disks import demoted_brokers
 from sprawl.cluster.controller.survivors import recovered_nodes
 from sprawl.cluster.controller.topic_changes import placeable
 from sprawl.cluster.controller.wanted_replicas import (
@@ -46,7 +52,7 @@ from sprawl.cluster.controller.wanted_replicas import (
     wanted_of,
 )
 from sprawl.cluster.dht import dht
-from sprawl.cluster.metadata.growth_minimum import GROWTH_MINIMA, GrowthMinimum, own_min_in_sync
+from sprawl.cluster.metadata.growth_minimum import GROWTH_MINIMA, GrowthMinimum, min_isr_override
 from sprawl.cluster.metadata.image import (
     CLUSTER_WIDE,
     BrokerImage,
@@ -165,7 +171,7 @@ class Healing:
             topic, replicas = image.topics[move.reassignment.topic], len(move.reassignment.target or ())
             is_new = replicas > len(move.before) and GROWTH_MINIMA.get(image, topic.id) is None
             if is_new and self._waits_for_spare(image, topic, replicas):
-                yield topic.id, GrowthMinimum(len(move.before), own_min_in_sync(image, topic.name))
+                yield topic.id, GrowthMinimum(len(move.before), min_isr_override(image, topic.name))
 
     def _outgrown_minima(self, image: MetadataImage) -> Iterator[UUID]:
         for topic_id in GROWTH_MINIMA.read(image):
@@ -176,7 +182,7 @@ class Healing:
                 yield topic_id
 
     def _waits_for_spare(self, image: MetadataImage, topic: TopicImage, replicas: int) -> bool:
-        needed = int(own_min_in_sync(image, topic.name) or self._default_min_in_sync(image))
+        needed = int(min_isr_override(image, topic.name) or self._default_min_in_sync(image))
         return replicas <= needed and replicas < wanted_count(image, topic, self._own_replicas)
 
     def _default_min_in_sync(self, image: MetadataImage) -> int:
@@ -218,7 +224,7 @@ class Healing:
         if not leaving and not ramping and not spreading:
             return []
         maximum = self._at_once - moving
-        slow = stepped_aside(image)
+        slow = demoted_brokers(image)
         moves = self._moves(
             image, still, gone, leaving, ramping if whole else set(), spreading, {*full, *slow}, maximum
         )
@@ -243,7 +249,7 @@ class Healing:
                     yield SetMinInSync(topic.name, wanted)
 
     def _own_topics(self, image: MetadataImage, gone: set[int]) -> list[MovePartition]:
-        active = {broker.id for broker in image.brokers.values() if broker.active} - stepped_aside(image)
+        active = {broker.id for broker in image.brokers.values() if broker.active} - demoted_brokers(image)
         own = [topic for topic in image.topics.values() if topic.is_own]
         return [
             _move(image, move) for move in fit_replicas(own, self._candidates(image, gone), active, self._own_replicas)
@@ -252,7 +258,7 @@ class Healing:
     def _growth(self, image: MetadataImage, gone: set[int], full: Collection[int]) -> Iterator[MovePartition]:
         """Plans additional replicas. A surviving host gets no second replica, which would only fill its disk."""
         candidates = self._candidates(image, gone)
-        unfit = {*full, *stepped_aside(image)}
+        unfit = {*full, *demoted_brokers(image)}
         fit = [
             node for node in candidates if node.weight > 0 and image.brokers[node.id].active and node.id not in unfit
         ]
@@ -283,7 +289,9 @@ class Healing:
         self, image: MetadataImage, still: Mapping[tuple[UUID, int], PartitionImage], leaving: set[int], *, moving: bool
     ) -> set[tuple[UUID, int]]:
         """Returns the partitions to spread. Returns none once all were spread, until a node joins or returns."""
-        absent = leaving | stepped_aside(image) | {broker.id for broker in image.brokers.values() if not broker.active}
+        absent = (
+            leaving | demoted_brokers(image) | {broker.id for broker in image.brokers.values() if not broker.active}
+        )
         homes = frozenset((broker.id, broker.epoch) for broker in image.brokers.values() if broker.id not in absent)
         self._spread_over &= homes
         if homes == self._spread_over:
@@ -341,8 +349,8 @@ class Healing:
             if now - since < self._step or not image.brokers[node_id].active:
                 continue
             self._stepped[node_id] = now
-            percent = int(setting_of(image, node_id, RAMP, FULL)) + RAMP_STEP_PERCENT
-            if percent <= FULL:
+            percent = int(numeric_broker_setting(image, node_id, RAMP, FULL_WEIGHT_PERCENT)) + RAMP_STEP_PERCENT
+            if percent <= FULL_WEIGHT_PERCENT:
                 yield SetRamp(node_id, percent, "caught up with the previous step")
             else:
                 del self._stepped[node_id]
@@ -397,7 +405,7 @@ def _elsewhere(
 
 
 def dht_candidate(image: MetadataImage, broker: BrokerImage, weight: float, host_of: Label) -> dht.Candidate:
-    ramp = setting_of(image, broker.id, RAMP, FULL) / FULL
+    ramp = numeric_broker_setting(image, broker.id, RAMP, FULL_WEIGHT_PERCENT) / FULL_WEIGHT_PERCENT
     return dht.Candidate(id=broker.id, weight=weight, host=host_of(broker), rack=broker.rack or "", ramp=ramp)
 
 
@@ -433,7 +441,7 @@ class RingPlacement:
         fit = placeable(weighted if len(weighted) >= replication_factor else brokers, replication_factor)
         active = [broker for broker in fit if broker.active and self._weight_of(broker.id) > 0]
         image = self._image()
-        slow = stepped_aside(image)
+        slow = demoted_brokers(image)
         well = [broker for broker in active if broker.id not in slow]
         chosen = next((some for some in (well, active) if len(some) >= replication_factor), fit)
         candidates = [dht_candidate(image, broker, self._weight_of(broker.id), self._host_of) for broker in chosen]

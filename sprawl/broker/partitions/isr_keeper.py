@@ -21,7 +21,7 @@ from sprawl.base.runtime.pauses import wait_for_event
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.partitions.insync import JOIN_SECONDS
 from sprawl.broker.partitions.replica import Replica
-from sprawl.cluster.controller.slow_disks import stepped_aside
+from sprawl.cluster.controller.slow_disks import demoted_brokers
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import (
@@ -95,7 +95,7 @@ class IsrKeeper:
     def image_changed(self, old: MetadataImage | None, new: MetadataImage) -> None:
         """Rechecks the leaders whose followers could not join, because those brokers may be eligible now."""
         slow_before = self._demoted_brokers
-        self._demoted_brokers = stepped_aside(new)
+        self._demoted_brokers = demoted_brokers(new)
         if self._under_replicated and (
             old is None or old.brokers is not new.brokers or self._demoted_brokers != slow_before
         ):

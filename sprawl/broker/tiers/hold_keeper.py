@@ -20,7 +20,7 @@ from sprawl.broker.tiers.catalog.catalogs import Catalogs
 from sprawl.broker.tiers.upload.replica_ranges import PartitionCopies, ReplicaRanges
 from sprawl.cluster.controller.elections import leadership_rules
 from sprawl.cluster.controller.handover import Handovers
-from sprawl.cluster.controller.leadership import changed, is_active
+from sprawl.cluster.controller.leadership import is_active, partition_change
 from sprawl.cluster.metadata.buckets import BucketBinding, bucket_binding
 from sprawl.cluster.metadata.deleted_topics import find_kept
 from sprawl.cluster.metadata.delta import apply
@@ -118,6 +118,6 @@ class HoldKeeper:
             partition = after.partition(*key)
             if partition is not None and partition.removing_replicas:
                 topic = after.topics_by_id[key[0]]
-                if (record := changed(topic, partition, rules_of(topic), is_active(after))) is not None:
+                if (record := partition_change(topic, partition, rules_of(topic), is_active(after))) is not None:
                     records.append(record)
         return records

@@ -13,9 +13,9 @@ from uuid import UUID
 
 from sprawl.cluster.controller import leadership
 from sprawl.cluster.controller.leadership import RulesOf
-from sprawl.cluster.metadata.addresses import own_weight
+from sprawl.cluster.metadata.addresses import static_weight
 from sprawl.cluster.metadata.capabilities import Capability, supports
-from sprawl.cluster.metadata.deleted_topics import give_up_all
+from sprawl.cluster.metadata.deleted_topics import mark_all_unrecoverable
 from sprawl.cluster.metadata.features import SUPPORTED
 from sprawl.cluster.metadata.image import CLUSTER_WIDE, BrokerImage, ConfigKind, ListenerImage, MetadataImage
 from sprawl.cluster.metadata.own_settings import (
@@ -29,11 +29,11 @@ from sprawl.cluster.metadata.records import (
 from sprawl.cluster.metadata.snapshots import broker_record
 from sprawl_protocol.errors import ApiError, ErrorCode
 
-PARTITIONS_AT_ONCE: Final = 256
+MAX_CHANGES_PER_BATCH: Final = 256
 """Maximum partition changes per batch when a broker's state changes. A batch blocks each broker's event loop for 5 ms.
-`rest` returns the remaining changes."""
+`remaining_changes` returns the remaining changes."""
 WEIGHT: Final = "sprawl.weight"
-FULL: Final = 100
+FULL_WEIGHT_PERCENT: Final = 100
 """The percentage of its weight that a node has after its ramp."""
 RAMP: Final = "sprawl.weight.ramp"
 RAMP_STEP_PERCENT: Final = 25
@@ -62,21 +62,21 @@ def register(image: MetadataImage, request: BrokerRegistration, rules_of: RulesO
             f"Broker {request.id} belongs to cluster {request.cluster_id}, this is cluster {image.cluster_id}.",
         )
     for name, level in image.features.items():
-        minimum, greatest = request.features.get(name, (0, 0))
-        if not minimum <= level <= greatest:
+        minimum, maximum = request.features.get(name, (0, 0))
+        if not minimum <= level <= maximum:
             raise ApiError(
                 ErrorCode.UNSUPPORTED_VERSION,
-                f"Broker {request.id} supports {name} levels {minimum} to {greatest}, but the cluster uses level "
+                f"Broker {request.id} supports {name} levels {minimum} to {maximum}, but the cluster uses level "
                 f"{level}.",
             )
-    present = image.brokers.get(request.id)
+    existing = image.brokers.get(request.id)
     if (
-        present is not None
-        and present.incarnation == request.incarnation
-        and present.directories == request.directories
+        existing is not None
+        and existing.incarnation == request.incarnation
+        and existing.directories == request.directories
     ):
         return []  # asked twice: the first response was lost
-    if present is not None and present.active and not _same_disk(present, request):
+    if existing is not None and existing.active and not _has_same_directories(existing, request):
         raise ApiError(
             ErrorCode.DUPLICATE_BROKER_REGISTRATION,
             f"Broker ID {request.id} is already registered by an active broker with a different data directory. Use "
@@ -92,37 +92,37 @@ def register(image: MetadataImage, request: BrokerRegistration, rules_of: RulesO
         directories=request.directories,
         features=request.features,
     )
-    registered: list[MetadataRecord] = [broker_record(broker)]
+    records: list[MetadataRecord] = [broker_record(broker)]
     if not supports(broker, Capability.UNDELETE) or (
-        present is not None and not supports(present, Capability.UNDELETE)
+        existing is not None and not supports(existing, Capability.UNDELETE)
     ):
-        registered += give_up_all(image, request.id)
-    if present is None:
-        return registered + _first_step(image, request.id)
-    if _same_disk(present, request):
-        return registered + leadership.broker_gone(image, request.id, rules_of, PARTITIONS_AT_ONCE)
-    return registered + leadership.disk_lost(image, request.id, rules_of)
+        records += mark_all_unrecoverable(image, request.id)
+    if existing is None:
+        return records + _start_weight_ramp(image, request.id)
+    if _has_same_directories(existing, request):
+        return records + leadership.handle_broker_inactive(image, request.id, rules_of, MAX_CHANGES_PER_BATCH)
+    return records + leadership.handle_disk_replaced(image, request.id, rules_of)
 
 
-def _first_step(image: MetadataImage, broker_id: int) -> list[MetadataRecord]:
+def _start_weight_ramp(image: MetadataImage, broker_id: int) -> list[MetadataRecord]:
     """Starts the weight ramp of a broker that joins a cluster with data, so that it gets its share in steps."""
     if not image.topics:
         return []
-    return [own_setting(broker_id, RAMP, str(RAMP_STEP_PERCENT))]
+    return [broker_setting_record(broker_id, RAMP, str(RAMP_STEP_PERCENT))]
 
 
-def own_setting(broker_id: int, key: str, value: str | None) -> MetadataRecord:
+def broker_setting_record(broker_id: int, key: str, value: str | None) -> MetadataRecord:
     (record,) = setting_records(ConfigKind.BROKER, str(broker_id), {key: value})
     return record
 
 
 def unfence(image: MetadataImage, broker_id: int, epoch: int, rules_of: RulesOf) -> list[MetadataRecord]:
-    """Allows a broker to lead. It becomes leader where no other replica can be. Raises `ApiError`."""
-    broker = current(image, broker_id, epoch)
+    """Unfences a broker, and elects it for the offline partitions that it can lead. Raises `ApiError`."""
+    broker = registered_broker(image, broker_id, epoch)
     if not broker.fenced:
         return []
     record = BrokerRegistrationChangeRecord(broker_id=broker_id, broker_epoch=epoch, fenced=-1)
-    return [record, *leadership.broker_back(image, broker, rules_of, PARTITIONS_AT_ONCE)]
+    return [record, *leadership.handle_broker_unfenced(image, broker, rules_of, MAX_CHANGES_PER_BATCH)]
 
 
 def fence(image: MetadataImage, broker_id: int, rules_of: RulesOf) -> list[MetadataRecord]:
@@ -131,26 +131,26 @@ def fence(image: MetadataImage, broker_id: int, rules_of: RulesOf) -> list[Metad
     if broker is None or broker.fenced:
         return []
     record = BrokerRegistrationChangeRecord(broker_id=broker_id, broker_epoch=broker.epoch, fenced=1)
-    return [record, *leadership.broker_gone(image, broker_id, rules_of, PARTITIONS_AT_ONCE)]
+    return [record, *leadership.handle_broker_inactive(image, broker_id, rules_of, MAX_CHANGES_PER_BATCH)]
 
 
 def begin_shutdown(image: MetadataImage, broker_id: int, epoch: int, rules_of: RulesOf) -> list[MetadataRecord]:
-    """Moves leadership away from a broker that wants to stop, as far as other replicas can lead. Raises `ApiError`."""
-    broker = current(image, broker_id, epoch)
+    """Starts a controlled shutdown, and moves the broker's leaderships to other replicas. Raises `ApiError`."""
+    broker = registered_broker(image, broker_id, epoch)
     if broker.fenced or broker.shutting_down:
         return []
     record = BrokerRegistrationChangeRecord(broker_id=broker_id, broker_epoch=epoch, in_controlled_shutdown=1)
-    return [record, *leadership.broker_gone(image, broker_id, rules_of, PARTITIONS_AT_ONCE)]
+    return [record, *leadership.handle_broker_inactive(image, broker_id, rules_of, MAX_CHANGES_PER_BATCH)]
 
 
-def rest(image: MetadataImage, broker_id: int, rules_of: RulesOf) -> list[MetadataRecord]:
+def remaining_changes(image: MetadataImage, broker_id: int, rules_of: RulesOf) -> list[MetadataRecord]:
     """Returns the next batch of partition changes after a broker's state has changed, or nothing once all are done."""
     broker = image.brokers.get(broker_id)
     if broker is None:
         return []
     if broker.active:
-        return leadership.broker_back(image, broker, rules_of, PARTITIONS_AT_ONCE)
-    return leadership.broker_gone(image, broker_id, rules_of, PARTITIONS_AT_ONCE)
+        return leadership.handle_broker_unfenced(image, broker, rules_of, MAX_CHANGES_PER_BATCH)
+    return leadership.handle_broker_inactive(image, broker_id, rules_of, MAX_CHANGES_PER_BATCH)
 
 
 def unregister(image: MetadataImage, broker_id: int, rules_of: RulesOf) -> list[MetadataRecord]:
@@ -160,11 +160,11 @@ def unregister(image: MetadataImage, broker_id: int, rules_of: RulesOf) -> list[
         raise ApiError(ErrorCode.BROKER_ID_NOT_REGISTERED, f"Broker {broker_id} is not registered.")
     record = UnregisterBrokerRecord(broker_id=broker_id, broker_epoch=broker.epoch)
     is_drained = float(image.config(ConfigKind.BROKER, str(broker_id)).get(WEIGHT, 1)) == 0
-    end_of_drain = [own_setting(broker_id, WEIGHT, None)] if is_drained else []
-    return [*leadership.broker_gone(image, broker_id, rules_of), record, *end_of_drain]
+    end_of_drain = [broker_setting_record(broker_id, WEIGHT, None)] if is_drained else []
+    return [*leadership.handle_broker_inactive(image, broker_id, rules_of), record, *end_of_drain]
 
 
-def current(image: MetadataImage, broker_id: int, epoch: int) -> BrokerImage:
+def registered_broker(image: MetadataImage, broker_id: int, epoch: int) -> BrokerImage:
     """Returns a broker's registration. Raises `ApiError` unless it is registered with that epoch."""
     broker = image.brokers.get(broker_id)
     if broker is None:
@@ -177,21 +177,20 @@ def current(image: MetadataImage, broker_id: int, epoch: int) -> BrokerImage:
     return broker
 
 
-def _same_disk(present: BrokerImage, request: BrokerRegistration) -> bool:
+def _has_same_directories(existing: BrokerImage, request: BrokerRegistration) -> bool:
     """Compares directory IDs. A match means a restart, because two processes cannot open the same directory."""
-    return bool(present.directories) and present.directories == request.directories
+    return bool(existing.directories) and existing.directories == request.directories
 
 
 def weight_of(image: MetadataImage, broker_id: int, default: float = 1.0) -> float:
-    """Returns the present weight of a node, reduced while it ramps up. The cluster's setting overrides the node's
-    own."""
+    """Returns a broker's weight, which is reduced during its ramp. A dynamic setting overrides the static one."""
     broker = image.brokers.get(broker_id)
-    own = None if broker is None else own_weight(broker)
-    weight = setting_of(image, broker_id, WEIGHT, default if own is None else own)
-    return weight * setting_of(image, broker_id, RAMP, FULL) / FULL
+    static = None if broker is None else static_weight(broker)
+    weight = numeric_broker_setting(image, broker_id, WEIGHT, default if static is None else static)
+    return weight * numeric_broker_setting(image, broker_id, RAMP, FULL_WEIGHT_PERCENT) / FULL_WEIGHT_PERCENT
 
 
-def setting_of(image: MetadataImage, broker_id: int, key: str, default: float) -> float:
-    own = image.config(ConfigKind.BROKER, str(broker_id)).get(key)
-    value = own if own is not None else image.config(ConfigKind.BROKER, CLUSTER_WIDE).get(key)
+def numeric_broker_setting(image: MetadataImage, broker_id: int, key: str, default: float) -> float:
+    override = image.config(ConfigKind.BROKER, str(broker_id)).get(key)
+    value = override if override is not None else image.config(ConfigKind.BROKER, CLUSTER_WIDE).get(key)
     return default if value is None else float(value)

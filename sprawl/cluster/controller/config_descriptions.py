@@ -25,7 +25,7 @@ from sprawl.base.config.topics import TOPIC_DEFINITIONS, TopicConfig
 from sprawl.cluster.controller.wanted_replicas import former_replicas_of
 from sprawl.cluster.metadata.addresses import host_label, start_command
 from sprawl.cluster.metadata.cluster_state import STATE_TOPICS
-from sprawl.cluster.metadata.growth_minimum import GROWTH_MINIMUM, copies_needed
+from sprawl.cluster.metadata.growth_minimum import GROWTH_MINIMUM, effective_min_isr
 from sprawl.cluster.metadata.image import CLUSTER_WIDE, FORMER_REPLICAS, BrokerImage, ConfigKind, MetadataImage
 from sprawl.cluster.metadata.machines import machine_key
 from sprawl.cluster.metadata.mirrors import LINK, RETENTION
@@ -72,7 +72,7 @@ class ConfigEntry:
 
 
 class TopicDescriptions:
-    """Describes settings of topics. Describes what topics inherit from this node once, not for each topic."""
+    """Describes topic settings. The entries that all topics inherit from the broker are cached."""
 
     def __init__(self, settings: ClusterSettings) -> None:
         self._settings = settings
@@ -81,24 +81,24 @@ class TopicDescriptions:
         self._inherited: Mapping[str, ConfigEntry] = {}
 
     def of_topic(self, image: MetadataImage, name: str) -> list[ConfigEntry]:
-        own = image.config(ConfigKind.TOPIC, name)
-        entries = self.of(image, self._settings.topic(image, name), own)
-        if name not in STATE_TOPICS or PROTECTION in own:
+        overrides = image.config(ConfigKind.TOPIC, name)
+        entries = self.of(image, self._settings.topic(image, name), overrides)
+        if name not in STATE_TOPICS or PROTECTION in overrides:
             return entries
         protected = _entry(TOPIC_DEFINITIONS[PROTECTION], "true", (), read_only=False)
         return [protected if entry.name == PROTECTION else entry for entry in entries]
 
-    def of(self, image: MetadataImage, config: TopicConfig, own: Mapping[str, str]) -> list[ConfigEntry]:
-        """Describes the settings of a topic that may not exist yet. `config` is the effect of `own`."""
+    def of(self, image: MetadataImage, config: TopicConfig, overrides: Mapping[str, str]) -> list[ConfigEntry]:
+        """Describes the settings of a topic that may not exist yet. `config` is the effect of `overrides`."""
         broker = self._settings.broker(image)
         if broker is not self._broker:
-            self._inherited = {each.name: each for each in self._describe_inherited(image, broker)}
+            self._inherited = {entry.name: entry for entry in self._describe_inherited(image, broker)}
             self._broker = broker
         entries = dict(self._inherited)
-        for name in RETENTION if LINK in own else ():  # see `OwnTopicSettings.in_force`
+        for name in RETENTION if LINK in overrides else ():  # see `OwnTopicSettings.in_force`
             unlimited = [ConfigOrigin(name, "-1", ConfigSource.DEFAULT)]
             entries[name] = _entry(TOPIC_DEFINITIONS[name], "-1", unlimited, read_only=False)
-        for name in own:
+        for name in overrides:
             if name in TOPIC_DEFINITIONS:  # internal ones are described once they are set
                 value = text_of(config.value_of(name))
                 inherited = entries[name].origins if name in entries else ()
@@ -107,24 +107,24 @@ class TopicDescriptions:
         return list(entries.values())
 
     def _describe_inherited(self, image: MetadataImage, broker: BrokerConfig) -> Iterator[ConfigEntry]:
-        config, places = TopicConfig.accepted({}, broker), _places(self._settings, image)
+        config, layers = TopicConfig.accepted({}, broker), _config_layers(self._settings, image)
         for name, definition in TOPIC_DEFINITIONS.items():
             if not definition.internal:
-                origins = _broker_origins(places, [synonym.name for synonym in definition.synonyms])
+                origins = _broker_origins(layers, [synonym.name for synonym in definition.synonyms])
                 yield _entry(definition, text_of(config.value_of(name)), origins, read_only=False)
 
 
 def describe_broker(settings: ClusterSettings, image: MetadataImage) -> list[ConfigEntry]:
     """Describes the settings of this node."""
     broker = settings.broker(image)
-    entries, places = [], _places(settings, image)
-    custom = _custom_definitions(places) | _listener_definitions(broker)
+    entries, layers = [], _config_layers(settings, image)
+    custom = _custom_definitions(layers) | _listener_definitions(broker)
     for name, definition in {**custom, **inert_definitions(), **BROKER_DEFINITIONS}.items():
-        if definition.internal and all(name not in values for values, _ in places):
+        if definition.internal and all(name not in values for values, _ in layers):
             continue
         plain = plain_key(name)
         names = _BROKER_SYNONYMS.get(name, [name]) if plain is None else [name, plain]
-        origins = _broker_origins(places, names)
+        origins = _broker_origins(layers, names)
         if name in _NODE_ID:
             value: str | None = settings.node_name
         elif name == BALANCER_MODE:
@@ -140,14 +140,14 @@ def describe_broker(settings: ClusterSettings, image: MetadataImage) -> list[Con
 
 
 def describe_fenced_broker(broker: BrokerImage) -> list[ConfigEntry]:
-    """Describes what is known of a broker that cannot answer itself."""
+    """Describes the start command of a fenced broker, which cannot respond itself."""
     definition = BROKER_DEFINITIONS["sprawl.start.command"]
     origin = ConfigOrigin(definition.name, start_command(broker), ConfigSource.STATIC_BROKER)
     return [_entry(definition, origin.value, [origin], read_only=True)]
 
 
 def describe_all_brokers(settings: ClusterSettings, image: MetadataImage) -> list[ConfigEntry]:
-    """Describes the settings that apply to all brokers and were changed while they ran."""
+    """Describes the dynamic cluster-wide settings."""
     entries = []
     for name, value in _cluster_wide(settings, image).items():
         known = BROKER_DEFINITIONS.get(name) or inert_definitions().get(name)
@@ -169,14 +169,14 @@ def describe_former_replicas(image: MetadataImage, topic: str) -> list[ConfigEnt
 def describe_growth_minimum(settings: ClusterSettings, image: MetadataImage, topic: str) -> list[ConfigEntry]:
     """Returns an entry while writes need fewer copies than `min.insync.replicas`. Requests must name it."""
     configured = settings.topic(image, topic).min_insync_replicas
-    copies = copies_needed(image, topic, configured)
+    min_isr = effective_min_isr(image, topic, configured)
     text = "Number of in-sync replicas that `acks=all` requires until the topic's replicas are restored."
-    entry = ConfigEntry(GROWTH_MINIMUM, str(copies), ConfigSource.DEFAULT, ConfigType.INT, text, True, False, ())
-    return [entry] if copies < configured else []
+    entry = ConfigEntry(GROWTH_MINIMUM, str(min_isr), ConfigSource.DEFAULT, ConfigType.INT, text, True, False, ())
+    return [entry] if min_isr < configured else []
 
 
 def describe_machines(image: MetadataImage, keys: Container[str]) -> Iterator[ConfigEntry]:
-    """Describes the machines of the brokers that `keys` name. Any node knows them, also of stopped brokers."""
+    """Describes the brokers' hosts that `keys` request, including those of offline brokers."""
     for broker in image.brokers.values():
         if (key := machine_key(broker.id)) in keys:
             origin = ConfigOrigin(key, host_label(broker), ConfigSource.STATIC_BROKER)
@@ -184,26 +184,26 @@ def describe_machines(image: MetadataImage, keys: Container[str]) -> Iterator[Co
 
 
 def describe_group(settings: ClusterSettings, image: MetadataImage, name: str) -> list[ConfigEntry]:
-    own = image.config(ConfigKind.GROUP, name)
-    entries, places = [], _places(settings, image)
+    overrides = image.config(ConfigKind.GROUP, name)
+    entries, layers = [], _config_layers(settings, image)
     for key, definition in GROUP_DEFINITIONS.items():
-        if definition.internal and key not in own:
+        if definition.internal and key not in overrides:
             continue
-        origins = _broker_origins(places, [_GROUP_SYNONYMS.get(key, f"group.{key}")])
+        origins = _broker_origins(layers, [_GROUP_SYNONYMS.get(key, f"group.{key}")])
         origins = origins or [ConfigOrigin(key, text_of(definition.default), ConfigSource.DEFAULT)]
-        if key in own:
-            origins.insert(0, ConfigOrigin(key, own[key], ConfigSource.GROUP))
+        if key in overrides:
+            origins.insert(0, ConfigOrigin(key, overrides[key], ConfigSource.GROUP))
         entries.append(_entry(definition, origins[0].value, origins, read_only=False))
     return entries
 
 
 def describe_client_metrics(image: MetadataImage, name: str) -> list[ConfigEntry]:
-    own = image.config(ConfigKind.CLIENT_METRICS, name)
+    overrides = image.config(ConfigKind.CLIENT_METRICS, name)
     return [
         _entry(
             definition,
-            own.get(key, text_of(definition.default)),
-            [ConfigOrigin(key, own[key], ConfigSource.CLIENT_METRICS)] if key in own else [],
+            overrides.get(key, text_of(definition.default)),
+            [ConfigOrigin(key, overrides[key], ConfigSource.CLIENT_METRICS)] if key in overrides else [],
             read_only=False,
         )
         for key, definition in CLIENT_METRICS_DEFINITIONS.items()
@@ -229,16 +229,19 @@ def _entry(
 
 
 def _cluster_wide(settings: ClusterSettings, image: MetadataImage) -> Mapping[str, str]:
-    """Kafka 4.4 keeps `min.insync.replicas` here from the first start on: all brokers need the same (KIP-966)."""
-    own = image.config(ConfigKind.BROKER, CLUSTER_WIDE)
-    return {_MIN_IN_SYNC: str(settings.static.min_insync_replicas), **own}
+    """Returns the cluster-wide settings.
+
+    As in Kafka 4.4, they always include `min.insync.replicas`, which must be the same on all brokers (KIP-966).
+    """
+    overrides = image.config(ConfigKind.BROKER, CLUSTER_WIDE)
+    return {_MIN_IN_SYNC: str(settings.static.min_insync_replicas), **overrides}
 
 
-_Places = Sequence[tuple[Mapping[str, str], ConfigSource]]
+_ConfigLayers = Sequence[tuple[Mapping[str, str], ConfigSource]]
 
 
-def _places(settings: ClusterSettings, image: MetadataImage) -> _Places:
-    """Returns the sources of this node's settings, the winning one first."""
+def _config_layers(settings: ClusterSettings, image: MetadataImage) -> _ConfigLayers:
+    """Returns the sources of this broker's settings, in order of precedence."""
     return (
         (image.config(ConfigKind.BROKER, settings.node_name), ConfigSource.DYNAMIC_BROKER),
         (_cluster_wide(settings, image), ConfigSource.DYNAMIC_DEFAULT_BROKER),
@@ -246,12 +249,12 @@ def _places(settings: ClusterSettings, image: MetadataImage) -> _Places:
     )
 
 
-def _custom_definitions(places: _Places) -> dict[str, Definition]:
+def _custom_definitions(layers: _ConfigLayers) -> dict[str, Definition]:
     """Describes dynamic keys that are not known settings. Kafka marks them as read-only, though they can change."""
-    names = {name for values, source in places if source is not ConfigSource.STATIC_BROKER for name in values}
+    names = {name for values, source in layers if source is not ConfigSource.STATIC_BROKER for name in values}
     unknown = names - BROKER_DEFINITIONS.keys() - inert_definitions().keys()
-    found = {name: custom_definition(name) for name in sorted(unknown)}
-    return {name: definition for name, definition in found.items() if definition is not None}
+    definitions = {name: custom_definition(name) for name in sorted(unknown)}
+    return {name: definition for name, definition in definitions.items() if definition is not None}
 
 
 def _listener_definitions(broker: BrokerConfig) -> dict[str, Definition]:
@@ -262,24 +265,24 @@ def _listener_definitions(broker: BrokerConfig) -> dict[str, Definition]:
     }
 
 
-def _broker_origins(places: _Places, keys: Sequence[str]) -> list[ConfigOrigin]:
+def _broker_origins(layers: _ConfigLayers, keys: Sequence[str]) -> list[ConfigOrigin]:
     """Returns the values of the synonymous `keys`, by source."""
-    found = [ConfigOrigin(key, values[key], source) for values, source in places for key in keys if key in values]
+    origins = [ConfigOrigin(key, values[key], source) for values, source in layers for key in keys if key in values]
     for key in keys:
         definition = BROKER_DEFINITIONS.get(key) or inert_definitions().get(key)
-        if definition is not None and definition.default is not None and (found or key == keys[0]):
-            found.append(ConfigOrigin(key, text_of(definition.default), ConfigSource.DEFAULT))
-    return found
+        if definition is not None and definition.default is not None and (origins or key == keys[0]):
+            origins.append(ConfigOrigin(key, text_of(definition.default), ConfigSource.DEFAULT))
+    return origins
 
 
 def _broker_synonyms() -> dict[str, list[str]]:
-    """Broker keys that set the same thing in other units, the finer one first: it wins."""
-    found: dict[str, list[str]] = {}
+    """Returns the synonyms of each broker setting in order of precedence, with finer units first."""
+    synonyms: dict[str, list[str]] = {}
     for definition in TOPIC_DEFINITIONS.values():
         names = [synonym.name for synonym in definition.synonyms]
-        for place, name in enumerate(names):
-            found.setdefault(name, names[place:])
-    return found
+        for index, name in enumerate(names):
+            synonyms.setdefault(name, names[index:])
+    return synonyms
 
 
 _BROKER_SYNONYMS: Final = _broker_synonyms()

@@ -39,7 +39,7 @@ from sprawl.cluster.controller.handover import Handovers, StepDown
 from sprawl.cluster.controller.isr_changes import IsrChange, alter_partition
 from sprawl.cluster.controller.leadership import RulesOf
 from sprawl.cluster.controller.security_changes import QuotaChange, ScramChange, alter_quotas
-from sprawl.cluster.controller.slow_disks import step_aside, stepped_aside
+from sprawl.cluster.controller.slow_disks import demoted_brokers, demotion_records
 from sprawl.cluster.controller.topic_changes import DecisionContext, NewPartitions, Placement, WantedTopic
 from sprawl.cluster.controller.voter_changes import VoterChanges
 from sprawl.cluster.metadata.capabilities import Capability, require
@@ -106,23 +106,27 @@ class Controller:
         def decide(image: MetadataImage, request: WantedTopic) -> list[MetadataRecord]:
             topic_id = new_uuid(self._runtime.token_bytes, image.topics_by_id)
             records = topic_changes.create_topic(self.context(), request, topic_id)
-            charge(_new_partitions(records))
+            charge(_count_new_partitions(records))
             return records
 
-        return await self._each(requests, decide, lambda _, after, request: after.topics[request.name], validate_only)
+        return await self._commit_each(
+            requests, decide, lambda _, after, request: after.topics[request.name], validate_only
+        )
 
     async def create_partitions(
         self, requests: Sequence[NewPartitions], *, validate_only: bool = False, charge: Charge = lambda _: None
     ) -> list[TopicImage | ApiError]:
         def decide(image: MetadataImage, request: NewPartitions) -> list[MetadataRecord]:
             records = topic_changes.create_partitions(self.context(), request)
-            charge(_new_partitions(records))
+            charge(_count_new_partitions(records))
             return records
 
-        return await self._each(requests, decide, lambda _, after, request: after.topics[request.topic], validate_only)
+        return await self._commit_each(
+            requests, decide, lambda _, after, request: after.topics[request.topic], validate_only
+        )
 
     async def delete_topics(self, topic_ids: Sequence[UUID]) -> list[TopicImage | ApiError]:
-        """Returns each deleted topic as it was, or the error."""
+        """Deletes topics, and returns the last image of each, or the error."""
 
         def decide(image: MetadataImage, topic_id: UUID) -> list[MetadataRecord]:
             records = topic_changes.delete_topic(self.context(), topic_id)
@@ -131,14 +135,14 @@ class Controller:
                 records += mark_deletion(image, topic, self._runtime.clock.agreed_ms())
             return records
 
-        return await self._each(topic_ids, decide, lambda before, _, topic_id: before.topics_by_id[topic_id])
+        return await self._commit_each(topic_ids, decide, lambda before, _, topic_id: before.topics_by_id[topic_id])
 
     # Replicas and leaders of partitions
 
     async def reassign(self, requests: Sequence[Reassignment]) -> list[ApiError | None]:
         """Starts reassignments, and returns the results in request order.
 
-        `reassignments.under_way` lists ongoing ones.
+        `elections.ongoing_reassignments` lists ongoing ones.
         """
         return await self._after_handover(requests, elections.reassign)
 
@@ -154,11 +158,13 @@ class Controller:
         """Removes brokers that were demoted for a slow disk from leaderships and ISRs. Raises `ApiError`."""
 
         async def plan() -> list[MetadataRecord]:
-            return elections.relieve(self._quorum.proposed, stepped_aside(self._quorum.proposed))
+            return elections.move_leaders_off(self._quorum.proposed, demoted_brokers(self._quorum.proposed))
 
         async with self.handovers.before(plan):
             image = self._quorum.proposed
-            while records := step_aside(image, leadership_rules(self._settings, image), brokers.PARTITIONS_AT_ONCE):
+            while records := demotion_records(
+                image, leadership_rules(self._settings, image), brokers.MAX_CHANGES_PER_BATCH
+            ):
                 await self._quorum.propose(records)
                 image = self._quorum.proposed
 
@@ -180,7 +186,7 @@ class Controller:
         async def plan() -> list[MetadataRecord]:
             records: list[MetadataRecord] = []
             async for request in cooperatively(requests, _DECISIONS_PER_ITERATION):
-                with suppress(ApiError):  # `_each` reports the error to the client
+                with suppress(ApiError):  # `_commit_each` reports the error to the client
                     records += decide(self._quorum.proposed, request)
             return records
 
@@ -195,7 +201,7 @@ class Controller:
             return records
 
         async with self.handovers.before(plan) as handed_over:
-            return await self._each(requests, decide_if_drained, lambda _, __, ___: None)
+            return await self._commit_each(requests, decide_if_drained, lambda _, __, ___: None)
 
     # Settings
 
@@ -203,9 +209,9 @@ class Controller:
         self, requests: Sequence[tuple[ConfigTarget, Sequence[ConfigChange]]], *, validate_only: bool = False
     ) -> list[ConfigTarget | ApiError]:
         def decide(image: MetadataImage, request: tuple[ConfigTarget, Sequence[ConfigChange]]) -> list[MetadataRecord]:
-            return self._with_leaders(image, config_changes.alter(image, self._inherited(request[0]), *request))
+            return self._with_leader_changes(image, config_changes.alter(image, self._inherited(request[0]), *request))
 
-        return await self._each(requests, decide, lambda _, __, request: request[0], validate_only)
+        return await self._commit_each(requests, decide, lambda _, __, request: request[0], validate_only)
 
     async def set_config(self, kind: ConfigKind, resource: str, name: str, value: str | None) -> None:
         """Sets one setting, or restores its default if the value is None. Raises `ApiError`."""
@@ -221,14 +227,15 @@ class Controller:
         """Replaces the settings of resources. Omitted settings revert to their defaults."""
 
         def decide(image: MetadataImage, request: tuple[ConfigTarget, Mapping[str, str]]) -> list[MetadataRecord]:
-            return self._with_leaders(image, config_changes.replace_all(image, self._inherited(request[0]), *request))
+            records = config_changes.replace_all(image, self._inherited(request[0]), *request)
+            return self._with_leader_changes(image, records)
 
-        return await self._each(requests, decide, lambda _, __, request: request[0], validate_only)
+        return await self._commit_each(requests, decide, lambda _, __, request: request[0], validate_only)
 
     def _inherited(self, target: ConfigTarget) -> BrokerConfig:
         return self._settings.static if target.kind is ConfigKind.BROKER else self.context().broker
 
-    def _with_leaders(self, image: MetadataImage, changes: list[MetadataRecord]) -> list[MetadataRecord]:
+    def _with_leader_changes(self, image: MetadataImage, changes: list[MetadataRecord]) -> list[MetadataRecord]:
         """Adds changes of leaders that follow from changed settings, so that both take effect together."""
         if not any(isinstance(change, ConfigRecord) and change.name in LEADERSHIP_SETTINGS for change in changes):
             return changes
@@ -241,7 +248,7 @@ class Controller:
 
     async def alter_scram_credentials(self, requests: Sequence[ScramChange]) -> list[ApiError | None]:
         """Changes SCRAM credentials, and returns the results in request order."""
-        return await self._each(requests, security_changes.alter_scram, lambda _, __, ___: None)
+        return await self._commit_each(requests, security_changes.alter_scram, lambda _, __, ___: None)
 
     async def store_token(self, token: DelegationToken) -> None:
         """Stores a new delegation token, or a changed expiry time. Raises `ApiError`."""
@@ -279,7 +286,7 @@ class Controller:
 
     async def alter_quotas(self, requests: Sequence[QuotaChange], *, validate_only: bool) -> list[ApiError | None]:
         """Changes quotas, and returns the results in request order."""
-        return await self._each(requests, alter_quotas, lambda _, __, ___: None, validate_only)
+        return await self._commit_each(requests, alter_quotas, lambda _, __, ___: None, validate_only)
 
     # Requests of brokers
 
@@ -288,18 +295,18 @@ class Controller:
     ) -> list[PartitionImage | ApiError]:
         """Changes ISRs, and returns the results in request order. Raises `ApiError` if the whole request fails."""
         self._quorum.check_active_controller()
-        brokers.current(self._quorum.proposed, broker_id, broker_epoch)
+        brokers.registered_broker(self._quorum.proposed, broker_id, broker_epoch)
 
         def decide(image: MetadataImage, request: IsrChange) -> list[MetadataRecord]:
-            brokers.current(image, broker_id, broker_epoch)
+            brokers.registered_broker(image, broker_id, broker_epoch)
             return alter_partition(image, broker_id, request, leadership_rules(self._settings, image))
 
         def outcome(before: MetadataImage, after: MetadataImage, request: IsrChange) -> PartitionImage:
-            found = after.partition(request.topic_id, request.partition)
-            assert found is not None, "it was there to decide upon"
-            return found
+            partition = after.partition(request.topic_id, request.partition)
+            assert partition is not None, "it was there to decide upon"
+            return partition
 
-        return await self._each(requests, decide, outcome)
+        return await self._commit_each(requests, decide, outcome)
 
     async def assign_directories(
         self, broker_id: int, broker_epoch: int, requests: Sequence[tuple[UUID, UUID, int]]
@@ -309,13 +316,13 @@ class Controller:
         Raises as `alter_partitions`.
         """
         self._quorum.check_active_controller()
-        brokers.current(self._quorum.proposed, broker_id, broker_epoch)
+        brokers.registered_broker(self._quorum.proposed, broker_id, broker_epoch)
 
         def decide(image: MetadataImage, request: tuple[UUID, UUID, int]) -> list[MetadataRecord]:
-            brokers.current(image, broker_id, broker_epoch)
+            brokers.registered_broker(image, broker_id, broker_epoch)
             return isr_changes.assign_directory(image, broker_id, *request, leadership_rules(self._settings, image))
 
-        return await self._each(requests, decide, lambda _, __, ___: None)
+        return await self._commit_each(requests, decide, lambda _, __, ___: None)
 
     async def allocate_producer_ids(self, broker_id: int | None = None) -> tuple[int, int]:
         """Returns a block of unused producer ids: the first id and their number. Raises `ApiError`."""
@@ -323,10 +330,10 @@ class Controller:
         first = image.next_producer_id
         if first > 2**63 - 1 - PRODUCER_ID_BLOCK:
             raise ApiError(ErrorCode.UNKNOWN_SERVER_ERROR, "Producer IDs are exhausted.")
-        asking = self._quorum.node_id if broker_id is None else broker_id
-        broker = image.brokers.get(asking)
+        requester_id = self._quorum.node_id if broker_id is None else broker_id
+        broker = image.brokers.get(requester_id)
         record = ProducerIdsRecord(
-            broker_id=asking,
+            broker_id=requester_id,
             broker_epoch=-1 if broker is None else broker.epoch,
             next_producer_id=first + PRODUCER_ID_BLOCK,
         )
@@ -336,16 +343,16 @@ class Controller:
     # Changes of the metadata
 
     def commit(self, decide: Callable[[DecisionContext], list[MetadataRecord]]) -> asyncio.Future[MetadataImage]:
-        """Decides on the newest image. Await the result until the records are committed. Raises `ApiError`."""
+        """Proposes the records that `decide` returns. The future completes on their commit. Raises `ApiError`."""
         self._quorum.check_active_controller()
         return self._quorum.propose(decide(self.context()))
 
     def context(self) -> DecisionContext:
-        """Returns the facts on which the controller decides now."""
+        """Returns the latest proposed image, with the settings and placement that decisions use."""
         image = self._quorum.proposed
         return DecisionContext(image, self._settings.broker(image), self._placement)
 
-    async def _each(
+    async def _commit_each(
         self,
         requests: Sequence[W],
         decide: Callable[[MetadataImage, W], list[MetadataRecord]],
@@ -358,9 +365,9 @@ class Controller:
         milliseconds in a cluster with thousands of topics. They may propose changes of their own.
         """
         results: list[R | ApiError] = []
-        under_way: dict[int, asyncio.Future[MetadataImage]] = {}
-        for number, request in enumerate(requests):
-            if number % _DECISIONS_PER_ITERATION == _DECISIONS_PER_ITERATION - 1:
+        pending: dict[int, asyncio.Future[MetadataImage]] = {}
+        for index, request in enumerate(requests):
+            if index % _DECISIONS_PER_ITERATION == _DECISIONS_PER_ITERATION - 1:
                 await sleep(0)
             before = self._quorum.proposed
             try:
@@ -369,28 +376,28 @@ class Controller:
                     encode_proposal(records)
                     after = apply(before, records, offset=before.offset + len(records))
                 else:
-                    under_way[number] = self._quorum.propose(records)
+                    pending[index] = self._quorum.propose(records)
                     after = self._quorum.proposed
                 results.append(outcome(before, after, request))
-            except ApiError as refusal:
-                results.append(refusal)
-        committed = await asyncio.gather(*under_way.values(), return_exceptions=True)
-        for number, commit in zip(under_way, committed, strict=True):
+            except ApiError as error:
+                results.append(error)
+        committed = await asyncio.gather(*pending.values(), return_exceptions=True)
+        for index, commit in zip(pending, committed, strict=True):
             if isinstance(commit, ApiError):
-                results[number] = commit
+                results[index] = commit
             elif isinstance(commit, BaseException):
                 raise commit
         return results
 
 
-def _new_partitions(records: Sequence[MetadataRecord]) -> int:
+def _count_new_partitions(records: Sequence[MetadataRecord]) -> int:
     return sum(isinstance(record, PartitionRecord) for record in records)
 
 
 class PeriodicTasks:
     """The active controller's background work.
 
-    It fences silent brokers, keeps enough voters, lets preferred leaders lead again, and brings partitions in line with
+    It fences silent brokers, keeps enough voters, elects preferred leaders, and reconciles partitions with
     this node's settings. Nothing runs while another node is the active controller.
     """
 
@@ -409,74 +416,74 @@ class PeriodicTasks:
         self._brokers = brokers
         self._voters = voters
         self._handovers = handovers
-        self._leaders_return_at = 0.0
-        self._in_line = False
+        self._next_preferred_election_at = 0.0
+        self._is_reconciled = False
         """True once all partitions follow this node's settings. The previous controller may have had others."""
-        self._gave_way = False
+        self._has_resigned = False
         """True after this controller resigned for its wrong clock. If it was elected again, the others cannot lead."""
-        self._in_charge = asyncio.Event()
+        self._is_active = asyncio.Event()
         quorum.on_leadership(self._leadership_changed)
 
     async def run(self) -> None:
         """Runs until the node stops."""
         async with asyncio.TaskGroup() as group:
-            group.create_task(self._keep_awake(), name="controller's clock")
+            group.create_task(self._detect_pauses(), name="controller's clock")
             group.create_task(self._place_leaders(), name="controller's leaders")
-            await self._keep_order()
+            await self._maintain_membership()
 
-    async def _keep_awake(self) -> None:
-        """Detects pauses of this process, including while `_keep_order` waits for the quorum."""
+    async def _detect_pauses(self) -> None:
+        """Detects pauses of this process, including while `_maintain_membership` waits for the quorum."""
         while True:
-            await self._in_charge.wait()
+            await self._is_active.wait()
             self._brokers.mark_awake()
             await sleep(self._brokers.check_interval)
 
-    async def _keep_order(self) -> None:
+    async def _maintain_membership(self) -> None:
         while True:
-            await self._in_charge.wait()
-            await self._bring_in_line()
+            await self._is_active.wait()
+            await self._reconcile_partitions()
             await self._brokers.fence_stale()
-            await self._voters.tend()  # at once, so that a young cluster survives its first failure
+            await self._voters.reconcile()  # at once, so that a young cluster survives its first failure
             await sleep(self._brokers.check_interval)
 
     async def _place_leaders(self) -> None:
         """Moves leaders.
 
-        It runs separately from `_keep_order`, because it waits for leaders that may be unresponsive.
+        It runs separately from `_maintain_membership`, because it waits for leaders that may be unresponsive.
         """
         while True:
-            await self._in_charge.wait()
-            await self._relieve_wrong_clocks()
-            await self._return_leaders()
+            await self._is_active.wait()
+            await self._move_leaders_off_wrong_clocks()
+            await self._rebalance_leaders_if_due()
             await sleep(self._brokers.check_interval)
 
-    async def _bring_in_line(self) -> None:
-        if self._in_line:
+    async def _reconcile_partitions(self) -> None:
+        if self._is_reconciled:
             return
         image = self._quorum.proposed
         rules_of = leadership_rules(self._settings, image)
         try:
-            await self._quorum.propose(leadership.in_line(image, image.topics.values(), rules_of))
+            await self._quorum.propose(leadership.reconcile_partitions(image, image.topics.values(), rules_of))
             for broker_id in image.brokers:  # the previous controller may not have completed it
-                await self._brokers.change_rest(broker_id)
-            self._in_line = True
+                await self._brokers.apply_remaining_changes(broker_id)
+            self._is_reconciled = True
         except ApiError as problem:
             log.warning("changed settings not applied to partitions yet, retrying: %s", problem)
 
-    async def _relieve_wrong_clocks(self) -> None:
+    async def _move_leaders_off_wrong_clocks(self) -> None:
         """Moves leadership off brokers with a wrong clock, which would reject valid timestamps or store wrong ones."""
         wrong = self._brokers.wrong_clocks
         if self._quorum.me.node_id not in wrong:
-            self._gave_way = False
-        elif not self._gave_way:
-            self._gave_way = True
+            self._has_resigned = False
+        elif not self._has_resigned:
+            self._has_resigned = True
             reason = "its clock is wrong, so it cannot expire delegation tokens correctly"
             await self._quorum.transfer_leadership(reason)
             return
         if not wrong:
             return
         try:
-            if count := await self._handovers.commit(lambda image: elections.relieve(image, wrong)):
+            if count := await self._handovers.commit(lambda image: elections.move_leaders_off(image, wrong)):
                 names = ", ".join(map(str, sorted(wrong)))
                 log.warning(
                     "brokers with wrong clocks (%s): moved the leadership of %d partitions to other replicas",
@@ -486,20 +493,22 @@ class PeriodicTasks:
         except ApiError as problem:
             log.warning("cannot move leaderships away from brokers with wrong clocks, retrying: %s", problem)
 
-    async def _return_leaders(self) -> None:
-        """Lets preferred leaders lead again after failures and moves."""
+    async def _rebalance_leaders_if_due(self) -> None:
+        """Runs automatic preferred leader election, once per `leader.imbalance.check.interval.seconds`."""
         static, now = self._settings.static, self._clock.monotonic()
-        if not static.auto_leader_rebalance_enable or now < self._leaders_return_at:
+        if not static.auto_leader_rebalance_enable or now < self._next_preferred_election_at:
             return
-        self._leaders_return_at = now + static.leader_imbalance_check_interval_seconds
+        self._next_preferred_election_at = now + static.leader_imbalance_check_interval_seconds
         try:
             if count := await self.elect_preferred_leaders():
                 log.info("preferred leaders elected for %d partitions", count)
         except ApiError as problem:
             log.warning("preferred leader election failed, retrying: %s", problem)
 
-    def _returning(self, image: MetadataImage) -> list[MetadataRecord]:
-        return elections.return_leaders(image, leadership_rules(self._settings, image), but=self.ineligible_leaders)
+    def _preferred_leader_records(self, image: MetadataImage) -> list[MetadataRecord]:
+        return elections.elect_preferred_leaders(
+            image, leadership_rules(self._settings, image), excluded=self.ineligible_leaders
+        )
 
     @property
     def ineligible_leaders(self) -> frozenset[int]:
@@ -508,15 +517,15 @@ class PeriodicTasks:
 
     async def elect_preferred_leaders(self) -> int:
         """Runs automatic preferred leader election now, and returns the number of new leaders. Raises `ApiError`."""
-        return await self._handovers.commit(self._returning, only_drained=True)
+        return await self._handovers.commit(self._preferred_leader_records, only_drained=True)
 
     def _leadership_changed(self, is_active_controller: bool) -> None:
         if not is_active_controller:
-            self._in_charge.clear()
+            self._is_active.clear()
             return
-        self._in_line = False
-        self._leaders_return_at = (
+        self._is_reconciled = False
+        self._next_preferred_election_at = (
             self._clock.monotonic() + self._settings.static.leader_imbalance_check_interval_seconds
         )
         self._voters.forget()
-        self._in_charge.set()
+        self._is_active.set()

@@ -37,11 +37,11 @@ from sprawl_protocol.messages import (
 
 R = TypeVar("R", bound=Response)
 CHANNEL: Final = "controller"
-_MIN_PAUSE: Final = 0.05
-_PAUSE_OF_SEARCH: Final = 1 / 8
+_MIN_BACKOFF: Final = 0.05
+_BACKOFF_FRACTION: Final = 1 / 8
 """Backoff between attempts, as a fraction of the search time so far. Elections can take seconds."""
 _ISR_TIMEOUT: Final = 3.0
-_NOT_YET: Final = frozenset({ErrorCode.NOT_CONTROLLER, ErrorCode.BROKER_NOT_AVAILABLE})
+_RETRIABLE_ERRORS: Final = frozenset({ErrorCode.NOT_CONTROLLER, ErrorCode.BROKER_NOT_AVAILABLE})
 """Errors from a broker that is not the controller, or was elected while still starting. Neither has acted."""
 
 ServeHere = Callable[[Request], Awaitable[Response]]
@@ -71,25 +71,26 @@ class ControllerClient:
         `ClientError` if a controller was sent the request and did not respond.
         """
         search_timeout = timeout if search_timeout is None else min(search_timeout, timeout)
-        began = self._clock.monotonic()
-        why = "the metadata quorum has no leader"
-        while (passed := self._clock.monotonic() - began) < search_timeout:
-            left = timeout - passed
+        started_at = self._clock.monotonic()
+        reason = "the metadata quorum has no leader"
+        while (elapsed := self._clock.monotonic() - started_at) < search_timeout:
+            remaining = timeout - elapsed
             try:
-                answer = await self._once(message, expect, left, channel)
-                if answer is not None and getattr(answer, "error_code", 0) not in _NOT_YET:
-                    return answer
-                why = f"broker {self._quorum.leader_id} is not the controller yet" if answer is not None else why
-            except ApiError as refusal:
-                if refusal.code not in _NOT_YET:
+                response = await self._send_once(message, expect, remaining, channel)
+                if response is not None and getattr(response, "error_code", 0) not in _RETRIABLE_ERRORS:
+                    return response
+                if response is not None:
+                    reason = f"broker {self._quorum.leader_id} is not the controller yet"
+            except ApiError as error:
+                if error.code not in _RETRIABLE_ERRORS:
                     raise
-                why = refusal.message
+                reason = error.message
             except ClientError as problem:
                 if not problem.not_done:
                     raise
-                why = str(problem)
-            await sleep(min(max(_MIN_PAUSE, _PAUSE_OF_SEARCH * passed), left))
-        raise ApiError(ErrorCode.REQUEST_TIMED_OUT, f"No controller within {search_timeout:g} s: {why}.")
+                reason = str(problem)
+            await sleep(min(max(_MIN_BACKOFF, _BACKOFF_FRACTION * elapsed), remaining))
+        raise ApiError(ErrorCode.REQUEST_TIMED_OUT, f"No controller within {search_timeout:g} s: {reason}.")
 
     async def alter_partition(self, request: AlterPartitionRequest) -> AlterPartitionResponse:
         """Sends AlterPartition to the controller. Raises the same errors as `ask`."""
@@ -99,7 +100,7 @@ class ControllerClient:
         """Sends AssignReplicasToDirs to the controller. Raises the same errors as `ask`."""
         return await self.ask(request, expect=AssignReplicasToDirsResponse, timeout=_ISR_TIMEOUT)
 
-    async def _once(self, message: Request, expect: type[R], timeout: float, channel: str) -> R | None:
+    async def _send_once(self, message: Request, expect: type[R], timeout: float, channel: str) -> R | None:
         """Sends a request once. Returns None if no leader is known."""
         leader = self._quorum.leader_id
         if self._quorum.leading:
@@ -129,21 +130,23 @@ class AnyController:
             topics=[_creatable(topic) for topic in topics], timeout_ms=int(_CHANGE_TIMEOUT * 1000)
         )
         try:
-            answer = await self._client.ask(request, expect=CreateTopicsResponse, timeout=_CHANGE_TIMEOUT)
+            response = await self._client.ask(request, expect=CreateTopicsResponse, timeout=_CHANGE_TIMEOUT)
         except (ApiError, ClientError) as problem:
             failed = ApiError(ErrorCode.REQUEST_TIMED_OUT, f"The controller does not respond: {problem}")
             return [failed for _ in topics]
-        outcomes: dict[str, ApiError] = {
+        errors: dict[str, ApiError] = {
             topic.name: ApiError(ErrorCode(topic.error_code), topic.error_message or "")
-            for topic in answer.topics
+            for topic in response.topics
             if topic.error_code
         }
-        made = {topic.name for topic in topics} - outcomes.keys()
+        created = {topic.name for topic in topics} - errors.keys()
         with suppress(TimeoutError):
             async with asyncio.timeout(_CHANGE_TIMEOUT):
-                await self._quorum.until(lambda image: all(name in image.topics for name in made))
-        known = self._quorum.image.topics
-        return [outcomes.get(topic.name) or known.get(topic.name) or _unseen(topic.name) for topic in topics]
+                await self._quorum.until(lambda image: all(name in image.topics for name in created))
+        local_topics = self._quorum.image.topics
+        return [
+            errors.get(topic.name) or local_topics.get(topic.name) or _not_visible_error(topic.name) for topic in topics
+        ]
 
     async def make_topic(self, name: str, partitions: int, replication_factor: int, configs: Mapping[str, str]) -> None:
         """Creates one topic. Raises `ApiError`."""
@@ -155,22 +158,22 @@ class AnyController:
         """Returns a block of unused producer ids: the first id and their number. Raises `ApiError`."""
         if self._quorum.leading:
             return await self._controller.allocate_producer_ids()
-        me = self._quorum.image.brokers.get(self._quorum.node_id)
+        broker = self._quorum.image.brokers.get(self._quorum.node_id)
         request = AllocateProducerIdsRequest(
-            broker_id=self._quorum.node_id, broker_epoch=-1 if me is None else me.epoch
+            broker_id=self._quorum.node_id, broker_epoch=-1 if broker is None else broker.epoch
         )
         try:
-            answer = await self._client.ask(request, expect=AllocateProducerIdsResponse, timeout=_CHANGE_TIMEOUT)
+            response = await self._client.ask(request, expect=AllocateProducerIdsResponse, timeout=_CHANGE_TIMEOUT)
         except ClientError as problem:
             raise ApiError(
                 ErrorCode.COORDINATOR_NOT_AVAILABLE, f"No producer IDs available, retry: {problem}"
             ) from problem
-        if answer.error_code:
-            raise ApiError(ErrorCode(answer.error_code), "The controller has no producer IDs available: retry.")
-        return answer.producer_id_start, answer.producer_id_len
+        if response.error_code:
+            raise ApiError(ErrorCode(response.error_code), "The controller has no producer IDs available: retry.")
+        return response.producer_id_start, response.producer_id_len
 
 
-def _unseen(topic: str) -> ApiError:
+def _not_visible_error(topic: str) -> ApiError:
     return ApiError(
         ErrorCode.REQUEST_TIMED_OUT,
         f"Topic {topic} was created, but is not in the broker's metadata yet, or has since been deleted: retry.",

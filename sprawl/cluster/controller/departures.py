@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from sprawl.cluster.controller.brokers import RAMP, RAMP_STEP_PERCENT, WEIGHT, own_setting, weight_of
+from sprawl.cluster.controller.brokers import RAMP, RAMP_STEP_PERCENT, WEIGHT, broker_setting_record, weight_of
 from sprawl.cluster.controller.stops import ReplicaCensus, hosts_of
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.cluster.metadata.metadata_map import MetadataMap
@@ -18,7 +18,7 @@ from sprawl.cluster.metadata.records import MetadataRecord
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 _DEPARTING: Final = MetadataMap("departing brokers", key_type=int, value_type=str)
-_FEWEST_VOTERS: Final = 3
+_MIN_VOTERS: Final = 3
 """A quorum of three voters never shrinks (`voter_changes.py`)."""
 
 
@@ -34,20 +34,23 @@ def begin(image: MetadataImage, broker: int, census: ReplicaCensus, voters: int)
         raise ApiError(ErrorCode.BROKER_ID_NOT_REGISTERED, f"broker {broker} is not registered")
     host = hosts[broker]
     staying = hosts.keys() - host - departing(image).keys()
-    machines = len({hosts[other] for other in staying})
-    if machines < (minimum := _FEWEST_VOTERS if voters >= _FEWEST_VOTERS else 1):
-        reason = f"the quorum needs {minimum} hosts, but only {machines} would remain: add hosts"
+    remaining_hosts = len({hosts[other] for other in staying})
+    if remaining_hosts < (minimum := _MIN_VOTERS if voters >= _MIN_VOTERS else 1):
+        reason = f"the quorum needs {minimum} hosts, but only {remaining_hosts} would remain: add hosts"
         raise ApiError(ErrorCode.POLICY_VIOLATION, reason)
-    homes = sum(weight_of(image, other) > 0 for other in staying)
-    if homes < (widest := max(census.widest[member] for member in host)):
+    eligible_brokers = sum(weight_of(image, other) > 0 for other in staying)
+    if eligible_brokers < (replication_factor := max(census.max_replication_factor[member] for member in host)):
         reason = (
-            f"a topic has {widest} replicas, but only {homes} brokers would remain: add brokers, or lower its "
-            "replication factor"
+            f"a topic has {replication_factor} replicas, but only {eligible_brokers} brokers would remain: "
+            "add brokers, or lower its replication factor"
         )
         raise ApiError(ErrorCode.POLICY_VIOLATION, reason)
     records: list[MetadataRecord] = []
     for member in sorted(host):
-        records += [_DEPARTING.put(member, str(image.brokers[member].incarnation)), own_setting(member, WEIGHT, "0")]
+        records += [
+            _DEPARTING.put(member, str(image.brokers[member].incarnation)),
+            broker_setting_record(member, WEIGHT, "0"),
+        ]
     return records
 
 
@@ -65,7 +68,7 @@ def departed(image: MetadataImage, census: ReplicaCensus) -> list[int]:
         broker.id
         for broker_id, incarnation in departing(image).items()
         if (broker := image.brokers.get(broker_id)) is not None
-        if broker.fenced and str(broker.incarnation) == incarnation and not census.held[broker.id]
+        if broker.fenced and str(broker.incarnation) == incarnation and not census.replica_counts[broker.id]
     ]
 
 
@@ -78,7 +81,7 @@ def end(image: MetadataImage) -> list[MetadataRecord]:
             ramp = None if broker is None else str(RAMP_STEP_PERCENT)
             records += [
                 _DEPARTING.put(broker_id, None),
-                own_setting(broker_id, WEIGHT, None),
-                own_setting(broker_id, RAMP, ramp),
+                broker_setting_record(broker_id, WEIGHT, None),
+                broker_setting_record(broker_id, RAMP, ramp),
             ]
     return records

@@ -15,12 +15,12 @@ from itertools import islice
 from typing import Final
 
 from sprawl.cluster.controller.isr_changes import readmit
-from sprawl.cluster.controller.leadership import LeadershipRules, RulesOf, all_partitions, changed, is_active
-from sprawl.cluster.controller.slow_disks import stepped_aside
+from sprawl.cluster.controller.leadership import LeadershipRules, RulesOf, all_partitions, is_active, partition_change
+from sprawl.cluster.controller.slow_disks import demoted_brokers
 from sprawl.cluster.controller.wanted_replicas import wanted_of
 from sprawl.cluster.metadata.capabilities import Capability, supports
 from sprawl.cluster.metadata.delta import apply
-from sprawl.cluster.metadata.growth_minimum import copies_needed
+from sprawl.cluster.metadata.growth_minimum import effective_min_isr
 from sprawl.cluster.metadata.image import MetadataImage, Move, PartitionImage, TopicImage
 from sprawl.cluster.metadata.pinned_topics import pin_records
 from sprawl.cluster.metadata.records import NO_LEADER, MetadataRecord, PartitionChangeRecord
@@ -29,10 +29,10 @@ from sprawl.cluster.metadata.settings import ClusterSettings
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.primitives import NO_ID
 
-MAX_CONCURRENT: Final = 1000
+MAX_ELECTIONS_PER_ROUND: Final = 1000
 """Maximum preferred leader elections per round, as in Kafka, because each briefly pauses its clients."""
 HANDED_OVER_SECONDS: Final = 5.0
-"""Time for which a leader that has handed a partition over does not count on its lease there."""
+"""Time after a handover during which the leader does not use its lease for that partition."""
 
 
 class ElectionType(IntEnum):
@@ -51,21 +51,23 @@ class Election:
 
 def elect(image: MetadataImage, request: Election, rules_of: RulesOf) -> list[MetadataRecord]:
     """Returns the records for a preferred or unclean leader election. Raises `ApiError`."""
-    topic, partition = find(image, request.topic, request.partition)
+    topic, partition = find_partition(image, request.topic, request.partition)
     name, preferred = f"{topic.name}-{partition.index}", request.type is ElectionType.PREFERRED
     if (partition.leader == partition.replicas[0]) if preferred else (partition.leader != NO_LEADER):
         raise ApiError(ErrorCode.ELECTION_NOT_NEEDED, f"{name} is led by broker {partition.leader}.")
-    if preferred and partition.leader != NO_LEADER and partition.replicas[0] in stepped_aside(image):
+    if preferred and partition.leader != NO_LEADER and partition.replicas[0] in demoted_brokers(image):
         raise ApiError(
             ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE,
             f"Broker {partition.replicas[0]}, the preferred leader of {name}, was demoted because its disk is slow. "
             "Wait until it recovers, or set sprawl.slow.disk.ms=0.",
         )
     active = is_active(image)
-    if preferred and partition.leader != NO_LEADER and not _may_return(image, partition):
+    if preferred and partition.leader != NO_LEADER and not _can_elect_preferred(image, partition):
         record = None
     else:
-        record = changed(topic, partition, rules_of(topic), active, prefer_first=preferred, unclean=not preferred)
+        record = partition_change(
+            topic, partition, rules_of(topic), active, prefer_first=preferred, unclean=not preferred
+        )
     if record is not None and record.leader >= 0:
         return [record]
     if preferred:
@@ -91,14 +93,14 @@ def elections(image: MetadataImage, kind: ElectionType) -> list[Election]:
     return [Election(topic.name, partition.index, kind) for topic, partition in all_partitions(image)]
 
 
-def relieve(image: MetadataImage, brokers: Set[int]) -> list[MetadataRecord]:
+def move_leaders_off(image: MetadataImage, brokers: Set[int]) -> list[MetadataRecord]:
     """Moves leadership from these brokers to other in-sync replicas, where possible. They stay in the ISRs."""
-    active, unfit = is_active(image), brokers | stepped_aside(image)
+    active, ineligible = is_active(image), brokers | demoted_brokers(image)
     records: list[MetadataRecord] = []
     for topic, partition in all_partitions(image):
         if partition.leader in brokers:
             for replica in partition.replicas:
-                if replica in partition.isr and replica not in unfit and active(replica):
+                if replica in partition.isr and replica not in ineligible and active(replica):
                     records.append(
                         PartitionChangeRecord(partition_id=partition.index, topic_id=topic.id, leader=replica)
                     )
@@ -106,21 +108,21 @@ def relieve(image: MetadataImage, brokers: Set[int]) -> list[MetadataRecord]:
     return records
 
 
-def return_leaders(
-    image: MetadataImage, rules_of: RulesOf, limit: int = MAX_CONCURRENT, but: Set[int] = frozenset()
+def elect_preferred_leaders(
+    image: MetadataImage, rules_of: RulesOf, limit: int = MAX_ELECTIONS_PER_ROUND, excluded: Set[int] = frozenset()
 ) -> list[MetadataRecord]:
-    """Returns leadership to preferred leaders that are in sync, except to the brokers in `but` and slow ones."""
-    active, unfit = is_active(image), but | stepped_aside(image)
-    returning = (
-        changed(topic, partition, rules_of(topic), active, prefer_first=True)
+    """Elects the preferred leaders that are in sync, except `excluded` brokers and those with slow disks."""
+    active, ineligible = is_active(image), excluded | demoted_brokers(image)
+    changes = (
+        partition_change(topic, partition, rules_of(topic), active, prefer_first=True)
         for topic, partition in all_partitions(image)
         if partition.leader not in (NO_LEADER, partition.replicas[0])
-        if partition.replicas[0] not in unfit and _may_return(image, partition)
+        if partition.replicas[0] not in ineligible and _can_elect_preferred(image, partition)
     )
-    return list(islice(filter(None, returning), limit))
+    return list(islice(filter(None, changes), limit))
 
 
-def _may_return(image: MetadataImage, partition: PartitionImage) -> bool:
+def _can_elect_preferred(image: MetadataImage, partition: PartitionImage) -> bool:
     preferred = partition.replicas[0]
     return preferred in partition.isr and is_active(image)(preferred)
 
@@ -136,7 +138,7 @@ class Reassignment:
     """True for a client's request, which pins the topic unless it only changes the replication factor."""
 
 
-def find(image: MetadataImage, name: str, index: int) -> tuple[TopicImage, PartitionImage]:
+def find_partition(image: MetadataImage, name: str, index: int) -> tuple[TopicImage, PartitionImage]:
     """Looks up a partition and its topic. Raises `ApiError`."""
     topic = image.topics.get(name)
     if topic is None:
@@ -147,10 +149,12 @@ def find(image: MetadataImage, name: str, index: int) -> tuple[TopicImage, Parti
 
 
 def reassign(image: MetadataImage, request: Reassignment, rules_of: RulesOf) -> list[MetadataRecord]:
-    """Decides on AlterPartitionReassignments. `Move` defines when a move is done, and every later change of the
-    partition brings the move further (`leadership.changed`). Raises `ApiError`.
+    """Returns the records for AlterPartitionReassignments. Raises `ApiError`.
+
+    `Move` defines when a reassignment is complete, and each later change of the partition checks that again
+    (`leadership.partition_change`).
     """
-    topic, partition = find(image, request.topic, request.partition)
+    topic, partition = find_partition(image, request.topic, request.partition)
     before = Move.of(partition)
     if request.target is None:
         if not before.under_way:
@@ -167,12 +171,12 @@ def reassign(image: MetadataImage, request: Reassignment, rules_of: RulesOf) -> 
             f"{_name(request)} cannot be reassigned to {list(move.replicas)}, because only {list(partition.isr)} are "
             "in sync. Wait until the current reassignment completes, or start the brokers with the old replicas.",
         )
-    record = changed(topic, partition, rules_of(topic), is_active(image), move=move)
+    record = partition_change(topic, partition, rules_of(topic), is_active(image), move=move)
     is_resize = len(move.target) != len(before.target) and move.target[0] == before.target[0]
     pin = pin_records(image, topic.id) if request.is_manual and request.target is not None and not is_resize else []
     if record is None:
         return pin
-    _give_directories(image, record)
+    _assign_directories(image, record)
     if len(move.target) < len(before.original):  # otherwise healing would add the removed replicas again
         return [record, *pin, *(wanted.end() for wanted in wanted_of(image, topic.id))]
     return [record, *pin]
@@ -182,13 +186,13 @@ def move_leader(image: MetadataImage, request: Reassignment, rules_of: RulesOf) 
     """Reorders a partition's replicas and elects the first one, as a single change. Raises `ApiError`."""
     records = reassign(image, request, rules_of)
     reordered = apply(image, records, offset=image.offset + len(records)) if records else image
-    _, partition = find(reordered, request.topic, request.partition)
+    _, partition = find_partition(reordered, request.topic, request.partition)
     if partition.leader == partition.replicas[0]:
         return records
     return records + elect(reordered, Election(request.topic, request.partition, ElectionType.PREFERRED), rules_of)
 
 
-def under_way(image: MetadataImage) -> Iterator[tuple[TopicImage, PartitionImage]]:
+def ongoing_reassignments(image: MetadataImage) -> Iterator[tuple[TopicImage, PartitionImage]]:
     return ((topic, partition) for topic, partition in all_partitions(image) if Move.of(partition).under_way)
 
 
@@ -203,15 +207,15 @@ def _check_target(image: MetadataImage, request: Reassignment, target: Sequence[
         problem = f"{list(target)} lists broker {unknown[0]}, but no such broker is registered."
     if problem:
         raise ApiError(ErrorCode.INVALID_REPLICA_ASSIGNMENT, problem)
-    present = len(before.target)
-    if not request.may_change_replication_factor and len(target) != present:
+    replication_factor = len(before.target)
+    if not request.may_change_replication_factor and len(target) != replication_factor:
         raise ApiError(
             ErrorCode.INVALID_REPLICATION_FACTOR,
-            f"The replication factor is changed from {present} to {len(target)}",
+            f"The replication factor is changed from {replication_factor} to {len(target)}",
         )
 
 
-def _give_directories(image: MetadataImage, record: PartitionChangeRecord) -> None:
+def _assign_directories(image: MetadataImage, record: PartitionChangeRecord) -> None:
     """Assigns log directories to new replicas. The directory is known only if the broker has exactly one."""
     if record.replicas is None or record.directories is None:
         return
@@ -228,15 +232,15 @@ def _name(request: Reassignment) -> str:
 def leadership_rules(settings: ClusterSettings, image: MetadataImage) -> RulesOf:
     """Returns the rules by which the topics of an image get their leaders."""
     hosts = tuple(sorted(broker.id for broker in image.brokers.values() if supports(broker, Capability.DISKLESS)))
-    slow = stepped_aside(image)
-    known: dict[str, LeadershipRules] = {}
+    slow = demoted_brokers(image)
+    cache: dict[str, LeadershipRules] = {}
 
     def rules_of(topic: TopicImage) -> LeadershipRules:
-        rules = known.get(topic.name)
+        rules = cache.get(topic.name)
         if rules is None:  # asked for each of thousands of partitions
             config = settings.topic(image, topic.name)
-            rules = known[topic.name] = LeadershipRules(
-                copies_needed(image, topic.name, config.min_insync_replicas),
+            rules = cache[topic.name] = LeadershipRules(
+                effective_min_isr(image, topic.name, config.min_insync_replicas),
                 config.unclean_leader_election_enable,
                 hosts if config.diskless_enable else None,
                 slow,

@@ -72,27 +72,28 @@ class Handovers:
     async def before(self, plan: Callable[[], Awaitable[list[MetadataRecord]]]) -> AsyncIterator[HandedOver]:
         """Yields the latest plan once all leaders that it replaces have handed over. The block proposes the change."""
         withheld: list[int] = []
-        asked: set[tuple[int, TopicIdPartition]] = set()
+        requested: set[tuple[int, TopicIdPartition]] = set()
         undrained: set[TopicIdPartition] = set()
         try:
-            while led := _replaced_leaders(records := await plan(), self._quorum.proposed, asked):
-                for broker, partitions in led.items():
+            while by_leader := _replaced_leaders(records := await plan(), self._quorum.proposed, requested):
+                for broker, partitions in by_leader.items():
                     self._heartbeats.withhold_lease(broker)
                     withheld.append(broker)
-                    asked.update((broker, partition) for partition in partitions)
-                undrained.update(*await asyncio.gather(*(self._ask(*leader) for leader in led.items())))
+                    requested.update((broker, partition) for partition in partitions)
+                handovers = (self._request_handover(*leader) for leader in by_leader.items())
+                undrained.update(*await asyncio.gather(*handovers))
             yield HandedOver(records, undrained)
         finally:
             for broker in withheld:
                 self._heartbeats.allow_lease(broker, self._quorum.proposed.offset)
 
-    async def _ask(self, broker: int, partitions: list[TopicIdPartition]) -> list[TopicIdPartition]:
+    async def _request_handover(self, broker: int, partitions: list[TopicIdPartition]) -> list[TopicIdPartition]:
         """Waits until the broker has released its lease. Returns the partitions that it reports as undrained."""
         times = self._heartbeats.times
         loop = asyncio.get_running_loop()
-        lease_ends = loop.time() + times.death
-        if times.death > HANDED_OVER_SECONDS:
-            await sleep(times.death)  # such a long lease would outlast its suspension
+        lease_ends = loop.time() + times.failover_delay
+        if times.failover_delay > HANDED_OVER_SECONDS:
+            await sleep(times.failover_delay)  # such a long lease would outlast its suspension
 
         try:
             async with asyncio.timeout(HANDOVER_SECONDS):
@@ -110,15 +111,15 @@ class Handovers:
 
 
 def _replaced_leaders(
-    records: Iterable[MetadataRecord], image: MetadataImage, but: Set[tuple[int, TopicIdPartition]]
+    records: Iterable[MetadataRecord], image: MetadataImage, excluded: Set[tuple[int, TopicIdPartition]]
 ) -> dict[int, list[TopicIdPartition]]:
     """Returns the partitions that the records take from each active broker."""
-    led: defaultdict[int, list[TopicIdPartition]] = defaultdict(list)
+    by_leader: defaultdict[int, list[TopicIdPartition]] = defaultdict(list)
     for record in records:
         if isinstance(record, PartitionChangeRecord) and record.leader != NO_CHANGE:
             key = record.topic_id, record.partition_id
             before = image.partition(*key)
-            old = None if before is None else image.brokers.get(before.leader)
-            if old is not None and old.active and old.id != record.leader and (old.id, key) not in but:
-                led[old.id].append(key)
-    return led
+            leader = None if before is None else image.brokers.get(before.leader)
+            if leader is not None and leader.active and leader.id != record.leader and (leader.id, key) not in excluded:
+                by_leader[leader.id].append(key)
+    return by_leader

@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from uuid import UUID
 
-from sprawl.cluster.controller.leadership import RulesOf, changed, is_active
+from sprawl.cluster.controller.leadership import RulesOf, is_active, partition_change
 from sprawl.cluster.metadata.image import LOST, OFFLINE, MetadataImage, PartitionImage, TopicImage
 from sprawl.cluster.metadata.records import MetadataRecord, PartitionChangeRecord
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -24,7 +24,7 @@ class IsrChange:
     leader_epoch: int
     partition_epoch: int
     isr: tuple[tuple[int, int], ...]
-    """Brokers, each with the epoch in which it fetches; `ANY_EPOCH` where the leader does not say."""
+    """Pairs of broker ID and broker epoch. The epoch is `ANY_EPOCH` if the leader did not specify one."""
 
 
 def alter_partition(
@@ -45,20 +45,20 @@ def alter_partition(
             ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"Partition {topic.name}-{request.partition} does not exist."
         )
     partition = topic.partitions[request.partition]
-    _check_standing(topic, partition, broker_id, request)
+    _check_leader_and_epochs(topic, partition, broker_id, request)
     isr = tuple(broker for broker, _ in request.isr)
     _check_members(image, topic, partition, broker_id, request)
-    record = changed(topic, partition, rules_of(topic), is_active(image), isr=isr)
+    record = partition_change(topic, partition, rules_of(topic), is_active(image), isr=isr)
     if record is None:
         return []
-    mended(image, partition, record)
+    restore_directories(image, partition, record)
     assert record.leader < 0 or record.leader == partition.leader or record.replicas or broker_id not in isr, (
         "who asks for it goes on leading"
     )
     return [record]
 
 
-def _check_standing(topic: TopicImage, partition: PartitionImage, broker_id: int, request: IsrChange) -> None:
+def _check_leader_and_epochs(topic: TopicImage, partition: PartitionImage, broker_id: int, request: IsrChange) -> None:
     name = f"{topic.name}-{partition.index}"
     if request.leader_epoch > partition.leader_epoch:
         raise ApiError(
@@ -99,12 +99,12 @@ def _check_members(
             f"{members} is not a valid ISR for {name}: its leader is {leader}, and its replicas are "
             f"{partition.replicas}.",
         )
-    for each, epoch in request.isr:
-        broker = image.brokers.get(each)
+    for replica, epoch in request.isr:
+        broker = image.brokers.get(replica)
         if broker is None or not broker.active or epoch not in (ANY_EPOCH, broker.epoch):
             raise ApiError(
                 ErrorCode.INELIGIBLE_REPLICA,
-                f"Broker {each} cannot join the ISR of {name}: it is fenced, shutting down, or has restarted.",
+                f"Broker {replica} cannot join the ISR of {name}: it is fenced, shutting down, or has restarted.",
             )
 
 
@@ -139,7 +139,7 @@ def assign_directory(
         return [readmit(image, topic, partition, broker_id, rules_of)]
     if _directories(partition)[partition.replicas.index(broker_id)] in (LOST, directory):
         return []  # a replica that lost its data counts again when it is in sync, not before
-    return [_assigned(image, topic, partition, broker_id, directory, rules_of)]
+    return [_directory_change(image, topic, partition, broker_id, directory, rules_of)]
 
 
 def readmit(
@@ -149,7 +149,7 @@ def readmit(
     directories = _directories(partition)
     directories[partition.replicas.index(broker_id)] = image.only_directory(broker_id)
     eligible = replace(partition, directories=tuple(directories), eligible_leader_replicas=(broker_id,))
-    record = changed(topic, eligible, rules_of(topic), is_active(image))
+    record = partition_change(topic, eligible, rules_of(topic), is_active(image))
     assert record is not None, "the replica either leads now, or is no longer the last known ELR"
 
     if record.eligible_leader_replicas is None:
@@ -158,7 +158,7 @@ def readmit(
     return record
 
 
-def _assigned(
+def _directory_change(
     image: MetadataImage,
     topic: TopicImage,
     partition: PartitionImage,
@@ -167,28 +167,29 @@ def _assigned(
     rules_of: RulesOf,
 ) -> PartitionChangeRecord:
     """Stores a replica's directory, and changes the leader and ISR if the replica goes offline or comes back."""
-    known = dict(zip(partition.replicas, _directories(partition), strict=True))
+    by_replica = dict(zip(partition.replicas, _directories(partition), strict=True))
     record = None
-    if OFFLINE in (known[broker_id], directory) or directory == LOST:
-        assigned = replace(partition, directories=tuple({**known, broker_id: directory}.values()))
-        record = changed(topic, assigned, rules_of(topic), is_active(image))
+    if OFFLINE in (by_replica[broker_id], directory) or directory == LOST:
+        assigned = replace(partition, directories=tuple({**by_replica, broker_id: directory}.values()))
+        record = partition_change(topic, assigned, rules_of(topic), is_active(image))
     if record is None:
         record = PartitionChangeRecord(partition_id=partition.index, topic_id=topic.id)
     replicas = record.replicas or partition.replicas
-    known[broker_id] = directory
-    record.directories = [known[replica] for replica in replicas]
+    by_replica[broker_id] = directory
+    record.directories = [by_replica[replica] for replica in replicas]
     return record
 
 
-def mended(image: MetadataImage, partition: PartitionImage, record: PartitionChangeRecord) -> None:
-    """Records the directories of replicas that are in sync again and so have their records."""
-    back = {*partition.lost, *partition.offline}.intersection(record.isr or ())
-    if not back:
+def restore_directories(image: MetadataImage, partition: PartitionImage, record: PartitionChangeRecord) -> None:
+    """Adds the actual directories of lost or offline replicas to the record that returns them to the ISR."""
+    recovered = {*partition.lost, *partition.offline}.intersection(record.isr or ())
+    if not recovered:
         return
     replicas = record.replicas or list(partition.replicas)
     directories = record.directories or _directories(partition)
     record.directories = [
-        image.only_directory(each) if each in back else at for each, at in zip(replicas, directories, strict=True)
+        image.only_directory(replica) if replica in recovered else directory
+        for replica, directory in zip(replicas, directories, strict=True)
     ]
 
 

@@ -36,7 +36,7 @@ from sprawl.cluster.metadata.image import (
     PartitionImage,
     TopicImage,
 )
-from sprawl.cluster.metadata.machines import neighbours
+from sprawl.cluster.metadata.machines import colocated_brokers
 from sprawl.cluster.metadata.records import (
     NO_LEADER,
     MetadataRecord,
@@ -45,13 +45,13 @@ from sprawl.cluster.metadata.records import (
 from sprawl_protocol.primitives import NO_ID
 
 _UNCHANGED: Final = PartitionChangeRecord()
-_EXPENDABLE: Final = (EVENTS_TOPIC, LOAD_TOPIC)
+_EXPENDABLE_TOPICS: Final = (EVENTS_TOPIC, LOAD_TOPIC)
 Active = Callable[[int], bool]
 
 
 @dataclass(frozen=True, slots=True)
 class LeadershipRules:
-    """The settings of a topic that decide on leaders."""
+    """The settings of a topic that affect leader election."""
 
     min_insync_replicas: int
     unclean_elections: bool
@@ -72,7 +72,7 @@ RulesOf = Callable[[TopicImage], LeadershipRules]
 
 @dataclass(frozen=True, slots=True)
 class _LeaderChoice:
-    """The leader of a partition, and the sets that go with this leader."""
+    """An elected leader, with the resulting ISR and ELR."""
 
     leader: int
     in_sync: tuple[int, ...]
@@ -81,7 +81,7 @@ class _LeaderChoice:
     """True after an unclean election."""
 
 
-def changed(
+def partition_change(
     topic: TopicImage,
     partition: PartitionImage,
     rules: LeadershipRules,
@@ -94,7 +94,7 @@ def changed(
     unclean: bool | None = None,
     last_choice: Collection[int] = (),
 ) -> PartitionChangeRecord | None:
-    """Returns the record that brings a partition in line with the rules, or None if nothing changes.
+    """Returns the record that updates a partition's leader, ISR, ELR and replicas, or None if nothing changes.
 
     `isr`: the set that the leader asks for. `move`: new replicas. `without`: replicas that lost their disks.
     `prefer_first`: let the first replica lead if it may. `unclean`: overrides the topic's rule. `last_choice`: replicas
@@ -103,7 +103,7 @@ def changed(
     move = move or Move.of(partition)
     if rules.diskless_hosts is not None:
         hosts = rules.diskless_hosts
-        return _changed_candidates(topic, partition, move, hosts, active, last_choice, prefer_first=prefer_first)
+        return _diskless_partition_change(topic, partition, move, hosts, active, last_choice, prefer_first=prefer_first)
     caught_up = () if isr is None else tuple(isr)
     replaced = without
     without = {*without, *set(partition.lost).difference(caught_up)}
@@ -117,11 +117,11 @@ def changed(
     in_sync = _among(in_sync, move.replicas)
     # As on the leader, a replica that is being added does not raise the minimum.
     min_isr = rules.min_isr(move.original)
-    eligible = _eligible(partition, min_isr, in_sync, move.replicas, without)
+    eligible = _eligible_leader_replicas(partition, min_isr, in_sync, move.replicas, without)
     ranked = _ranked(_ranked(move.replicas, last_choice), rules.slow)
-    leader = _leader(partition, ranked, in_sync, eligible, active, prefer_first=prefer_first)
+    leader = _choose_leader(partition, ranked, in_sync, eligible, active, prefer_first=prefer_first)
     if unclean is None:
-        unclean = rules.unclean_elections or (topic.name in _EXPENDABLE and not eligible)
+        unclean = rules.unclean_elections or (topic.name in _EXPENDABLE_TOPICS and not eligible)
     if leader != NO_LEADER:
         election = _clean_election(leader, in_sync, eligible, min_isr)
     elif unclean and any(map(usable, move.replicas)):
@@ -131,13 +131,13 @@ def changed(
         election = _LeaderChoice(NO_LEADER, in_sync, eligible)
 
     record = _differences(partition, election, move)
-    last_known = _among(_last_known(partition, election, replaced), move.replicas)
+    last_known = _among(_last_known_elr(partition, election, replaced), move.replicas)
     if last_known != partition.last_known_elr:
         record.last_known_elr = list(last_known)
-    return _named(record, topic, partition)
+    return _with_partition_id(record, topic, partition)
 
 
-def _last_known(partition: PartitionImage, election: _LeaderChoice, replaced: Collection[int]) -> tuple[int, ...]:
+def _last_known_elr(partition: PartitionImage, election: _LeaderChoice, replaced: Collection[int]) -> tuple[int, ...]:
     """Returns the damaged replica that was the last candidate for leadership, unless its disk was `replaced`."""
     if election.in_sync or election.eligible:
         return ()
@@ -176,7 +176,7 @@ def _differences(partition: PartitionImage, election: _LeaderChoice, move: Move)
     return record
 
 
-def _changed_candidates(
+def _diskless_partition_change(
     topic: TopicImage,
     partition: PartitionImage,
     move: Move,
@@ -186,7 +186,7 @@ def _changed_candidates(
     *,
     prefer_first: bool,
 ) -> PartitionChangeRecord | None:
-    """Returns the result of `changed` for a diskless topic."""
+    """Returns the result of `partition_change` for a diskless topic."""
     alive = [replica for replica in hosts if active(replica)]
     members = move.target
     if alive and not set(members) & set(alive):
@@ -202,11 +202,13 @@ def _changed_candidates(
     if partition.eligible_leader_replicas:
         record.eligible_leader_replicas = []
     _add_move(record, partition, Move(members))
-    return _named(record, topic, partition)
+    return _with_partition_id(record, topic, partition)
 
 
-def _named(record: PartitionChangeRecord, topic: TopicImage, partition: PartitionImage) -> PartitionChangeRecord | None:
-    """Names the partition in a record with its changes. Returns None if there are none."""
+def _with_partition_id(
+    record: PartitionChangeRecord, topic: TopicImage, partition: PartitionImage
+) -> PartitionChangeRecord | None:
+    """Sets the record's topic and partition IDs. Returns None if the record changes nothing."""
     if record == _UNCHANGED:
         return None
     record.topic_id, record.partition_id = topic.id, partition.index
@@ -216,15 +218,15 @@ def _named(record: PartitionChangeRecord, topic: TopicImage, partition: Partitio
 def _add_move(record: PartitionChangeRecord, partition: PartitionImage, move: Move) -> None:
     if move.replicas != partition.replicas:
         record.replicas = list(move.replicas)
-        known = dict(zip(partition.replicas, partition.directories, strict=False))
-        record.directories = [known.get(replica, NO_ID) for replica in move.replicas]
+        directories = dict(zip(partition.replicas, partition.directories, strict=False))
+        record.directories = [directories.get(replica, NO_ID) for replica in move.replicas]
     if move.adding != partition.adding_replicas:
         record.adding_replicas = list(move.adding)
     if move.removing != partition.removing_replicas:
         record.removing_replicas = list(move.removing)
 
 
-def _eligible(
+def _eligible_leader_replicas(
     partition: PartitionImage,
     min_isr: int,
     in_sync: tuple[int, ...],
@@ -243,7 +245,7 @@ def _eligible(
     )
 
 
-def _leader(
+def _choose_leader(
     partition: PartitionImage,
     members: tuple[int, ...],
     in_sync: tuple[int, ...],
@@ -269,17 +271,17 @@ def all_partitions(image: MetadataImage) -> Iterable[tuple[TopicImage, Partition
     return ((topic, partition) for topic in image.topics.values() for partition in topic.partitions)
 
 
-def is_active(image: MetadataImage, but: int = NO_LEADER) -> Active:
-    """Returns a function that tells whether a broker may lead. `but` is excluded, because it is about to stop."""
+def is_active(image: MetadataImage, excluded: int = NO_LEADER) -> Active:
+    """Returns a predicate for the brokers that may lead. The `excluded` broker may not, because it is about to stop."""
 
     def active(broker_id: int) -> bool:
         broker = image.brokers.get(broker_id)
-        return broker_id != but and broker is not None and broker.active
+        return broker_id != excluded and broker is not None and broker.active
 
     return active
 
 
-def broker_gone(
+def handle_broker_inactive(
     image: MetadataImage, broker_id: int, rules_of: RulesOf, maximum: int | None = None
 ) -> list[MetadataRecord]:
     """Moves leadership away from a broker that is fenced or shutting down, and removes it from ISRs.
@@ -288,32 +290,32 @@ def broker_gone(
     Returns at most `maximum` records. The rest follows with the next call.
     """
     active = is_active(image, broker_id)
-    same_machine = neighbours(image, broker_id)
-    gone = (
-        changed(topic, partition, rules_of(topic), active, last_choice=same_machine)
+    same_host = colocated_brokers(image, broker_id)
+    changes = (
+        partition_change(topic, partition, rules_of(topic), active, last_choice=same_host)
         for topic, partition in all_partitions(image)
         if partition.leader == broker_id or broker_id in partition.isr
     )
-    return list(islice(filter(None, gone), maximum))
+    return list(islice(filter(None, changes), maximum))
 
 
-def disk_lost(image: MetadataImage, broker_id: int, rules_of: RulesOf) -> list[MetadataRecord]:
-    """Removes a broker that returned with another disk from all sets, even where only this broker had the records."""
+def handle_disk_replaced(image: MetadataImage, broker_id: int, rules_of: RulesOf) -> list[MetadataRecord]:
+    """Removes a broker that rejoined with a new disk from all ISRs and ELRs, even where it was the last member."""
     active = is_active(image, broker_id)
-    lost = (
-        changed(topic, partition, rules_of(topic), active, without=(broker_id,))
+    changes = (
+        partition_change(topic, partition, rules_of(topic), active, without=(broker_id,))
         for topic, partition in all_partitions(image)
         if broker_id in partition.replicas
     )
-    return list(filter(None, lost))
+    return list(filter(None, changes))
 
 
-def broker_back(
+def handle_broker_unfenced(
     image: MetadataImage, broker: BrokerImage, rules_of: RulesOf, maximum: int | None = None
 ) -> list[MetadataRecord]:
-    """Lets a returning broker lead partitions without a leader, each in a new leader epoch.
+    """Elects an unfenced broker for offline partitions, each in a new leader epoch.
 
-    It also joins the ISRs of diskless topics. `maximum`: as in `broker_gone`.
+    It also joins the ISRs of diskless topics. `maximum`: as in `handle_broker_inactive`.
     """
     active = is_active(image)
 
@@ -329,7 +331,7 @@ def broker_back(
             continue
         rules = rules_of(topic)
         if rules.diskless_hosts is not None or (leaderless and is_replica):
-            record = changed(topic, partition, rules, now_active)
+            record = partition_change(topic, partition, rules, now_active)
             if record is not None:
                 records.append(record)
     return records
@@ -337,27 +339,28 @@ def broker_back(
 
 def rules_changed(image: MetadataImage, before: RulesOf, now: RulesOf) -> list[MetadataRecord]:
     """Applies changed leadership rules to the partitions of their topics."""
-    return in_line(image, (topic for topic in image.topics.values() if now(topic) != before(topic)), now)
+    return reconcile_partitions(image, (topic for topic in image.topics.values() if now(topic) != before(topic)), now)
 
 
-def in_line(image: MetadataImage, topics: Iterable[TopicImage], rules_of: RulesOf) -> list[MetadataRecord]:
-    """Brings partitions in line with the present rules.
+def reconcile_partitions(image: MetadataImage, topics: Iterable[TopicImage], rules_of: RulesOf) -> list[MetadataRecord]:
+    """Applies the current leadership rules to partitions that are offline or have an ELR.
 
     Replicas stop being eligible if enough others are in sync, because those may commit without them. A partition
     without a leader may get one.
     """
     active = is_active(image)
-    behind = (
-        changed(topic, partition, rules_of(topic), active)
+    changes = (
+        partition_change(topic, partition, rules_of(topic), active)
         for topic in topics
         for partition in topic.partitions
         if partition.eligible_leader_replicas or partition.leader == NO_LEADER
     )
-    return list(filter(None, behind))
+    return list(filter(None, changes))
 
 
-def leads_what_others_could(image: MetadataImage, broker_id: int) -> bool:
-    other = is_active(image, but=broker_id)
+def has_transferable_leadership(image: MetadataImage, broker_id: int) -> bool:
+    is_other_active = is_active(image, excluded=broker_id)
     return any(
-        partition.leader == broker_id and any(map(other, partition.isr)) for _, partition in all_partitions(image)
+        partition.leader == broker_id and any(map(is_other_active, partition.isr))
+        for _, partition in all_partitions(image)
     )

@@ -43,26 +43,26 @@ from sprawl_protocol.messages import (
 log = logging.getLogger("sprawl.quorum.lifecycle")
 
 CHANNEL: Final = "heartbeats"
-_ANSWER_SECONDS: Final = 1.0
+_RESPONSE_TIMEOUT: Final = 1.0
 """Seconds to wait for a heartbeat response. A slower controller may have a successor."""
-_PAUSE: Final = 0.01
+_MIN_HEARTBEAT_GAP: Final = 0.01
 """Minimum seconds between a response and the next heartbeat."""
-_FINAL: Final = frozenset(
+_FATAL_ERRORS: Final = frozenset(
     {ErrorCode.INCONSISTENT_CLUSTER_ID, ErrorCode.UNSUPPORTED_VERSION, ErrorCode.INVALID_REGISTRATION}
 )
 """Errors that are not retriable."""
-_UNKNOWN_HERE: Final = frozenset({ErrorCode.STALE_BROKER_EPOCH, ErrorCode.BROKER_ID_NOT_REGISTERED})
+_UNREGISTERED_ERRORS: Final = frozenset({ErrorCode.STALE_BROKER_EPOCH, ErrorCode.BROKER_ID_NOT_REGISTERED})
 
 
 class OwnPartitions(Protocol):
-    """The partitions on this broker. They take new roles a little later than the image says."""
+    """The partitions on this broker, which apply leadership changes shortly after the image does."""
 
     @property
     def applied_offset(self) -> int:
-        """The metadata offset up to which they have their roles."""
+        """The metadata offset up to which the partitions have applied leadership changes."""
 
     async def settled(self, offset: int) -> None:
-        """Waits for `applied_offset`."""
+        """Waits until `applied_offset` has reached `offset`."""
 
     def leadership_confirmed(self) -> None:
         """Called each time the controller has confirmed this broker's leaderships."""
@@ -84,20 +84,19 @@ class BrokerLifecycle:
         self._clock = clock
         self._times = times
         self._partitions = partitions
-        self._confirmed = -math.inf
-        """Time at which the last accepted heartbeat was sent by a broker that knew its leaderships."""
-        self._answered: float | None = None
+        self._lease_started_at = -math.inf
+        """Send time of the last heartbeat that the controller accepted as caught up."""
+        self._last_accepted_at: float | None = None
         """Time at which the controller last accepted a heartbeat."""
-        self._heard = asyncio.Event()
+        self._lease_renewed = asyncio.Event()
         """Set, and then replaced, when the next heartbeat is accepted."""
-        self._leaving = False
-        self._may_leave = asyncio.Event()
-        self._beat = asyncio.Event()
+        self._is_shutting_down = False
+        self._shutdown_approved = asyncio.Event()
+        self._heartbeat_requested = asyncio.Event()
         self.epoch = -1
         """Broker epoch of the present registration."""
         self._last_request = BrokerHeartbeatRequest()
-        """The last heartbeat, and the values from which it was built. While nothing changes, the next one is the
-        same."""
+        """The last heartbeat request, which is reused while `_last_state` is unchanged."""
         self._last_state: tuple[int, int, bool] | None = None
 
     async def register(self) -> None:
@@ -107,16 +106,16 @@ class BrokerLifecycle:
         """
         deadline = self._clock.monotonic() + 1.5 * self._times.session
         while True:
-            error, why = await self._register_once()
+            error, reason = await self._register_once()
             if error is ErrorCode.NONE:
                 break
-            if error in _FINAL or (
+            if error in _FATAL_ERRORS or (
                 error is ErrorCode.DUPLICATE_BROKER_REGISTRATION and self._clock.monotonic() > deadline
             ):
-                raise ApiError(error, _REASONS.get(error, why).format(id=self._registration.id))
-            log.info("broker not registered yet, retrying: %s", why)
+                raise ApiError(error, _REGISTRATION_ERROR_MESSAGES.get(error, reason).format(id=self._registration.id))
+            log.info("broker not registered yet, retrying: %s", reason)
             await sleep(self._times.interval)
-        await self._quorum.until(lambda image: self._in(image) is not None)
+        await self._quorum.until(lambda image: self._registration_in(image) is not None)
 
     @property
     def active(self) -> bool:
@@ -127,40 +126,40 @@ class BrokerLifecycle:
         """True if no other broker can lead this broker's partitions yet."""
         if len(self._quorum.image.brokers) == 1:
             return True
-        return self._clock.monotonic() - self._confirmed <= self._times.lease
+        return self._clock.monotonic() - self._lease_started_at <= self._times.lease
 
     @property
     def seconds_without_controller(self) -> float | None:
         """Returns the time since the controller accepted a heartbeat; None before the first one."""
-        return None if self._answered is None else self._clock.monotonic() - self._answered
+        return None if self._last_accepted_at is None else self._clock.monotonic() - self._last_accepted_at
 
     async def until_session_lease(self) -> None:
         while not self.has_session_lease:
-            await self._heard.wait()
+            await self._lease_renewed.wait()
 
-    def _in(self, image: MetadataImage) -> BrokerImage | None:
+    def _registration_in(self, image: MetadataImage) -> BrokerImage | None:
         broker = image.brokers.get(self._registration.id)
         return broker if broker is not None and broker.epoch == self.epoch else None
 
     def _active_in(self, image: MetadataImage) -> bool:
-        broker = self._in(image)
+        broker = self._registration_in(image)
         return broker is not None and broker.active
 
     async def _register_once(self) -> tuple[ErrorCode, str]:
         try:
-            answer = await self._controller.ask(
+            response = await self._controller.ask(
                 _registration_request(self._registration),
                 expect=BrokerRegistrationResponse,
                 timeout=5.0,
                 channel=CHANNEL,
             )
-        except ApiError as refusal:
-            return refusal.code, refusal.message
+        except ApiError as rejection:
+            return rejection.code, rejection.message
         except ClientError as problem:
             return ErrorCode.REQUEST_TIMED_OUT, str(problem)
-        error = ErrorCode(answer.error_code)
+        error = ErrorCode(response.error_code)
         if error is ErrorCode.NONE:
-            self.epoch = answer.broker_epoch
+            self.epoch = response.broker_epoch
         return error, error.name
 
     async def run(self) -> None:
@@ -169,19 +168,22 @@ class BrokerLifecycle:
         Raises `ApiError` if the controller permanently rejects the broker.
         """
         while True:
-            told, next_due = self._partitions.applied_offset, self._clock.monotonic() + self._times.interval
-            up_to_date = await self._heartbeat(told)
+            reported_offset, next_due = self._partitions.applied_offset, self._clock.monotonic() + self._times.interval
+            up_to_date = await self._heartbeat(reported_offset)
             with suppress(TimeoutError):
-                async with asyncio.timeout(max(next_due - self._clock.monotonic(), _PAUSE)):
-                    await (self._until_asked() if up_to_date else self._partitions.settled(told + 1))
+                async with asyncio.timeout(max(next_due - self._clock.monotonic(), _MIN_HEARTBEAT_GAP)):
+                    if up_to_date:
+                        await self._until_heartbeat_requested()
+                    else:
+                        await self._partitions.settled(reported_offset + 1)
 
-    async def _until_asked(self) -> None:
-        await self._beat.wait()
-        self._beat.clear()
+    async def _until_heartbeat_requested(self) -> None:
+        await self._heartbeat_requested.wait()
+        self._heartbeat_requested.clear()
 
     async def _heartbeat(self, metadata_offset: int) -> bool:
         """Sends one heartbeat. Returns False if the controller reports that the broker's metadata is not caught up."""
-        state = (self.epoch, metadata_offset, self._leaving)
+        state = (self.epoch, metadata_offset, self._is_shutting_down)
         if state != self._last_state:
             self._last_state = state
             self._last_request = BrokerHeartbeatRequest(
@@ -189,22 +191,22 @@ class BrokerLifecycle:
                 broker_epoch=self.epoch,
                 current_metadata_offset=metadata_offset,
                 want_fence=False,
-                want_shut_down=self._leaving,
+                want_shut_down=self._is_shutting_down,
             )
         request = self._last_request
         sent = self._clock.monotonic()
-        timeout = min(max(_ANSWER_SECONDS, 2 * self._times.interval), self._times.session / 2)
+        timeout = min(max(_RESPONSE_TIMEOUT, 2 * self._times.interval), self._times.session / 2)
         try:
-            answer = await self._controller.ask(
+            response = await self._controller.ask(
                 request, expect=BrokerHeartbeatResponse, timeout=timeout, channel=CHANNEL
             )
         except (ApiError, ClientError) as problem:
             log.debug("the controller did not respond to a heartbeat, retrying: %s", problem)
             return True
-        error = ErrorCode(answer.error_code)
+        error = ErrorCode(response.error_code)
         if error is ErrorCode.NONE:
-            self._answered = self._clock.monotonic()
-        if error in _UNKNOWN_HERE and not self._leaving:
+            self._last_accepted_at = self._clock.monotonic()
+        if error in _UNREGISTERED_ERRORS and not self._is_shutting_down:
             log.warning(
                 "the broker is not registered with the controller in epoch %d (%s); registering again",
                 self.epoch,
@@ -213,16 +215,16 @@ class BrokerLifecycle:
             await self.register()
         elif error is not ErrorCode.NONE:
             log.info("heartbeat rejected by the controller, retrying: %s", error.name)
-        elif answer.is_caught_up and not answer.is_fenced and request.want_shut_down == self._leaving:
-            self._confirm(sent)
-        if answer.should_shut_down:
-            self._may_leave.set()
-        return answer.is_caught_up or error is not ErrorCode.NONE
+        elif response.is_caught_up and not response.is_fenced and request.want_shut_down == self._is_shutting_down:
+            self._renew_lease(sent)
+        if response.should_shut_down:
+            self._shutdown_approved.set()
+        return response.is_caught_up or error is not ErrorCode.NONE
 
-    def _confirm(self, at: float) -> None:
-        self._confirmed = max(self._confirmed, at)
-        heard, self._heard = self._heard, asyncio.Event()
-        heard.set()
+    def _renew_lease(self, sent_at: float) -> None:
+        self._lease_started_at = max(self._lease_started_at, sent_at)
+        renewed, self._lease_renewed = self._lease_renewed, asyncio.Event()
+        renewed.set()
         self._partitions.leadership_confirmed()
 
     async def until_active(self) -> None:
@@ -232,14 +234,14 @@ class BrokerLifecycle:
         """Hands over the partitions that this broker leads, within `timeout` seconds."""
         if not self.active:
             return
-        self._leaving = True
-        self._confirmed = -math.inf
-        self._beat.set()
-        if not await wait_for_event(self._may_leave, timeout):
+        self._is_shutting_down = True
+        self._lease_started_at = -math.inf
+        self._heartbeat_requested.set()
+        if not await wait_for_event(self._shutdown_approved, timeout):
             log.warning("controlled shutdown not finished within %.1f s; stopping anyway", timeout)
 
 
-_REASONS: Final = {
+_REGISTRATION_ERROR_MESSAGES: Final = {
     ErrorCode.DUPLICATE_BROKER_REGISTRATION: (
         "Another active broker in this cluster has the ID {id}. Set a different node.id, or stop the other broker."
     ),

@@ -18,14 +18,14 @@ from dataclasses import dataclass
 from itertools import chain, islice
 from typing import Final
 
-from sprawl.cluster.controller.leadership import LeadershipRules, RulesOf, all_partitions, changed, is_active
+from sprawl.cluster.controller.leadership import LeadershipRules, RulesOf, all_partitions, is_active, partition_change
 from sprawl.cluster.metadata.image import MetadataImage, PartitionImage, TopicImage
 from sprawl.cluster.metadata.records import MetadataRecord, PartitionChangeRecord
 
 CUT_SECONDS: Final = 3.0
 """Time for which both brokers must send heartbeats without reaching each other. A probe needs less time to reach a
 broker that has restarted or resumed after a pause."""
-_REPORT_SECONDS: Final = 5.0
+_REPORT_TTL_SECONDS: Final = 5.0
 """Time for which a report counts. A broker reports after each probe."""
 Pair = frozenset[int]
 
@@ -34,9 +34,9 @@ Pair = frozenset[int]
 class NetworkCuts:
     pairs: frozenset[Pair] = frozenset()
     cut_off: frozenset[int] = frozenset()
-    """Has one broker of each pair."""
+    """The brokers that give up their leaderships: at least one of each pair."""
 
-    def lies_between(self, first: int, second: int) -> bool:
+    def separates(self, first: int, second: int) -> bool:
         return frozenset((first, second)) in self.pairs
 
     def others(self, broker: int) -> list[int]:
@@ -44,15 +44,15 @@ class NetworkCuts:
         return sorted(other for pair in self.pairs if broker in pair for other in pair - {broker})
 
 
-class CutJudge:
+class NetworkCutDetector:
     """Detects network partitions from the brokers' reports. Times are in seconds."""
 
-    def __init__(self, silence: float) -> None:
+    def __init__(self, heartbeat_timeout: float) -> None:
         """Starts with no reports.
 
-        After `silence` seconds without a heartbeat, a broker counts as possibly dead or paused rather than partitioned.
+        After `heartbeat_timeout` seconds, a silent broker counts as possibly dead or paused rather than partitioned.
         """
-        self._silence = silence
+        self._heartbeat_timeout = heartbeat_timeout
         self._reports: dict[int, tuple[float, tuple[int, ...]]] = {}
         self._suspected_at: dict[Pair, float] = {}
         self._cut_off: frozenset[int] = frozenset()
@@ -64,24 +64,24 @@ class CutJudge:
     def report(self, broker: int, unreachable: Iterable[int], now: float) -> None:
         self._reports[broker] = now, tuple(unreachable)
 
-    def judge(self, heard: Mapping[int, float], controller: int, now: float) -> NetworkCuts:
+    def judge(self, last_heartbeats: Mapping[int, float], controller: int, now: float) -> NetworkCuts:
         """Derives the current network partitions from the brokers' reports.
 
-        `heard` has the time of each broker's last heartbeat.
+        `last_heartbeats` has the time of each broker's last heartbeat.
         """
-        self._reports = {key: report for key, report in self._reports.items() if now - report[0] <= _REPORT_SECONDS}
-        alive = {broker for broker, at in heard.items() if now - at <= self._silence}
+        self._reports = {key: report for key, report in self._reports.items() if now - report[0] <= _REPORT_TTL_SECONDS}
+        alive = {broker for broker, at in last_heartbeats.items() if now - at <= self._heartbeat_timeout}
         reported = (frozenset((broker, other)) for broker, (_, others) in self._reports.items() for other in others)
         self._suspected_at = {pair: self._suspected_at.get(pair, now) for pair in reported if pair <= alive}
         pairs = frozenset(
             pair
             for pair, since in self._suspected_at.items()
-            if min(heard[broker] for broker in pair) >= since + CUT_SECONDS
+            if min(last_heartbeats[broker] for broker in pair) >= since + CUT_SECONDS
         )
-        self._cut_off = self._one_of_each(pairs, controller)
+        self._cut_off = self._choose_cut_off(pairs, controller)
         return NetworkCuts(pairs, self._cut_off)
 
-    def _one_of_each(self, pairs: Set[Pair], controller: int) -> frozenset[int]:
+    def _choose_cut_off(self, pairs: Set[Pair], controller: int) -> frozenset[int]:
         """Selects the broker to cut off in each pair.
 
         Prefers the broker with the most suspicions, then one that is cut off already, and spares the controller.
@@ -120,20 +120,20 @@ def _new_leader(
 
     def rank(broker: int) -> tuple[bool, bool]:
         """Ranks leader candidates. A follower that cannot reach the leader lacks the newest acks=1 records."""
-        return cuts.lies_between(partition.leader, broker), broker in rules.slow
+        return cuts.separates(partition.leader, broker), broker in rules.slow
 
     in_sync = [replica for replica in partition.replicas if replica in partition.isr and may_lead(replica)]
     if in_sync:
         return PartitionChangeRecord(partition_id=partition.index, topic_id=topic.id, leader=min(in_sync, key=rank))
     if any(may_lead(replica) and replica not in partition.offline for replica in partition.eligible_leader_replicas):
-        return changed(topic, partition, rules, may_lead, unclean=False)
+        return partition_change(topic, partition, rules, may_lead, unclean=False)
     return None
 
 
 def _without_cut_followers(
     image: MetadataImage, topic: TopicImage, partition: PartitionImage, cuts: NetworkCuts, rules: LeadershipRules
 ) -> PartitionChangeRecord | None:
-    reached = [member for member in partition.isr if not cuts.lies_between(partition.leader, member)]
-    if len(reached) == len(partition.isr) or rules.diskless_hosts is not None:
+    reachable = [member for member in partition.isr if not cuts.separates(partition.leader, member)]
+    if len(reachable) == len(partition.isr) or rules.diskless_hosts is not None:
         return None
-    return changed(topic, partition, rules, is_active(image), isr=reached)
+    return partition_change(topic, partition, rules, is_active(image), isr=reachable)

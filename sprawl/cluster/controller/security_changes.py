@@ -35,8 +35,8 @@ from sprawl.cluster.raft.quorum import MetadataQuorum
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.identifiers import new_uuid
 
-_TOKENS_AT_ONCE: Final = 1000
-_END_OF_TIME: Final = 2**63 - 1
+_TOKENS_PER_BATCH: Final = 1000
+_MAX_TIMESTAMP_MS: Final = 2**63 - 1
 USER: Final = "user"
 CLIENT_ID: Final = "client-id"
 IP: Final = "ip"
@@ -45,11 +45,14 @@ _MAX_RATE: Final = 2**63
 _MAX_CONNECTIONS: Final = 2**31 - 1
 MAX_ENTRIES: Final = 10_000
 """Number of entries that one request may create or delete, as in Kafka."""
-_COMPARED_AT_ONCE: Final = 1000
+_MATCHES_PER_ITERATION: Final = 1000
 """Pairs of filter and entry that are compared per event loop iteration."""
 SESSION_ENDS: Final = MetadataMap("session ends", key_type=str, value_type=str)
-"""The metadata offset at which each user's sessions were last ended. Nodes may never see the image in between."""
-_SESSION_ENDS_KEPT: Final = 200
+"""The metadata offset at which each user's sessions were last ended.
+
+It is stored because a broker may skip the image in which the credential was missing.
+"""
+_MAX_SESSION_ENDS: Final = 200
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,26 +68,26 @@ def create_token(
     owner: str,
     requester: str,
     renewers: tuple[str, ...],
-    wanted_ms: int,
+    requested_ms: int,
     now_ms: int,
     lifetimes: TokenLifetimes,
 ) -> DelegationToken:
-    """Creates a delegation token. A positive `wanted_ms` shortens the broker's maximum lifetime."""
-    longest = min(lifetimes.longest_ms, wanted_ms) if wanted_ms > 0 else lifetimes.longest_ms
-    maximum = _later(now_ms, longest)
+    """Creates a delegation token. A positive `requested_ms` shortens the broker's maximum lifetime."""
+    lifetime_ms = min(lifetimes.longest_ms, requested_ms) if requested_ms > 0 else lifetimes.longest_ms
+    maximum = _deadline_ms(now_ms, lifetime_ms)
     return DelegationToken(
-        token_id, owner, requester, renewers, now_ms, maximum, min(maximum, _later(now_ms, lifetimes.renewal_ms))
+        token_id, owner, requester, renewers, now_ms, maximum, min(maximum, _deadline_ms(now_ms, lifetimes.renewal_ms))
     )
 
 
 def renew_token(
-    token: DelegationToken, principal: str, wanted_ms: int, now_ms: int, lifetimes: TokenLifetimes
+    token: DelegationToken, principal: str, requested_ms: int, now_ms: int, lifetimes: TokenLifetimes
 ) -> DelegationToken:
     """Returns the token with a new expiry time. Raises `ApiError`."""
     _check_still_valid(token, now_ms)
     _check_may_renew(token, principal)
-    period = min(lifetimes.renewal_ms, wanted_ms) if wanted_ms > 0 else lifetimes.renewal_ms
-    return replace(token, expires_ms=min(token.max_ms, _later(now_ms, period)))
+    period = min(lifetimes.renewal_ms, requested_ms) if requested_ms > 0 else lifetimes.renewal_ms
+    return replace(token, expires_ms=min(token.max_ms, _deadline_ms(now_ms, period)))
 
 
 def expire_token(token: DelegationToken, principal: str, period_ms: int, now_ms: int) -> DelegationToken | None:
@@ -93,7 +96,7 @@ def expire_token(token: DelegationToken, principal: str, period_ms: int, now_ms:
     if period_ms < 0:
         return None
     _check_still_valid(token, now_ms)
-    return replace(token, expires_ms=min(token.max_ms, _later(now_ms, period_ms)))
+    return replace(token, expires_ms=min(token.max_ms, _deadline_ms(now_ms, period_ms)))
 
 
 def is_valid_token(token: DelegationToken, now_ms: int) -> bool:
@@ -102,7 +105,7 @@ def is_valid_token(token: DelegationToken, now_ms: int) -> bool:
 
 def expired_tokens(image: MetadataImage, now_ms: int) -> list[MetadataRecord]:
     expired = [token for token in image.security.tokens.values() if not is_valid_token(token, now_ms)]
-    return [RemoveDelegationTokenRecord(token_id=each.id) for each in expired[:_TOKENS_AT_ONCE]]
+    return [RemoveDelegationTokenRecord(token_id=token.id) for token in expired[:_TOKENS_PER_BATCH]]
 
 
 def _check_still_valid(token: DelegationToken, now_ms: int) -> None:
@@ -117,8 +120,8 @@ def _check_may_renew(token: DelegationToken, principal: str) -> None:
         )
 
 
-def _later(now_ms: int, period_ms: int) -> int:
-    return min(now_ms + period_ms, _END_OF_TIME)
+def _deadline_ms(now_ms: int, period_ms: int) -> int:
+    return min(now_ms + period_ms, _MAX_TIMESTAMP_MS)
 
 
 @dataclass(frozen=True, slots=True)
@@ -146,7 +149,7 @@ def alter_scram(image: MetadataImage, change: ScramChange) -> list[MetadataRecor
     if not change.user:
         raise ApiError(ErrorCode.UNACCEPTABLE_CREDENTIAL, "The user name must not be empty.")
     if change.mechanism not in set(ScramMechanism):
-        known = ", ".join(f"{each.value} for {each.sasl_name}" for each in ScramMechanism)
+        known = ", ".join(f"{supported.value} for {supported.sasl_name}" for supported in ScramMechanism)
         raise ApiError(
             ErrorCode.UNSUPPORTED_SASL_MECHANISM, f"Unknown SCRAM mechanism {change.mechanism}; use {known}."
         )
@@ -168,11 +171,10 @@ def alter_scram(image: MetadataImage, change: ScramChange) -> list[MetadataRecor
 
 
 def _end_sessions(image: MetadataImage, user: str) -> list[MetadataRecord]:
-    """Ends a user's sessions, and removes the tokens that the user owns or created, which would outlive the
-    password."""
+    """Ends a user's sessions, and removes the tokens that the user owns or created, so none outlives the password."""
     tokens = [token for token in image.security.tokens.values() if f"User:{user}" in (token.owner, token.requester)]
     ends = SESSION_ENDS.read(image)
-    oldest = sorted(ends, key=lambda name: int(ends[name]))[:-_SESSION_ENDS_KEPT]
+    oldest = sorted(ends, key=lambda name: int(ends[name]))[:-_MAX_SESSION_ENDS]
     return [
         *(RemoveDelegationTokenRecord(token_id=token.id) for token in tokens),
         *(SESSION_ENDS.put(name, None) for name in oldest),
@@ -202,7 +204,7 @@ class QuotaKey(StrEnum):
     CONNECTIONS = "connection_creation_rate"
 
 
-_WHOLE: Final = (QuotaKey.PRODUCED_BYTES, QuotaKey.FETCHED_BYTES, QuotaKey.CONNECTIONS)
+_INTEGER_QUOTAS: Final = (QuotaKey.PRODUCED_BYTES, QuotaKey.FETCHED_BYTES, QuotaKey.CONNECTIONS)
 """Quotas whose values are whole numbers."""
 
 
@@ -222,7 +224,7 @@ def alter_quotas(image: MetadataImage, change: QuotaChange) -> list[MetadataReco
     entity = frozenset(_checked_entity(change.entity))
     is_address = any(kind == IP for kind, _ in entity)
     keys = {QuotaKey.CONNECTIONS} if is_address else set(QuotaKey) - {QuotaKey.CONNECTIONS}
-    present = image.security.quotas.get(entity, {})
+    existing = image.security.quotas.get(entity, {})
     records: list[MetadataRecord] = []
     seen: set[str] = set()
     for key, value in change.values:
@@ -230,11 +232,11 @@ def alter_quotas(image: MetadataImage, change: QuotaChange) -> list[MetadataReco
             raise _invalid(f"Quota {key} occurs twice in the request: specify it once.")
         seen.add(key)
         if value is None:
-            if key in present:
+            if key in existing:
                 records.append(quota_record(entity, key, None))
             continue
         _check_value(keys, key, value)
-        if present.get(key) != value:
+        if existing.get(key) != value:
             records.append(quota_record(entity, key, value))
     return records
 
@@ -269,10 +271,10 @@ def _check_value(keys: Collection[str], key: str, value: float) -> None:
         raise _invalid(f"Quota {key!r} does not exist for this entity; use one of: {', '.join(sorted(keys))}.")
     if not math.isfinite(value) or value <= 0:
         raise _invalid(f"Quota {key} must be greater than 0, not {value}.")
-    if key in _WHOLE and value % 1 > 1e-6:
+    if key in _INTEGER_QUOTAS and value % 1 > 1e-6:
         raise _invalid(f"Quota {key} must be a whole number, not {value}.")
     maximum = _MAX_CONNECTIONS if key == QuotaKey.CONNECTIONS else _MAX_RATE
-    if key in _WHOLE and value > maximum:
+    if key in _INTEGER_QUOTAS and value > maximum:
         raise _invalid(f"Quota {key} must be at most {maximum}, not {value}.")
 
 
@@ -287,43 +289,44 @@ class AclChanges:
         self._quorum = quorum
         self._runtime = runtime
 
-    async def create(self, wanted: Sequence[AclEntry]) -> None:
+    async def create(self, entries: Sequence[AclEntry]) -> None:
         """Creates all entries that do not exist yet, or none. Raises `ApiError`."""
         image = self._quorum.proposed
         require(image, Capability.SECURITY_RECORDS)
-        names, principals = {each.name for each in wanted}, {each.principal for each in wanted}
-        present = {  # hashing an entry takes 1 us, so only those that may be wanted are hashed
+        names, principals = {entry.name for entry in entries}, {entry.principal for entry in entries}
+        existing = {  # hashing an entry takes 1 us, so only those that may be wanted are hashed
             acl for acl in image.security.acls.values() if acl.name in names and acl.principal in principals
         }
-        missing = [each for each in dict.fromkeys(wanted) if each not in present]
+        missing = [entry for entry in dict.fromkeys(entries) if entry not in existing]
         if len(missing) > MAX_ENTRIES:
             raise ApiError(
                 ErrorCode.POLICY_VIOLATION, f"{len(missing)} new ACLs in one request; the limit is {MAX_ENTRIES}."
             )
-        taken = image.security.acls
-        await self._quorum.propose([acl_record(new_uuid(self._runtime.token_bytes, taken), each) for each in missing])
+        used_ids = image.security.acls
+        records = [acl_record(new_uuid(self._runtime.token_bytes, used_ids), entry) for entry in missing]
+        await self._quorum.propose(records)
 
     async def delete(self, filters: Sequence[AclFilter]) -> list[list[AclEntry]]:
         """Deletes all entries that a filter matches, or none. Returns them by filter. Raises `ApiError`.
 
         Other tasks run in between. An entry that they create stays, and one that they delete is not returned.
         """
-        present = self._quorum.proposed.security.acls
+        existing = self._quorum.proposed.security.acls
         matching: list[list[UUID]] = [[] for _ in filters]
-        pairs = product(zip(filters, matching, strict=True), present.items())
-        async for (wanted, ids), (id_, entry) in cooperatively(pairs, _COMPARED_AT_ONCE):
-            if wanted.matches(entry):
-                ids.append(id_)
-        left = self._quorum.proposed.security.acls
-        found = [[id_ for id_ in ids if id_ in left] for ids in matching]
-        doomed = dict.fromkeys(id_ for ids in found for id_ in ids)
-        if len(doomed) > MAX_ENTRIES:
+        pairs = product(zip(filters, matching, strict=True), existing.items())
+        async for (acl_filter, ids), (acl_id, entry) in cooperatively(pairs, _MATCHES_PER_ITERATION):
+            if acl_filter.matches(entry):
+                ids.append(acl_id)
+        remaining = self._quorum.proposed.security.acls
+        ids_by_filter = [[acl_id for acl_id in ids if acl_id in remaining] for ids in matching]
+        to_delete = dict.fromkeys(acl_id for ids in ids_by_filter for acl_id in ids)
+        if len(to_delete) > MAX_ENTRIES:
             raise ApiError(
-                ErrorCode.INVALID_REQUEST, f"{len(doomed)} ACLs match; one request may delete {MAX_ENTRIES}."
+                ErrorCode.INVALID_REQUEST, f"{len(to_delete)} ACLs match; one request may delete {MAX_ENTRIES}."
             )
-        records: list[MetadataRecord] = [RemoveAccessControlEntryRecord(id=each) for each in doomed]
+        records: list[MetadataRecord] = [RemoveAccessControlEntryRecord(id=acl_id) for acl_id in to_delete]
         await self._quorum.propose(records)
-        return [[present[id_] for id_ in ids] for ids in found]
+        return [[existing[acl_id] for acl_id in ids] for ids in ids_by_filter]
 
 
 def check_new_entry(entry: AclEntry) -> None:

@@ -16,7 +16,7 @@ from collections.abc import Mapping, Sequence, Set
 from itertools import islice
 from typing import Final
 
-from sprawl.cluster.controller.leadership import LeadershipRules, RulesOf, all_partitions, changed, is_active
+from sprawl.cluster.controller.leadership import LeadershipRules, RulesOf, all_partitions, is_active, partition_change
 from sprawl.cluster.metadata.capabilities import Capability, supports
 from sprawl.cluster.metadata.image import MetadataImage, PartitionImage, TopicImage
 from sprawl.cluster.metadata.metadata_map import MetadataMap
@@ -25,7 +25,7 @@ from sprawl.cluster.metadata.records import MetadataRecord, PartitionChangeRecor
 _SYNC_MS: Final = MetadataMap("slow disks", key_type=int, value_type=int)
 
 
-def may_step_aside(image: MetadataImage) -> bool:
+def supports_demotion(image: MetadataImage) -> bool:
     """Returns False while a broker of an earlier version runs."""
     return all(broker.fenced or supports(broker, Capability.SLOW_DISKS) for broker in image.brokers.values())
 
@@ -35,9 +35,9 @@ def marked_slow(image: MetadataImage) -> dict[int, int]:
     return _SYNC_MS.read(image)
 
 
-def stepped_aside(image: MetadataImage) -> frozenset[int]:
+def demoted_brokers(image: MetadataImage) -> frozenset[int]:
     recorded = marked_slow(image)
-    return frozenset(recorded) if recorded and may_step_aside(image) else frozenset()
+    return frozenset(recorded) if recorded and supports_demotion(image) else frozenset()
 
 
 def mark_slow(image: MetadataImage, slow: Set[int], sync_ms: Mapping[int, float]) -> list[MetadataRecord]:
@@ -49,28 +49,28 @@ def mark_slow(image: MetadataImage, slow: Set[int], sync_ms: Mapping[int, float]
 
 def without_slow(in_sync: Sequence[int], slow: Set[int], min_isr: int) -> tuple[int, ...]:
     """Returns the ISR with as few slow members as `min_isr` allows, the slow ones last."""
-    well = [member for member in in_sync if member not in slow]
-    if not well:
+    healthy = [member for member in in_sync if member not in slow]
+    if not healthy:
         return tuple(in_sync)
-    needed = [member for member in in_sync if member in slow][: max(min_isr - len(well), 0)]
-    return (*well, *needed)
+    needed = [member for member in in_sync if member in slow][: max(min_isr - len(healthy), 0)]
+    return (*healthy, *needed)
 
 
-def step_aside(image: MetadataImage, rules_of: RulesOf, maximum: int) -> list[MetadataRecord]:
+def demotion_records(image: MetadataImage, rules_of: RulesOf, maximum: int) -> list[MetadataRecord]:
     """Removes slow brokers from leaderships and ISRs.
 
     Returns at most `maximum` records. The rest follows with the next call.
     """
-    slow = stepped_aside(image)
+    slow = demoted_brokers(image)
     changes = (
-        _relieved(image, topic, partition, rules_of(topic))
+        _demotion_change(image, topic, partition, rules_of(topic))
         for topic, partition in all_partitions(image)
         if not slow.isdisjoint(partition.isr)
     )
     return list(islice(filter(None, changes), maximum))
 
 
-def _relieved(
+def _demotion_change(
     image: MetadataImage, topic: TopicImage, partition: PartitionImage, rules: LeadershipRules
 ) -> PartitionChangeRecord | None:
     if rules.diskless_hosts is not None or rules.slow.issuperset(partition.isr):
@@ -83,4 +83,4 @@ def _relieved(
         if not has_slow_leader:
             return None
         in_sync = partition.isr
-    return changed(topic, partition, rules, is_active(image), isr=in_sync, prefer_first=has_slow_leader)
+    return partition_change(topic, partition, rules, is_active(image), isr=in_sync, prefer_first=has_slow_leader)

@@ -20,7 +20,7 @@ GRANTS: Final = MetadataMap("granted stop", key_type=int, value_type=str)
 STOP_SECONDS: Final = 60.0
 """Minimum time that a host has to stop after each grant."""
 GRANT_SECONDS: Final = 2 * STOP_SECONDS
-_PLACE_SECONDS: Final = 15.0
+_QUEUE_TIMEOUT_SECONDS: Final = 15.0
 """A host loses its place in the queue after this time without a request."""
 
 
@@ -43,24 +43,28 @@ class StopGrants:
     def __init__(self, epoch: int, now: float) -> None:
         self.epoch = epoch
         self._granted_at = now
-        self._line: dict[frozenset[int], float] = {}
+        self._queue: dict[frozenset[int], float] = {}
         """The time of each host's last request, in the order of the first requests."""
 
     def request(self, image: MetadataImage, host: frozenset[int], now: float) -> tuple[str, list[MetadataRecord]]:
         """Returns a reason to wait, or else the records to commit. Call it only for a host whose stop does no harm."""
         is_repeated = grant_holders(image) == host and now - self._granted_at <= GRANT_SECONDS - STOP_SECONDS
         if not is_repeated:
-            self._line = {other: asked for other, asked in self._line.items() if now - asked < _PLACE_SECONDS}
-            self._line[host] = now
+            self._queue = {
+                other: requested_at
+                for other, requested_at in self._queue.items()
+                if now - requested_at < _QUEUE_TIMEOUT_SECONDS
+            }
+            self._queue[host] = now
             if obstacle := grant_obstacle(image, host):
                 return obstacle, []
-            if (first := next(iter(self._line))) != host:
+            if (first := next(iter(self._queue))) != host:
                 return f"the host of broker {min(first)} requested a stop first", []
-            del self._line[host]
+            del self._queue[host]
             self._granted_at = now
         # A repeated grant is written too, because only a commit proves that this controller has no successor.
-        notes = [GRANTS.put(broker, str(image.brokers[broker].incarnation)) for broker in sorted(host)]
-        return "", [*GRANTS.clear(image), *notes]
+        grants = [GRANTS.put(broker, str(image.brokers[broker].incarnation)) for broker in sorted(host)]
+        return "", [*GRANTS.clear(image), *grants]
 
     def end(self, image: MetadataImage, now: float) -> list[MetadataRecord]:
         is_over = now - self._granted_at >= GRANT_SECONDS or not grant_holders(image)

@@ -1,7 +1,7 @@
 """Decides from an image and the voters whether a set of brokers can stop safely, or gives a reason to wait.
 
 `ReplicaDemand.harm` and `keeps_majority` define the rule. The doctor applies it to what a client can read, and
-`StopJudge` to a broker's own image, for the stop hook and the readiness probe. Both therefore work with an older
+`StopSafety` to a broker's own image, for the stop hook and the readiness probe. Both therefore work with an older
 controller. The controller checks it again before it grants a stop (`stop_grants.py`).
 
 A *host* is a set of brokers that share an address and therefore stop together, such as a machine or a pod.
@@ -24,9 +24,10 @@ from sprawl_protocol.primitives import NO_ID
 
 _LOOPBACK: Final = ("127.0.0.1", "::1", "localhost")
 _PARTITIONS_PER_ITERATION: Final = 128
-_BUDGET_HOLDERS: Final = 2
-"""Hosts that are unavailable while a growing partition has one copy. A disruption budget then forbids all evictions.
-One host is too few, because it may have such a copy itself, and the only unavailable pod may be evicted."""
+_HOSTS_TO_BLOCK_EVICTIONS: Final = 2
+"""Number of hosts that report as unavailable while a growing partition has one copy, so that a disruption budget
+forbids all evictions.
+"""
 
 
 class StopHarm(IntEnum):
@@ -42,15 +43,15 @@ class ReplicaDemand(NamedTuple):
     holders: frozenset[int]
     needed: int
 
-    def harm(self, gone: Set[int]) -> StopHarm:
-        left = len(self.holders - gone)
-        if left >= self.needed:
+    def harm(self, stopped: Set[int]) -> StopHarm:
+        remaining = len(self.holders - stopped)
+        if remaining >= self.needed:
             return StopHarm.NONE
-        return StopHarm.READ_ONLY if left else StopHarm.OFFLINE
+        return StopHarm.READ_ONLY if remaining else StopHarm.OFFLINE
 
 
-def keeps_majority(voters: Set[int], gone: Set[int]) -> bool:
-    return 2 * len(voters - gone) > len(voters)
+def keeps_majority(voters: Set[int], stopped: Set[int]) -> bool:
+    return 2 * len(voters - stopped) > len(voters)
 
 
 def hosts_of(image: MetadataImage) -> dict[int, frozenset[int]]:
@@ -63,15 +64,15 @@ def hosts_of(image: MetadataImage) -> dict[int, frozenset[int]]:
 
 
 class ReplicaCensus:
-    """Counts the partitions that stand in the way of a stop, by host."""
+    """Counts the partitions that block a stop, by host."""
 
     def __init__(self, image: MetadataImage) -> None:
         self.image = image
         self.hosts = hosts_of(image)
         self.active = frozenset(broker.id for broker in image.brokers.values() if broker.active)
-        self.held: Counter[int] = Counter()
+        self.replica_counts: Counter[int] = Counter()
         """Replicas by broker."""
-        self.widest: Counter[int] = Counter()
+        self.max_replication_factor: Counter[int] = Counter()
         """By broker, the highest target replication factor among its user partitions."""
         self.depending: Counter[frozenset[int]] = Counter()
         """Partitions that the host's stop harms more than it would with all replicas in sync."""
@@ -83,8 +84,10 @@ class ReplicaCensus:
         """Partitions that grow to further hosts, and are in sync on this host alone."""
         self.second_copies: Counter[frozenset[int]] = Counter()
         """Partitions that grow beyond two replicas, and are in sync on this host and one other."""
-        self._homes = [broker for broker in sorted(image.brokers) if weight_of(image, broker) > 0]
-        self._joining = [broker for broker in self._homes if RAMP in image.config(ConfigKind.BROKER, str(broker))]
+        self._eligible_brokers = [broker for broker in sorted(image.brokers) if weight_of(image, broker) > 0]
+        self._joining = [
+            broker for broker in self._eligible_brokers if RAMP in image.config(ConfigKind.BROKER, str(broker))
+        ]
 
     def count(
         self, rules_of: RulesOf, wanted_replicas: Callable[[TopicImage], int] | None
@@ -92,36 +95,36 @@ class ReplicaCensus:
         """Counts the partitions, yielding periodically. `wanted_replicas` is None if automatic moves are turned off."""
         for number, (topic, partition) in enumerate(all_partitions(self.image), 1):
             move, rules = Move.of(partition), rules_of(topic)
-            width = 0 if topic.is_own else len(move.target)
+            replication_factor = 0 if topic.is_own else len(move.target)
             for broker in move.replicas:
-                self.held[broker] += 1
-                self.widest[broker] = max(self.widest[broker], width)
+                self.replica_counts[broker] += 1
+                self.max_replication_factor[broker] = max(self.max_replication_factor[broker], replication_factor)
             if rules.diskless_hosts is None:
                 wanted = 0 if wanted_replicas is None else wanted_replicas(topic)
                 if wanted > 2 >= len(move.original) and len(holders := self._hosts_among(partition.isr)) == 2:
                     self.second_copies.update(holders)
-                if wanted_replicas is not None and (coming := self._coming(move, wanted)):
-                    move = move.to((*move.target, *coming))
-                self._add(move, self.active.intersection(partition.isr), rules.min_isr(move.replicas))
+                if wanted_replicas is not None and (planned := self._planned_replicas(move, wanted)):
+                    move = move.to((*move.target, *planned))
+                self._count_partition(move, self.active.intersection(partition.isr), rules.min_isr(move.replicas))
             if number % _PARTITIONS_PER_ITERATION == 0:
                 yield
         return self
 
-    def _coming(self, move: Move, wanted: int) -> list[int]:
+    def _planned_replicas(self, move: Move, wanted: int) -> list[int]:
         """Returns a broker for each host that healing will add to a partition. It moves only a few at a time."""
-        missing, homes = wanted - len(move.target), self._homes
+        missing, candidates = wanted - len(move.target), self._eligible_brokers
         if missing <= 0 and not self._joining:
             return []
-        taken = self._hosts_among(move.target)
+        used_hosts = self._hosts_among(move.target)
         if missing <= 0:  # replicas that share a host are spread when another machine joins
-            missing, homes = len(move.target) - len(taken), self._joining
-        free = {self.hosts[broker]: broker for broker in homes if self.hosts[broker] not in taken}
+            missing, candidates = len(move.target) - len(used_hosts), self._joining
+        free = {self.hosts[broker]: broker for broker in candidates if self.hosts[broker] not in used_hosts}
         return list(free.values())[:missing]
 
     def _hosts_among(self, brokers: Iterable[int]) -> set[frozenset[int]]:
         return {self.hosts.get(broker) or frozenset({broker}) for broker in brokers}
 
-    def _add(self, move: Move, in_sync: frozenset[int], needed: int) -> None:
+    def _count_partition(self, move: Move, in_sync: frozenset[int], needed: int) -> None:
         holders, target = self._hosts_among(in_sync), self._hosts_among(move.target)
         if len(target) > len(self._hosts_among(move.original)):
             # A host that is down uses up the disruption budget by itself, and its survivors must stay available.
@@ -129,11 +132,11 @@ class ReplicaCensus:
                 self.only_copies.update(holders)
             if len(target) > 2:  # a stop must not leave one copy again, although writes would go on
                 needed = max(needed, 2)
-        at_present, at_best = ReplicaDemand(in_sync, needed), ReplicaDemand(frozenset(move.replicas), needed)
+        current, fully_replicated = ReplicaDemand(in_sync, needed), ReplicaDemand(frozenset(move.replicas), needed)
         needed_hosts = set()
         for host in holders:
-            if harm := at_present.harm(host):
-                if harm > at_best.harm(host):
+            if harm := current.harm(host):
+                if harm > fully_replicated.harm(host):
                     needed_hosts.add(host)
                 else:
                     self.unprotected[host] += 1
@@ -141,11 +144,13 @@ class ReplicaCensus:
             return
         self.depending.update(needed_hosts)
         # Added replicas do not count, because all survivors of a lost machine get some, and must stay available.
-        behind = {self.hosts[broker] for broker in move.original if broker not in in_sync and broker in self.hosts}
-        self.awaiting.update(host for host in behind if needed_hosts - {host})
+        lagging_hosts = {
+            self.hosts[broker] for broker in move.original if broker not in in_sync and broker in self.hosts
+        }
+        self.awaiting.update(host for host in lagging_hosts if needed_hosts - {host})
 
 
-class StopJudge:
+class StopSafety:
     """Decides whether hosts can stop safely.
 
     Each `obstacle` method returns a reason to wait, or an empty string. Reasons never include topic names, because
@@ -160,7 +165,7 @@ class StopJudge:
         self._voting = frozenset(
             broker for broker in census.active if ReplicaKey(broker, image.only_directory(broker)) in voters
         )
-        """A voter that has returned with another disk has no vote."""
+        """The active voters, excluding any that rejoined with a new disk and so lost its vote."""
         wanted = next_voters(
             voters,
             image.brokers.values(),
@@ -172,7 +177,7 @@ class StopJudge:
         self._voters_will_change = wanted is not None
 
     def stop_obstacle(self, broker: int) -> str:
-        """Returns why a stop must wait. It omits harm that waiting cannot prevent, which `lasting_harm` reports."""
+        """Returns why a stop must wait. It omits harm that waiting cannot prevent, which `unavoidable_harm` reports."""
         host = self._census.hosts[broker]
         if count := self._census.only_copies[host]:
             return f"this host has the only copy of {_partitions(count)}, until the data is replicated to other hosts"
@@ -182,7 +187,7 @@ class StopJudge:
             return "the quorum would lose its majority, because other voters are offline or still joining"
         return ""
 
-    def lasting_harm(self, broker: int) -> str:
+    def unavoidable_harm(self, broker: int) -> str:
         host, effects = self._census.hosts[broker], []
         if count := self._census.unprotected[host]:
             effects.append(f"{_partitions(count)} will become unavailable, because other hosts have too few replicas")
@@ -208,7 +213,7 @@ class StopJudge:
         Hosts with voters leave one at a time, the highest id first, so that each can hand over its votes.
         """
         host = self._census.hosts[broker]
-        if count := sum(self._census.held[member] for member in host):
+        if count := sum(self._census.replica_counts[member] for member in host):
             return f"draining, replicas left: {count}"
         earlier = [other for other in departing if other in self._voters and other > max(host)]
         if earlier:
@@ -227,7 +232,7 @@ class StopJudge:
         if count := self._census.awaiting[host]:
             return f"replicas are catching up in {_partitions(count)}; other hosts must keep running"
         count = self._census.only_copies.total() - self._census.only_copies[host]
-        if count and sum(min(other) > min(host) for other in self._running) < _BUDGET_HOLDERS:
+        if count and sum(min(other) > min(host) for other in self._running) < _HOSTS_TO_BLOCK_EVICTIONS:
             return (
                 f"another host has the only copy of {_partitions(count)}, and must keep running while replicas are "
                 "added"

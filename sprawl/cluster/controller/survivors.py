@@ -24,7 +24,7 @@ from crc32c import crc32c
 
 from sprawl.cluster.controller.leadership import all_partitions
 from sprawl.cluster.controller.wanted_replicas import Shortage, WantedReplicas, former_replicas_of
-from sprawl.cluster.metadata.cluster_state import floor_record, schema_id_floor
+from sprawl.cluster.metadata.cluster_state import schema_id_floor, schema_id_floor_record
 from sprawl.cluster.metadata.delta import apply
 from sprawl.cluster.metadata.image import (
     MetadataImage,
@@ -56,10 +56,10 @@ from sprawl.cluster.metadata.voters import ReplicaKey
 from sprawl.cluster.raft.history import image_after
 from sprawl_protocol.identifiers import text_of
 
-_GIVEN_UP: Final = MetadataMap("given up directories", key_type=str, value_type=int)
-"""Has the id of a directory as key, and the id of its node as value."""
-_RECOVERED: Final = MetadataMap("recovered machine", key_type=int, value_type=bool)
-"""Has the ids of the nodes on the machine of the last recovery as keys."""
+_BANNED_DIRECTORIES: Final = MetadataMap("given up directories", key_type=str, value_type=int)
+"""The broker ID of each lost directory, by directory ID."""
+_RECOVERED_BROKERS: Final = MetadataMap("recovered machine", key_type=int, value_type=bool)
+"""The keys are the IDs of the brokers on the host that ran the last recovery."""
 
 LogEnds = Mapping[int, tuple[int, int]]
 """The last leader epoch and the end offset of the surviving logs of one partition, by node."""
@@ -69,9 +69,9 @@ class PartitionFate(Enum):
     COMPLETE = auto()
     """Complete as of the survivors' last contact with a controller."""
     MAY_LACK_RECORDS = auto()
-    """No surviving replica was in sync, or the bucket shows that the log went on."""
+    """No surviving replica was in sync, or the bucket shows that the log had later records."""
     NO_REPLICA = auto()
-    """The partition begins anew on a survivor."""
+    """The partition starts with an empty log on a surviving broker."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,9 +79,9 @@ class Survivors:
     here: Set[int]
     """The nodes of the machine that runs the recovery."""
     elsewhere: Set[int]
-    """Nodes of other machines, whose disks are not looked at."""
+    """Surviving brokers on other hosts, whose disks are not inspected."""
     directories: Mapping[int, Set[TopicIdPartition]]
-    """The partitions of which each node of this machine has a directory."""
+    """The partitions that have a directory on each broker of this host."""
     damaged: Set[tuple[int, TopicIdPartition]]
     before_stop: MetadataImage
     """See `image_before_failed_stop`; the newest image if there was no such stop."""
@@ -134,7 +134,7 @@ class SurvivingPartition:
     eligible: tuple[int, ...]
     """The replicas that may lead first."""
     end_offset: int | None = None
-    """The first offset that a partition with a loss lacks; None if only a node of another machine knows it."""
+    """The first offset that may be lost, or None if only a broker on another host can determine it."""
     from_bucket: int = 0
     """Number of offsets that only the bucket had."""
     may_diverge: bool = False
@@ -159,15 +159,19 @@ def surviving_partitions(
 
     `ends` has the last epochs and end offsets of the logs on this host, and `epochs` the leader epochs in the bucket.
     """
-    homes = sorted(survivors.here)
+    local_brokers = sorted(survivors.here)
     for number, (topic, partition) in enumerate(all_partitions(image)):
         index, holders = partition.index, survivors.holders(topic, partition)
-        home = (homes[number % len(homes)],)
+        new_replicas = (local_brokers[number % len(local_brokers)],)
         logs = ends.get((topic.id, index), {})
-        known = [partition.leader_epoch, epochs.get((topic.id, index), 0), *(epoch for epoch, _ in logs.values())]
-        surviving = partial(SurvivingPartition, topic, index, max(known) + LEADER_EPOCHS_SKIPPED)
+        known_epochs = [
+            partition.leader_epoch,
+            epochs.get((topic.id, index), 0),
+            *(epoch for epoch, _ in logs.values()),
+        ]
+        surviving = partial(SurvivingPartition, topic, index, max(known_epochs) + LEADER_EPOCHS_SKIPPED)
         if topic_settings(image, topic.name).is_diskless:
-            yield surviving(PartitionFate.COMPLETE, home, ())
+            yield surviving(PartitionFate.COMPLETE, new_replicas, ())
         elif complete := survivors.complete(topic, partition):
             # The former leader also has the records that were acknowledged with acks=1.
             leader = (survivors.before_stop.partition(topic.id, index) or partition).leader
@@ -181,7 +185,7 @@ def surviving_partitions(
         elif holders:
             yield surviving(PartitionFate.MAY_LACK_RECORDS, holders, holders)
         else:
-            yield surviving(PartitionFate.NO_REPLICA, home, home, 0)
+            yield surviving(PartitionFate.NO_REPLICA, new_replicas, new_replicas, 0)
 
 
 def recovered_image(
@@ -196,18 +200,19 @@ def recovered_image(
     """Returns the first image of the survivors' cluster. All brokers are fenced, and no partition has a leader yet.
 
     `reached`: the highest epoch and offset of the metadata that the bucket shows."""
-    records: list[MetadataRecord] = [_GIVEN_UP.put(text_of(key.directory_id), key.node_id) for key in lost]
+    records: list[MetadataRecord] = [_BANNED_DIRECTORIES.put(text_of(key.directory_id), key.node_id) for key in lost]
     for broker in image.brokers.values():
         if ReplicaKey(broker.id, image.only_directory(broker.id)) in lost:
             records.append(UnregisterBrokerRecord(broker_id=broker.id, broker_epoch=broker.epoch))
         else:
             records.append(FenceBrokerRecord(id=broker.id, epoch=broker.epoch))
-    records += _RECOVERED.clear(image)
-    records += [_RECOVERED.put(node, True) for node in sorted(here)]
-    records += _replica_entries(image, partitions)
-    records += [_change(image, partition) for partition in partitions]
+    records += _RECOVERED_BROKERS.clear(image)
+    records += [_RECOVERED_BROKERS.put(node, True) for node in sorted(here)]
+    records += _former_replica_records(image, partitions)
+    records += [_recovery_change(image, partition) for partition in partitions]
     records += recovery.records(len(recoveries_of(image)))
-    records.append(floor_record(above_lost_schemas(max(schema_id_floor(image), highest_schema_id), recovery.id)))
+    floor = above_lost_schemas(max(schema_id_floor(image), highest_schema_id), recovery.id)
+    records.append(schema_id_floor_record(floor))
     epoch = max(image.epoch, reached[0]) + QUORUM_EPOCHS_SKIPPED
     return apply(image, records, offset=max(image.offset, reached[1]) + QUORUM_OFFSETS_SKIPPED, epoch=epoch)
 
@@ -218,8 +223,8 @@ def partitions_crc32c(image: MetadataImage) -> int:
     )
 
 
-def went_on_without(recovery: ClusterRecovery, image: MetadataImage) -> bool:
-    """Returns True if the metadata of a kept node shows partitions or records that the recovered node may lack."""
+def has_advanced_past(recovery: ClusterRecovery, image: MetadataImage) -> bool:
+    """Returns True if another survivor's metadata shows partitions or records that the recovered broker may lack."""
     if (image.epoch, image.offset) <= recovery.position:
         return False
     source = image.brokers.get(recovery.node_id)
@@ -229,35 +234,36 @@ def went_on_without(recovery: ClusterRecovery, image: MetadataImage) -> bool:
     return not source.shutting_down and any(source.id not in partition.isr for partition in replicated)
 
 
-def _replica_entries(image: MetadataImage, partitions: Collection[SurvivingPartition]) -> list[MetadataRecord]:
+def _former_replica_records(image: MetadataImage, partitions: Collection[SurvivingPartition]) -> list[MetadataRecord]:
     """Returns records with the former replication factors.
 
     Omits internal topics, which grow with the cluster anyway.
     """
     wanted: dict[UUID, int] = {}
-    for part in partitions:
-        before = len(Move.of(part.topic.partitions[part.index]).target)
-        if len(part.replicas) < before and not part.topic.is_own:
-            wanted[part.topic.id] = max(before, wanted.get(part.topic.id, former_replicas_of(image, part.topic.id)))
+    for surviving in partitions:
+        before = len(Move.of(surviving.topic.partitions[surviving.index]).target)
+        if len(surviving.replicas) < before and not surviving.topic.is_own:
+            recorded = wanted.get(surviving.topic.id, former_replicas_of(image, surviving.topic.id))
+            wanted[surviving.topic.id] = max(before, recorded)
     return [WantedReplicas(topic_id, count, Shortage.RECOVERY).to_record() for topic_id, count in wanted.items()]
 
 
-def _change(image: MetadataImage, part: SurvivingPartition) -> PartitionChangeRecord:
-    before = part.topic.partitions[part.index]
-    known = dict(zip(before.replicas, before.directories, strict=False))
+def _recovery_change(image: MetadataImage, surviving: SurvivingPartition) -> PartitionChangeRecord:
+    before = surviving.topic.partitions[surviving.index]
+    directories = dict(zip(before.replicas, before.directories, strict=False))
     return PartitionChangeRecord(
-        topic_id=part.topic.id,
-        partition_id=part.index,
+        topic_id=surviving.topic.id,
+        partition_id=surviving.index,
         leader=NO_LEADER,
-        leader_epoch=part.leader_epoch,
+        leader_epoch=surviving.leader_epoch,
         leader_recovery_state=0,
-        replicas=list(part.replicas),
+        replicas=list(surviving.replicas),
         directories=[
-            known[node] if node in known and node not in part.eligible else image.only_directory(node)
-            for node in part.replicas
+            directories[node] if node in directories and node not in surviving.eligible else image.only_directory(node)
+            for node in surviving.replicas
         ],
         isr=[],
-        eligible_leader_replicas=list(part.eligible),
+        eligible_leader_replicas=list(surviving.eligible),
         last_known_elr=[],
         adding_replicas=[],
         removing_replicas=[],
@@ -265,9 +271,9 @@ def _change(image: MetadataImage, part: SurvivingPartition) -> PartitionChangeRe
 
 
 def given_up_directories(image: MetadataImage) -> Collection[str]:
-    return _GIVEN_UP.read(image).keys()
+    return _BANNED_DIRECTORIES.read(image).keys()
 
 
 def recovered_nodes(image: MetadataImage) -> frozenset[int]:
     """Returns the nodes of the machine on which the last recovery ran."""
-    return frozenset(_RECOVERED.read(image))
+    return frozenset(_RECOVERED_BROKERS.read(image))

@@ -15,14 +15,14 @@ from uuid import UUID
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.config.topics import TopicConfig
 from sprawl.base.contract.topics import WANTED_REPLICAS
-from sprawl.cluster.controller.slow_disks import stepped_aside, without_slow
+from sprawl.cluster.controller.slow_disks import demoted_brokers, without_slow
 from sprawl.cluster.controller.topic_rules import delays, diskless, tiered
 from sprawl.cluster.controller.topic_rules.gate import admit, without_repeated_defaults
-from sprawl.cluster.controller.topic_rules.outcome import Actor, JudgedTopic
+from sprawl.cluster.controller.topic_rules.outcome import Actor, CandidateTopic
 from sprawl.cluster.controller.wanted_replicas import Shortage, WantedReplicas, default_replicas
-from sprawl.cluster.metadata.cluster_state import floor_record, schema_id_floor
+from sprawl.cluster.metadata.cluster_state import schema_id_floor, schema_id_floor_record
 from sprawl.cluster.metadata.delta import apply, metric_name
-from sprawl.cluster.metadata.growth_minimum import copies_needed
+from sprawl.cluster.metadata.growth_minimum import effective_min_isr
 from sprawl.cluster.metadata.image import (
     INTERNAL_TOPICS,
     METADATA_TOPIC,
@@ -32,7 +32,7 @@ from sprawl.cluster.metadata.image import (
     PartitionImage,
     TopicImage,
 )
-from sprawl.cluster.metadata.mirrors import HISTORY
+from sprawl.cluster.metadata.mirrors import LINK_HISTORY_SETTINGS
 from sprawl.cluster.metadata.own_settings import (
     OwnTopicSettings,
 )
@@ -43,13 +43,13 @@ from sprawl.cluster.metadata.snapshots import partition_record
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 DEFAULT: Final = -1
-"""Stands for the broker's own setting."""
+"""Selects the broker's default partition count or replication factor."""
 MAX_NAME_LENGTH: Final = 249
 _PARTITIONS_PER_REQUEST: Final = 10_000
 """Kafka's limit, because more cannot be written atomically."""
 _MAX_PARTITIONS: Final = 1_000_000
 """Limit for the whole cluster."""
-_LEGAL: Final = re.compile(r"[a-zA-Z0-9._-]+", re.ASCII)
+_LEGAL_NAME: Final = re.compile(r"[a-zA-Z0-9._-]+", re.ASCII)
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,7 +58,8 @@ class WantedTopic:
     partitions: int = DEFAULT
     replication_factor: int = DEFAULT
     assignments: Sequence[tuple[int, Sequence[int]]] = ()
-    """Partition numbers with their brokers; then the two above must be `DEFAULT`."""
+    """Manual replica assignments by partition index. If set, `partitions` and `replication_factor` must be `DEFAULT`.
+    """
     configs: Mapping[str, str | None] = field(default_factory=dict)
 
 
@@ -73,14 +74,14 @@ class NewPartitions:
 
 @dataclass(frozen=True, slots=True)
 class DecisionContext:
-    """Facts that decisions on topics use."""
+    """The inputs of the controller's decisions on topics."""
 
     image: MetadataImage
     broker: BrokerConfig
     placement: Placement
 
-    def topic(self, name: str) -> JudgedTopic:
-        return JudgedTopic.present(self.image, self.broker, name)
+    def topic(self, name: str) -> CandidateTopic:
+        return CandidateTopic.from_image(self.image, self.broker, name)
 
 
 def create_topic(
@@ -94,17 +95,22 @@ def create_topic(
     new = _with_settings(context, request, by)
     if request.partitions == DEFAULT and not request.assignments and (partner := delays.partner_of(new)):
         request = replace(request, partitions=len(partner.partitions))
-    is_unnamed = request.replication_factor == DEFAULT and not request.assignments and not context.broker.names_replicas
-    follows_machines = is_unnamed and not new.own.is_diskless
-    if follows_machines:
+    uses_default_factor = (
+        request.replication_factor == DEFAULT and not request.assignments and not context.broker.names_replicas
+    )
+    grows_with_hosts = uses_default_factor and not new.own.is_diskless
+    if grows_with_hosts:
         request = replace(request, replication_factor=default_replicas(image, context.broker))
-    homes = _assigned(context, request) if request.assignments else _placed(context, request, topic_id)
-    _check_limits(context, len(homes))
+    if request.assignments:
+        assignments = _manual_assignments(context, request)
+    else:
+        assignments = _automatic_assignments(context, request, topic_id)
+    _check_limits(context, len(assignments))
     topic = TopicImage(request.name, topic_id, (), request.name in INTERNAL_TOPICS)
     records: list[MetadataRecord] = [TopicRecord(name=topic.name, topic_id=topic.id)]
-    records += admit(None, replace(new, partitions=len(homes), replicas=len(homes[0])), by).records
-    records += _partition_records(context, topic, new.config, 0, homes)
-    if follows_machines and request.replication_factor < WANTED_REPLICAS and not topic.is_own:
+    records += admit(None, replace(new, partitions=len(assignments), replicas=len(assignments[0])), by).records
+    records += _partition_records(context, topic, new.config, 0, assignments)
+    if grows_with_hosts and request.replication_factor < WANTED_REPLICAS and not topic.is_own:
         records.append(WantedReplicas(topic_id, WANTED_REPLICAS, Shortage.MACHINES).to_record())
     if request.assignments:
         records += pin_records(image, topic_id)
@@ -115,26 +121,26 @@ def create_partitions(
     context: DecisionContext, request: NewPartitions, by: Actor = Actor.CLIENT
 ) -> list[MetadataRecord]:
     """Adds partitions to a topic, and grows its delay topics to the same count. Raises `ApiError`."""
-    records = _more_partitions(context, request, by)
+    records = _add_partitions(context, request, by)
     for delay_topic in delays.delay_topics_of(context.image, request.topic):
         if len(delay_topic.partitions) < request.count:
             grown = replace(context, image=apply(context.image, records, offset=context.image.offset))
-            records += _more_partitions(grown, NewPartitions(delay_topic.name, request.count), by)
+            records += _add_partitions(grown, NewPartitions(delay_topic.name, request.count), by)
     return records
 
 
-def _more_partitions(context: DecisionContext, request: NewPartitions, by: Actor) -> list[MetadataRecord]:
+def _add_partitions(context: DecisionContext, request: NewPartitions, by: Actor) -> list[MetadataRecord]:
     """Returns the records that add partitions to one topic. Raises `ApiError`."""
     topic = context.image.topics.get(request.topic)
     if topic is None:
         raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"Topic '{request.topic}' does not exist.")
-    present = len(topic.partitions)
-    if request.count == present:
-        raise ApiError(ErrorCode.INVALID_PARTITIONS, f"Topic '{topic.name}' already has {present} partition(s).")
-    if request.count < present:
+    current_count = len(topic.partitions)
+    if request.count == current_count:
+        raise ApiError(ErrorCode.INVALID_PARTITIONS, f"Topic '{topic.name}' already has {current_count} partition(s).")
+    if request.count < current_count:
         raise ApiError(
             ErrorCode.INVALID_PARTITIONS,
-            f"Topic '{topic.name}' currently has {present} partition(s), which is higher than the requested "
+            f"Topic '{topic.name}' currently has {current_count} partition(s), which is higher than the requested "
             f"{request.count}. You can only add partitions.",
         )
     if topic.internal:
@@ -143,14 +149,14 @@ def _more_partitions(context: DecisionContext, request: NewPartitions, by: Actor
             f"Cannot add partitions to '{topic.name}', because the partition count determines where its records are "
             "stored.",
         )
-    additional = request.count - present
+    additional = request.count - current_count
     _check_limits(context, additional)
     before = context.topic(topic.name)
     admit(before, replace(before, partitions=request.count), by)
     replication_factor = before.replicas
     if request.assignments is None:
-        homes = context.placement.propose(
-            topic.id, range(present, request.count), replication_factor, list(context.image.brokers.values())
+        assignments = context.placement.propose(
+            topic.id, range(current_count, request.count), replication_factor, list(context.image.brokers.values())
         )
     else:
         if len(request.assignments) != additional:
@@ -160,10 +166,10 @@ def _more_partitions(context: DecisionContext, request: NewPartitions, by: Actor
                 f"Attempted to add {additional} additional partition(s), but {only}{len(request.assignments)} "
                 "assignment(s) were specified.",
             )
-        homes = [tuple(brokers) for brokers in request.assignments]
-        for brokers in homes:
+        assignments = [tuple(brokers) for brokers in request.assignments]
+        for brokers in assignments:
             _check_assignment(context.image, brokers, replication_factor)
-    records = _partition_records(context, topic, before.config, present, homes)
+    records = _partition_records(context, topic, before.config, current_count, assignments)
     return records if request.assignments is None else records + pin_records(context.image, topic.id)
 
 
@@ -176,26 +182,26 @@ def delete_topic(context: DecisionContext, topic_id: UUID) -> list[MetadataRecor
     admit(context.topic(topic.name), None, Actor.CLIENT)
     records: list[MetadataRecord] = [RemoveTopicRecord(topic_id=topic_id), *prune_pins(image, topic_id)]
     if topic.name == SCHEMAS_TOPIC:
-        records.append(floor_record(above_lost_schemas(schema_id_floor(image))))
+        records.append(schema_id_floor_record(above_lost_schemas(schema_id_floor(image))))
     return records
 
 
-def _with_settings(context: DecisionContext, request: WantedTopic, by: Actor) -> JudgedTopic:
+def _with_settings(context: DecisionContext, request: WantedTopic, by: Actor) -> CandidateTopic:
     """Returns the new topic, still without partitions. Raises `ApiError`."""
     missing = sorted(name for name, value in request.configs.items() if value is None)
     if missing:
         raise ApiError(ErrorCode.INVALID_CONFIG, f"Null value not supported for topic configs: {', '.join(missing)}.")
     # A client may send a copy of the settings of a promoted topic. Its history does not concern the new topic.
-    ignored = HISTORY if by is Actor.CLIENT else ()
+    ignored = LINK_HISTORY_SETTINGS if by is Actor.CLIENT else ()
     configs = {name: value for name, value in request.configs.items() if value is not None and name not in ignored}
-    empty = JudgedTopic.new(context.image, context.broker, request.name, 0, 0, OwnTopicSettings.parse({}))
+    empty = CandidateTopic.new(context.image, context.broker, request.name, 0, 0, OwnTopicSettings.parse({}))
     configs = without_repeated_defaults(context.broker, empty.own, configs)
     new = empty.changed(configs)
     initial = {**tiered.initial_settings(new), **delays.initial_settings(new), **diskless.initial_settings(new)}
     return empty.changed(initial | configs) if initial else new
 
 
-def _placed(context: DecisionContext, request: WantedTopic, topic_id: UUID) -> list[tuple[int, ...]]:
+def _automatic_assignments(context: DecisionContext, request: WantedTopic, topic_id: UUID) -> list[tuple[int, ...]]:
     if request.replication_factor == 0 or request.replication_factor < DEFAULT:
         raise ApiError(
             ErrorCode.INVALID_REPLICATION_FACTOR,
@@ -222,25 +228,26 @@ def _placed(context: DecisionContext, request: WantedTopic, topic_id: UUID) -> l
     return context.placement.propose(topic_id, range(count), replication_factor, list(context.image.brokers.values()))
 
 
-def _assigned(context: DecisionContext, request: WantedTopic) -> list[tuple[int, ...]]:
+def _manual_assignments(context: DecisionContext, request: WantedTopic) -> list[tuple[int, ...]]:
     if request.replication_factor != DEFAULT or request.partitions != DEFAULT:
         raise ApiError(
             ErrorCode.INVALID_REQUEST,
             "With a manual assignment of replicas, the number of partitions and the replication factor must be -1.",
         )
-    homes: dict[int, tuple[int, ...]] = {}
+    assignments: dict[int, tuple[int, ...]] = {}
     for index, brokers in request.assignments:
-        if index in homes:
+        if index in assignments:
             raise ApiError(ErrorCode.INVALID_REPLICA_ASSIGNMENT, f"Partition {index} is assigned twice.")
-        first = next(iter(homes.values()), None)
+        first = next(iter(assignments.values()), None)
         _check_assignment(context.image, brokers, None if first is None else len(first))
-        homes[index] = tuple(brokers)
-    if sorted(homes) != list(range(len(homes))):
+        assignments[index] = tuple(brokers)
+    if sorted(assignments) != list(range(len(assignments))):
         raise ApiError(
             ErrorCode.INVALID_REPLICA_ASSIGNMENT,
-            f"The assignment has {sorted(homes)}, but partitions should be a consecutive 0-based integer sequence.",
+            f"The assignment has {sorted(assignments)}, but partitions should be a consecutive 0-based "
+            "integer sequence.",
         )
-    return [homes[index] for index in range(len(homes))]
+    return [assignments[index] for index in range(len(assignments))]
 
 
 def _check_assignment(image: MetadataImage, brokers: Sequence[int], replication_factor: int | None) -> None:
@@ -269,26 +276,27 @@ def _check_limits(context: DecisionContext, added: int) -> None:
             ErrorCode.POLICY_VIOLATION,
             f"{added} partitions exceed the limit of one request: add at most {_PARTITIONS_PER_REQUEST} at a time.",
         )
-    left = _MAX_PARTITIONS - context.image.partition_count
-    if added > left:
+    remaining = _MAX_PARTITIONS - context.image.partition_count
+    if added > remaining:
         raise ApiError(
             ErrorCode.POLICY_VIOLATION,
-            f"{added} more partitions would exceed the cluster's limit of {_MAX_PARTITIONS}; only {left} can be added.",
+            f"{added} more partitions would exceed the cluster's limit of {_MAX_PARTITIONS}; "
+            f"only {remaining} can be added.",
         )
 
 
 def _partition_records(
-    context: DecisionContext, topic: TopicImage, config: TopicConfig, first: int, homes: Sequence[tuple[int, ...]]
+    context: DecisionContext, topic: TopicImage, config: TopicConfig, first: int, assignments: Sequence[tuple[int, ...]]
 ) -> list[MetadataRecord]:
     """Returns the records of new partitions.
 
     Replicas on inactive brokers are eligible leaders if the ISR is too small to commit records without them.
     """
     brokers = context.image.brokers
-    slow = frozenset() if config.diskless_enable else stepped_aside(context.image)
-    min_isr = copies_needed(context.image, topic.name, config.min_insync_replicas)
+    slow = frozenset() if config.diskless_enable else demoted_brokers(context.image)
+    min_isr = effective_min_isr(context.image, topic.name, config.min_insync_replicas)
     records: list[MetadataRecord] = []
-    for index, replicas in enumerate(homes, first):
+    for index, replicas in enumerate(assignments, first):
         isr = tuple(broker for broker in replicas if brokers[broker].active)
         if not isr:
             raise ApiError(
@@ -313,23 +321,23 @@ def _partition_records(
 
 def check_topic_name(name: str) -> None:
     """Validates a topic name. Raises `ApiError(INVALID_TOPIC_EXCEPTION)`."""
-    problem = _problem(name)
+    problem = _name_problem(name)
     if problem:
         raise ApiError(ErrorCode.INVALID_TOPIC_EXCEPTION, problem)
 
 
 def is_topic_name(name: str) -> bool:
-    return not _problem(name)
+    return not _name_problem(name)
 
 
-def _problem(name: str) -> str:
+def _name_problem(name: str) -> str:
     if not name:
         return "A topic name cannot be empty."
     if name in (".", ".."):
         return f"A topic name cannot be {name!r}, because '.' and '..' are reserved directory names."
     if len(name) > MAX_NAME_LENGTH:
         return f"A topic name cannot be longer than {MAX_NAME_LENGTH} characters; this one has {len(name)}."
-    if not _LEGAL.fullmatch(name):
+    if not _LEGAL_NAME.fullmatch(name):
         return f"Topic name {name!r} may contain only ASCII letters, digits, '.', '_' and '-'."
     return ""
 
@@ -342,11 +350,11 @@ def check_new_topic_name(name: str, lookalikes: Mapping[str, frozenset[str]]) ->
     check_topic_name(name)
     if name == METADATA_TOPIC:
         raise ApiError(ErrorCode.INVALID_REQUEST, f"Creation of internal topic {name} is prohibited.")
-    alike = lookalikes.get(metric_name(name), frozenset()) - {name}
-    if alike:
+    colliding = lookalikes.get(metric_name(name), frozenset()) - {name}
+    if colliding:
         raise ApiError(
             ErrorCode.INVALID_TOPIC_EXCEPTION,
-            f"Topic {name!r} collides with the existing topic {min(alike)!r}: they differ only in '.' and '_'.",
+            f"Topic {name!r} collides with the existing topic {min(colliding)!r}: they differ only in '.' and '_'.",
         )
 
 
@@ -356,7 +364,7 @@ class Placement(Protocol):
     def propose(
         self, topic_id: UUID, partitions: range, replication_factor: int, brokers: Sequence[BrokerImage]
     ) -> list[tuple[int, ...]]:
-        """One tuple of broker ids for each of `partitions`, different brokers in each, the preferred leader first.
+        """Returns distinct broker IDs for each partition, with the preferred leader first.
 
         Raises `ApiError(INVALID_REPLICATION_FACTOR)` if that many replicas cannot be placed.
         """
@@ -369,18 +377,19 @@ def placeable(brokers: Sequence[BrokerImage], replication_factor: int) -> list[B
     a broker restarts.
     """
     registered = sorted(brokers, key=lambda broker: broker.id)
-    candidates = [each for each in registered if not each.shutting_down]
-    unable = f"Unable to replicate the partition {replication_factor} time(s)"
+    candidates = [broker for broker in registered if not broker.shutting_down]
+    headline = f"Unable to replicate the partition {replication_factor} time(s)"
     if not any(candidate.active for candidate in candidates):
         raise ApiError(
-            ErrorCode.INVALID_REPLICATION_FACTOR, f"{unable}: all brokers are fenced or shutting down. Try again later."
+            ErrorCode.INVALID_REPLICATION_FACTOR,
+            f"{headline}: all brokers are fenced or shutting down. Try again later.",
         )
     if replication_factor > len(candidates):
         candidates = registered
     if replication_factor > len(candidates):
         raise ApiError(
             ErrorCode.INVALID_REPLICATION_FACTOR,
-            f"{unable}: only {len(candidates)} broker(s) are registered. Use a replication factor of at most "
+            f"{headline}: only {len(candidates)} broker(s) are registered. Use a replication factor of at most "
             f"{len(candidates)}, or add brokers.",
         )
     return candidates

@@ -14,7 +14,7 @@ from typing import Final
 from sprawl.base.contract.deleted_topics import KeptLog
 from sprawl.cluster.controller.topic_changes import DecisionContext, check_new_topic_name, delete_topic
 from sprawl.cluster.controller.topic_rules.gate import TopicAdmission, admit
-from sprawl.cluster.controller.topic_rules.outcome import Actor, JudgedTopic
+from sprawl.cluster.controller.topic_rules.outcome import Actor, CandidateTopic
 from sprawl.cluster.metadata.capabilities import Capability, require, supports
 from sprawl.cluster.metadata.cluster_state import STATE_TOPICS
 from sprawl.cluster.metadata.deleted_topics import (
@@ -25,7 +25,7 @@ from sprawl.cluster.metadata.deleted_topics import (
     why_not_kept,
 )
 from sprawl.cluster.metadata.image import ConfigKind, MetadataImage, PartitionImage, TopicImage
-from sprawl.cluster.metadata.mirrors import LINKS_OWN
+from sprawl.cluster.metadata.mirrors import LINK_MANAGED_SETTINGS
 from sprawl.cluster.metadata.own_settings import (
     topic_settings,
 )
@@ -33,48 +33,50 @@ from sprawl.cluster.metadata.records import MetadataRecord, TopicRecord
 from sprawl.cluster.metadata.snapshots import partition_record
 from sprawl_protocol.errors import ApiError, ErrorCode
 
-_MAX_NAMED: Final = 5
+_MAX_LISTED_PARTITIONS: Final = 5
 """Missing partitions that a message describes."""
 
-Holdings = Mapping[int, Mapping[int, KeptLog]]
+RetainedLogs = Mapping[int, Mapping[int, KeptLog]]
 """The kept logs of one topic, by node and partition. Has only active nodes that answered."""
 
 
 @dataclass(frozen=True, slots=True)
 class Undeletion:
     name: str
-    """The name under which the topic comes back."""
+    """The name of the restored topic."""
     replace: bool = False
-    """True if a topic that has the name is deleted in exchange."""
+    """True to delete an existing topic of that name."""
 
 
-def topic_to_replace(context: DecisionContext, deleted: DeletedTopic, wanted: Undeletion) -> TopicImage | None:
-    """Returns the topic that has the name now, and is deleted in exchange. Raises `ApiError` if it must stay."""
+def topic_to_replace(context: DecisionContext, deleted: DeletedTopic, request: Undeletion) -> TopicImage | None:
+    """Returns the existing topic that the undelete replaces, if any. Raises `ApiError` if it cannot be deleted."""
     image, broker = context.image, context.broker
-    newcomer = image.topics.get(wanted.name)
-    if newcomer is None:
+    existing = image.topics.get(request.name)
+    if existing is None:
         return None
-    own = topic_settings(image, wanted.name)
-    if not wanted.replace:
+    overrides = topic_settings(image, request.name)
+    if not request.replace:
         raise ApiError(
             ErrorCode.TOPIC_ALREADY_EXISTS,
-            f"Topic '{wanted.name}' already exists; a producer may have re-created it. Swap the two topics "
+            f"Topic '{request.name}' already exists; a producer may have re-created it. Swap the two topics "
             "(--replace), or choose another name (--as).",
         )
     if not broker.delete_topic_enable:
         raise ApiError(ErrorCode.POLICY_VIOLATION, "Topic deletion is disabled: choose another name (--as).")
-    obstacle = why_not_kept(image, own) if broker.sprawl_deleted_topic_retention_ms else "deleted topics are not kept"
+    obstacle = (
+        why_not_kept(image, overrides) if broker.sprawl_deleted_topic_retention_ms else "deleted topics are not kept"
+    )
     if obstacle:
         raise ApiError(
             ErrorCode.POLICY_VIOLATION,
-            f"The existing topic '{wanted.name}' would be lost in a swap ({obstacle}): delete it first, or choose "
+            f"The existing topic '{request.name}' would be lost in a swap ({obstacle}): delete it first, or choose "
             "another name (--as).",
         )
-    return newcomer
+    return existing
 
 
-def check_may_return(image: MetadataImage, deleted: DeletedTopic, name: str) -> None:
-    """Checks all that depends neither on the disks nor on a topic that has the name. Raises `ApiError`."""
+def check_can_undelete(image: MetadataImage, deleted: DeletedTopic, name: str) -> None:
+    """Checks an undelete's preconditions, except for retained logs and an existing topic. Raises `ApiError`."""
     if deleted.obstacle:
         raise ApiError(ErrorCode.POLICY_VIOLATION, f"Topic '{deleted.name}' cannot be undeleted: {deleted.obstacle}.")
     require(image, Capability.UNDELETE)
@@ -89,22 +91,25 @@ def check_may_return(image: MetadataImage, deleted: DeletedTopic, name: str) -> 
     check_new_topic_name(name, image.lookalikes)
 
 
-def missing_partitions(image: MetadataImage, deleted: DeletedTopic, holdings: Holdings) -> str:
-    """Describes the partitions that cannot come back now; empty if all can."""
+def missing_partitions(image: MetadataImage, deleted: DeletedTopic, retained_logs: RetainedLogs) -> str:
+    """Describes the partitions that cannot be restored now, or returns an empty string."""
     if deleted.settings.is_diskless:
         return "" if _diskless_hosts(image) else "no active broker can lead diskless topics"
     missing = [
         (index, partition)
         for index, partition in enumerate(deleted.partitions())
-        if not _longest_logs(index, partition, holdings)
+        if not _longest_logs(index, partition, retained_logs)
     ]
-    described = [f"partition {index}: {_why_missing(partition, holdings)}" for index, partition in missing[:_MAX_NAMED]]
-    if len(missing) > _MAX_NAMED:
-        described.append(f"and {len(missing) - _MAX_NAMED} more partitions")
+    described = [
+        f"partition {index}: {_why_missing(partition, retained_logs)}"
+        for index, partition in missing[:_MAX_LISTED_PARTITIONS]
+    ]
+    if len(missing) > _MAX_LISTED_PARTITIONS:
+        described.append(f"and {len(missing) - _MAX_LISTED_PARTITIONS} more partitions")
     return "; ".join(described)
 
 
-def copies(deleted: DeletedTopic, holdings: Holdings) -> list[list[int]]:
+def copies(deleted: DeletedTopic, retained_logs: RetainedLogs) -> list[list[int]]:
     """Returns the sets of brokers that can restore the partitions, each distinct set once.
 
     A broker that did not respond is included, because it may come back.
@@ -112,68 +117,68 @@ def copies(deleted: DeletedTopic, holdings: Holdings) -> list[list[int]]:
     if deleted.obstacle or deleted.settings.is_diskless:
         return []
     holders = {
-        frozenset(node for node in partition.complete if node not in holdings or index in holdings[node])
+        frozenset(node for node in partition.complete if node not in retained_logs or index in retained_logs[node])
         for index, partition in enumerate(deleted.partitions())
     }
     return sorted(map(sorted, holders))
 
 
-def _why_missing(partition: DeletedPartition, holdings: Holdings) -> str:
+def _why_missing(partition: DeletedPartition, retained_logs: RetainedLogs) -> str:
     reasons = [
-        f"broker {node} no longer has its records" if node in holdings else f"broker {node} does not respond"
+        f"broker {node} no longer has its records" if node in retained_logs else f"broker {node} does not respond"
         for node in partition.complete
     ]
     return ", ".join(reasons) or "no replica had all records"
 
 
-def _longest_logs(index: int, partition: DeletedPartition, holdings: Holdings) -> dict[int, KeptLog]:
+def _longest_logs(index: int, partition: DeletedPartition, retained_logs: RetainedLogs) -> dict[int, KeptLog]:
     """Returns the complete replicas with the newest records, by node, in the order of preference.
 
     A shorter one may have lost unsynced records in a power failure.
     """
     logs = {
-        node: holdings[node][index]
+        node: retained_logs[node][index]
         for node in partition.replicas
-        if node in partition.complete and index in holdings.get(node, {})
+        if node in partition.complete and index in retained_logs.get(node, {})
     }
     newest = max((log.end for log in logs.values()), default=None)
     return {node: log for node, log in logs.items() if log.end == newest}
 
 
-def admit_again(context: DecisionContext, deleted: DeletedTopic, name: str) -> TopicAdmission:
-    """Returns the settings with which a topic comes back, and what the operator must know about them."""
+def admit_undeleted(context: DecisionContext, deleted: DeletedTopic, name: str) -> TopicAdmission:
+    """Returns the config records of an undeleted topic, and a report of any adjustments."""
     replicas = len(next(deleted.partitions()).replicas)
-    topic = JudgedTopic.new(context.image, context.broker, name, deleted.partition_count, replicas, deleted.settings)
+    topic = CandidateTopic.new(context.image, context.broker, name, deleted.partition_count, replicas, deleted.settings)
     if name != deleted.name or topic.own.linked.link not in context.image.configured(ConfigKind.LINK):
-        topic = topic.changed(dict.fromkeys(LINKS_OWN))
+        topic = topic.changed(dict.fromkeys(LINK_MANAGED_SETTINGS))
     return admit(None, topic, Actor.UNDELETE)
 
 
 def undelete(
-    context: DecisionContext, deleted: DeletedTopic, wanted: Undeletion, holdings: Holdings, now_ms: int
+    context: DecisionContext, deleted: DeletedTopic, request: Undeletion, retained_logs: RetainedLogs, now_ms: int
 ) -> list[MetadataRecord]:
     """Returns the records that restore a deleted topic from its remaining replicas. Raises `ApiError`."""
-    image, name = context.image, wanted.name
-    check_may_return(image, deleted, name)
-    newcomer = topic_to_replace(context, deleted, wanted)
-    if missing := missing_partitions(image, deleted, holdings):
+    image, name = context.image, request.name
+    check_can_undelete(image, deleted, name)
+    existing = topic_to_replace(context, deleted, request)
+    if missing := missing_partitions(image, deleted, retained_logs):
         raise ApiError(ErrorCode.REPLICA_NOT_AVAILABLE, f"Topic '{deleted.name}' cannot be undeleted now: {missing}.")
     topic = TopicImage(name, deleted.id, (), internal=False)
     records: list[MetadataRecord] = []
     known_epoch = -1  # clients ignore leaders with lower epochs than they know for the name
-    if newcomer is not None:
-        records += delete_topic(context, newcomer.id) + mark_deletion(image, newcomer, now_ms)
-        known_epoch = max(partition.leader_epoch for partition in newcomer.partitions)
+    if existing is not None:
+        records += delete_topic(context, existing.id) + mark_deletion(image, existing, now_ms)
+        known_epoch = max(partition.leader_epoch for partition in existing.partitions)
     records.append(TopicRecord(name=name, topic_id=topic.id))
-    records += admit_again(context, deleted, name).records
+    records += admit_undeleted(context, deleted, name).records
     hosts = _diskless_hosts(image)
     for index, former in enumerate(deleted.partitions()):
         if deleted.settings.is_diskless:
-            replicas = _candidates(index, former.replicas, hosts)
+            replicas = _diskless_replicas(index, former.replicas, hosts)
             in_sync = tuple(node for node in replicas if node in hosts)
         else:
             replicas = former.replicas
-            in_sync = tuple(_longest_logs(index, former, holdings))
+            in_sync = tuple(_longest_logs(index, former, retained_logs))
         partition = PartitionImage(
             index=index,
             leader=in_sync[0],
@@ -195,6 +200,6 @@ def _diskless_hosts(image: MetadataImage) -> list[int]:
     )
 
 
-def _candidates(index: int, former: tuple[int, ...], hosts: Sequence[int]) -> tuple[int, ...]:
+def _diskless_replicas(index: int, former: tuple[int, ...], hosts: Sequence[int]) -> tuple[int, ...]:
     """Returns the replicas of a diskless partition. If no former one is alive, another broker replaces the first."""
     return former if set(former) & set(hosts) else (hosts[index % len(hosts)], *former[1:])

@@ -18,7 +18,7 @@ from typing import Final
 from sprawl.base.runtime import Clock
 from sprawl.cluster.metadata.addresses import peer_address
 from sprawl.cluster.metadata.image import BrokerImage
-from sprawl.cluster.metadata.machines import BrokerMachine, crowding, machine_of
+from sprawl.cluster.metadata.machines import BrokerMachine, failure_domain_counts, machine_of
 from sprawl.cluster.metadata.voters import Address, ReplicaKey, Voters
 from sprawl.cluster.raft.quorum import MetadataQuorum
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -26,11 +26,11 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 log = logging.getLogger("sprawl.quorum.voter_changes")
 
 _CAUGHT_UP_WITHIN: Final = 1.0
-"""Seconds: a replica that had all metadata within this time may become a voter."""
+"""A replica may become a voter if it was caught up within this many seconds."""
 _CHANGE_TIMEOUT: Final = 5.0
 _HANDOVER_SECONDS: Final = 2.0
 _RECHECK_SECONDS: Final = 0.1
-_FEWEST: Final = 3
+_MIN_VOTERS: Final = 3
 """Minimum number of voters, once the cluster has had that many brokers."""
 
 
@@ -41,38 +41,38 @@ class VoterChanges:
         self._clock = clock
         self._grace = grace
         self._maximum = maximum
-        self._away: dict[int, float] = {}
+        self._offline_since: dict[int, float] = {}
         """Time since which a node has been fenced or unknown to this controller."""
-        self._wanted: set[ReplicaKey] = set()
-        self._unwanted: set[ReplicaKey] = set()
+        self._added_by_operator: set[ReplicaKey] = set()
+        self._removed_by_operator: set[ReplicaKey] = set()
 
-    # -- asked for ----------------------------------------------------------------------------------------------
+    # -- operator requests --------------------------------------------------------------------------------------
 
     async def add(self, key: ReplicaKey, address: Address | None, timeout: float, *, wait: bool = True) -> None:
         """Adds a voter once it has caught up. With `wait`, it also waits for the commit. Raises `ApiError`."""
         self._check_leading()
-        present = self._quorum.voters.key_of(key.node_id)
-        if present is not None:
-            raise ApiError(ErrorCode.DUPLICATE_VOTER, f"{present} is already a voter.")
+        existing = self._quorum.voters.key_of(key.node_id)
+        if existing is not None:
+            raise ApiError(ErrorCode.DUPLICATE_VOTER, f"{existing} is already a voter.")
         deadline = self._clock.monotonic() + timeout
         while not self._quorum.has_caught_up(key, _CAUGHT_UP_WITHIN):
             if self._clock.monotonic() >= deadline:
-                told = f"{key} did not catch up with the metadata log within {timeout:g} s."
-                raise ApiError(ErrorCode.REQUEST_TIMED_OUT, told)
+                message = f"{key} did not catch up with the metadata log within {timeout:g} s."
+                raise ApiError(ErrorCode.REQUEST_TIMED_OUT, message)
             await sleep(_RECHECK_SECONDS)
             self._check_leading()
         if self._quorum.voters.key_of(key.node_id) is not None:
             raise ApiError(ErrorCode.DUPLICATE_VOTER, f"{key} has become a voter in the meantime.")
-        known = self._quorum.image.brokers.get(key.node_id)
-        reached_at = peer_address(known) if known is not None else address
-        self._wanted.add(key)
-        self._unwanted.discard(key)
-        changing = self._change(self._quorum.voters.with_voter(key, reached_at or address), timeout)
+        broker = self._quorum.image.brokers.get(key.node_id)
+        registered_address = peer_address(broker) if broker is not None else address
+        self._added_by_operator.add(key)
+        self._removed_by_operator.discard(key)
+        changing = self._change(self._quorum.voters.with_voter(key, registered_address or address), timeout)
         if wait:
             await changing
         else:
             task = asyncio.create_task(changing, name="add a voter")
-            task.add_done_callback(_report)
+            task.add_done_callback(_log_failure)
             await sleep(0)
 
     async def remove(self, key: ReplicaKey) -> None:
@@ -82,8 +82,8 @@ class VoterChanges:
             raise ApiError(ErrorCode.VOTER_NOT_FOUND, f"{key} is not a voter.")
         if len(self._quorum.voters) == 1:
             raise ApiError(ErrorCode.INVALID_REQUEST, f"{key} is the only voter: add another one first.")
-        self._unwanted.add(key)
-        self._wanted.discard(key)
+        self._removed_by_operator.add(key)
+        self._added_by_operator.discard(key)
         await self._change(self._quorum.voters.without(key), _CHANGE_TIMEOUT)
 
     async def update(self, key: ReplicaKey, epoch: int, address: Address | None) -> None:
@@ -99,20 +99,20 @@ class VoterChanges:
         if address != self._quorum.voters.address_of(key.node_id):
             await self._change(self._quorum.voters.with_voter(key, address), _CHANGE_TIMEOUT)
 
-    # -- by itself ----------------------------------------------------------------------------------------------
+    # -- automatic changes --------------------------------------------------------------------------------------
 
-    async def tend(self) -> None:
+    async def reconcile(self) -> None:
         """Replaces lost or co-located voters, and adds new brokers as voters, one change at a time."""
         quorum, now = self._quorum, self._clock.monotonic()
         brokers = quorum.image.brokers
-        self._away = {
-            each: self._away.get(each, now)
-            for each in {*brokers, *quorum.voters.ids}
-            if each not in brokers or brokers[each].fenced
+        self._offline_since = {
+            node_id: self._offline_since.get(node_id, now)
+            for node_id in {*brokers, *quorum.voters.ids}
+            if node_id not in brokers or brokers[node_id].fenced
         }
         if not quorum.voters_settled:
             return
-        wanted = self._next(lambda key: quorum.has_caught_up(key, _CAUGHT_UP_WITHIN))
+        wanted = self._next_voters(lambda key: quorum.has_caught_up(key, _CAUGHT_UP_WITHIN))
         if wanted is None:
             return
         try:
@@ -120,41 +120,43 @@ class VoterChanges:
         except ApiError as problem:
             log.warning("cannot change the voters, retrying: %s", problem)
 
-    def _next(self, caught_up: Callable[[ReplicaKey], bool]) -> Voters | None:
+    def _next_voters(self, caught_up: Callable[[ReplicaKey], bool]) -> Voters | None:
         quorum, now = self._quorum, self._clock.monotonic()
         return next_voters(
             quorum.voters,
             quorum.image.brokers.values(),
             quorum.me,
-            caught_up=lambda key: key not in self._unwanted and caught_up(key),
-            gone=lambda node_id: now - self._away.get(node_id, now) > self._grace,
+            caught_up=lambda key: key not in self._removed_by_operator and caught_up(key),
+            gone=lambda node_id: now - self._offline_since.get(node_id, now) > self._grace,
             limit=self._maximum,
-            keep=self._wanted,
+            keep=self._added_by_operator,
         )
 
     async def hand_over(self, node_id: int) -> None:
-        """Lets another node vote in place of one that stops. Returns once that is committed, or cannot be done soon.
+        """Replaces a stopping broker as a voter. Returns once that is committed, or cannot be done soon.
 
-        Waits for a moment until a successor has caught up, because other nodes must first find a new controller."""
+        Waits for a moment until a successor has caught up, because other nodes must first find a new controller.
+        """
         quorum, retry_until = self._quorum, self._clock.monotonic() + _CAUGHT_UP_WITHIN
         with suppress(TimeoutError):
             async with asyncio.timeout(_HANDOVER_SECONDS):
                 while quorum.leading and any(
-                    each.node_id == node_id for each in stopping(quorum.voters, quorum.image.brokers.values())
+                    voter.node_id == node_id for voter in stopping(quorum.voters, quorum.image.brokers.values())
                 ):
                     before = quorum.voters
-                    await self.tend()
-                    awaited = self._clock.monotonic() < retry_until and self._next(lambda _: True) is not None
-                    if quorum.voters_settled and quorum.voters == before and not awaited:
+                    await self.reconcile()
+                    may_wait = self._clock.monotonic() < retry_until
+                    awaits_successor = may_wait and self._next_voters(lambda _: True) is not None
+                    if quorum.voters_settled and quorum.voters == before and not awaits_successor:
                         return
                     await sleep(_RECHECK_SECONDS)
 
     def forget(self) -> None:
         """Discards the operator's choices when the controller changes."""
-        self._wanted.clear()
-        self._unwanted.clear()
+        self._added_by_operator.clear()
+        self._removed_by_operator.clear()
 
-    # -- how ----------------------------------------------------------------------------------------------------
+    # -- helpers ------------------------------------------------------------------------------------------------
 
     async def _change(self, voters: Voters, timeout: float) -> None:
         log.info("changing the voters of the metadata quorum from %s to %s", self._quorum.voters, voters)
@@ -172,7 +174,7 @@ class VoterChanges:
             raise ApiError(ErrorCode.NOT_CONTROLLER, "This broker is not the controller.")
 
 
-def _report(task: asyncio.Task[None]) -> None:
+def _log_failure(task: asyncio.Task[None]) -> None:
     if not task.cancelled() and task.exception() is not None:
         log.warning("cannot change the voters: %s", task.exception())
 
@@ -200,7 +202,7 @@ def next_voters(
     other. It keeps its vote if there is no other one, because it is expected back. Nodes of its own machine come last,
     because they may stop next.
 
-    Voters that share a rack or a machine give way to nodes elsewhere, while all voters are healthy.
+    Voters that share a rack or a host are replaced by brokers elsewhere, while all voters are healthy.
 
     A replacement is added before the lost voter is removed: with four voters of which three are online, as many may
     fail as before. Only a node that returned with another disk is removed first, because a node votes once.
@@ -217,29 +219,29 @@ def next_voters(
         broker = registered.get(key.node_id)
         if broker is not None and broker.active:
             return voters.without(key)  # it is back, with another disk
-    here = wanted_size(sum(not gone(each) for each in registered), limit)
-    size = max(here, min(_FEWEST, wanted_size(len(registered), limit)))
+    supported_size = wanted_size(sum(not gone(node_id) for node_id in registered), limit)
+    size = max(supported_size, min(_MIN_VOTERS, wanted_size(len(registered), limit)))
     leaving = stopping(voters, registered.values()) - frozenset(lost)
     choice = _VoterChoice(voters, registered, caught_up)
     movable = voters.keys - {me, *keep}
-    coming: ReplicaKey | None = None
+    addition: ReplicaKey | None = None
     if len(voters) - len(lost) - len(leaving) < size:
-        coming = choice.best_addition(voters.keys - {*lost, *leaving})
+        addition = choice.best_addition(voters.keys - {*lost, *leaving})
     elif len(voters) == size and all(map(choice.is_healthy, voters.keys - {me})):
-        coming = choice.better_than(movable)
-    if coming is not None:
-        return voters.with_voter(coming, peer_address(registered[coming.node_id]))
+        addition = choice.best_replacement(movable)
+    if addition is not None:
+        return voters.with_voter(addition, peer_address(registered[addition.node_id]))
     if len(voters) > size:
         if leaving == {me} and not lost:
             # The next leader removes it, if the others can elect one without it.
             return None if len(voters) > voters.majority else voters.without(me)
-        spare = lost[:1] or leaving - {me} or movable
-        return voters.without(choice.best_removal(spare)) if spare else None
+        removable = lost[:1] or leaving - {me} or movable
+        return voters.without(choice.best_removal(removable)) if removable else None
     return None
 
 
 class _VoterChoice:
-    """Chooses the nodes that begin or cease to vote, so that the loss of a rack or a machine takes the fewest votes."""
+    """Chooses the voters to add or remove, so that the loss of a rack or a host costs the fewest votes."""
 
     def __init__(
         self, voters: Voters, registered: Mapping[int, BrokerImage], caught_up: Callable[[ReplicaKey], bool]
@@ -258,17 +260,18 @@ class _VoterChoice:
 
     def best_addition(self, staying: Collection[ReplicaKey]) -> ReplicaKey | None:
         def rank(key: ReplicaKey) -> tuple[bool, object, ReplicaKey]:
-            return self._machines[key.node_id] in self._stopping_machines, self._crowding([*staying, key]), key
+            return self._machines[key.node_id] in self._stopping_machines, self._domain_counts([*staying, key]), key
 
         return min(self._candidates(self._registered), key=rank, default=None)
 
-    def best_removal(self, spare: Iterable[ReplicaKey]) -> ReplicaKey:
+    def best_removal(self, removable: Iterable[ReplicaKey]) -> ReplicaKey:
         """Selects the voter to remove: an unhealthy one, then a co-located one, then the highest ID."""
         return min(
-            spare, key=lambda key: (self.is_healthy(key), self._crowding(self._voters.keys - {key}), -key.node_id)
+            removable,
+            key=lambda key: (self.is_healthy(key), self._domain_counts(self._voters.keys - {key}), -key.node_id),
         )
 
-    def better_than(self, movable: Collection[ReplicaKey]) -> ReplicaKey | None:
+    def best_replacement(self, movable: Collection[ReplicaKey]) -> ReplicaKey | None:
         """Returns the node that spreads the voters best in place of a `movable` voter; None if no node helps."""
         keys = self._voters.keys
         by_machine = Counter(self._machines_of(keys))
@@ -281,11 +284,13 @@ class _VoterChoice:
             if by_rack[machine.rack] < rack_limit or by_machine[machine] < machine_limit
             if machine not in self._stopping_machines
         )
-        swaps = [(self._crowding(keys - {old} | {new}), new) for new in self._candidates(with_room) for old in movable]
+        swaps = [
+            (self._domain_counts(keys - {old} | {new}), new) for new in self._candidates(with_room) for old in movable
+        ]
         if not swaps:
             return None
-        after, coming = min(swaps)
-        return coming if after < self._crowding(keys) else None
+        after, addition = min(swaps)
+        return addition if after < self._domain_counts(keys) else None
 
     def _candidates(self, node_ids: Iterable[int]) -> list[ReplicaKey]:
         keys = (_key_of(self._registered[node_id]) for node_id in node_ids if self._voters.key_of(node_id) is None)
@@ -294,12 +299,12 @@ class _VoterChoice:
     def _machines_of(self, keys: Iterable[ReplicaKey]) -> list[BrokerMachine]:
         return [self._machines[key.node_id] for key in keys if key.node_id in self._machines]
 
-    def _crowding(self, keys: Iterable[ReplicaKey]) -> tuple[list[int], list[int]]:
-        return crowding(self._machines_of(keys))
+    def _domain_counts(self, keys: Iterable[ReplicaKey]) -> tuple[list[int], list[int]]:
+        return failure_domain_counts(self._machines_of(keys))
 
 
 def stopping(voters: Voters, brokers: Iterable[BrokerImage]) -> frozenset[ReplicaKey]:
-    """Returns the voters that have begun an orderly stop."""
+    """Returns the voters that are in controlled shutdown."""
     return voters.keys & {_key_of(broker) for broker in brokers if broker.shutting_down}
 
 

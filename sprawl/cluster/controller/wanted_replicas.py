@@ -26,7 +26,7 @@ ENTRIES_PER_COMMIT: Final = 100
 
 
 class Shortage(Enum):
-    """Why a topic awaits replicas. Each value names a stored resource, which has the number of replicas by topic id."""
+    """Why a topic awaits replicas. Each value is the name of a stored map from topic ID to target replica count."""
 
     RECOVERY = "former replicas"
     """The topic lost replicas in `recover-quorum` or a restore. Any new node may get them."""
@@ -34,7 +34,7 @@ class Shortage(Enum):
     """The topic specified no replication factor, or `topic grow` set it. Each host gets one replica."""
 
     @property
-    def notes(self) -> MetadataMap[UUID, int]:
+    def targets(self) -> MetadataMap[UUID, int]:
         return MetadataMap(self.value, key_type=UUID, value_type=int)
 
 
@@ -45,10 +45,10 @@ class WantedReplicas:
     shortage: Shortage
 
     def to_record(self) -> MetadataRecord:
-        return self.shortage.notes.put(self.topic_id, self.count)
+        return self.shortage.targets.put(self.topic_id, self.count)
 
     def end(self) -> MetadataRecord:
-        return self.shortage.notes.put(self.topic_id, None)
+        return self.shortage.targets.put(self.topic_id, None)
 
     def is_over(self, image: MetadataImage) -> bool:
         topic = image.topics_by_id.get(self.topic_id)
@@ -59,13 +59,13 @@ class WantedReplicas:
 
 def all_wanted(image: MetadataImage) -> Iterator[WantedReplicas]:
     for shortage in Shortage:
-        for topic_id, count in shortage.notes.read(image).items():
+        for topic_id, count in shortage.targets.read(image).items():
             yield WantedReplicas(topic_id, count, shortage)
 
 
 def wanted_of(image: MetadataImage, topic_id: UUID) -> Iterator[WantedReplicas]:
     for shortage in Shortage:
-        if count := shortage.notes.get(image, topic_id):
+        if count := shortage.targets.get(image, topic_id):
             yield WantedReplicas(topic_id, count, shortage)
 
 
@@ -77,11 +77,11 @@ def wanted_count(image: MetadataImage, topic: TopicImage, own_replicas: Callable
 
 def former_replicas_of(image: MetadataImage, topic_id: UUID) -> int:
     """Returns the number of replicas before a recovery or a restore; 0 for a topic that lacks none of them."""
-    return Shortage.RECOVERY.notes.get(image, topic_id) or 0
+    return Shortage.RECOVERY.targets.get(image, topic_id) or 0
 
 
 def fewest_replicas(topic: TopicImage) -> int:
-    """Counts the replicas of the narrowest partition, without replicas that are still being copied."""
+    """Returns the lowest replica count of any partition, excluding replicas that are still being added."""
     return min(len(Move.of(partition).original) for partition in topic.partitions)
 
 

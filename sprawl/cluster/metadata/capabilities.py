@@ -15,7 +15,7 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 
 @unique
 class Capability(Enum):
-    """Each row has the first release, the feature with its level, and the behaviour of an older broker."""
+    """Each row has the first release, the feature with its level, and the behavior of an older broker."""
 
     SECURITY_RECORDS = "0.1.0 (second release)", "metadata.version", 33, "cannot read this change"
     OWN_TOPIC_SETTINGS = "0.1.0 (second release)", "metadata.version", 33, "would fail on this setting"
@@ -55,11 +55,11 @@ class Capability(Enum):
     TABLE_LAYOUTS = "0.9.0", "sprawl.table.layouts", 1, "supports neither upsert tables nor Connect's types"
     JSON_KEYS = "0.9.0", "sprawl.table.layouts", 1, "does not recognize other spellings of a JSON key"
 
-    def __init__(self, release: str, feature: str, level: int, older_behaviour: str) -> None:
+    def __init__(self, release: str, feature: str, level: int, older_behavior: str) -> None:
         self.release = release
         self.feature = feature
         self.level = level
-        self.older_behaviour = older_behaviour
+        self.older_behavior = older_behavior
 
 
 def supports(broker: BrokerImage, capability: Capability) -> bool:
@@ -72,10 +72,10 @@ def brokers_without(image: MetadataImage, capability: Capability) -> list[int]:
 
 
 def upgrade_advice(image: MetadataImage, capability: Capability) -> str:
-    """Names the brokers to upgrade; empty if all brokers have the capability."""
+    """Returns a message that lists the brokers to upgrade, or an empty string if all have the capability."""
     older = ", ".join(map(str, brokers_without(image, capability)))
     return older and (
-        f"Broker {older} runs an older version, which {capability.older_behaviour}: upgrade it to "
+        f"Broker {older} runs an older version, which {capability.older_behavior}: upgrade it to "
         f"{capability.release} or newer first."
     )
 

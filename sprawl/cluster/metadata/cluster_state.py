@@ -30,7 +30,7 @@ _FLOOR: Final = "floor"
 class AfterRestore(StrEnum):
     RESTORED = "restored"
     NEW = "new"
-    """The restored cluster makes its own."""
+    """The restored cluster generates this state from scratch."""
     LOST = "lost"
 
 
@@ -48,7 +48,7 @@ class StateItem:
     verbatim: bool = False
     """True if the backup has the item's records as they are. Backups of version 0.2.0 and older lack these items."""
     names: Callable[[MetadataImage], Iterable[str]] | None = None
-    """Returns the names of the things that a restore loses."""
+    """Returns the names of the resources that a restore loses."""
 
 
 _RESTORED, _NEW, _LOST = AfterRestore.RESTORED, AfterRestore.NEW, AfterRestore.LOST
@@ -170,21 +170,21 @@ def is_protected(topic: str, own: OwnTopicSettings) -> bool:
 
 
 def verbatim_records(image: MetadataImage) -> list[MetadataRecord]:
-    """Returns the records that the backup copies. The feature of links is lost with the links."""
+    """Returns the records that the backup copies. It omits the feature level for links, which are not restored."""
     features = {name: level for name, level in image.features.items() if name != LINKS}
-    small = replace(image, topics={}, configs={}, features=features)
-    return [record for record in records_of_image(small) if isinstance(record, _VERBATIM)]
+    without_topics = replace(image, topics={}, configs={}, features=features)
+    return [record for record in records_of_image(without_topics) if isinstance(record, _VERBATIM)]
 
 
 def lost_names(image: MetadataImage) -> dict[str, tuple[str, ...]]:
-    """Returns the names of the things that a restore would lose, by the key of their item."""
+    """Returns the names of the resources that a restore would lose, by `StateItem.key`."""
     return {item.key: tuple(sorted(set(item.names(image)))) for item in CLUSTER_STATE if item.names is not None}
 
 
 def schema_id_floor(image: MetadataImage) -> int:
-    """Returns the id above which new schemas are numbered. Records may still name the ids of schemas that are lost."""
+    """Returns the ID above which new schemas are numbered, because records may still refer to lost schemas."""
     return _SCHEMA_IDS.get(image, _FLOOR) or 0
 
 
-def floor_record(floor: int) -> MetadataRecord:
+def schema_id_floor_record(floor: int) -> MetadataRecord:
     return _SCHEMA_IDS.put(_FLOOR, floor)

@@ -28,15 +28,15 @@ from sprawl.cluster.metadata.own_settings import (
 )
 from sprawl.cluster.metadata.records import MetadataRecord
 
-_RESOURCE: Final = "deleted topic "
-"""Prefix of the resource names. Links store facts under their own names, which have no spaces."""
+_RESOURCE_PREFIX: Final = "deleted topic "
+"""Prefix of the markers' map names. It has spaces, so that it cannot collide with a map named after a link."""
 _NAME: Final = "name"
 _DELETED_MS: Final = "deleted.ms"
 _PARTITION_COUNT: Final = "partition.count"
 _OBSTACLE: Final = "obstacle"
-_RETURNING: Final = "returning"
-_SETTING: Final = "setting."
-_PARTITIONS: Final = "partitions."
+_UNDELETE_ATTEMPT: Final = "returning"
+_SETTING_PREFIX: Final = "setting."
+_PARTITIONS_PREFIX: Final = "partitions."
 _PARTITIONS_PER_VALUE: Final = 100
 
 
@@ -53,66 +53,68 @@ class DeletedPartition(msgspec.Struct, frozen=True, array_like=True):
 @dataclass(frozen=True, slots=True)
 class DeletedTopic:
     id: UUID
-    note: StoredSettings
+    marker: StoredSettings
 
     @property
     def name(self) -> str:
-        return self.note[_NAME]
+        return self.marker[_NAME]
 
     @property
     def deleted_ms(self) -> int:
-        return int(self.note[_DELETED_MS])
+        return int(self.marker[_DELETED_MS])
 
     @property
     def partition_count(self) -> int:
-        return int(self.note[_PARTITION_COUNT])
+        return int(self.marker[_PARTITION_COUNT])
 
     @property
     def obstacle(self) -> str:
         """The reason why the records were not kept; empty if they were."""
-        return self.note.get(_OBSTACLE, "")
+        return self.marker.get(_OBSTACLE, "")
 
     @property
     def returning(self) -> str:
-        """The id of a running attempt to undelete the topic; empty if there is none. Nodes free nothing meanwhile."""
-        return self.note.get(_RETURNING, "")
+        """The ID of the undelete in progress, or an empty string. Brokers delete none of the topic's data meanwhile."""
+        return self.marker.get(_UNDELETE_ATTEMPT, "")
 
     @property
     def settings(self) -> OwnTopicSettings:
-        return self.note.parsed(_saved_settings)
+        return self.marker.parsed(_saved_settings)
 
     def partitions(self) -> Iterator[DeletedPartition]:
         for first in range(0, self.partition_count, _PARTITIONS_PER_VALUE):
-            yield from msgspec.json.decode(self.note[f"{_PARTITIONS}{first}"], type=list[DeletedPartition])
+            yield from msgspec.json.decode(self.marker[f"{_PARTITIONS_PREFIX}{first}"], type=list[DeletedPartition])
 
 
-def _saved_settings(note: Mapping[str, str]) -> OwnTopicSettings:
-    texts = {key.removeprefix(_SETTING): value for key, value in note.items() if key.startswith(_SETTING)}
+def _saved_settings(marker: Mapping[str, str]) -> OwnTopicSettings:
+    texts = {
+        key.removeprefix(_SETTING_PREFIX): value for key, value in marker.items() if key.startswith(_SETTING_PREFIX)
+    }
     return OwnTopicSettings.parse(texts)
 
 
 def deleted_topics(image: MetadataImage) -> Iterator[DeletedTopic]:
     """Yields the topics in the order of their deletion."""
-    for resource, note in all_map_entries(image).items():
-        if resource.startswith(_RESOURCE):
-            yield DeletedTopic(UUID(resource.removeprefix(_RESOURCE)), note)
+    for resource, marker in all_map_entries(image).items():
+        if resource.startswith(_RESOURCE_PREFIX):
+            yield DeletedTopic(UUID(resource.removeprefix(_RESOURCE_PREFIX)), marker)
 
 
 def removed_markers(before: MetadataImage, after: MetadataImage) -> Iterator[DeletedTopic]:
     """Yields the topics that were purged or undeleted between two images."""
     if all_map_entries(before) is not all_map_entries(after):
         for resource in sorted(all_map_entries(before).keys() - all_map_entries(after).keys()):
-            if resource.startswith(_RESOURCE):
-                yield DeletedTopic(UUID(resource.removeprefix(_RESOURCE)), all_map_entries(before)[resource])
+            if resource.startswith(_RESOURCE_PREFIX):
+                yield DeletedTopic(UUID(resource.removeprefix(_RESOURCE_PREFIX)), all_map_entries(before)[resource])
 
 
 def find_deleted(image: MetadataImage, topic_id: UUID) -> DeletedTopic | None:
-    note = all_map_entries(image).get(_RESOURCE + topic_id.hex)
-    return DeletedTopic(topic_id, note) if note else None
+    marker = all_map_entries(image).get(_RESOURCE_PREFIX + topic_id.hex)
+    return DeletedTopic(topic_id, marker) if marker else None
 
 
 def find_kept(image: MetadataImage, topic_id: UUID) -> DeletedTopic | None:
-    """Returns a deleted topic whose records must stay."""
+    """Returns a deleted topic if its records are still retained."""
     deleted = find_deleted(image, topic_id)
     return None if deleted is None or deleted.obstacle else deleted
 
@@ -123,14 +125,15 @@ def is_live_or_kept(image: MetadataImage, topic_id: UUID) -> bool:
 
 def mark_deletion(image: MetadataImage, topic: TopicImage, now_ms: int) -> list[MetadataRecord]:
     """Returns the marker of a topic that is removed in the same batch."""
-    note = {_NAME: topic.name, _DELETED_MS: str(now_ms), _PARTITION_COUNT: str(len(topic.partitions))}
+    marker = {_NAME: topic.name, _DELETED_MS: str(now_ms), _PARTITION_COUNT: str(len(topic.partitions))}
     settings = topic_settings(image, topic.name)
     if obstacle := why_not_kept(image, settings):
-        note[_OBSTACLE] = obstacle
+        marker[_OBSTACLE] = obstacle
     else:
-        note |= {_SETTING + key: value for key, value in canonical(TOPIC_DEFINITIONS, settings.stored_text).items()}
-        note |= _encoded_partitions(topic)
-    return [_marker_of(topic.id).put(key, value) for key, value in note.items()]
+        overrides = canonical(TOPIC_DEFINITIONS, settings.stored_text)
+        marker |= {_SETTING_PREFIX + key: value for key, value in overrides.items()}
+        marker |= _encoded_partitions(topic)
+    return [_marker_of(topic.id).put(key, value) for key, value in marker.items()]
 
 
 def why_not_kept(image: MetadataImage, settings: OwnTopicSettings) -> str:
@@ -161,22 +164,22 @@ def _encoded_partitions(topic: TopicImage) -> dict[str, str]:
         for partition in topic.partitions
     ]
     return {
-        f"{_PARTITIONS}{first}": msgspec.json.encode(partitions[first : first + _PARTITIONS_PER_VALUE]).decode()
+        f"{_PARTITIONS_PREFIX}{first}": msgspec.json.encode(partitions[first : first + _PARTITIONS_PER_VALUE]).decode()
         for first in range(0, len(partitions), _PARTITIONS_PER_VALUE)
     }
 
 
-def mark_returning(topic_id: UUID, attempt: str | None) -> list[MetadataRecord]:
+def mark_undelete_attempt(topic_id: UUID, attempt: str | None) -> list[MetadataRecord]:
     """Marks an undelete attempt, or ends it if None. The topic must have a deletion marker."""
-    return [_marker_of(topic_id).put(_RETURNING, attempt)]
+    return [_marker_of(topic_id).put(_UNDELETE_ATTEMPT, attempt)]
 
 
 def remove_marker(deleted: DeletedTopic) -> list[MetadataRecord]:
-    return [_marker_of(deleted.id).put(key, None) for key in deleted.note]
+    return [_marker_of(deleted.id).put(key, None) for key in deleted.marker]
 
 
-def give_up_all(image: MetadataImage, broker_id: int) -> list[MetadataRecord]:
-    """Marks all kept topics as lost, because a broker of an older version deletes what it finds of them."""
+def mark_all_unrecoverable(image: MetadataImage, broker_id: int) -> list[MetadataRecord]:
+    """Marks all retained topics as unrecoverable, because a broker of an older version deletes their logs."""
     obstacle = f"broker {broker_id} has since run an older version, which does not retain deleted topics"
     return [
         _marker_of(deleted.id).put(_OBSTACLE, obstacle) for deleted in deleted_topics(image) if not deleted.obstacle
@@ -184,4 +187,4 @@ def give_up_all(image: MetadataImage, broker_id: int) -> list[MetadataRecord]:
 
 
 def _marker_of(topic_id: UUID) -> MetadataMap[str, str]:
-    return MetadataMap(_RESOURCE + topic_id.hex, key_type=str, value_type=str)
+    return MetadataMap(_RESOURCE_PREFIX + topic_id.hex, key_type=str, value_type=str)

@@ -50,8 +50,8 @@ class DeltaError(Exception):
     """A record that cannot follow the records before it."""
 
 
-_STEPS_KEPT: Final = 31
-"""Steps that an image remembers. A reader that is further behind compares all topics."""
+_MAX_EARLIER_CHANGES: Final = 31
+"""Number of earlier topic changes that an image retains. A reader that lags further compares all topics."""
 
 
 def apply(
@@ -86,7 +86,7 @@ def apply_consistent(
 
 
 def metric_name(topic: str) -> str:
-    """The name a topic has in metrics, where '.' cannot be told from '_'."""
+    """Returns a topic's name in metrics, which do not distinguish '.' from '_'."""
     return topic.replace(".", "_")
 
 
@@ -102,30 +102,30 @@ class _Delta:
         self._lookalikes = CopyOnWrite(image.lookalikes)
         self._next_producer_id = image.next_producer_id
         self._partition_count = image.partition_count
-        self._changed: dict[str, None] = {}
-        """Topics, by name."""
+        self._changed_topics: dict[str, None] = {}
+        """The names of the changed topics, as an ordered set."""
         self._security: SecurityDelta | None = None
 
     def finish(self, offset: int, epoch: int) -> MetadataImage:
         image = self._image
         for topic_id, partitions in self._partitions.items():
-            self._put_topic(replace(self._topics_by_id.now[topic_id], partitions=tuple(partitions)))
+            self._put_topic(replace(self._topics_by_id.current[topic_id], partitions=tuple(partitions)))
         configs = self._configs()
         steps = image.steps
-        if self._changed:
-            steps = (*steps[-_STEPS_KEPT:], TopicsChanged(tuple(self._changed)))
+        if self._changed_topics:
+            steps = (*steps[-_MAX_EARLIER_CHANGES:], TopicsChanged(tuple(self._changed_topics)))
         is_snapshot = image.offset < 0  # it hides the changes before it
         has_map_entries = any(kind is ConfigKind.BROKER_LOGGER for kind, _ in self._settings)
         return replace(
             image,
             offset=offset,
             epoch=epoch,
-            topics=self._topics.now,
-            topics_by_id=self._topics_by_id.now,
-            brokers=self._brokers.now,
+            topics=self._topics.current,
+            topics_by_id=self._topics_by_id.current,
+            brokers=self._brokers.current,
             configs=configs,
-            features=self._features.now,
-            lookalikes=self._lookalikes.now,
+            features=self._features.current,
+            lookalikes=self._lookalikes.current,
             next_producer_id=self._next_producer_id,
             partition_count=self._partition_count,
             security=image.security if self._security is None else self._security.finish(),
@@ -136,30 +136,30 @@ class _Delta:
     # Topics and partitions
 
     def topic(self, record: TopicRecord) -> None:
-        if record.name in self._topics.now or record.topic_id in self._topics_by_id.now:
+        if record.name in self._topics.current or record.topic_id in self._topics_by_id.current:
             raise DeltaError(f"topic {record.name!r} ({record.topic_id}) already exists")
         self._put_topic(TopicImage(record.name, record.topic_id, (), record.name in INTERNAL_TOPICS))
-        if "_" in (alike := metric_name(record.name)):
-            self._lookalikes.put(alike, self._lookalikes.now.get(alike, frozenset()) | {record.name})
+        if "_" in (normalized := metric_name(record.name)):
+            self._lookalikes.put(normalized, self._lookalikes.current.get(normalized, frozenset()) | {record.name})
 
     def _put_topic(self, topic: TopicImage) -> None:
-        self._topics.own()[topic.name] = self._topics_by_id.own()[topic.id] = topic
-        self._changed[topic.name] = None
+        self._topics.mutable()[topic.name] = self._topics_by_id.mutable()[topic.id] = topic
+        self._changed_topics[topic.name] = None
 
     def remove_topic(self, record: RemoveTopicRecord) -> None:
-        topic = self._topics_by_id.own().pop(record.topic_id, None)
+        topic = self._topics_by_id.mutable().pop(record.topic_id, None)
         if topic is None:
             raise DeltaError(f"cannot remove the topic with ID {record.topic_id}, which does not exist")
-        del self._topics.own()[topic.name]
-        self._changed[topic.name] = None
-        touched = self._partitions.pop(topic.id, None)
-        self._partition_count -= len(topic.partitions if touched is None else touched)
+        del self._topics.mutable()[topic.name]
+        self._changed_topics[topic.name] = None
+        changed_partitions = self._partitions.pop(topic.id, None)
+        self._partition_count -= len(topic.partitions if changed_partitions is None else changed_partitions)
         self._settings[(ConfigKind.TOPIC, topic.name)] = {}
-        if "_" in (alike := metric_name(topic.name)):
-            self._lookalikes.put(alike, self._lookalikes.now.get(alike, frozenset()) - {topic.name})
+        if "_" in (normalized := metric_name(topic.name)):
+            self._lookalikes.put(normalized, self._lookalikes.current.get(normalized, frozenset()) - {topic.name})
 
     def partition(self, record: PartitionRecord) -> None:
-        partitions = self._owned_partitions(record.topic_id)
+        partitions = self._mutable_partitions(record.topic_id)
         if record.partition_id != len(partitions):
             raise DeltaError(
                 f"partition {record.partition_id} of topic {record.topic_id} cannot follow {len(partitions)} others"
@@ -184,26 +184,26 @@ class _Delta:
         self._partition_count += 1
 
     def partition_change(self, record: PartitionChangeRecord) -> None:
-        partitions = self._owned_partitions(record.topic_id)
+        partitions = self._mutable_partitions(record.topic_id)
         if not 0 <= record.partition_id < len(partitions):
             raise DeltaError(
                 f"cannot change partition {record.partition_id} of topic {record.topic_id}: the partition does not "
                 "exist"
             )
         before = partitions[record.partition_id]
-        led = record.leader != NO_CHANGE
+        sets_leader = record.leader != NO_CHANGE
         after = PartitionImage(  # `replace` takes twice as long, and there may be thousands
             before.index,
-            leader=record.leader if led else before.leader,
-            leader_epoch=before.leader_epoch + led if record.leader_epoch < 0 else record.leader_epoch,
+            leader=record.leader if sets_leader else before.leader,
+            leader_epoch=before.leader_epoch + sets_leader if record.leader_epoch < 0 else record.leader_epoch,
             partition_epoch=before.partition_epoch + 1,
-            replicas=_changed(record.replicas, before.replicas),
-            isr=_changed(record.isr, before.isr),
-            eligible_leader_replicas=_changed(record.eligible_leader_replicas, before.eligible_leader_replicas),
-            last_known_elr=_changed(record.last_known_elr, before.last_known_elr),
-            directories=_changed(record.directories, before.directories),
-            adding_replicas=_changed(record.adding_replicas, before.adding_replicas),
-            removing_replicas=_changed(record.removing_replicas, before.removing_replicas),
+            replicas=_updated(record.replicas, before.replicas),
+            isr=_updated(record.isr, before.isr),
+            eligible_leader_replicas=_updated(record.eligible_leader_replicas, before.eligible_leader_replicas),
+            last_known_elr=_updated(record.last_known_elr, before.last_known_elr),
+            directories=_updated(record.directories, before.directories),
+            adding_replicas=_updated(record.adding_replicas, before.adding_replicas),
+            removing_replicas=_updated(record.removing_replicas, before.removing_replicas),
             recovering=before.recovering if record.leader_recovery_state < 0 else record.leader_recovery_state == 1,
             unclean_epoch=before.unclean_epoch,
         )
@@ -251,11 +251,11 @@ class _Delta:
     # Brokers
 
     def register_broker(self, record: RegisterBrokerRecord) -> None:
-        self._brokers.own()[record.broker_id] = BrokerImage(
+        self._brokers.mutable()[record.broker_id] = BrokerImage(
             id=record.broker_id,
             listeners=tuple(
-                ListenerImage(point.name, point.host, point.port, point.security_protocol)
-                for point in record.end_points
+                ListenerImage(endpoint.name, endpoint.host, endpoint.port, endpoint.security_protocol)
+                for endpoint in record.end_points
             ),
             rack=record.rack,
             epoch=record.broker_epoch,
@@ -270,18 +270,18 @@ class _Delta:
         )
 
     def unregister_broker(self, record: UnregisterBrokerRecord) -> None:
-        self._registered(record.broker_id, record.broker_epoch)
-        del self._brokers.own()[record.broker_id]
+        self._registered_broker(record.broker_id, record.broker_epoch)
+        del self._brokers.mutable()[record.broker_id]
 
     def fence_broker(self, record: FenceBrokerRecord) -> None:
-        self._brokers.own()[record.id] = replace(self._registered(record.id, record.epoch), fenced=True)
+        self._brokers.mutable()[record.id] = replace(self._registered_broker(record.id, record.epoch), fenced=True)
 
     def unfence_broker(self, record: UnfenceBrokerRecord) -> None:
-        self._brokers.own()[record.id] = replace(self._registered(record.id, record.epoch), fenced=False)
+        self._brokers.mutable()[record.id] = replace(self._registered_broker(record.id, record.epoch), fenced=False)
 
     def broker_change(self, record: BrokerRegistrationChangeRecord) -> None:
-        broker = self._registered(record.broker_id, record.broker_epoch)
-        self._brokers.own()[broker.id] = replace(
+        broker = self._registered_broker(record.broker_id, record.broker_epoch)
+        self._brokers.mutable()[broker.id] = replace(
             broker,
             fenced=broker.fenced if record.fenced == 0 else record.fenced > 0,
             shutting_down=broker.shutting_down or record.in_controlled_shutdown == 1,
@@ -290,34 +290,34 @@ class _Delta:
 
     # Copies that the delta changes
 
-    def _registered(self, broker_id: int, epoch: int) -> BrokerImage:
-        broker = self._brokers.now.get(broker_id)
+    def _registered_broker(self, broker_id: int, epoch: int) -> BrokerImage:
+        broker = self._brokers.current.get(broker_id)
         if broker is None or broker.epoch != epoch:
             raise DeltaError(f"broker {broker_id} is not registered with epoch {epoch}")
         return broker
 
-    def _owned_partitions(self, topic_id: UUID) -> list[PartitionImage]:
-        found = self._partitions.get(topic_id)
-        if found is None:
-            topic = self._topics_by_id.now.get(topic_id)
+    def _mutable_partitions(self, topic_id: UUID) -> list[PartitionImage]:
+        partitions = self._partitions.get(topic_id)
+        if partitions is None:
+            topic = self._topics_by_id.current.get(topic_id)
             if topic is None:
                 raise DeltaError(f"no topic has the ID {topic_id}")
-            found = self._partitions[topic_id] = list(topic.partitions)
-        return found
+            partitions = self._partitions[topic_id] = list(topic.partitions)
+        return partitions
 
     def _configs(self) -> Mapping[ConfigKind, Mapping[str, StoredSettings]]:
         configs = CopyOnWrite(self._image.configs)
-        of_kinds = {kind: CopyOnWrite(configs.now.get(kind, {})) for kind, _ in self._settings}
+        by_kind = {kind: CopyOnWrite(configs.current.get(kind, {})) for kind, _ in self._settings}
         for (kind, name), settings in self._settings.items():
             if settings != self._image.config(kind, name):
-                of_kinds[kind].put(name, StoredSettings(settings))
-                configs.put(kind, of_kinds[kind].now)
+                by_kind[kind].put(name, StoredSettings(settings))
+                configs.put(kind, by_kind[kind].current)
                 if kind is ConfigKind.TOPIC:
-                    self._changed[name] = None
-        return configs.now
+                    self._changed_topics[name] = None
+        return configs.current
 
 
-def _changed(value: list[V] | None, before: tuple[V, ...]) -> tuple[V, ...]:
+def _updated(value: list[V] | None, before: tuple[V, ...]) -> tuple[V, ...]:
     return before if value is None else tuple(value)
 
 

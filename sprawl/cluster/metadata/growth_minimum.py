@@ -22,21 +22,22 @@ GROWTH_MINIMUM: Final = "sprawl.growth.min.insync.replicas"
 class GrowthMinimum(Struct, frozen=True):
     copies: int
     own_setting: str | None
-    """The topic's own `min.insync.replicas` before the growth. An operator's later value counts in full."""
+    """The topic's `min.insync.replicas` override before the growth. If an operator changes it, the new value applies.
+    """
 
 
 GROWTH_MINIMA: Final = MetadataMap("growth minima", key_type=UUID, value_type=GrowthMinimum)
 
 
-def own_min_in_sync(image: MetadataImage, name: str) -> str | None:
+def min_isr_override(image: MetadataImage, name: str) -> str | None:
     return image.config(ConfigKind.TOPIC, name).get("min.insync.replicas")
 
 
-def copies_needed(image: MetadataImage, name: str, min_insync_replicas: int) -> int:
+def effective_min_isr(image: MetadataImage, name: str, min_insync_replicas: int) -> int:
     """Returns a topic's `min.insync.replicas`, or the lower number that it keeps while it grows."""
     topic = image.topics.get(name)
     recorded = None if topic is None else GROWTH_MINIMA.get(image, topic.id)
-    if recorded is None or recorded.own_setting != own_min_in_sync(image, name):
+    if recorded is None or recorded.own_setting != min_isr_override(image, name):
         return min_insync_replicas
     return min(recorded.copies, min_insync_replicas)
 

@@ -29,13 +29,13 @@ INTERNAL_TOPICS: Final = frozenset(
 SCHEMAS_TOPIC: Final = "_schemas"
 """The registry's topic. Clients may write to it, so it is not an internal topic for them."""
 LOST: Final = UUID(int=1)
-"""Directory id of a replica that does not have its data, or not all of it. Kafka reserves this id (KIP-858)."""
+"""Directory ID of a replica that has lost some or all of its data. Kafka reserves this ID (KIP-858)."""
 OFFLINE: Final = UUID(int=2)
-"""Directory id of a replica whose log does not open at present. It may have all its data. Kafka reserves this id."""
+"""Directory ID of a replica whose log cannot be opened, although it may be intact. Kafka reserves this ID."""
 FORMER_REPLICAS: Final = "sprawl.former.replicas"
 """The name under which DescribeConfigs reports the number of replicas that a recovered topic waits for."""
 CLUSTER_WIDE: Final = ""
-"""The resource name that broker settings for all brokers are kept under."""
+"""The resource name of cluster-wide broker settings."""
 TopicIdPartition = tuple[UUID, int]
 """A partition: the id of its topic, and its index."""
 T = TypeVar("T")
@@ -62,7 +62,7 @@ NO_RESOURCES: Final[Mapping[str, StoredSettings]] = MappingProxyType({})
 
 
 def is_own_topic(name: str | None, is_internal: bool) -> bool:
-    """Returns True for the topics that the cluster creates for itself. Lists for people call them internal."""
+    """Returns True for the topics that the cluster creates for itself, which listings show as internal."""
     return is_internal or name == SCHEMAS_TOPIC
 
 
@@ -76,7 +76,7 @@ class ConfigKind(IntEnum):
     CLIENT_METRICS = 16
     GROUP = 32
     LINK = 64
-    """Links to other clusters. Clients cannot change them as they change the settings of other resources."""
+    """Links to other clusters. The AlterConfigs APIs cannot change them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,12 +103,12 @@ class PartitionImage:
 
     @property
     def lost(self) -> tuple[int, ...]:
-        """The replicas that do not have their data, or not all of it, until they have caught up."""
+        """The replicas that have lost data, and have not caught up yet."""
         return self._replicas_in(LOST)
 
     @property
     def offline(self) -> tuple[int, ...]:
-        """The replicas whose logs do not open at present."""
+        """The replicas whose logs cannot currently be opened."""
         return self._replicas_in(OFFLINE)
 
     def awaits(self, broker_id: int) -> bool:
@@ -119,7 +119,9 @@ class PartitionImage:
     def _replicas_in(self, directory: UUID) -> tuple[int, ...]:
         if directory not in self.directories:
             return ()
-        return tuple(each for each, at in zip(self.replicas, self.directories, strict=True) if at == directory)
+        return tuple(
+            replica for replica, location in zip(self.replicas, self.directories, strict=True) if location == directory
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -149,13 +151,13 @@ class BrokerImage:
     listeners: tuple[ListenerImage, ...]
     rack: str | None
     epoch: int
-    """The offset of its registration: higher for each later one."""
+    """The metadata offset of the registration, so it increases each time the broker registers."""
     fenced: bool
     incarnation: UUID
     """Id of the process; each start has a new one."""
     directories: tuple[UUID, ...] = ()
     features: Mapping[str, tuple[int, int]] = field(default_factory=dict)
-    """The least and greatest level it supports, by feature."""
+    """The minimum and maximum supported level, by feature."""
     shutting_down: bool = False
 
     @property
@@ -174,7 +176,7 @@ class BrokerImage:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class TopicsChanged:
-    """One step from an image to the next. Compared by identity, because an equal step may replace an undone step."""
+    """The topics that one delta changed. Compared by identity, because an equal delta may replace a reverted one."""
 
     names: tuple[str, ...]
 
@@ -207,18 +209,19 @@ class MetadataImage:
     brokers."""
 
     def changed_topics(self, before: MetadataImage | None) -> KeysView[str]:
-        """The names of all topics that were made, deleted or changed since `before`, or whose own settings were.
+        """Returns the names of the topics that were created, deleted, changed or reconfigured since `before`.
 
-        Costs as much as has changed, unless `before` is many steps old. In the same order on every node.
+        The cost is proportional to the changes, unless `before` is older than `steps`. The order is the same on every
+        broker.
         """
         if before is None:
             return dict.fromkeys(self.topics).keys()
         if before.steps:
             last = before.steps[-1]
-            for back, step in enumerate(reversed(self.steps)):
+            for newer_steps, step in enumerate(reversed(self.steps)):
                 if step is last:
-                    since = self.steps[len(self.steps) - back :]
-                    return dict.fromkeys(name for each in since for name in each.names).keys()
+                    since = self.steps[len(self.steps) - newer_steps :]
+                    return dict.fromkeys(name for change in since for name in change.names).keys()
         return dict.fromkeys(self._different_topics(before)).keys()
 
     def _different_topics(self, before: MetadataImage) -> Iterator[str]:
@@ -226,12 +229,13 @@ class MetadataImage:
         if old is not new:
             yield from (name for name, topic in new.items() if old.get(name) is not topic)
             yield from (name for name in old if name not in new)
-        told, tells = (each.configs.get(ConfigKind.TOPIC, {}) for each in (before, self))
-        if told is not tells:
-            yield from (name for name in (*tells, *told) if told.get(name) is not tells.get(name))
+        old_configs, new_configs = (image.configs.get(ConfigKind.TOPIC, {}) for image in (before, self))
+        if old_configs is not new_configs:
+            names = (*new_configs, *old_configs)
+            yield from (name for name in names if old_configs.get(name) is not new_configs.get(name))
 
     def config(self, kind: ConfigKind, name: str) -> StoredSettings:
-        """Returns a resource's text, to store or describe it. Decisions read `own_settings.py` and `settings.py`."""
+        """Returns a resource's unparsed settings. For decisions, use `own_settings.py` or `settings.py` instead."""
         of_kind = self.configs.get(kind)
         return NO_SETTINGS if of_kind is None else of_kind.get(name, NO_SETTINGS)
 
@@ -260,7 +264,7 @@ class Move:
     """The replicas of a partition and their target during a move (KIP-455).
 
     During a move, `replicas` holds the target followed by the replicas to remove, and all of them fetch. The move is
-    done once the target can carry the partition alone:
+    done once the target can serve the partition alone:
 
     - Every added replica is in sync.
     - Every other target replica whose broker is alive is in sync too, so that an early end costs no redundancy.
@@ -293,8 +297,8 @@ class Move:
     def to(self, target: Sequence[int]) -> Move:
         """Returns the move with a new target, dropping any adding replicas that are not part of it."""
         before = self.original
-        removing = tuple(each for each in before if each not in target)
-        return Move((*target, *removing), tuple(each for each in target if each not in before), removing)
+        removing = tuple(replica for replica in before if replica not in target)
+        return Move((*target, *removing), tuple(replica for replica in target if replica not in before), removing)
 
     def keeping(self, brokers: Sequence[int]) -> Move:
         """Postpones the removal of these replicas, so that the move stays in progress."""
@@ -309,8 +313,8 @@ class Move:
         if not self.under_way:
             return self
         target = self.target
-        staying = [each for each in target if each in in_sync]
-        needed = [each for each in target if each in self.adding or active(each)]
-        enough = min(len(in_sync), min_insync_replicas, len(target))
-        done = bool(staying) and set(needed) <= set(staying) and len(staying) >= enough
-        return Move(target) if done else self
+        in_sync_target = [replica for replica in target if replica in in_sync]
+        required = [replica for replica in target if replica in self.adding or active(replica)]
+        min_isr = min(len(in_sync), min_insync_replicas, len(target))
+        is_complete = bool(in_sync_target) and set(required) <= set(in_sync_target) and len(in_sync_target) >= min_isr
+        return Move(target) if is_complete else self

@@ -23,23 +23,23 @@ from sprawl.cluster.metadata.own_settings import setting_records, topics_that_se
 from sprawl.cluster.metadata.records import MetadataRecord
 
 KEPT_LABEL: Final = "SPRAWL-KEPT"
-"""See `HOST_LABEL`."""
+"""A pseudo-listener, like `HOST_LABEL`, that holds the broker's `KeptSettings` as JSON."""
 UNCONFIRMED: Final = "sprawl.defaults.unconfirmed"
 CONFIRM_COMMAND: Final = f"sprawl-admin config alter broker '' --unset {UNCONFIRMED}"
 
 
-def _longest(limits: Sequence[int]) -> int:
+def _largest_limit(limits: Sequence[int]) -> int:
     return -1 if min(limits) < 0 else max(limits)
 
 
-def _common(policies: Sequence[tuple[str, ...]]) -> tuple[str, ...]:
+def _common_policies(policies: Sequence[tuple[str, ...]]) -> tuple[str, ...]:
     return tuple(word for word in policies[0] if all(word in policy for policy in policies))
 
 
-_MAX_KEEPS: Final[Mapping[str, Callable[[Sequence[Any]], Any]]] = {
-    "log.cleanup.policy": _common,
-    "log.retention.ms": _longest,
-    "log.retention.bytes": _longest,
+_MOST_RETENTIVE: Final[Mapping[str, Callable[[Sequence[Any]], Any]]] = {
+    "log.cleanup.policy": _common_policies,
+    "log.retention.ms": _largest_limit,
+    "log.retention.bytes": _largest_limit,
     "log.cleaner.delete.retention.ms": max,
     "log.cleaner.min.compaction.lag.ms": max,
     "log.cleaner.max.compaction.lag.ms": max,
@@ -49,9 +49,9 @@ _MAX_KEEPS: Final[Mapping[str, Callable[[Sequence[Any]], Any]]] = {
     "sprawl.deleted.topic.retention.ms": max,
     "sprawl.tier.trash.ms": max,
 }
-"""Each default, with the function that chooses among the values of several nodes."""
-_NAMES: Final = (*_MAX_KEEPS, "log.retention.minutes", "log.retention.hours")
-_ONLY_AT_START: Final = ("log.cleaner.enable", "offsets.retention.minutes")
+"""For each default, a function that selects the brokers' value that retains the most data."""
+_NAMES: Final = (*_MOST_RETENTIVE, "log.retention.minutes", "log.retention.hours")
+_STATIC_ONLY: Final = ("log.cleaner.enable", "offsets.retention.minutes")
 
 
 class KeptSettings(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -60,20 +60,20 @@ class KeptSettings(msgspec.Struct, frozen=True, omit_defaults=True):
     second_region: str = ""
     tables: str = ""
     writes_tables: bool = True
-    """False if the node lacks the libraries."""
+    """False if the broker lacks the optional libraries for tables."""
     defaults: dict[str, str] = {}
     """The defaults that were set at startup."""
 
 
 def kept_label(config: BrokerConfig) -> str:
-    own = KeptSettings(
+    settings = KeptSettings(
         tier=config.sprawl_tier_url if config.remote_log_storage_system_enable else None,
         second_region=config.sprawl_tier_replica_url,
         tables=config.table_url,
         writes_tables=is_installing("tables") or can_write_tables(),
         defaults={name: config.given[name] for name in _NAMES if name in config.given},
     )
-    return msgspec.json.encode(own).decode()
+    return msgspec.json.encode(settings).decode()
 
 
 def kept_settings(image: MetadataImage) -> dict[int, KeptSettings]:
@@ -94,11 +94,11 @@ def brokers_without_tier(image: MetadataImage) -> list[int]:
 
 
 def tiered_topics(image: MetadataImage) -> list[str]:
-    return [topic.name for topic, own in topics_that_set(image, "remote.storage.enable") if own.is_tiered]
+    return [topic.name for topic, settings in topics_that_set(image, "remote.storage.enable") if settings.is_tiered]
 
 
 def defaults_by_broker(image: MetadataImage) -> dict[int, Mapping[str, Any]]:
-    """Returns the values in force, however they were set."""
+    """Returns each broker's effective defaults, whether they are static or dynamic."""
     by_broker = {}
     for node, settings in kept_settings(image).items():
         texts = {
@@ -106,20 +106,20 @@ def defaults_by_broker(image: MetadataImage) -> dict[int, Mapping[str, Any]]:
             **image.config(ConfigKind.BROKER, CLUSTER_WIDE),
             **image.config(ConfigKind.BROKER, str(node)),
         }
-        by_broker[node] = _values(tuple((name, texts[name]) for name in _NAMES if name in texts))
+        by_broker[node] = _parse_defaults(tuple((name, texts[name]) for name in _NAMES if name in texts))
     return by_broker
 
 
 @lru_cache(maxsize=64)
-def _values(texts: tuple[tuple[str, str], ...]) -> Mapping[str, Any]:
+def _parse_defaults(texts: tuple[tuple[str, str], ...]) -> Mapping[str, Any]:
     definitions = definitions_of(BrokerConfig)
-    given: dict[str, Any] = {
+    overrides: dict[str, Any] = {
         attribute(name): parse_value(definitions[name].type, text)
         for name, text in texts
         if text or name == "log.cleanup.policy"
     }
-    config = BrokerConfig(**given)
-    values = {name: getattr(config, attribute(name)) for name in _MAX_KEEPS}
+    config = BrokerConfig(**overrides)
+    values = {name: getattr(config, attribute(name)) for name in _MOST_RETENTIVE}
     return values | {"log.retention.ms": config.topic_defaults["retention_ms"]}
 
 
@@ -128,7 +128,7 @@ def cluster_defaults(image: MetadataImage) -> dict[str, str] | None:
     nodes = defaults_by_broker(image).values()
     if not nodes or len(nodes) < len(image.brokers):
         return None
-    return {name: text_of(choose([node[name] for node in nodes])) or "" for name, choose in _MAX_KEEPS.items()}
+    return {name: text_of(choose([node[name] for node in nodes])) or "" for name, choose in _MOST_RETENTIVE.items()}
 
 
 def differing_settings(image: MetadataImage) -> dict[str, dict[int, str]]:
@@ -160,20 +160,21 @@ class InheritedDefaults:
 
         The brokers may next start either without settings or with those of the `survivors`.
         """
-        held = (
+        suspension_notice = (
             f"Retention and compaction are suspended until you check the brokers' settings and run `{CONFIRM_COMMAND}`"
         )
         if former is None:
             return cls(
-                {UNCONFIRMED: "true"}, [f"The backup lacks the brokers' defaults, such as log.retention.ms. {held}"]
+                {UNCONFIRMED: "true"},
+                [f"The backup lacks the brokers' defaults, such as log.retention.ms. {suspension_notice}"],
             )
-        starts = [_values(()), *survivors]
+        possible_defaults = [_parse_defaults(()), *survivors]
         changes: dict[str, str] = {}
         report: list[str] = []
         for name, text in former.items():
-            if name not in _MAX_KEEPS or all(text_of(start[name]) == text for start in starts):
+            if name not in _MOST_RETENTIVE or all(text_of(defaults[name]) == text for defaults in possible_defaults):
                 continue
-            if name in _ONLY_AT_START:
+            if name in _STATIC_ONLY:
                 report.append(f"The cluster had {name}={text}: start each broker with this setting")
             else:
                 changes[name] = text
@@ -182,7 +183,7 @@ class InheritedDefaults:
                     "startup configuration"
                 )
         if former.get("log.cleaner.enable") == "false":
-            return cls(changes | {UNCONFIRMED: "true"}, [*report, held])
+            return cls(changes | {UNCONFIRMED: "true"}, [*report, suspension_notice])
         return cls(changes, report)
 
     @property

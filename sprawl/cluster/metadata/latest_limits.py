@@ -24,9 +24,9 @@ class LatestLimits:
     def __init__(self, image: Callable[[], MetadataImage]) -> None:
         self._image = image
         self._stored: object = None
-        self._notes: Mapping[UUID, LatestLimit] = {}
+        self._limits: Mapping[UUID, LatestLimit] = {}
         self._by_partition: Mapping[TopicIdPartition, list[tuple[UUID, StartOffset]]] = {}
-        self._answered: set[tuple[UUID, TopicIdPartition]] = set()
+        self._applied: set[tuple[UUID, TopicIdPartition]] = set()
         """The limits that this broker has applied to a request from the member's own address."""
 
     def notes(self) -> Mapping[UUID, LatestLimit]:
@@ -34,13 +34,13 @@ class LatestLimits:
         stored = all_map_entries(image).get(LATEST_LIMITS.name)
         if stored is not self._stored:
             self._stored = stored
-            self._notes = LATEST_LIMITS.read(image)
-            self._answered = {answered for answered in self._answered if answered[0] in self._notes}
+            self._limits = LATEST_LIMITS.read(image)
+            self._applied = {applied for applied in self._applied if applied[0] in self._limits}
             by_partition = self._by_partition = defaultdict(list)
-            for key, note in self._notes.items():
-                for start in note.starts:
+            for key, limit in self._limits.items():
+                for start in limit.starts:
                     by_partition[start.topic_id, start.partition].append((key, start))
-        return self._notes
+        return self._limits
 
     def claim(self, client: ResettingClient, partition: TopicIdPartition) -> list[StartOffset]:
         """Returns the limits for a client's request.
@@ -49,15 +49,15 @@ class LatestLimits:
         NAT, a leader sees another address than the coordinator. Other addresses are therefore excluded only after a
         request from the member's own.
         """
-        notes = self.notes()
+        limits = self.notes()
         starts = []
         for key, start in self._by_partition.get(partition, ()):
-            member = notes[key].client
+            member = limits[key].client
             if member == client:
-                self._answered.add((key, partition))
+                self._applied.add((key, partition))
                 starts.append(start)
             elif (member.id, member.principal) == (client.id, client.principal) and (
-                (key, partition) not in self._answered
+                (key, partition) not in self._applied
             ):
                 starts.append(start)
         return starts

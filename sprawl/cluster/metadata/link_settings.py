@@ -1,4 +1,4 @@
-"""The settings of a link, by the names of Kafka's clients where they have one."""
+"""The settings of a link. They have the names of Kafka's client settings where those exist."""
 
 from __future__ import annotations
 
@@ -31,23 +31,23 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.text import whole_number
 
 _NAME: Final = re.compile(r"[a-zA-Z0-9._-]{1,100}", re.ASCII)
-_LAST_PORT: Final = 65_535
-_OWN_GROUPS: Final = ("sprawl-table-", PROGRESS_GROUP)
+_MAX_PORT: Final = 65_535
+_INTERNAL_GROUP_PREFIXES: Final = ("sprawl-table-", PROGRESS_GROUP)
 """Groups that track the progress of one cluster's own work."""
 FORWARD: Final = "forward"
-_OF_THE_SERVICE: Final = re.compile(
+_SERVICE_TOPIC_PATTERN: Final = re.compile(
     r"(__amazon_msk_|_confluent[-_](?!ksql)|_{1,2}redpanda\.|__strimzi|strimzi\.cruisecontrol\.|__(Kafka)?CruiseControl"
     r"|__remote_log_metadata$|__internal_confluent_).*"
 )
-"""Topics that the source's brokers or their operator write for themselves. Those of ksqlDB are an application's."""
+"""Matches the internal topics of the source's brokers and their operator. ksqlDB's count as application topics."""
 
 
-class _DerivesPatterns:
+class _HasInstanceDict:
     """Gives settings with slots a `__dict__` too, for `cached_property`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class LinkSettings(_DerivesPatterns):
+class LinkSettings(_HasInstanceDict):
     bootstrap_servers: tuple[str, ...] = setting(LIST, (), "Bootstrap servers of the source cluster, as `host:port`.")
     security_protocol: str = setting(
         STRING,
@@ -164,25 +164,25 @@ class LinkSettings(_DerivesPatterns):
         return self.security_protocol.startswith("SASL")
 
     def for_client(self) -> dict[str, str]:
-        """Returns the settings for TLS and login, by the names of Kafka's clients."""
+        """Returns the TLS and SASL settings as Kafka client properties."""
         names = [name for name in LINK_DEFINITIONS if name.startswith(("sasl.", "ssl."))]
         return {name: getattr(self, attribute(name)) for name in names}
 
     @cached_property
     def addresses(self) -> list[tuple[str, int]]:
-        return [_address(server) for servers in self.bootstrap_servers for server in servers.split()]
+        return [_parse_address(server) for servers in self.bootstrap_servers for server in servers.split()]
 
     @cached_property
-    def _topics(self) -> _Names:
-        return _Names.of("topics", self.topics_include, self.topics_exclude)
+    def _topics(self) -> _LinkNameFilter:
+        return _LinkNameFilter.of("topics", self.topics_include, self.topics_exclude)
 
     @cached_property
-    def _groups(self) -> _Names:
-        return _Names.of("groups", self.groups_include, self.groups_exclude)
+    def _groups(self) -> _LinkNameFilter:
+        return _LinkNameFilter.of("groups", self.groups_include, self.groups_exclude)
 
     @cached_property
-    def _principals(self) -> _Names:
-        return _Names.of("acls", self.acls_include, ())
+    def _principals(self) -> _LinkNameFilter:
+        return _LinkNameFilter.of("acls", self.acls_include, ())
 
     @cached_property
     def start_ms(self) -> int | None:
@@ -206,23 +206,23 @@ class LinkSettings(_DerivesPatterns):
         return self._topics.match(topic) and (not is_service_topic(topic) or topic in self.topics_include)
 
     def follows_group(self, group: str) -> bool:
-        return self._groups.match(group) and not group.startswith(_OWN_GROUPS)
+        return self._groups.match(group) and not group.startswith(_INTERNAL_GROUP_PREFIXES)
 
     def excludes_group(self, group: str) -> bool:
-        """Returns True for a group of clients that the settings leave out."""
-        return not self._groups.match(group) and not group.startswith(_OWN_GROUPS)
+        """Returns True for an application's group that the settings exclude."""
+        return not self._groups.match(group) and not group.startswith(_INTERNAL_GROUP_PREFIXES)
 
 
 @dataclass(frozen=True, slots=True)
-class _Names:
+class _LinkNameFilter:
     included: re.Pattern[str]
     excluded: re.Pattern[str] | None
 
     @classmethod
-    def of(cls, kind: str, included: tuple[str, ...], excluded: tuple[str, ...]) -> _Names:
+    def of(cls, kind: str, included: tuple[str, ...], excluded: tuple[str, ...]) -> _LinkNameFilter:
         """Compiles the include and exclude patterns. Raises `ApiError`."""
-        without = _any_of(f"{kind}.exclude", excluded) if excluded else None
-        return cls(_any_of(f"{kind}.include", included), without)
+        exclusions = _any_of(f"{kind}.exclude", excluded) if excluded else None
+        return cls(_any_of(f"{kind}.include", included), exclusions)
 
     def match(self, name: str) -> bool:
         if self.included.fullmatch(name) is None:
@@ -238,7 +238,7 @@ def has_link(image: MetadataImage, name: str) -> bool:
 
 
 def stored_link(image: MetadataImage, name: str) -> StoredSettings:
-    """Returns the text, to describe, change or unseal it. Raises `ApiError` if there is no such link."""
+    """Returns a link's unparsed settings. Raises `ApiError` if there is no such link."""
     settings = image.config(ConfigKind.LINK, name)
     if not settings:
         known = ", ".join(sorted(image.configured(ConfigKind.LINK))) or "none"
@@ -255,7 +255,7 @@ def is_followed(settings: LinkSettings, topic: str) -> bool:
     return topic not in INTERNAL_TOPICS and topic != METADATA_TOPIC and settings.follows(topic)
 
 
-def is_expected(image: MetadataImage, topic: str) -> bool:
+def is_reserved_by_link(image: MetadataImage, topic: str) -> bool:
     """Returns True if a link would follow a topic of this name.
 
     Such a topic is never auto-created here, because the source may have it.
@@ -264,17 +264,19 @@ def is_expected(image: MetadataImage, topic: str) -> bool:
 
 
 def is_service_topic(topic: str) -> bool:
-    return _OF_THE_SERVICE.fullmatch(topic) is not None
+    return _SERVICE_TOPIC_PATTERN.fullmatch(topic) is not None
 
 
-def in_usual_case(settings: Mapping[str, Any]) -> dict[str, Any]:
+def with_normalized_case(settings: Mapping[str, Any]) -> dict[str, Any]:
     """Normalizes the values that Kafka's clients treat as case-insensitive, such as `HTTPS` and `sasl_ssl`."""
-    cases: dict[str, Callable[[str], str]] = {
+    normalizers: dict[str, Callable[[str], str]] = {
         "security.protocol": str.upper,
         "sasl.mechanism": str.upper,
         "ssl.endpoint.identification.algorithm": lambda value: "" if value.lower() == "none" else value.lower(),
     }
-    return {name: cases[name](value) if name in cases and value else value for name, value in settings.items()}
+    return {
+        name: normalizers[name](value) if name in normalizers and value else value for name, value in settings.items()
+    }
 
 
 def with_start_time(settings: Mapping[str, Any], now_ms: int) -> dict[str, Any]:
@@ -289,10 +291,10 @@ def check_link_name(name: str) -> None:
         raise _invalid(f"{name!r} is not a valid link name: use up to 100 letters, digits, '.', '_' and '-'")
 
 
-def _address(text: str) -> tuple[str, int]:
+def _parse_address(text: str) -> tuple[str, int]:
     host, _, digits = text.rpartition("://")[2].rstrip("/").rpartition(":")
     port = whole_number(digits)
-    if not host or port is None or port > _LAST_PORT:
+    if not host or port is None or port > _MAX_PORT:
         raise _invalid(f"bootstrap.servers: {text!r} is not an address: use HOST:PORT, such as kafka-1:9092")
     return host.strip("[]"), port
 

@@ -21,8 +21,8 @@ def machine_of(broker: BrokerImage) -> BrokerMachine:
     return BrokerMachine(broker.rack or "", host_label(broker))
 
 
-def neighbours(image: MetadataImage, broker_id: int) -> frozenset[int]:
-    """Returns the other brokers on the machine of a broker."""
+def colocated_brokers(image: MetadataImage, broker_id: int) -> frozenset[int]:
+    """Returns the other brokers on the same host."""
     broker = image.brokers.get(broker_id)
     if broker is None:
         return frozenset()
@@ -30,8 +30,8 @@ def neighbours(image: MetadataImage, broker_id: int) -> frozenset[int]:
     return frozenset(other.id for other in image.brokers.values() if machine_of(other) == machine) - {broker_id}
 
 
-def crowding(machines: Collection[BrokerMachine]) -> tuple[list[int], list[int]]:
-    """Counts voters or replicas by rack, then by machine, the fullest first. `machines` has an entry for each of them.
+def failure_domain_counts(machines: Collection[BrokerMachine]) -> tuple[list[int], list[int]]:
+    """Counts voters or replicas per rack and per host, in descending order. `machines` has the host of each.
 
     Among sets of one size, the set with the smaller result is spread better.
     """
@@ -40,6 +40,5 @@ def crowding(machines: Collection[BrokerMachine]) -> tuple[list[int], list[int]]
 
 
 def machine_key(broker_id: int) -> str:
-    """Returns the name under which DescribeConfigs for all brokers reports a broker's machine, if asked by
-    that name."""
+    """Returns the key that a cluster-wide DescribeConfigs request must specify to get a broker's host."""
     return f"sprawl.host.{broker_id}"

@@ -30,7 +30,7 @@ class MetadataMap(Generic[K, V]):
     """A typed map in the metadata. Its name, prefix and types are stored, and must not change."""
 
     name: str
-    """Has a space, unless it is the name of a link."""
+    """Must contain a space, because names without one are reserved for links."""
     key_type: type[K]
     value_type: type[V]
     prefix: str = ""

@@ -20,11 +20,11 @@ PROMOTED: Final = "sprawl.link.promoted"
 EPOCHS: Final = "sprawl.link.epochs"
 STALE: Final = "sprawl.link.stale"
 BEGUN: Final = "sprawl.link.begun"
-LINKS_OWN: Final = frozenset({LINK, STOPPED, PROMOTED, EPOCHS, STALE, BEGUN})
+LINK_MANAGED_SETTINGS: Final = frozenset({LINK, STOPPED, PROMOTED, EPOCHS, STALE, BEGUN})
 """Settings that only links change."""
-HISTORY: Final = frozenset({PROMOTED, EPOCHS, BEGUN})
+LINK_HISTORY_SETTINGS: Final = frozenset({PROMOTED, EPOCHS, BEGUN})
 """Settings of links that a topic keeps after its promotion."""
-FOLLOWED: Final = frozenset(
+MIRRORED_SETTINGS: Final = frozenset(
     {
         "cleanup.policy",
         "compression.type",
@@ -42,7 +42,7 @@ FOLLOWED: Final = frozenset(
     }
 )
 """Settings that a mirror takes from its source. All others, such as retention and replication, are this cluster's."""
-_LOST: Final = ":lost"
+_FAILOVER_SUFFIX: Final = ":lost"
 RETENTION: Final = ("retention.ms", "retention.bytes")
 
 
@@ -57,9 +57,9 @@ class MirrorState(Enum):
     SOURCE_GONE = "source-gone"
     """Stopped while the link does not see the topic at the source."""
     RECREATED = "recreated"
-    """Stopped for good, because the source has another topic of this name."""
+    """Stopped permanently, because the source has another topic of this name."""
     DIVERGED = "diverged"
-    """Stopped for good, because the source's log does not continue this one."""
+    """Stopped permanently, because the source's log does not continue this one."""
     PROMOTED = "promoted"
     """This cluster now owns the topic. The link still exchanges offsets of groups, and may write records back."""
     FAILED_OVER = "failed-over"
@@ -85,7 +85,7 @@ STOP_REASONS: Final[Mapping[MirrorState, str]] = {
     _S.DIVERGED: "the source's log has diverged from this mirror",
 }
 _STOP_CODES: Final = {state.value: state for state in STOP_REASONS}
-STOPS_OF_OLDER_NODES: Final = {
+LEGACY_STOP_REASONS: Final = {
     "the link's settings exclude it": _S.EXCLUDED,
     "the topic was deleted at the source, or the link is no longer authorized to describe it": _S.SOURCE_GONE,
     "the topic was deleted and created again at the source": _S.RECREATED,
@@ -116,25 +116,25 @@ class LinkedTopic:
     """End of each partition at the promotion. Partitions that were added later have none."""
 
     @classmethod
-    def of(cls, own: Mapping[str, str]) -> LinkedTopic:
-        """Reads the settings that a topic itself has."""
-        if LINK in own:
-            state, reason = _read_stop(own[STOPPED]) if STOPPED in own else (MirrorState.FOLLOWING, "")
-            return cls(state, own[LINK], reason, own.get(STALE, ""))
-        if PROMOTED not in own:
+    def of(cls, overrides: Mapping[str, str]) -> LinkedTopic:
+        """Parses the state from a topic's overrides."""
+        if LINK in overrides:
+            state, reason = _read_stop(overrides[STOPPED]) if STOPPED in overrides else (MirrorState.FOLLOWING, "")
+            return cls(state, overrides[LINK], reason, overrides.get(STALE, ""))
+        if PROMOTED not in overrides:
             return cls()
-        state = MirrorState.FAILED_OVER if own[PROMOTED].endswith(_LOST) else MirrorState.PROMOTED
-        link, _, ends = own[PROMOTED].removesuffix(_LOST).partition(":")
+        state = MirrorState.FAILED_OVER if overrides[PROMOTED].endswith(_FAILOVER_SUFFIX) else MirrorState.PROMOTED
+        link, _, ends = overrides[PROMOTED].removesuffix(_FAILOVER_SUFFIX).partition(":")
         return cls(state, link, ends=tuple(int(end) for end in ends.split(",") if end))
 
     def settings(self) -> dict[str, str | None]:
         """Returns the settings that store this state. None: the topic must not have the setting."""
-        lost = _LOST if self.state is MirrorState.FAILED_OVER else ""
+        suffix = _FAILOVER_SUFFIX if self.state is MirrorState.FAILED_OVER else ""
         return {
             LINK: self.link if self.is_mirror else None,
             STOPPED: f"{self.state.value}: {self.stop_reason}" if self.state in STOP_REASONS else None,
             STALE: self.stale or None,
-            PROMOTED: f"{self.link}:{','.join(map(str, self.ends))}{lost}" if self.is_promoted else None,
+            PROMOTED: f"{self.link}:{','.join(map(str, self.ends))}{suffix}" if self.is_promoted else None,
         }
 
     @property
@@ -155,13 +155,13 @@ def _read_stop(stored: str) -> tuple[MirrorState, str]:
     code, _, reason = stored.partition(": ")
     if code in _STOP_CODES:
         return _STOP_CODES[code], reason
-    return STOPS_OF_OLDER_NODES.get(stored, MirrorState.DIVERGED), stored
+    return LEGACY_STOP_REASONS.get(stored, MirrorState.DIVERGED), stored
 
 
 def reject_producer(topic: str, config: TopicConfig) -> ApiError:
-    why = f"it mirrors another cluster through the link {config.sprawl_link!r}, and is not promoted"
+    reason = f"it mirrors another cluster through the link {config.sprawl_link!r}, and is not promoted"
     if config.sprawl_link_stopped:
-        why = f"it is a mirror from another cluster, and {_read_stop(config.sprawl_link_stopped)[1]}"
+        reason = f"it is a mirror from another cluster, and {_read_stop(config.sprawl_link_stopped)[1]}"
     return ApiError(
-        ErrorCode.POLICY_VIOLATION, f"{topic} is read-only here, because {why}: produce to the source cluster"
+        ErrorCode.POLICY_VIOLATION, f"{topic} is read-only here, because {reason}: produce to the source cluster"
     )

@@ -18,7 +18,7 @@ from sprawl.cluster.metadata.records import MetadataRecord
 _DEFAULTS: Final = MetadataMap("cluster defaults", key_type=str, value_type=str)
 
 
-def founding_defaults() -> list[MetadataRecord]:
+def initial_default_records() -> list[MetadataRecord]:
     return [_DEFAULTS.put(BALANCER_MODE, BalancerMode.LEADERS.value)]
 
 

@@ -29,7 +29,7 @@ class OwnTopicSettings:
     values: Mapping[str, Any]
     linked: LinkedTopic
     stored_text: Mapping[str, str]
-    """Serves only to store and describe the settings. `make lint` checks that."""
+    """The unparsed settings, only for storing and describing them, which `make lint` enforces."""
 
     @classmethod
     def parse(cls, texts: Mapping[str, str]) -> OwnTopicSettings:
@@ -72,7 +72,7 @@ class OwnTopicSettings:
 
     @property
     def follows_retention(self) -> bool:
-        """True if the source of a mirror decides which old records stay."""
+        """True if the topic is a mirror that follows the retention of its source."""
         return self.linked.is_mirror and not any(name in self for name in RETENTION)
 
     @property
@@ -114,7 +114,7 @@ def group_settings(image: MetadataImage, group: str) -> OwnGroupSettings:
 
 
 def topics_that_set(image: MetadataImage, key: str) -> Iterator[tuple[TopicImage, OwnTopicSettings]]:
-    """Yields the topics with an own value for a setting, and parses no other topic."""
+    """Yields the topics that override a setting, without parsing the settings of other topics."""
     for name, stored in image.configs.get(ConfigKind.TOPIC, NO_RESOURCES).items():
         if key in stored and name in image.topics:
             yield image.topics[name], stored.parsed(OwnTopicSettings.parse)
@@ -131,9 +131,9 @@ def setting_records(kind: ConfigKind, resource: str, changes: Mapping[str, str |
     ]
 
 
-def changes_between(present: Mapping[str, str], wanted: Mapping[str, str]) -> dict[str, str | None]:
-    return {name: wanted.get(name) for name in {**wanted, **present} if present.get(name) != wanted.get(name)}
+def changes_between(current: Mapping[str, str], desired: Mapping[str, str]) -> dict[str, str | None]:
+    return {name: desired.get(name) for name in {**desired, **current} if current.get(name) != desired.get(name)}
 
 
-def with_changes(present: Mapping[str, str], changes: Mapping[str, str | None]) -> dict[str, str]:
-    return {name: value for name, value in {**present, **changes}.items() if value is not None}
+def with_changes(current: Mapping[str, str], changes: Mapping[str, str | None]) -> dict[str, str]:
+    return {name: value for name, value in {**current, **changes}.items() if value is not None}

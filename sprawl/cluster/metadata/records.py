@@ -73,7 +73,7 @@ class UnreadableRecordError(Exception):
 
 
 class NewerRecordError(UnreadableRecordError):
-    """Raised for a whole record of a kind or version that this node does not know."""
+    """An intact record has a type or version that this broker does not support."""
 
 
 RECORDS: Final[dict[int, type[MetadataRecord]]] = {}
@@ -81,7 +81,7 @@ RECORDS: Final[dict[int, type[MetadataRecord]]] = {}
 
 
 class MetadataRecord(Struct):
-    """A kind of record. It is written in its `MAX_VERSION`."""
+    """Base class of metadata records, which are always written in their `MAX_VERSION`."""
 
     RECORD_KEY: ClassVar[int]
 
@@ -145,7 +145,10 @@ class PartitionRecord(MetadataRecord, key=3, versions="0-2", flexible="0+"):
     )
     last_known_elr: list[int] | None = field(array(int32), "2+", default=None, nullable="2+", tag=2, tagged="2+")
     unclean_epoch: int = field(int32, default=-1, tag=100, tagged="0+")
-    """Sprawl's own, for snapshots (`PartitionImage.unclean_epoch`). -1: any earlier epoch may have lost records."""
+    """A Sprawl extension that stores `PartitionImage.unclean_epoch` in snapshots.
+
+    -1 means that any earlier epoch may have lost records.
+    """
 
 
 class ConfigRecord(MetadataRecord, key=4, versions="0", flexible="0+"):
@@ -174,7 +177,7 @@ class PartitionChangeRecord(MetadataRecord, key=5, versions="0-2", flexible="0+"
     last_known_elr: list[int] | None = field(array(int32), "2+", default=None, nullable="2+", tag=7, tagged="2+")
     directories: list[UUID] | None = field(array(uuid), "1+", default=None, nullable="1+", tag=8, tagged="1+")
     leader_epoch: int = field(int32, default=-1, tag=100, tagged="0+")
-    """Sprawl's own. A mirror's leader epoch must not be below its source's, so it may skip numbers. -1: the usual one.
+    """A Sprawl extension that skips leader epochs, because a mirror's must not be below its source's. -1 skips none.
     Clusters have it only after the feature `sprawl.links` is on."""
 
 
@@ -372,31 +375,31 @@ def encoded_batch(
 
 
 def read_batches(buffer: Buffer) -> Iterator[MetadataBatch]:
-    """Every batch in `buffer`, each checked. Raises `UnreadableRecordError`, naming the offset."""
+    """Validates and yields each batch in `buffer`. Raises `UnreadableRecordError` with the offset."""
     try:
-        found = headers(buffer)
+        batch_headers = headers(buffer)
     except ProtocolError as problem:
         raise UnreadableRecordError(f"a record batch of the metadata log is malformed: {problem}") from problem
-    for position, header in found:
-        where = f"offset {header.base_offset} of the metadata log"
+    for position, header in batch_headers:
+        location = f"offset {header.base_offset} of the metadata log"
         if not check_crc(buffer, position, header):
-            raise UnreadableRecordError(f"the batch at {where} has a wrong checksum")
+            raise UnreadableRecordError(f"the batch at {location} has a wrong checksum")
         records: list[MetadataRecord] = []
         controls: list[Control] = []
         try:
             for record in records_of(buffer, position, MAX_BATCH_BYTES):
-                where = f"offset {record.offset} of the metadata log"
+                location = f"offset {record.offset} of the metadata log"
                 if header.is_control:
-                    controls.append(_control_of(record))
+                    controls.append(_decode_control(record))
                 else:
                     records.append(decode(record.value or b""))
         except NewerRecordError as problem:
             raise NewerRecordError(
-                f"the record at {where} cannot be read: {problem}. A newer version of Sprawl wrote it: start that "
+                f"the record at {location} cannot be read: {problem}. A newer version of Sprawl wrote it: start that "
                 "version. The broker cannot skip the record, because later records depend on it"
             ) from problem
         except (UnreadableRecordError, ProtocolError) as problem:
-            raise UnreadableRecordError(f"the record at {where} cannot be read: {problem}") from problem
+            raise UnreadableRecordError(f"the record at {location} cannot be read: {problem}") from problem
         yield MetadataBatch(
             header.base_offset,
             header.last_offset,
@@ -407,7 +410,7 @@ def read_batches(buffer: Buffer) -> Iterator[MetadataBatch]:
         )
 
 
-def _control_of(record: Record) -> Control:
+def _decode_control(record: Record) -> Control:
     if record.key is None or record.value is None or len(record.key) < _KEY.size or len(record.value) < _VERSION.size:
         raise UnreadableRecordError("a control record is missing its type or version")
     _, number = _KEY.unpack_from(record.key)

@@ -39,17 +39,17 @@ class ClusterRecovery(msgspec.Struct, frozen=True):
     id: str
     time_ms: int
     first_producer_id: int
-    """Lower ids were given out before. Their transactions are aborted, and their transactional producers fenced."""
+    """Lower IDs predate the recovery. Their transactions are aborted, and their transactional producers fenced."""
     node_id: int = -1
-    """The node whose metadata the recovery has continued."""
+    """The broker whose metadata the recovery started from."""
     position: tuple[int, int] = (-1, -1)
     """Epoch and offset of that metadata."""
     partitions_crc32c: int = 0
-    """Tells whether other metadata has the same topics and partitions."""
+    """Checksum of the topic IDs and partition counts, for comparison with another broker's metadata."""
     directories: tuple[str, ...] = ()
-    """The nodes that became the cluster."""
+    """The directory IDs of the brokers that formed the recovered cluster."""
     addresses: tuple[tuple[str, int], ...] = ()
-    """The other machines' nodes, where an operator may have run another recovery."""
+    """The addresses of brokers on other hosts, where an operator may have run another recovery."""
     replaced: tuple[str, ...] = ()
     """Recoveries and clusters from which this one may take over a bucket."""
 
@@ -83,14 +83,14 @@ def new_recovery_id(token_bytes: Callable[[int], bytes]) -> str:
 
 
 def above_lost_producers(next_known: int, recovery_id: str) -> int:
-    return next_known + _at_random(_PRODUCER_IDS_SKIPPED, recovery_id)
+    return next_known + _random_skip(_PRODUCER_IDS_SKIPPED, recovery_id)
 
 
 def above_lost_schemas(highest_known: int, recovery_id: str = "0") -> int:
     """Returns a floor that also skips the ids of schemas which were registered after the highest known one."""
-    floor = highest_known + _at_random(_SCHEMA_IDS_SKIPPED, recovery_id)
+    floor = highest_known + _random_skip(_SCHEMA_IDS_SKIPPED, recovery_id)
     return min(floor, (highest_known + _LARGEST_SCHEMA_ID) // 2)
 
 
-def _at_random(minimum: int, recovery_id: str) -> int:
+def _random_skip(minimum: int, recovery_id: str) -> int:
     return minimum + int(recovery_id, 16) % minimum

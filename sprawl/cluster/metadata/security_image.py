@@ -50,23 +50,23 @@ NO_SECURITY: Final = SecurityImage()
 
 
 class CopyOnWrite(Generic[K, V]):
-    """A map of an image. `now` stays the same object until the first record changes the map."""
+    """A map that is copied on its first change. Until then, `current` is the original object."""
 
     def __init__(self, original: Mapping[K, V]) -> None:
-        self.now = original
+        self.current = original
         self._copy: dict[K, V] | None = None
 
-    def own(self) -> dict[K, V]:
+    def mutable(self) -> dict[K, V]:
         if self._copy is None:
-            self.now = self._copy = dict(self.now)
+            self.current = self._copy = dict(self.current)
         return self._copy
 
     def put(self, key: K, value: V) -> None:
         """Sets a key, or removes it if the value is empty or 0."""
         if value:
-            self.own()[key] = value
+            self.mutable()[key] = value
         else:
-            self.own().pop(key, None)
+            self.mutable().pop(key, None)
 
 
 class SecurityDelta:
@@ -77,7 +77,7 @@ class SecurityDelta:
         self._tokens = CopyOnWrite(image.tokens)
 
     def finish(self) -> SecurityImage:
-        return SecurityImage(self._acls.now, self._scram.now, self._quotas.now, self._tokens.now)
+        return SecurityImage(self._acls.current, self._scram.current, self._quotas.current, self._tokens.current)
 
     def apply(self, record: MetadataRecord) -> None:
         """Applies an ACL, SCRAM, quota or delegation token record.
@@ -86,7 +86,7 @@ class SecurityDelta:
         """
         match record:
             case AccessControlEntryRecord():
-                self._acls.own()[record.id] = AclEntry(
+                self._acls.mutable()[record.id] = AclEntry(
                     ResourceType(record.resource_type),
                     record.resource_name,
                     Pattern(record.pattern_type),
@@ -96,17 +96,17 @@ class SecurityDelta:
                     Permission(record.permission_type),
                 )
             case RemoveAccessControlEntryRecord():
-                del self._acls.own()[record.id]
+                del self._acls.mutable()[record.id]
             case UserScramCredentialRecord():
-                self._scram.own()[record.name, ScramMechanism(record.mechanism)] = ScramCredential(
+                self._scram.mutable()[record.name, ScramMechanism(record.mechanism)] = ScramCredential(
                     bytes(record.salt), bytes(record.stored_key), bytes(record.server_key), record.iterations
                 )
             case RemoveUserScramCredentialRecord():
-                del self._scram.own()[record.name, ScramMechanism(record.mechanism)]
+                del self._scram.mutable()[record.name, ScramMechanism(record.mechanism)]
             case ClientQuotaRecord():
                 self._set_quota(record)
             case DelegationTokenRecord():
-                self._tokens.own()[record.token_id] = DelegationToken(
+                self._tokens.mutable()[record.token_id] = DelegationToken(
                     record.token_id,
                     record.owner,
                     record.requester,
@@ -116,13 +116,13 @@ class SecurityDelta:
                     record.expiration_timestamp,
                 )
             case RemoveDelegationTokenRecord():
-                del self._tokens.own()[record.token_id]
+                del self._tokens.mutable()[record.token_id]
             case _:
                 raise AssertionError(f"{type(record).__name__} changes no part of an image")
 
     def _set_quota(self, record: ClientQuotaRecord) -> None:
-        entity = frozenset((each.entity_type, each.entity_name) for each in record.entity)
-        quotas = {**self._quotas.now.get(entity, {}), record.key: record.value}
+        entity = frozenset((component.entity_type, component.entity_name) for component in record.entity)
+        quotas = {**self._quotas.current.get(entity, {}), record.key: record.value}
         if record.remove:
             del quotas[record.key]
         self._quotas.put(entity, quotas)

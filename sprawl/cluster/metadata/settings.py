@@ -16,7 +16,7 @@ from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.config.definitions import ConfigError, attribute
 from sprawl.base.config.topics import FOREVER, Durability, TopicConfig
 from sprawl.cluster.metadata.cluster_state import is_protected
-from sprawl.cluster.metadata.growth_minimum import copies_needed
+from sprawl.cluster.metadata.growth_minimum import effective_min_isr
 from sprawl.cluster.metadata.image import (
     CLUSTER_WIDE,
     INTERNAL_TOPICS,
@@ -47,7 +47,7 @@ class _Settings:
     cluster_wide: Mapping[str, str]
     own: Mapping[str, str]
     broker: BrokerConfig
-    plain_topic: TopicConfig
+    topic_defaults: TopicConfig
     """Settings of a topic that has none of its own."""
     topics: dict[str, tuple[OwnTopicSettings, TopicConfig]] = field(default_factory=dict)
 
@@ -56,49 +56,49 @@ class ClusterSettings:
     def __init__(self, static: BrokerConfig, node_id: int) -> None:
         self.static = static
         self.node_name = str(node_id)
-        """The resource name that this node's own settings are kept under."""
+        """The resource name of this broker's dynamic settings."""
         self._latest = self._earlier = _Settings(NO_SETTINGS, NO_SETTINGS, static, TopicConfig.of({}, static))
 
     def broker(self, image: MetadataImage) -> BrokerConfig:
         """Returns the broker's settings, without dynamic values that contradict its static values.
 
         The controller checks a change against its own static settings, which may differ from this node's."""
-        return self._of(image).broker
+        return self._resolve(image).broker
 
-    def _of(self, image: MetadataImage) -> _Settings:
+    def _resolve(self, image: MetadataImage) -> _Settings:
         cluster_wide = image.config(ConfigKind.BROKER, CLUSTER_WIDE)
         own = image.config(ConfigKind.BROKER, self.node_name)
-        latest, found = self._latest, self._earlier
+        latest, cached = self._latest, self._earlier
         if latest.cluster_wide is cluster_wide and latest.own is own:
             return latest
-        if found.cluster_wide is not cluster_wide or found.own is not own:
-            broker = self._with_changes({**cluster_wide, **own})
-            found = _Settings(cluster_wide, own, broker, TopicConfig.accepted({}, broker))
-        self._latest, self._earlier = found, latest
-        return found
+        if cached.cluster_wide is not cluster_wide or cached.own is not own:
+            broker = self._with_dynamic({**cluster_wide, **own})
+            cached = _Settings(cluster_wide, own, broker, TopicConfig.accepted({}, broker))
+        self._latest, self._earlier = cached, latest
+        return cached
 
-    def _with_changes(self, changes: Mapping[str, str]) -> BrokerConfig:
+    def _with_dynamic(self, changes: Mapping[str, str]) -> BrokerConfig:
         if not changes:
             return self.static
         try:
             return self.static.with_dynamic(changes)
         except ConfigError:
-            broker, kept = self.static, dict[str, str]()
+            broker, accepted = self.static, dict[str, str]()
         for key, value in changes.items():
             try:
-                broker = self.static.with_dynamic({**kept, key: value})
-                kept[key] = value
+                broker = self.static.with_dynamic({**accepted, key: value})
+                accepted[key] = value
             except ConfigError as problem:
                 log.error("dynamic setting %s is invalid for this broker, and is ignored: %s", key, problem)
         return broker
 
     def log_config(self, image: MetadataImage, topic: str) -> TopicConfig:
-        """Returns the settings that a topic's logs obey. Internal topics ignore some of theirs."""
-        config = obeyed(topic, self.topic(image, topic))
+        """Returns the settings that apply to a topic's logs. Internal topics ignore some of their overrides."""
+        config = with_fixed_settings(topic, self.topic(image, topic))
         if topic not in INTERNAL_TOPICS:
-            config = while_unconfirmed(config, topic_settings(image, topic), self.broker(image))
-        if (copies := copies_needed(image, topic, config.min_insync_replicas)) != config.min_insync_replicas:
-            config = replace(config, min_insync_replicas=copies)
+            config = suspend_unconfirmed_cleanup(config, topic_settings(image, topic), self.broker(image))
+        if (min_isr := effective_min_isr(image, topic, config.min_insync_replicas)) != config.min_insync_replicas:
+            config = replace(config, min_insync_replicas=min_isr)
         if self.static.sprawl_diskless_node and topic in INTERNAL_TOPICS:
             segment_bytes = min(config.segment_bytes, _COPIED_SEGMENT_BYTES)
             return replace(config, sprawl_durability=Durability.STORE, segment_bytes=segment_bytes)
@@ -107,21 +107,21 @@ class ClusterSettings:
         return config
 
     def topic(self, image: MetadataImage, name: str) -> TopicConfig:
-        """Returns a topic's own settings over the defaults in force."""
-        settings = self._of(image)
+        """Returns a topic's effective settings: its overrides, applied to the broker's defaults."""
+        settings = self._resolve(image)
         own = topic_settings(image, name)
         if not own.values:
             settings.topics.pop(name, None)
-            return settings.plain_topic
-        found = settings.topics.get(name)
-        if found is None or found[0] is not own:
-            found = settings.topics[name] = (own, own.in_force(settings.broker))
-        return found[1]
+            return settings.topic_defaults
+        cached = settings.topics.get(name)
+        if cached is None or cached[0] is not own:
+            cached = settings.topics[name] = (own, own.in_force(settings.broker))
+        return cached[1]
 
 
 _COPIED_SEGMENT_BYTES: Final = 16 * 1024 * 1024
-"""A node without a volume copies the segments of its internal topics to the bucket, with their trimmed records."""
-_FIXED: Final[Mapping[str, Any]] = {
+"""Segment size of internal topics on a diskless broker, which uploads whole segments, including trimmed records."""
+_STATE_TOPIC_SETTINGS: Final[Mapping[str, Any]] = {
     "cleanup.policy": ("delete",),  # so that trimmed segments leave the disk, and the cleaner stays away
     "retention.ms": -1,
     "retention.bytes": -1,
@@ -133,11 +133,11 @@ _FIXED: Final[Mapping[str, Any]] = {
 }
 """Fixed settings of state topics. Other values could delete or reject live state, or let files accumulate."""
 _RETENTION: Final = ("retention.ms", "retention.bytes")
-_FIXED_ATTRIBUTES: Final = {attribute(name): value for name, value in _FIXED.items()}
+_FIXED_ATTRIBUTES: Final = {attribute(name): value for name, value in _STATE_TOPIC_SETTINGS.items()}
 
 
-def obeyed(topic: str, config: TopicConfig) -> TopicConfig:
-    """Returns `config` without the settings that an internal topic's logs do not obey.
+def with_fixed_settings(topic: str, config: TopicConfig) -> TopicConfig:
+    """Returns `config` with fixed values for the settings that an internal topic ignores.
 
     As in Kafka, any setting of an internal topic can be changed. Here some have no effect, because live offsets and
     tier metadata must never be deleted. A state topic holds live state: its writer appends that state anew and trims
@@ -154,8 +154,8 @@ def obeyed(topic: str, config: TopicConfig) -> TopicConfig:
     return config
 
 
-def while_unconfirmed(config: TopicConfig, own: OwnTopicSettings, broker: BrokerConfig) -> TopicConfig:
-    """Returns settings that delete nothing by a default, if the defaults may not be those of the former cluster."""
+def suspend_unconfirmed_cleanup(config: TopicConfig, own: OwnTopicSettings, broker: BrokerConfig) -> TopicConfig:
+    """Suspends compaction and inherited retention while the defaults may differ from those of the former cluster."""
     if not broker.sprawl_defaults_unconfirmed:
         return config
     inherited = (name for name in _RETENTION if name not in own or "cleanup.policy" not in own)
@@ -163,9 +163,13 @@ def while_unconfirmed(config: TopicConfig, own: OwnTopicSettings, broker: Broker
     return replace(config, min_compaction_lag_ms=FOREVER, **unlimited)
 
 
-def obeys(topic: str, name: str) -> bool:
-    """Returns True if the topic's logs obey a setting. A setting that they ignore is still stored and described."""
-    return name not in _RETENTION if topic == SCHEMAS_TOPIC else topic not in COORDINATOR_TOPICS or name not in _FIXED
+def is_setting_applied(topic: str, name: str) -> bool:
+    """Returns True if a setting affects the topic's logs. An ignored setting is still stored and described."""
+    return (
+        name not in _RETENTION
+        if topic == SCHEMAS_TOPIC
+        else topic not in COORDINATOR_TOPICS or name not in _STATE_TOPIC_SETTINGS
+    )
 
 
 def check_client_may_write(topic: str) -> None:

@@ -74,31 +74,31 @@ def write_snapshot(snapshot: Snapshot, now_ms: int) -> bytes:
     return b"".join(parts)
 
 
-def read_snapshot(data: bytes, of: MetadataSnapshotId, cluster_id: str) -> Snapshot:
+def read_snapshot(data: bytes, snapshot_id: MetadataSnapshotId, cluster_id: str) -> Snapshot:
     """Parses a snapshot into its image and voters. Raises `UnreadableRecordError`."""
     voters: VotersRecord | None = None
     records: list[MetadataRecord] = []
-    begun = ended = False
+    has_header = has_footer = False
     for batch in read_batches(data):
-        if ended or not (begun or batch.controls):
+        if has_footer or not (has_header or batch.controls):
             raise UnreadableRecordError("the snapshot has records before its header or after its footer")
         records += batch.records
         for control in batch.controls:
             if isinstance(control, VotersRecord):
                 voters = control
-            begun |= isinstance(control, SnapshotHeaderRecord)
-            ended |= isinstance(control, SnapshotFooterRecord)
-    if not (begun and ended) or voters is None:
+            has_header |= isinstance(control, SnapshotHeaderRecord)
+            has_footer |= isinstance(control, SnapshotFooterRecord)
+    if not (has_header and has_footer) or voters is None:
         raise UnreadableRecordError("the snapshot is incomplete: its header, voters or footer are missing")
     try:
-        image = apply(MetadataImage(cluster_id), records, offset=of.end_offset - 1, epoch=of.epoch)
+        image = apply(MetadataImage(cluster_id), records, offset=snapshot_id.end_offset - 1, epoch=snapshot_id.epoch)
     except DeltaError as problem:
         raise UnreadableRecordError(f"the snapshot is inconsistent: {problem}") from problem
     return Snapshot(image, voters)
 
 
 def records_of_image(image: MetadataImage) -> Iterator[MetadataRecord]:
-    """The fewest records that build `image`, in an order in which they can be applied."""
+    """Yields the minimal records that rebuild `image`, in an order in which they can be applied."""
     for name, level in image.features.items():
         yield FeatureLevelRecord(name=name, feature_level=level)
     for broker in image.brokers.values():
@@ -128,8 +128,8 @@ def broker_record(broker: BrokerImage) -> RegisterBrokerRecord:
             for listener in broker.listeners
         ],
         features=[
-            BrokerFeature(name=name, min_supported_version=minimum, max_supported_version=greatest)
-            for name, (minimum, greatest) in broker.features.items()
+            BrokerFeature(name=name, min_supported_version=minimum, max_supported_version=maximum)
+            for name, (minimum, maximum) in broker.features.items()
         ],
         rack=broker.rack,
         fenced=broker.fenced,

@@ -22,7 +22,7 @@ from sprawl_protocol.messages import (
 KRAFT_VERSION: Final = 1
 """Version of the quorum's protocol: voters have directory ids and are in the log (KIP-853)."""
 LISTENER: Final = "PEER"
-"""The name under which a voter's address stands in the record."""
+"""The listener name of a voter's address in `VotersRecord`."""
 KEY: Final = "quorum"
 NOBODY: Final = -1
 
@@ -87,7 +87,7 @@ class Voters:
         return Voters({**self._addresses, key: address})
 
     def without(self, key: ReplicaKey) -> Voters:
-        return Voters({each: address for each, address in self._addresses.items() if each != key})
+        return Voters({voter: address for voter, address in self._addresses.items() if voter != key})
 
     def to_record(self) -> VotersRecord:
         return VotersRecord(
@@ -135,18 +135,19 @@ class QuorumState:
     voted_id: int = NOBODY
     voted_directory_id: str = ""
     begun: bool = False
-    """True if this node's log has ever held a committed record. An empty log is a lost log then."""
+    """True if this broker's log has ever held a committed record, so that an empty log indicates data loss."""
     others_vote: bool = False
-    """True if this node knows other voters, which have the records of a lost log."""
+    """True if there are other voters, from which a lost log can be fetched."""
     log_lost: bool = False
-    """True while a damaged log is fetched anew. The node had acknowledged records that it lost. So it neither votes nor
-    stands for election until it has everything that its leader has (`raft.py`)."""
+    """True while a damaged log is fetched again. The broker has lost records that it acknowledged, so it neither votes
+    nor stands for election until it has caught up with the leader (`raft.py`).
+    """
 
     def voting_for(self, voter_id: int, directory_id: str, epoch: int) -> QuorumState:
         """Returns the state after the first vote of an epoch, or a repeat of it. Any other vote is a caller's bug."""
-        free = epoch > self.epoch or (epoch == self.epoch and self.voted_id == NOBODY)
-        same = (epoch, voter_id, directory_id) == (self.epoch, self.voted_id, self.voted_directory_id)
-        assert free or same, f"a second vote in epoch {epoch}"
+        is_first_vote = epoch > self.epoch or (epoch == self.epoch and self.voted_id == NOBODY)
+        is_same_vote = (epoch, voter_id, directory_id) == (self.epoch, self.voted_id, self.voted_directory_id)
+        assert is_first_vote or is_same_vote, f"a second vote in epoch {epoch}"
         return replace(self, epoch=epoch, leader_id=NOBODY, voted_id=voter_id, voted_directory_id=directory_id)
 
     def led_by(self, leader_id: int, epoch: int) -> QuorumState:
@@ -154,11 +155,11 @@ class QuorumState:
         return replace(self, epoch=epoch, leader_id=leader_id)
 
 
-def state_in(state: SmallState) -> QuorumState:
-    found = state.get(KEY)
-    return QuorumState() if found is None else QuorumState(**found)
+def load_quorum_state(state: SmallState) -> QuorumState:
+    stored = state.get(KEY)
+    return QuorumState() if stored is None else QuorumState(**stored)
 
 
-def keep(state: SmallState, quorum: QuorumState) -> None:
+def store_quorum_state(state: SmallState, quorum: QuorumState) -> None:
     """Stores the quorum state, which is durable after `state.until_stored`. Raises `OSError`."""
     state[KEY] = asdict(quorum)

@@ -143,7 +143,7 @@ class Follower:
         for endpoint in response.node_endpoints:
             # The image may have an outdated address until the leader's records arrive. If this address is wrong, the
             # next broker that is polled reports another one.
-            self._addresses.met(endpoint.node_id, Address(endpoint.host, endpoint.port))
+            self._addresses.mark_verified(endpoint.node_id, Address(endpoint.host, endpoint.port))
 
         data = requests.fetch_response_partition(response)
         leader = data.current_leader

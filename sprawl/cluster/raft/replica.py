@@ -17,7 +17,14 @@ from typing import TypeVar
 from sprawl.base.runtime import Clock, SmallState
 from sprawl.cluster.metadata.features import check_features
 from sprawl.cluster.metadata.snapshots import Snapshot
-from sprawl.cluster.metadata.voters import NOBODY, QuorumState, ReplicaKey, Voters, keep, state_in
+from sprawl.cluster.metadata.voters import (
+    NOBODY,
+    QuorumState,
+    ReplicaKey,
+    Voters,
+    load_quorum_state,
+    store_quorum_state,
+)
 from sprawl.cluster.raft.decisions import Effect, Persist
 from sprawl.cluster.raft.history import MetadataHistory
 from sprawl.cluster.raft.metadata_log import DamagedMetadataError, LoadedMetadata, MetadataLog, MetadataLogError
@@ -157,7 +164,7 @@ class QuorumReplica:
 
     def _persist(self, state: QuorumState) -> None:
         try:
-            keep(self._state, state)
+            store_quorum_state(self._state, state)
         except OSError as error:
             self._stopped = True
             self._fail(f"cannot store the quorum's epoch and vote: {error}")
@@ -215,13 +222,13 @@ async def restore(
         # The broker followed that epoch's leader, but crashed before persisting it. Its leader and vote are stale.
         epoch = metadata_log.last_epoch
         state = replace(state, epoch=epoch, leader_id=NOBODY, voted_id=NOBODY, voted_directory_id="")
-        keep(state_store, state)
+        store_quorum_state(state_store, state)
     return state, loaded.bytes_replayed
 
 
 async def _load(metadata_log: MetadataLog, state_store: SmallState) -> tuple[LoadedMetadata, QuorumState]:
     """Loads the log from the disk. Returns an empty log if it is damaged and other voters have the records."""
-    state = state_in(state_store)
+    state = load_quorum_state(state_store)
     try:
         loaded = await metadata_log.load()
         if metadata_log.end_offset == 0 and state.begun and not state.log_lost:
@@ -238,7 +245,7 @@ async def _load(metadata_log: MetadataLog, state_store: SmallState) -> tuple[Loa
             "%s. Fetching the metadata log again from the other voters; until then this broker does not vote", error
         )
         state = replace(state, log_lost=True)
-        keep(state_store, state)
+        store_quorum_state(state_store, state)
         await state_store.until_stored()  # before the damaged log is discarded
 
         await metadata_log.quarantine()

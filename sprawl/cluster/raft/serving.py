@@ -109,7 +109,7 @@ class QuorumService:
         partition = requests.begin_epoch_partition(request)
         for endpoint in request.leader_endpoints[:1]:
             # The leader reports its own address. The image may have an outdated one until the leader's records arrive.
-            self._addresses.met(partition.leader_id, Address(endpoint.host, endpoint.port))
+            self._addresses.mark_verified(partition.leader_id, Address(endpoint.host, endpoint.port))
 
         error = replica.decide(lambda raft, now: raft.epoch_begun(partition.leader_id, partition.leader_epoch, now))
         if error is ErrorCode.NONE and not self._is_addressed_to_me(request.voter_id, partition.voter_directory_id):

@@ -37,8 +37,8 @@ from sprawl.cluster.metadata.link_settings import (
 from sprawl.cluster.metadata.mirrors import (
     BEGUN,
     EPOCHS,
-    FOLLOWED,
     LINK,
+    MIRRORED_SETTINGS,
     PROMOTED,
     RETENTION,
     STOP_REASONS,
@@ -256,7 +256,7 @@ def follow_topic(context: DecisionContext, link: str, topic: SourceTopic, now_ms
         records += _with_epochs(added, topic)
     if topic.settings is not None:
         before = context.topic(topic.name)
-        after = before.changed(dict.fromkeys(FOLLOWED) | _settings_to_follow(topic))
+        after = before.changed(dict.fromkeys(MIRRORED_SETTINGS) | _settings_to_follow(topic))
         try:
             records += admit(before, after, Actor.LINK).records
         except ApiError:
@@ -305,7 +305,7 @@ def _settings_to_follow(topic: SourceTopic) -> dict[str, str]:
 def _fits(name: str, value: str) -> bool:
     """Returns True if a mirror copies the setting, and this version allows the value."""
     try:
-        return name in FOLLOWED and TOPIC_DEFINITIONS[name].parse(value) is not None
+        return name in MIRRORED_SETTINGS and TOPIC_DEFINITIONS[name].parse(value) is not None
     except ValueError:
         return False
 

@@ -17,7 +17,7 @@ from sprawl.base.config.properties import parse_properties
 from sprawl.base.config.text_files import decode_text
 from sprawl.base.security.key_stores import KeyStoreError, pem_of, read_key_store, read_trust_store
 from sprawl.base.wire.sasl import AWS_MSK_IAM, OAUTHBEARER
-from sprawl.cluster.metadata.link_settings import LINK_DEFINITIONS, in_usual_case
+from sprawl.cluster.metadata.link_settings import LINK_DEFINITIONS, with_normalized_case
 from sprawl.features.links.login import EXTENSION
 
 _JAAS: Final = "sasl.jaas.config"
@@ -49,7 +49,7 @@ def link_settings_of(file: bytes, read: ReadFile) -> dict[str, str]:
     if store := _store(client, read, "keystore", "ssl.keystore.key", "ssl.keystore.certificate.chain"):
         with _naming("the key store"):
             settings["ssl.keystore.key"] = _key(store, client)
-    return in_usual_case(settings | _login(client))
+    return with_normalized_case(settings | _login(client))
 
 
 def _login(client: Mapping[str, str]) -> dict[str, str]:

@@ -36,7 +36,7 @@ from sprawl.base.contract.links import (
     WrittenBackTopic,
 )
 from sprawl.base.runtime.durations import duration_text
-from sprawl.cluster.metadata.mirrors import STOPS_OF_OLDER_NODES, MirrorState
+from sprawl.cluster.metadata.mirrors import LEGACY_STOP_REASONS, MirrorState
 from sprawl.features.links.advice import LinkSituation, concerned_topics, first_of, next_step, stopping
 
 
@@ -94,7 +94,7 @@ def with_progress(
 def _excluded(link: KnownLink) -> set[str]:
     if link.excluded is not None:
         return set(link.excluded)
-    return {name for name, reason in link.topics.items() if STOPS_OF_OLDER_NODES.get(reason) is MirrorState.EXCLUDED}
+    return {name for name, reason in link.topics.items() if LEGACY_STOP_REASONS.get(reason) is MirrorState.EXCLUDED}
 
 
 def _by_topic(nodes: Collection[LinkProgress]) -> Mapping[str, Sequence[FollowedPartition]]:

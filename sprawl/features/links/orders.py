@@ -30,9 +30,9 @@ from sprawl.cluster.metadata.link_settings import (
     LinkSettings,
     check_link_name,
     has_link,
-    in_usual_case,
     link_settings,
     stored_link,
+    with_normalized_case,
     with_start_time,
 )
 from sprawl.cluster.metadata.mirrors import MirrorState
@@ -127,7 +127,7 @@ class LinkOrders:
     async def plan(self, order: NewLinkOrder) -> LinkPlan:
         """Asks the source for its topics, and changes nothing."""
         name = order.link_name
-        settings = with_start_time(in_usual_case(order.settings), self._runtime.clock.wall_ms())
+        settings = with_start_time(with_normalized_case(order.settings), self._runtime.clock.wall_ms())
         changes.create_link(self._quorum.proposed, name, settings)
         await self._checked(name, settings, {})
         async with self._source(name, settings) as source:
@@ -135,7 +135,7 @@ class LinkOrders:
 
     async def create(self, order: NewLinkOrder) -> KnownLink:
         name = order.link_name
-        settings = with_start_time(in_usual_case(order.settings), self._runtime.clock.wall_ms())
+        settings = with_start_time(with_normalized_case(order.settings), self._runtime.clock.wall_ms())
         await self._checked(name, settings, {})
         await self._controller.commit(
             lambda context: (
@@ -159,7 +159,7 @@ class LinkOrders:
 
     async def alter(self, order: AlterLinkOrder) -> KnownLink:
         name = order.link_name
-        wanted = with_start_time(in_usual_case(order.settings), self._runtime.clock.wall_ms())
+        wanted = with_start_time(with_normalized_case(order.settings), self._runtime.clock.wall_ms())
         before = stored_link(self._quorum.proposed, name)
         values = {key: value for key, value in wanted.items() if value is not None}
         if wanted.keys() != {changes.PAUSED}:

@@ -13,14 +13,14 @@ from sprawl.base.client.topic_client import error_code
 from sprawl.base.config.delays import DELIVER_TO
 from sprawl.base.config.topics import FOREVER, TOPIC_DEFINITIONS, TopicConfig
 from sprawl.cluster.controller.config_descriptions import ConfigSource
-from sprawl.cluster.metadata.mirrors import FOLLOWED
+from sprawl.cluster.metadata.mirrors import MIRRORED_SETTINGS
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import DescribeConfigsResponse
 
 _TIMESTAMP_DIFFERENCE: Final = "message.timestamp.difference.max.ms"
 """The one limit that Kafka had before 3.6, for both directions."""
 _TIMESTAMP_LIMITS: Final = ("message.timestamp.before.max.ms", "message.timestamp.after.max.ms")
-WATCHED: Final = frozenset({*FOLLOWED, DELIVER_TO, _TIMESTAMP_DIFFERENCE})
+WATCHED: Final = frozenset({*MIRRORED_SETTINGS, DELIVER_TO, _TIMESTAMP_DIFFERENCE})
 
 
 class SourceSetting(NamedTuple):
@@ -62,7 +62,7 @@ def settings_to_copy(settings: SourceSettings, inherited: TopicConfig) -> dict[s
         name: setting.value
         for name, setting in settings.items()
         if setting.origin != ConfigSource.DEFAULT
-        or (name in FOLLOWED and not is_in_force(inherited, name, setting.value))
+        or (name in MIRRORED_SETTINGS and not is_in_force(inherited, name, setting.value))
     }
 
 

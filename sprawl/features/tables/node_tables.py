@@ -23,7 +23,7 @@ from sprawl.base.runtime.tasks import cancel_all
 from sprawl.base.schemas.compiled import CompiledSchemas
 from sprawl.base.wire.client import ClientError
 from sprawl.cluster.metadata.image import MetadataImage, TopicImage
-from sprawl.cluster.metadata.settings import while_unconfirmed
+from sprawl.cluster.metadata.settings import suspend_unconfirmed_cleanup
 from sprawl.features.tables.conversion import TableMode
 from sprawl.features.tables.iceberg.lake_table import VerifyStore
 from sprawl.features.tables.iceberg.table_store import (
@@ -149,7 +149,7 @@ class NodeTables:
         """Returns the tables of all topics, and the nodes that write them."""
         broker = self._config()
         return {
-            _wanted(topic, while_unconfirmed(own.in_force(broker), own, broker)): topic.partitions[0].leader
+            _wanted(topic, suspend_unconfirmed_cleanup(own.in_force(broker), own, broker)): topic.partitions[0].leader
             for topic, own in topics_with_tables(image)
         }
 

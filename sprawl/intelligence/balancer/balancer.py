@@ -24,10 +24,10 @@ from sprawl.intelligence.balancer.policy import BalancingPolicy, PolicySettings
 from sprawl.intelligence.balancer.survey import ClusterSurvey, renumbered
 from sprawl.intelligence.forecast.grid import HORIZON_MINUTES, Mask
 
-_REMEMBERED_MS: Final = 2 * 3_600_000
+_RECENT_MOVE_MS: Final = 2 * 3_600_000
 """Age up to which a move influences the next ones."""
 _BARRED_MS: Final = 7 * 86_400_000
-"""Time for which a broker keeps the leaders of a topic, after a move of one of them has harmed clients."""
+"""Time for which a topic's leaders may not leave a broker, after such a move has harmed clients."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,7 +57,7 @@ class Balancer:
         """Creates the balancing policy. `step_seconds` is the time between two regular evaluations."""
         self.move_history = move_history
         self._settings = settings or PolicySettings()
-        self._balancer = BalancingPolicy(HORIZON_MINUTES, max(1, round(step_seconds)), self._settings)
+        self._policy = BalancingPolicy(HORIZON_MINUTES, max(1, round(step_seconds)), self._settings)
         self._partitions: tuple[TopicIdPartition, ...] = ()
 
     def poll(
@@ -75,11 +75,11 @@ class Balancer:
         leader election is pending, because moves would permanently compensate for a temporary imbalance.
         """
         if survey.partitions != self._partitions:
-            self._balancer.renumber(renumbered(self._partitions, survey.partitions))
+            self._policy.renumber(renumbered(self._partitions, survey.partitions))
             self._partitions = survey.partitions
-        self._balancer.remember(self._recent(now_ms, survey))
+        self._policy.remember(self._recent_moves(now_ms, survey))
         barred = self._barred(now_ms, survey)
-        make_plan = partial(self._balancer.planning, now_ms / 1000, survey.cluster, survey.resources, survey.under_way)
+        make_plan = partial(self._policy.planning, now_ms / 1000, survey.cluster, survey.resources, survey.under_way)
         suspensions = self.suspensions(now_ms) if mode in AUTOMATIC_MODES else {}
         suspended = [index for index, broker in enumerate(survey.nodes) if broker in suspensions]
         if mode is BalancerMode.LEADERS:
@@ -98,11 +98,13 @@ class Balancer:
         elects = (
             mode in AUTOMATIC_MODES and plan.held is HoldReason.PREFERRED_LEADERS and plan.worst > self._settings.limit
         )
-        wanted = sorted(plan.moves, key=lambda move: move.what is MoveKind.REPLICA)
-        id_ = self._id(survey, wanted)
-        moves = tuple(_made(survey, move, f"{id_}-{at}", id_, now_ms) for at, move in enumerate(wanted))
+        ordered = sorted(plan.moves, key=lambda move: move.what is MoveKind.REPLICA)
+        plan_id = self._plan_id(survey, ordered)
+        moves = tuple(
+            _with_broker_ids(survey, move, f"{plan_id}-{index}", plan_id, now_ms) for index, move in enumerate(ordered)
+        )
         remedy = (survey.remedy or "add a broker") if plan.held is HoldReason.NO_HELP else ""
-        return Proposal(id_, now_ms, moves, plan.held, plan.worst, remedy, is_automatic, elects)
+        return Proposal(plan_id, now_ms, moves, plan.held, plan.worst, remedy, is_automatic, elects)
 
     def suspensions(self, now_ms: int) -> dict[int, int]:
         """Returns the brokers from which nothing moves automatically, with the remaining milliseconds.
@@ -110,49 +112,56 @@ class Balancer:
         A revert suspends the broker that it restores, because the next plan would otherwise repeat the reverted one
         with other partitions. Suspensions are derived from the stored moves, so they survive a controller failover.
         """
-        rest_ms = round(self._settings.rest_seconds * 1000)
+        cooldown_ms = round(self._settings.cooldown_seconds * 1000)
         return {
-            move.target: move.time_ms + rest_ms - now_ms
+            move.target: move.time_ms + cooldown_ms - now_ms
             for move in self.move_history
-            if move.undoes and now_ms - move.time_ms < rest_ms
+            if move.undoes and now_ms - move.time_ms < cooldown_ms
         }
 
-    def back(self, now_ms: int, reason: str = "reverted by an operator") -> list[BalancerMove]:
+    def reverting_moves(self, now_ms: int, reason: str = "reverted by an operator") -> list[BalancerMove]:
         """Returns the moves that revert the last plan."""
         return [
             replace(
-                each,
-                id=f"{each.id}-back",
-                plan=f"{each.plan}-back",
+                move,
+                id=f"{move.id}-back",
+                plan=f"{move.plan}-back",
                 time_ms=now_ms,
-                source=each.target,
-                target=each.source,
-                before=each.after,
-                after=each.before,
+                source=move.target,
+                target=move.source,
+                before=move.after,
+                after=move.before,
                 reason=reason,
-                foreseen=MoveForecast(),
-                undoes=each.id,
-                came=None,
+                forecast=MoveForecast(),
+                undoes=move.id,
+                measured=None,
             )
-            for each in self.move_history.last()
+            for move in self.move_history.last()
         ]
 
     def outcomes(self, now_ms: int, survey: ClusterSurvey) -> Iterator[tuple[BalancerMove, tuple[float, float]]]:
         """Yields the moves whose forecast is due, each with the actual load of its brokers."""
-        for each in self.move_history.due(now_ms):
-            used = survey.used(each.goal)
-            if each.source in used and each.target in used:
-                came = used[each.source], used[each.target]
-                self.move_history.came(each.id, came)
-                yield each, came
+        for move in self.move_history.due(now_ms):
+            used = survey.used(move.goal)
+            if move.source in used and move.target in used:
+                measured = used[move.source], used[move.target]
+                self.move_history.set_measured_load(move.id, measured)
+                yield move, measured
 
-    def _recent(self, now_ms: int, survey: ClusterSurvey) -> Iterator[tuple[float, PlannedMove]]:
-        number = {name: at for at, name in enumerate(survey.names)}
-        nodes = {id_: at for at, id_ in enumerate(survey.nodes)}
-        for each in self.move_history:
-            at = number.get((each.topic, each.partition))
-            if at is not None and now_ms - each.time_ms < _REMEMBERED_MS and {each.source, each.target} <= nodes.keys():
-                yield each.time_ms / 1000, PlannedMove(each.what, at, nodes[each.source], nodes[each.target], each.goal)
+    def _recent_moves(self, now_ms: int, survey: ClusterSurvey) -> Iterator[tuple[float, PlannedMove]]:
+        partition_indexes = {name: index for index, name in enumerate(survey.names)}
+        nodes = {broker_id: index for index, broker_id in enumerate(survey.nodes)}
+        for move in self.move_history:
+            index = partition_indexes.get((move.topic, move.partition))
+            if (
+                index is not None
+                and now_ms - move.time_ms < _RECENT_MOVE_MS
+                and {move.source, move.target} <= nodes.keys()
+            ):
+                yield (
+                    move.time_ms / 1000,
+                    PlannedMove(move.what, index, nodes[move.source], nodes[move.target], move.goal),
+                )
 
     def _barred(self, now_ms: int, survey: ClusterSurvey) -> Mask:
         """Returns the partitions whose leaders must not move.
@@ -164,31 +173,31 @@ class Balancer:
             for move in self.move_history
             if move.plan in self.move_history.harmful and now_ms - move.time_ms < _BARRED_MS
         }
-        leaders = (survey.nodes[at] for at in survey.cluster.leader.tolist())
+        leaders = (survey.nodes[index] for index in survey.cluster.leader.tolist())
         return np.array([(topic, node) in barred for (topic, _), node in zip(survey.names, leaders, strict=True)], bool)
 
-    def _id(self, survey: ClusterSurvey, moves: list[PlannedMove]) -> str:
+    def _plan_id(self, survey: ClusterSurvey, moves: list[PlannedMove]) -> str:
         """Returns an id that changes after every move, so that no two moves share one."""
-        last = next((each.id for each in reversed(list(self.move_history))), "")
-        said = [(*survey.names[move.partition], move.what.value, survey.nodes[move.target]) for move in moves]
-        return f"{crc32(repr((last, said)).encode()):08x}"
+        last = next((move.id for move in reversed(list(self.move_history))), "")
+        summary = [(*survey.names[move.partition], move.what.value, survey.nodes[move.target]) for move in moves]
+        return f"{crc32(repr((last, summary)).encode()):08x}"
 
 
-def _made(survey: ClusterSurvey, move: PlannedMove, id_: str, plan: str, now_ms: int) -> BalancerMove:
+def _with_broker_ids(survey: ClusterSurvey, move: PlannedMove, move_id: str, plan: str, now_ms: int) -> BalancerMove:
     topic, partition = survey.names[move.partition]
-    held = [survey.nodes[at] for at in survey.cluster.replicas[move.partition] if at != NOBODY]
+    replicas = [survey.nodes[index] for index in survey.cluster.replicas[move.partition] if index != NOBODY]
     source, target = survey.nodes[move.source], survey.nodes[move.target]
     if move.what is MoveKind.LEADER:
-        after = [target, *(each for each in held if each != target)]
+        after = [target, *(broker for broker in replicas if broker != target)]
     else:
-        after = [target if each == source else each for each in held]
+        after = [target if broker == source else broker for broker in replicas]
         if survey.cluster.leader[move.partition] == move.source:
-            after = [target, *(each for each in after if each != target)]
-    foreseen = MoveForecast()
+            after = [target, *(broker for broker in after if broker != target)]
+    forecast = MoveForecast()
     if move.goal in (Goal.NETWORK, Goal.CPU):
-        foreseen = MoveForecast(move.minutes, move.before, move.after, move.target_after, *(move.medians or ()))
+        forecast = MoveForecast(move.minutes, move.before, move.after, move.target_after, *(move.medians or ()))
     return BalancerMove(
-        id=id_,
+        id=move_id,
         plan=plan,
         time_ms=now_ms,
         topic=topic,
@@ -197,8 +206,8 @@ def _made(survey: ClusterSurvey, move: PlannedMove, id_: str, plan: str, now_ms:
         goal=move.goal,
         source=source,
         target=target,
-        before=tuple(held),
+        before=tuple(replicas),
         after=tuple(after),
         reason=replace(move, source=source, target=target).reason,
-        foreseen=foreseen,
+        forecast=forecast,
     )

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from sprawl.broker.events.event_log import EventLog
 from sprawl.cluster.controller.controller import Controller
-from sprawl.cluster.controller.elections import Reassignment, find
+from sprawl.cluster.controller.elections import Reassignment, find_partition
 from sprawl.cluster.metadata.image import MetadataImage, Move
 from sprawl.intelligence.balancer.moves import Goal, MoveKind
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -20,8 +20,8 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 MOVED: Final = "balance"
 OUTCOME: Final = "balance-outcome"
 CHECKED: Final = "balance-check"
-_MAXIMUM: Final = 1000
-_REPORTED_MINUTES: Final = 2
+_MAX_MOVES: Final = 1000
+_REPORT_DELAY_MINUTES: Final = 2
 """Time until brokers have reported a whole minute after a move."""
 
 
@@ -56,10 +56,10 @@ class BalancerMove:
     before: tuple[int, ...]
     after: tuple[int, ...]
     reason: str
-    foreseen: MoveForecast = MoveForecast()
+    forecast: MoveForecast = MoveForecast()
     undoes: str = ""
     """Id of the move that this one reverts."""
-    came: tuple[float, float] | None = None
+    measured: tuple[float, float] | None = None
     """Actual load of source and target at the forecast time."""
 
     @property
@@ -68,7 +68,7 @@ class BalancerMove:
 
     @property
     def due_ms(self) -> int:
-        return self.time_ms + max(self.foreseen.minutes, _REPORTED_MINUTES) * 60_000
+        return self.time_ms + max(self.forecast.minutes, _REPORT_DELAY_MINUTES) * 60_000
 
     def event_fields(self) -> dict[str, Any]:
         """Returns the event fields, without subject and reason, which every event has."""
@@ -83,15 +83,15 @@ class BalancerMove:
             "to": self.target,
             "before": list(self.before),
             "after": list(self.after),
-            "foreseen": asdict(self.foreseen),
+            "foreseen": asdict(self.forecast),
             "undoes": self.undoes,
         }
 
 
-def made_of(event: Mapping[str, Any]) -> BalancerMove | None:
-    """Returns None for other events. Validates all fields, because any client may write to the topic."""
+def parse_move_event(event: Mapping[str, Any]) -> BalancerMove | None:
+    """Parses a move event, or returns None. Validates all fields, because any client may write to the topic."""
     try:
-        foreseen = event["foreseen"]
+        forecast = event["foreseen"]
         return BalancerMove(
             id=str(event["move"]),
             plan=str(event["plan"]),
@@ -105,10 +105,10 @@ def made_of(event: Mapping[str, Any]) -> BalancerMove | None:
             before=tuple(map(int, event["before"])),
             after=tuple(map(int, event["after"])),
             reason=str(event["reason"]),
-            foreseen=MoveForecast(
-                int(foreseen["minutes"]),
-                *(_part(foreseen[each]) for each in ("without", "source", "target")),
-                *(_part(foreseen.get(name)) for name in ("source_median", "target_median")),
+            forecast=MoveForecast(
+                int(forecast["minutes"]),
+                *(_optional_float(forecast[name]) for name in ("without", "source", "target")),
+                *(_optional_float(forecast.get(name)) for name in ("source_median", "target_median")),
             ),
             undoes=str(event["undoes"]),
         )
@@ -116,15 +116,15 @@ def made_of(event: Mapping[str, Any]) -> BalancerMove | None:
         return None
 
 
-def _part(value: Any) -> float | None:
+def _optional_float(value: Any) -> float | None:
     return None if value is None else float(value)
 
 
-def outcome_in_words(made: BalancerMove, used: tuple[float, float]) -> str:
-    forecast = made.foreseen
+def describe_outcome(move: BalancerMove, used: tuple[float, float]) -> str:
+    forecast = move.forecast
     assert None not in (forecast.without, forecast.source, forecast.target), "the move has no forecast"
     return (
-        f"measured {made.goal.label}: broker {made.source} {used[0]:.0%}, broker {made.target} {used[1]:.0%}; "
+        f"measured {move.goal.label}: broker {move.source} {used[0]:.0%}, broker {move.target} {used[1]:.0%}; "
         f"predicted (p90): {forecast.source:.0%} and {forecast.target:.0%}, or {forecast.without:.0%} without the plan"
     )
 
@@ -132,12 +132,12 @@ def outcome_in_words(made: BalancerMove, used: tuple[float, float]) -> str:
 class MoveHistory:
     def __init__(self, events: Iterable[Mapping[str, Any]] = ()) -> None:
         """Rebuilds the history from the balancer's events, which must be in log order."""
-        self._made: dict[str, BalancerMove] = {}
+        self._moves: dict[str, BalancerMove] = {}
         self.harmful: set[str] = set()
         """Ids of the plans that have harmed clients."""
         for event in events:
-            if event.get("kind") == MOVED and (made := made_of(event)) is not None:
-                self.add(made)
+            if event.get("kind") == MOVED and (move := parse_move_event(event)) is not None:
+                self.add(move)
             elif event.get("kind") == OUTCOME:
                 self._record_outcome(event)
             elif event.get("kind") == CHECKED and event.get("harmed") is True:
@@ -145,52 +145,52 @@ class MoveHistory:
 
     def _record_outcome(self, event: Mapping[str, Any]) -> None:
         used = event.get("used")
-        if isinstance(used, list) and len(used) == 2 and all(isinstance(each, int | float) for each in used):
-            self.came(str(event.get("move")), (float(used[0]), float(used[1])))
+        if isinstance(used, list) and len(used) == 2 and all(isinstance(load, int | float) for load in used):
+            self.set_measured_load(str(event.get("move")), (float(used[0]), float(used[1])))
 
     def __iter__(self) -> Any:
         """Yields the moves, oldest first."""
-        return iter(list(self._made.values()))
+        return iter(list(self._moves.values()))
 
-    def add(self, made: BalancerMove) -> None:
-        self._made[made.id] = made
-        while len(self._made) > _MAXIMUM:
-            del self._made[next(iter(self._made))]
+    def add(self, move: BalancerMove) -> None:
+        self._moves[move.id] = move
+        while len(self._moves) > _MAX_MOVES:
+            del self._moves[next(iter(self._moves))]
 
-    def came(self, id_: str, used: tuple[float, float]) -> None:
-        if id_ in self._made:
-            self._made[id_] = replace(self._made[id_], came=used)
+    def set_measured_load(self, move_id: str, used: tuple[float, float]) -> None:
+        if move_id in self._moves:
+            self._moves[move_id] = replace(self._moves[move_id], measured=used)
 
     def due(self, now_ms: int) -> list[BalancerMove]:
         """Returns the moves whose forecast can be compared with the actual load now."""
         undone = self._undone()
         return [
-            each
-            for each in self._made.values()
-            if each.foreseen.source is not None
-            and each.came is None
-            and each.due_ms <= now_ms
-            and each.id not in undone
+            move
+            for move in self._moves.values()
+            if move.forecast.source is not None
+            and move.measured is None
+            and move.due_ms <= now_ms
+            and move.id not in undone
         ]
 
     def last(self) -> list[BalancerMove]:
         """Returns the moves of the last plan that was not reverted, last move first."""
         undone = self._undone()
-        left = [each for each in self._made.values() if not each.undoes and each.id not in undone]
-        return [each for each in reversed(left) if each.plan == left[-1].plan]
+        revertible = [move for move in self._moves.values() if not move.undoes and move.id not in undone]
+        return [move for move in reversed(revertible) if move.plan == revertible[-1].plan]
 
     def _undone(self) -> set[str]:
-        return {each.undoes for each in self._made.values() if each.undoes}
+        return {move.undoes for move in self._moves.values() if move.undoes}
 
 
-async def make_move(controller: Controller, events: EventLog, image: MetadataImage, move: BalancerMove) -> None:
+async def execute_move(controller: Controller, events: EventLog, image: MetadataImage, move: BalancerMove) -> None:
     """Has the controller execute a move of the balancer, and records it as an event. Raises `ApiError`.
 
     To move a leader, another replica becomes the preferred one and is elected. The regular return of preferred leaders
     therefore does not undo the move. A replica is moved by an ordinary reassignment: copied first, with the throttle
     for rebuilt replicas.
     """
-    _, partition = find(image, move.topic, move.partition)
+    _, partition = find_partition(image, move.topic, move.partition)
     if set(Move.of(partition).target) != set(move.before):
         raise ApiError(
             ErrorCode.NO_REASSIGNMENT_IN_PROGRESS,
@@ -202,7 +202,7 @@ async def make_move(controller: Controller, events: EventLog, image: MetadataIma
             ErrorCode.BROKER_NOT_AVAILABLE, f"{move.subject} cannot move to broker {move.target}, which is not active"
         )
     execute = controller.move_leaders if move.what is MoveKind.LEADER else controller.reassign
-    (refusal,) = await execute([Reassignment(move.topic, move.partition, move.after)])
-    if refusal is not None:
-        raise refusal
+    (error,) = await execute([Reassignment(move.topic, move.partition, move.after)])
+    if error is not None:
+        raise error
     events.record(MOVED, move.subject, move.reason, **move.event_fields())

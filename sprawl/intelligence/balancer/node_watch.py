@@ -23,35 +23,35 @@ _MIN_LOAD_GAP: Final = 0.1
 """A plan must shift five points of load, so it needs a target that is at least ten points below its source."""
 _URGENT_SAMPLES: Final = (2, 4)
 """Samples of an overload after which the balancer plans. The first is left out, because it may be a burst."""
-_AGAIN_SAMPLES: Final = 6
+_REPLAN_SAMPLES: Final = 6
 _RECOVERY_SAMPLES: Final = 3
 _SETTLING_SAMPLES: Final = 2
 """Samples after a move that do not count, because clients look for the new leaders."""
 _BASELINE_SAMPLES: Final = 2
 """Minimum number of samples before a plan with which its effect is compared."""
-_JUDGED_SAMPLES: Final = 3
+_SAMPLES_PER_ROUND: Final = 3
 _HARMED_ROUNDS: Final = 2
 """Rounds of samples in a row that must show harm, because other work on a host slows brokers for a while too."""
-_REPORTED_SAMPLES: Final = 13
+_REPORT_DELAY_SAMPLES: Final = 13
 _MIN_FORWARDED_SHARE: Final = 0.1
 _TOLERANCE: Final = 1.1
-_SEVERE: Final = 2.0
-"""Growth of latency from which one round is enough, if a broker is also overloaded."""
-_PRESSED: Final = 0.7
+_SEVERE_LATENCY_RATIO: Final = 2.0
+"""Latency ratio above which one round proves harm, if a broker is also overloaded."""
+_MIN_LOAD_FOR_HARM: Final = 0.7
 """While all brokers are below this load, latency changes are small, and have other causes."""
 
 
 @dataclass(frozen=True, slots=True)
-class ClientService:
-    """The service that the producers of the whole cluster get."""
+class ProducerSample:
+    """The latency and throughput of all producers, and the load of the busiest broker."""
 
     latency_ms: float
     records_per_second: float
     bytes_per_second: float
-    fullest: float
+    max_load: float
 
     @classmethod
-    def of(cls, loads: Collection[NodeLoad]) -> ClientService | None:
+    def of(cls, loads: Collection[NodeLoad]) -> ProducerSample | None:
         """Returns None if no broker has measured a latency."""
         records = size = milliseconds = 0.0
         for load in loads:
@@ -60,23 +60,23 @@ class ClientService:
                 size += load.bytes_per_second or 0.0
                 latency_ms = record_latency(load.wait_ms, load.produce_p50_ms, load.pause_ms or 0.0, in_sockets=0.0)
                 milliseconds += load.records_per_second * latency_ms
-        return cls(milliseconds / records, records, size, _fullest(loads)) if records else None
+        return cls(milliseconds / records, records, size, _max_load(loads)) if records else None
 
     @classmethod
-    def usual(cls, samples: Collection[ClientService]) -> ClientService:
+    def median_of(cls, samples: Collection[ProducerSample]) -> ProducerSample:
         return cls(
             median(sample.latency_ms for sample in samples),
             median(sample.records_per_second for sample in samples),
             median(sample.bytes_per_second for sample in samples),
-            median(sample.fullest for sample in samples),
+            median(sample.max_load for sample in samples),
         )
 
 
 @dataclass(frozen=True, slots=True)
-class PlanVerdict:
+class PlanEffect:
     plan: str
-    before: ClientService
-    after: ClientService
+    before: ProducerSample
+    after: ProducerSample
 
     @property
     def has_more_traffic(self) -> bool:
@@ -88,11 +88,12 @@ class PlanVerdict:
     @property
     def has_harmed(self) -> bool:
         is_slower = self.after.latency_ms > _TOLERANCE * self.before.latency_ms
-        return is_slower and self.after.fullest >= _PRESSED and not self.has_more_traffic
+        return is_slower and self.after.max_load >= _MIN_LOAD_FOR_HARM and not self.has_more_traffic
 
     @property
     def needs_confirmation(self) -> bool:
-        is_severe = self.after.latency_ms > _SEVERE * self.before.latency_ms and self.after.fullest >= _OVERLOADED
+        is_much_slower = self.after.latency_ms > _SEVERE_LATENCY_RATIO * self.before.latency_ms
+        is_severe = is_much_slower and self.after.max_load >= _OVERLOADED
         return self.has_harmed and not is_severe
 
     @property
@@ -107,23 +108,23 @@ class PlanVerdict:
 @dataclass(slots=True)
 class _PlanCheck:
     plan: str
-    before: ClientService
+    before: ProducerSample
     samples: int = 0
     """Samples since the moves were complete."""
 
 
 class NodeWatch:
     def __init__(self) -> None:
-        self._services: deque[ClientService] = deque(maxlen=_JUDGED_SAMPLES)
-        self._overloaded = 0
+        self._samples: deque[ProducerSample] = deque(maxlen=_SAMPLES_PER_ROUND)
+        self._overloaded_samples = 0
         """Consecutive samples with an overloaded broker."""
-        self._relievable = 0
+        self._relievable_samples = 0
         """Consecutive samples with an overload that a move could relieve."""
         self._since_overload: int | None = None
         """Samples since the last overload. None if there was none, or if a plan has addressed it."""
-        self._until_baseline = 0
+        self._samples_until_baseline = 0
         """Samples until the latency of a restored placement is known."""
-        self._outdated = 0
+        self._samples_until_report = 0
         """Samples until brokers have reported a whole minute after the last moves."""
         self._check: _PlanCheck | None = None
         self._active: Set[int] = frozenset()
@@ -131,12 +132,13 @@ class NodeWatch:
     @property
     def needs_recent_load(self) -> bool:
         """True if the reports of the last minute may be outdated, by an overload or by moves."""
-        return self._overloaded > 0 or self._outdated > 0 or self.has_recovered
+        return self._overloaded_samples > 0 or self._samples_until_report > 0 or self.has_recovered
 
     @property
     def is_urgent(self) -> bool:
         """True if the last sample calls for a plan: soon after an overload has begun, and then once a minute."""
-        return self._relievable in _URGENT_SAMPLES or (self._relievable > 0 and self._relievable % _AGAIN_SAMPLES == 0)
+        samples = self._relievable_samples
+        return samples in _URGENT_SAMPLES or (samples > 0 and samples % _REPLAN_SAMPLES == 0)
 
     @property
     def has_recovered(self) -> bool:
@@ -146,12 +148,12 @@ class NodeWatch:
     @property
     def is_surging(self) -> bool:
         """True in the first sample of an overload, when reports still include the lower traffic before it."""
-        return self._relievable == 1
+        return self._relievable_samples == 1
 
     @property
     def is_settling(self) -> bool:
         """True while a new plan could not be checked, because the latency of a restored placement is not known yet."""
-        return self._until_baseline > 0
+        return self._samples_until_baseline > 0
 
     @property
     def checked_plan(self) -> str | None:
@@ -159,19 +161,19 @@ class NodeWatch:
         return None if self._check is None else self._check.plan
 
     def moved(self, plan: str, *, is_for_load: bool) -> None:
-        """Records a plan that has just been executed. A plan against load is checked, if the latency is known."""
-        before = list(self._services)[-max(self._overloaded, _BASELINE_SAMPLES) :]
-        self._check = _PlanCheck(plan, ClientService.usual(before)) if before and is_for_load else None
-        self._outdated = _REPORTED_SAMPLES if before else 0
+        """Records an executed plan. If it was meant to relieve load, and latency is known, its effect is measured."""
+        before = list(self._samples)[-max(self._overloaded_samples, _BASELINE_SAMPLES) :]
+        self._check = _PlanCheck(plan, ProducerSample.median_of(before)) if before and is_for_load else None
+        self._samples_until_report = _REPORT_DELAY_SAMPLES if before else 0
 
     def restored(self) -> None:
         """Records a revert or a preferred leader election, and discards the samples of the placement before it."""
-        if self._services or self.is_settling:
-            self._until_baseline = _SETTLING_SAMPLES + _BASELINE_SAMPLES
-            self._outdated = _REPORTED_SAMPLES
-        self._services.clear()
+        if self._samples or self.is_settling:
+            self._samples_until_baseline = _SETTLING_SAMPLES + _BASELINE_SAMPLES
+            self._samples_until_report = _REPORT_DELAY_SAMPLES
+        self._samples.clear()
         self._check = None
-        self._relievable = 0
+        self._relievable_samples = 0
 
     def observe_nodes(self, active: Set[int]) -> None:
         """Abandons the check of a plan if a broker has failed, because the latency then says nothing about the plan."""
@@ -179,38 +181,40 @@ class NodeWatch:
             self._check = None
         self._active = active
 
-    def sample(self, loads: Collection[NodeLoad], *, is_settled: bool = True) -> PlanVerdict | None:
+    def sample(self, loads: Collection[NodeLoad], *, is_settled: bool = True) -> PlanEffect | None:
         """Records the brokers' measurements, and returns a result when one is due.
 
         `is_settled` is False while replicas are copied or out of sync, or a broker has not responded.
         """
-        self._overloaded = self._overloaded + 1 if _fullest(loads) >= _OVERLOADED else 0
-        self._relievable = self._relievable + 1 if _is_relievable(loads) else 0
+        self._overloaded_samples = self._overloaded_samples + 1 if _max_load(loads) >= _OVERLOADED else 0
+        self._relievable_samples = self._relievable_samples + 1 if _is_relievable(loads) else 0
         if self._check is not None:
             self._since_overload = None
-        elif self._overloaded:
+        elif self._overloaded_samples:
             self._since_overload = 0
         elif self._since_overload is not None:
             self._since_overload += 1
-        self._outdated = max(0, self._outdated - 1)
-        service = ClientService.of(loads) if self._until_baseline <= _BASELINE_SAMPLES else None
-        self._until_baseline = max(0, self._until_baseline - 1)
-        if service is None:
-            self._services.clear()
+        self._samples_until_report = max(0, self._samples_until_report - 1)
+        sample = ProducerSample.of(loads) if self._samples_until_baseline <= _BASELINE_SAMPLES else None
+        self._samples_until_baseline = max(0, self._samples_until_baseline - 1)
+        if sample is None:
+            self._samples.clear()
         else:
-            self._services.append(service)
+            self._samples.append(sample)
         check = self._check
         if check is None:
             return None
         check.samples = check.samples + 1 if is_settled else 0
-        rounds, rest = divmod(check.samples - _SETTLING_SAMPLES, _JUDGED_SAMPLES)
-        if rounds < 1 or rest:
+        rounds, remainder = divmod(check.samples - _SETTLING_SAMPLES, _SAMPLES_PER_ROUND)
+        if rounds < 1 or remainder:
             return None
-        verdict = PlanVerdict(check.plan, check.before, ClientService.usual(self._services)) if self._services else None
-        if verdict is not None and verdict.needs_confirmation and rounds < _HARMED_ROUNDS:
+        effect = (
+            PlanEffect(check.plan, check.before, ProducerSample.median_of(self._samples)) if self._samples else None
+        )
+        if effect is not None and effect.needs_confirmation and rounds < _HARMED_ROUNDS:
             return None
         self._check = None
-        return verdict
+        return effect
 
 
 def awaits_relief(load: NodeLoad) -> bool:
@@ -222,10 +226,10 @@ def awaits_relief(load: NodeLoad) -> bool:
 def _is_relievable(loads: Collection[NodeLoad]) -> bool:
     """Returns True if a broker is overloaded by something other than its disk, and another may have spare capacity."""
     overloaded = [load for load in loads if load.full is not None and load.full >= _OVERLOADED]
-    target_limit = min(_OVERLOADED, _fullest(loads) - _MIN_LOAD_GAP)
+    target_limit = min(_OVERLOADED, _max_load(loads) - _MIN_LOAD_GAP)
     has_target = any(load.full is None or load.full < target_limit for load in loads)
     return has_target and not all(map(is_disk_bound, overloaded))
 
 
-def _fullest(loads: Collection[NodeLoad]) -> float:
+def _max_load(loads: Collection[NodeLoad]) -> float:
     return max((load.full for load in loads if load.full is not None), default=0.0)

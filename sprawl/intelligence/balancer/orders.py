@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from sprawl.intelligence.scaling.service import ScalingService
 
 
-class Orders:
+class BalancerRequests:
     def __init__(self, balancer: BalancerService, scaling: ScalingService, authorizer: Authorizer) -> None:
         self._balancer = balancer
         self._scaling = scaling
@@ -34,15 +34,15 @@ class Orders:
 
     async def history(self, requester: Requester, query: RowLimit) -> list[MoveRow]:
         check_access(self._authorizer, requester, Operation.DESCRIBE, CLUSTER)
-        return [_move(move) for move in (await self._balancer.history())[-query.limit :]]
+        return [_move_row(move) for move in (await self._balancer.history())[-query.limit :]]
 
     async def approve(self, requester: Requester, query: PlanApproval) -> MadeMoves:
         check_access(self._authorizer, requester, Operation.ALTER, CLUSTER)
-        return _made(await self._balancer.approve(query.plan))
+        return _moves_response(await self._balancer.approve(query.plan))
 
     async def undo(self, requester: Requester, _: NoQuery) -> MadeMoves:
         check_access(self._authorizer, requester, Operation.ALTER, CLUSTER)
-        return _made(await self._balancer.undo())
+        return _moves_response(await self._balancer.undo())
 
     async def pause(self, requester: Requester, query: PauseOrder) -> BalancerState:
         check_access(self._authorizer, requester, Operation.ALTER, CLUSTER)
@@ -82,38 +82,38 @@ def _add_evaluation(state: BalancerState, evaluation: Evaluation) -> None:
     survey, proposal = evaluation.survey, evaluation.proposal
     cpu, network = survey.used(Goal.CPU), survey.used(Goal.NETWORK)
     state.looked_at = evaluation.time_ms
-    state.nodes = [BalancedNode(node, _part(cpu.get(node)), _part(network.get(node))) for node in survey.nodes]
+    state.nodes = [BalancedNode(node, _rounded(cpu.get(node)), _rounded(network.get(node))) for node in survey.nodes]
     if survey.resources and evaluation.outlook is not None:
         state.foreseen_by = evaluation.outlook.foreseen_by
-        state.worst = _part(proposal.worst)
+        state.worst = _rounded(proposal.worst)
     if proposal.moves:
-        state.plan = WaitingPlan(proposal.id, [_move(move) for move in proposal.moves])
+        state.plan = WaitingPlan(proposal.id, [_move_row(move) for move in proposal.moves])
 
 
-def _part(value: float | None) -> float | None:
+def _rounded(value: float | None) -> float | None:
     return None if value is None else round(value, 4)
 
 
-def _move(made: BalancerMove) -> MoveRow:
-    source, target = made.foreseen.source, made.foreseen.target
-    medians = made.foreseen.source_median, made.foreseen.target_median
+def _move_row(move: BalancerMove) -> MoveRow:
+    source, target = move.forecast.source, move.forecast.target
+    medians = move.forecast.source_median, move.forecast.target_median
     return MoveRow(
-        id=made.id,
-        time=made.time_ms,
-        topic=made.topic,
-        partition=made.partition,
-        what=made.what.value,
-        source=made.source,
-        target=made.target,
-        goal=made.goal.name.lower(),
-        reason=made.reason,
-        minutes=made.foreseen.minutes,
+        id=move.id,
+        time=move.time_ms,
+        topic=move.topic,
+        partition=move.partition,
+        what=move.what.value,
+        source=move.source,
+        target=move.target,
+        goal=move.goal.name.lower(),
+        reason=move.reason,
+        minutes=move.forecast.minutes,
         foreseen=None if source is None or target is None else [round(source, 4), round(target, 4)],
-        came=None if made.came is None else [round(part, 4) for part in made.came],
-        undoes=made.undoes or None,
+        came=None if move.measured is None else [round(load, 4) for load in move.measured],
+        undoes=move.undoes or None,
         predicted=[round(load, 4) for load in medians if load is not None] or None,
     )
 
 
-def _made(result: PlanResult) -> MadeMoves:
-    return MadeMoves([_move(move) for move in result.made], result.refused or None)
+def _moves_response(result: PlanResult) -> MadeMoves:
+    return MadeMoves([_move_row(move) for move in result.executed], result.rejection or None)

@@ -23,7 +23,7 @@ from sprawl.base.runtime.cooperative import finish
 from sprawl.intelligence.balancer.cluster import (
     Candidates,
     ClusterArrays,
-    Finder,
+    MoveFinder,
     disk_move,
     leader_count_candidates,
     leader_moves,
@@ -35,10 +35,10 @@ from sprawl.intelligence.balancer.moves import BalancePlan, Goal, HoldReason, Mo
 from sprawl.intelligence.balancer.projection import Margin, NodeResource, Projection
 from sprawl.intelligence.forecast.grid import Array, Integers, Mask
 
-_SOURCES: Final = 3
+_MAX_SOURCES: Final = 3
 """Number of most loaded brokers that are examined for the next move."""
-_NOTHING: Final = 1e-9
-_EMPTIER: Final = 1e-4
+_EPSILON: Final = 1e-9
+_TARGET_LOAD_TIEBREAK: Final = 1e-4
 """Among moves with the same gain, this prefers the emptier target."""
 _MIN_PLAN_RELIEF: Final = 0.05
 """Fraction of its capacity that a plan must free on each broker that it relieves."""
@@ -46,7 +46,7 @@ _MIN_MOVE_RELIEF: Final = 0.01
 """Fraction of the source's capacity that each move must free."""
 _MIN_RELATIVE_RELIEF: Final = 0.25
 """Minimum relief of a move, relative to the plan's largest move from or to the same broker."""
-_LEADER_GAIN: Final = 0.003
+_MIN_LEADER_GAIN: Final = 0.003
 """Minimum gain in pressure (`projection`) for which a leader moves. A broker at a tenth of its capacity above the
 limit, at one horizon, counts 0.1."""
 
@@ -62,7 +62,7 @@ class PolicySettings:
     """Weight of the current load. In the replay, a higher weight leads to more moves and more overload."""
     replica_gain: float = 0.05
     """Minimum gain in pressure for which a replica is copied."""
-    rest_seconds: float = 900.0
+    cooldown_seconds: float = 900.0
     return_seconds: float = 5400.0
     leader_moves: int = 8
     """Limit of leader moves per plan. One plan must be able to end an overload, because the next is a minute away."""
@@ -81,13 +81,13 @@ class BalancingPolicy:
         self._settings = settings
         self._replica_moves = replica_moves(settings.disk_limit)
         self._margins: dict[Goal, Margin] = {}
-        self._recent_moves = RecentMoves(settings.rest_seconds, settings.return_seconds)
+        self._recent_moves = RecentMoves(settings.cooldown_seconds, settings.return_seconds)
 
     def remember(self, moves: Iterable[tuple[float, PlannedMove]]) -> None:
         """Replaces all remembered moves by these, given with their times."""
-        self._recent_moves = RecentMoves(self._settings.rest_seconds, self._settings.return_seconds)
-        for at, move in moves:
-            self._recent_moves.write(at, move)
+        self._recent_moves = RecentMoves(self._settings.cooldown_seconds, self._settings.return_seconds)
+        for moved_at, move in moves:
+            self._recent_moves.record(moved_at, move)
 
     def renumber(self, before: Integers) -> None:
         """Reindexes the partitions. `before` has each partition's previous index, or -1 for a new one."""
@@ -143,29 +143,33 @@ class BalancingPolicy:
                 excluded=excluded,
                 suspended=suspended,
             )
-            yield from self._fill(draft, 0 if leaders_only else self._settings.replica_moves - len(under_way))
+            yield from self._add_moves(draft, 0 if leaders_only else self._settings.replica_moves - len(under_way))
             unrelieved = self._unrelieved(draft, measured)
             if not unrelieved:
                 break
             excluded |= unrelieved
-        if self._settings.even and not leaders_only and not draft.moves and not draft.pressed:
-            self._even_out(draft, self._settings.replica_moves - len(under_way))
+        if self._settings.even and not leaders_only and not draft.moves and not draft.is_under_pressure:
+            self._add_count_move(draft, self._settings.replica_moves - len(under_way))
         for move in draft.moves:
-            self._recent_moves.write(now, move)
+            self._recent_moves.record(now, move)
         is_stuck = worst > self._settings.limit and not draft.moves and not under_way
         held = HoldReason.NO_HELP if is_stuck else HoldReason.NOT
         return BalancePlan(tuple(self._with_predictions(draft, measured)), held, worst)
 
-    def _fill(self, draft: _PlanDraft, copies: int) -> Iterator[None]:
+    def _add_moves(self, draft: _PlanDraft, copies: int) -> Iterator[None]:
         """Adds the moves for racks, disks and load, with at most `copies` replica moves."""
         settings = self._settings
-        while copies > len(draft.copies) and self._put_right(draft):
+        while copies > len(draft.copies) and self._add_rack_or_disk_move(draft):
             yield
         for goal in draft.projections:
             yield
-            while len(draft.leads) < settings.leader_moves and self._ease(draft, goal, leader_moves, _LEADER_GAIN):
+            while len(draft.leads) < settings.leader_moves:
+                if not self._add_load_move(draft, goal, leader_moves, _MIN_LEADER_GAIN):
+                    break
                 yield
-            while len(draft.copies) < copies and self._ease(draft, goal, self._replica_moves, settings.replica_gain):
+            while len(draft.copies) < copies:
+                if not self._add_load_move(draft, goal, self._replica_moves, settings.replica_gain):
+                    break
                 yield
         yield
 
@@ -202,89 +206,91 @@ class BalancingPolicy:
     def _projection(self, goal: Goal, cluster: ClusterArrays, resource: NodeResource) -> Projection:
         settings = self._settings
         weights = np.array([settings.present_weight, *settings.weights])
-        return Projection(cluster, resource, self._margins[goal].doubts, weights, settings.limit)
+        return Projection(cluster, resource, self._margins[goal].spreads, weights, settings.limit)
 
-    def _put_right(self, draft: _PlanDraft) -> bool:
+    def _add_rack_or_disk_move(self, draft: _PlanDraft) -> bool:
         """Makes one move for racks or disks. Returns False if none is needed."""
-        resting = self._recent_moves.resting(draft.now, len(draft.cluster.leader)) | draft.busy
+        in_cooldown = self._recent_moves.in_cooldown(draft.now, len(draft.cluster.leader)) | draft.busy
         for find in (rack_move, disk_move):
-            move = find(draft.cluster, self._settings.disk_limit, resting)
+            move = find(draft.cluster, self._settings.disk_limit, in_cooldown)
             if move is not None and move.source not in draft.suspended:
-                found = self._replica_moves(draft.cluster, move.source)
-                same = (found.partitions == move.partition) & (found.targets == move.target)
-                draft.make(move, found.where(same))
+                candidates = self._replica_moves(draft.cluster, move.source)
+                same = (candidates.partitions == move.partition) & (candidates.targets == move.target)
+                draft.add(move, candidates.where(same))
                 return True
         return False
 
-    def _ease(self, draft: _PlanDraft, goal: Goal, find: Finder, min_gain: float) -> bool:
-        """Makes the move with the greatest relief. Returns False if no move gains enough without worsening
-        earlier goals."""
+    def _add_load_move(self, draft: _PlanDraft, goal: Goal, find: MoveFinder, min_gain: float) -> bool:
+        """Adds the move with the most relief. Returns False if none gains enough without worsening earlier goals."""
         projection = draft.projections[goal]
         # The lower target for leader moves applies only to brokers that exceed the limit, or did before this plan.
-        needs_relief = projection.pressure(MoveKind.REPLICA) > _LEADER_GAIN
+        needs_relief = projection.pressure(MoveKind.REPLICA) > _MIN_LEADER_GAIN
         needs_relief[[move.source for move in draft.moves if move.goal is goal]] = True
         pressure = projection.pressure() * needs_relief
         pressure[list(draft.excluded)] = 0.0
         best: tuple[float, Candidates, int, int] | None = None
-        for source in np.argsort(-pressure)[:_SOURCES]:
+        for source in np.argsort(-pressure)[:_MAX_SOURCES]:
             if pressure[source] <= min_gain:
                 break
-            found = self._allowed(draft, find(draft.cluster, int(source)))
-            found = found.where(draft.is_worthwhile(goal, int(source), found))
-            if not len(found.partitions):
+            candidates = self._allowed(draft, find(draft.cluster, int(source)))
+            candidates = candidates.where(draft.is_worthwhile(goal, int(source), candidates))
+            if not len(candidates.partitions):
                 continue
-            gains = self._gains(draft, goal, int(source), found)
-            first = int((gains - _EMPTIER * projection.fullness().max(axis=0)[found.targets]).argmax())
-            if gains[first] > (best[0] if best else min_gain):
-                best = gains[first], found, int(source), first
+            gains = self._gains(draft, goal, int(source), candidates)
+            target_loads = projection.fullness().max(axis=0)[candidates.targets]
+            best_index = int((gains - _TARGET_LOAD_TIEBREAK * target_loads).argmax())
+            if gains[best_index] > (best[0] if best else min_gain):
+                best = gains[best_index], candidates, int(source), best_index
         if best is None:
             return False
-        _, found, source, first = best
-        one = found.only(first)
-        target = int(one.targets[0])
-        move = PlannedMove(found.what, int(one.partitions[0]), source, target, goal)
-        relief = projection.relief(source, one)[0]
+        _, candidates, source, best_index = best
+        chosen = candidates.only(best_index)
+        target = int(chosen.targets[0])
+        move = PlannedMove(candidates.what, int(chosen.partitions[0]), source, target, goal)
+        relief = projection.relief(source, chosen)[0]
         for broker in (source, target):
             draft.largest_relief[broker] = max(draft.largest_relief.get(broker, 0.0), relief)
-        draft.make(replace(move, copied=_size(draft, one)), one)
+        draft.add(replace(move, copied=_copied_bytes(draft, chosen)), chosen)
         return True
 
-    def _allowed(self, draft: _PlanDraft, found: Candidates) -> Candidates:
-        free = ~draft.busy[found.partitions] & ~(draft.barred[found.partitions] & found.leads)
-        return found.where(free & self._recent_moves.allowed(draft.now, found.partitions, found.targets))
+    def _allowed(self, draft: _PlanDraft, candidates: Candidates) -> Candidates:
+        free = ~draft.busy[candidates.partitions] & ~(draft.barred[candidates.partitions] & candidates.leads)
+        return candidates.where(free & self._recent_moves.allowed(draft.now, candidates.partitions, candidates.targets))
 
-    def _gains(self, draft: _PlanDraft, goal: Goal, source: int, found: Candidates) -> Array:
-        gains = draft.projections[goal].gains(source, found)
+    def _gains(self, draft: _PlanDraft, goal: Goal, source: int, candidates: Candidates) -> Array:
+        gains = draft.projections[goal].gains(source, candidates)
         for earlier, other in draft.projections.items():
             if earlier < goal:
-                gains = np.where(other.gains(source, found) < -_NOTHING, -np.inf, gains)
+                gains = np.where(other.gains(source, candidates) < -_EPSILON, -np.inf, gains)
         return gains
 
-    def _even_out(self, draft: _PlanDraft, copies: int) -> None:
+    def _add_count_move(self, draft: _PlanDraft, copies: int) -> None:
         """Makes one move towards even counts, if no broker is under pressure before or after it."""
         uneven = [(Goal.LEADERS, leader_count_candidates(draft.cluster))]
         if copies > 0:
             uneven.append((Goal.REPLICAS, replica_count_candidates(draft.cluster, self._settings.disk_limit)))
-        for goal, each in uneven:
-            if each is None or each[0] in draft.suspended:
+        for goal, imbalance in uneven:
+            if imbalance is None or imbalance[0] in draft.suspended:
                 continue
-            source, found = each
-            found = self._allowed(draft, found)
-            calm = np.ones(len(found.partitions), dtype=np.bool_)
+            source, candidates = imbalance
+            candidates = self._allowed(draft, candidates)
+            is_safe = np.ones(len(candidates.partitions), dtype=np.bool_)
             for projection in draft.projections.values():
                 pressure = projection.pressure()
-                after = pressure[source] + pressure[found.targets] - projection.gains(source, found)
-                calm &= after <= _LEADER_GAIN
-            if calm.any():
-                one = found.only(int(calm.argmax()))
-                partition, target = int(one.partitions[0]), int(one.targets[0])
-                move = PlannedMove(found.what, partition, source, target, goal, copied=_size(draft, one))
-                draft.make(move, one)
+                after = pressure[source] + pressure[candidates.targets] - projection.gains(source, candidates)
+                is_safe &= after <= _MIN_LEADER_GAIN
+            if is_safe.any():
+                chosen = candidates.only(int(is_safe.argmax()))
+                partition, target = int(chosen.partitions[0]), int(chosen.targets[0])
+                move = PlannedMove(
+                    candidates.what, partition, source, target, goal, copied=_copied_bytes(draft, chosen)
+                )
+                draft.add(move, chosen)
                 return
 
 
-def _size(draft: _PlanDraft, one: Candidates) -> float:
-    return float(draft.cluster.disk[one.partitions[0]]) if one.what is MoveKind.REPLICA else 0.0
+def _copied_bytes(draft: _PlanDraft, chosen: Candidates) -> float:
+    return float(draft.cluster.disk[chosen.partitions[0]]) if chosen.what is MoveKind.REPLICA else 0.0
 
 
 @dataclass(slots=True)
@@ -316,12 +322,12 @@ class _PlanDraft:
         return worthwhile
 
     @property
-    def pressed(self) -> bool:
+    def is_under_pressure(self) -> bool:
         """True if a broker is under so much pressure that a move could relieve it.
 
         An uncertain forecast always leaves a little.
         """
-        return any((projection.pressure() > _LEADER_GAIN).any() for projection in self.projections.values())
+        return any((projection.pressure() > _MIN_LEADER_GAIN).any() for projection in self.projections.values())
 
     @property
     def leads(self) -> list[PlannedMove]:
@@ -331,7 +337,7 @@ class _PlanDraft:
     def copies(self) -> list[PlannedMove]:
         return [move for move in self.moves if move.what is MoveKind.REPLICA]
 
-    def make(self, move: PlannedMove, one: Candidates) -> None:
+    def add(self, move: PlannedMove, chosen: Candidates) -> None:
         self.moves.append(move)
         self.busy[move.partition] = True
         if move.what is MoveKind.LEADER:
@@ -339,36 +345,40 @@ class _PlanDraft:
         else:
             self.cluster = self.cluster.with_replica(move.partition, move.source, move.target)
         for projection in self.projections.values():
-            projection.move(move.source, one)
+            projection.move(move.source, chosen)
 
 
 class RecentMoves:
     """Remembers recent moves, so that partitions do not move too often or straight back."""
 
-    def __init__(self, rest_seconds: float, return_seconds: float) -> None:
-        self._rest, self._return = rest_seconds, return_seconds
-        self._at: dict[int, float] = {}
-        self._left: dict[tuple[int, int], float] = {}
+    def __init__(self, cooldown_seconds: float, return_seconds: float) -> None:
+        self._cooldown_seconds, self._return_seconds = cooldown_seconds, return_seconds
+        self._moved_at: dict[int, float] = {}
+        self._left_at: dict[tuple[int, int], float] = {}
         """Time at which each partition last left each broker."""
 
-    def write(self, now: float, move: PlannedMove) -> None:
-        self._at[move.partition] = now
-        self._left[move.partition, move.source] = now
-        for key in [key for key, at in self._left.items() if now - at > self._return]:
-            del self._left[key]
+    def record(self, now: float, move: PlannedMove) -> None:
+        self._moved_at[move.partition] = now
+        self._left_at[move.partition, move.source] = now
+        for key in [key for key, moved_at in self._left_at.items() if now - moved_at > self._return_seconds]:
+            del self._left_at[key]
 
-    def resting(self, now: float, partitions: int) -> Mask:
-        resting = np.zeros(partitions, dtype=np.bool_)
-        recent = [each for each, at in self._at.items() if now - at < self._rest and each < partitions]
-        resting[recent] = True
-        return resting
+    def in_cooldown(self, now: float, partitions: int) -> Mask:
+        in_cooldown = np.zeros(partitions, dtype=np.bool_)
+        recent = [
+            partition
+            for partition, moved_at in self._moved_at.items()
+            if now - moved_at < self._cooldown_seconds and partition < partitions
+        ]
+        in_cooldown[recent] = True
+        return in_cooldown
 
     def allowed(self, now: float, partitions: Integers, targets: Integers) -> Mask:
         """Returns which pairs of partition and target broker may move now."""
         if not len(partitions):
             return np.zeros(0, dtype=np.bool_)
-        allowed = ~self.resting(now, int(partitions.max()) + 1)[partitions]
-        for (partition, node), at in self._left.items():
-            if now - at < self._return:
+        allowed = ~self.in_cooldown(now, int(partitions.max()) + 1)[partitions]
+        for (partition, node), moved_at in self._left_at.items():
+            if now - moved_at < self._return_seconds:
                 allowed &= ~((partitions == partition) & (targets == node))
         return allowed

@@ -1,8 +1,9 @@
 """Projects each broker's load for one resource at each horizon, and the relief that a move would provide.
 
 Partition medians are additive. Their spreads (p50 to p90) add linearly only to the extent that partitions are
-correlated (`_TOGETHER`), and otherwise in quadrature. Adding the upper quantiles directly would assume the worst case
-for all partitions simultaneously, and cause unnecessary moves. `Margin` calibrates the number of spreads for brokers.
+correlated (`_CORRELATION`), and otherwise in quadrature. Adding the upper quantiles directly would assume the worst
+case for all partitions simultaneously, and cause unnecessary moves. `Margin` calibrates the number of spreads for
+brokers.
 
 Pressure is the expected squared load above the limit, under a Laplace distribution fitted to p50 and p90. A broker well
 below the limit with an uncertain forecast is under some pressure, and one just below it with a certain forecast is
@@ -23,7 +24,7 @@ from typing import TYPE_CHECKING, Final
 import numpy as np
 
 from sprawl.cluster.metadata.image import TopicIdPartition
-from sprawl.intelligence.balancer.cluster import FOLLOWER, Candidates, ClusterArrays
+from sprawl.intelligence.balancer.cluster import DEFAULT_FOLLOWER_SHARE, Candidates, ClusterArrays
 from sprawl.intelligence.balancer.moves import Goal, MoveKind
 from sprawl.intelligence.forecast.grid import Array, Integers, Mask
 from sprawl.intelligence.forecast.trees import UPPER
@@ -31,35 +32,35 @@ from sprawl.intelligence.forecast.trees import UPPER
 if TYPE_CHECKING:
     from sprawl.intelligence.load.costs import LoadCosts
 
-_TOGETHER: Final = 0.05
-_UNIT: Final = 10.0
+_CORRELATION: Final = 0.05
+_PRESSURE_SCALE: Final = 10.0
 """Scales pressure, so that a tenth of a broker's capacity above the limit gives 0.1."""
-_TAIL: Final = float(np.log(5))
+_LAPLACE_P90: Final = float(np.log(5))
 """Distance between the median and the .9 quantile of Laplace's distribution, in mean deviations."""
 _MIN_SPREADS: Final = 0.3
 """Lower bound of the margin, because some uncertainty remains even after good forecasts."""
 _MIN_DEVIATION: Final = 0.015
-"""Fraction of a broker by which reports and costs are wrong, even if the traffic is known."""
+"""Error of reports and costs even for known traffic, as a fraction of a broker's capacity."""
 _OVERLOADED: Final = 0.98
-_RELIEVED: Final = 0.7
+_RELIEF_TARGET: Final = 0.7
 """Target load for leader moves at a horizon with an overloaded broker. The load that remains on such a broker can be
 about 25 points higher than predicted, so the headroom avoids a second plan."""
-_SATURATING: Final = (0.9, 1.0)
+_SATURATION_RANGE: Final = (0.9, 1.0)
 """Work of a broker at which it starts to run short of time for fetch rounds, and at which it is saturated."""
-_MARGIN_PACE: Final = 0.05
+_MARGIN_LEARNING_RATE: Final = 0.05
 _MIN_MARGIN: Final = -1.0
 _MAX_MARGIN: Final = 4.0
 
 
 @dataclass(frozen=True, slots=True)
-class Expected:
+class ForecastQuantiles:
     """Predicted usage by the leader of each partition: [horizon, partition]."""
 
     median: Array
     upper: Array
 
     @property
-    def doubt(self) -> Array:
+    def uncertainty(self) -> Array:
         return np.maximum(self.upper - self.median, 0.0)
 
 
@@ -67,21 +68,21 @@ class Expected:
 class NodeResource:
     """A resource of brokers that can run out. A broker uses `fixed + load @ shares / capacity` of it."""
 
-    expected: Expected
+    expected: ForecastQuantiles
     load: Array
     """[partition]: current usage by its leader."""
     capacity: Array
     """[node]"""
-    follower: Array | float = FOLLOWER
+    follower: Array | float = DEFAULT_FOLLOWER_SHARE
     """[partition]: a follower's usage, as a fraction of the leader's."""
     fixed: Array | float = 0.0
     """[node]: the part of its capacity that a broker uses without any partition."""
     round_growth: Array | float = 1.0
     """[partition]: the factor by which the usage grows on all replicas once a saturated leader is relieved."""
-    shown: Callable[[Array], Array] = np.asarray
-    """Converts the used part of a broker to the figure that the broker would report."""
+    to_reported_load: Callable[[Array], Array] = np.asarray
+    """Converts a broker's utilization to the load that it would report."""
     reach: float = math.inf
-    """Usage of one partition up to which costs are measured. A median stops there, and its upper value is a guess."""
+    """The largest usage of a partition for which the cost model is trusted. It caps the median, but not the p90."""
 
     def used(self, cluster: ClusterArrays) -> Array:
         """Returns `[node]`: the current usage, as a fraction of the capacity."""
@@ -90,37 +91,38 @@ class NodeResource:
     def demand(self, cluster: ClusterArrays) -> NodeResource:
         """Returns the usage that partitions would have if no leader were short of time for fetch rounds."""
         usage = np.vstack([self.load, self.expected.median]) @ cluster.shares(self.follower) / self.capacity
-        saturation = np.interp(self.fixed + usage, _SATURATING, (0.0, 1.0))[:, cluster.leader]
+        saturation = np.interp(self.fixed + usage, _SATURATION_RANGE, (0.0, 1.0))[:, cluster.leader]
         growth = 1 + saturation * (self.round_growth - 1)
-        expected = Expected(self.expected.median * growth[1:], self.expected.upper * growth[1:])
+        expected = ForecastQuantiles(self.expected.median * growth[1:], self.expected.upper * growth[1:])
         return replace(self, load=self.load * growth[0], expected=expected, round_growth=1.0)
 
 
 @dataclass(frozen=True, slots=True)
-class Sums:
+class BrokerSums:
     """Sums over the partitions of each broker: `[horizon, node]`."""
 
     median: Array
-    doubt: Array
-    square: Array
+    uncertainty: Array
+    squared_uncertainty: Array
 
     @classmethod
-    def of(cls, expected: Expected, shares: Array) -> Sums:
-        return cls(expected.median @ shares, expected.doubt @ shares, expected.doubt**2 @ shares**2)
+    def of(cls, expected: ForecastQuantiles, shares: Array) -> BrokerSums:
+        return cls(expected.median @ shares, expected.uncertainty @ shares, expected.uncertainty**2 @ shares**2)
 
     def spread(self) -> Array:
-        return np.sqrt(_TOGETHER * self.doubt**2 + (1 - _TOGETHER) * np.maximum(self.square, 0.0))
+        uncorrelated = (1 - _CORRELATION) * np.maximum(self.squared_uncertainty, 0.0)
+        return np.sqrt(_CORRELATION * self.uncertainty**2 + uncorrelated)
 
-    def at(self, nodes: Integers) -> Sums:
-        return Sums(self.median[:, nodes], self.doubt[:, nodes], self.square[:, nodes])
+    def at(self, nodes: Integers) -> BrokerSums:
+        return BrokerSums(self.median[:, nodes], self.uncertainty[:, nodes], self.squared_uncertainty[:, nodes])
 
-    def changed(self, expected: Expected, before: Array, after: Array) -> Sums:
-        """Returns the sums after the part of one partition in each column has changed from `before` to `after`."""
-        doubt = expected.doubt
-        return Sums(
+    def changed(self, expected: ForecastQuantiles, before: Array, after: Array) -> BrokerSums:
+        """Returns the sums after each column's share of one partition has changed from `before` to `after`."""
+        uncertainty = expected.uncertainty
+        return BrokerSums(
             self.median + (after - before) * expected.median,
-            self.doubt + (after - before) * doubt,
-            self.square + (after**2 - before**2) * doubt**2,
+            self.uncertainty + (after - before) * uncertainty,
+            self.squared_uncertainty + (after**2 - before**2) * uncertainty**2,
         )
 
 
@@ -134,27 +136,28 @@ class Projection:
 
         `margin` has one value per forecast horizon. `weights` has an additional first value for the current load.
         """
-        load, ahead = resource.load, resource.expected
+        load, forecast = resource.load, resource.expected
         self._capacity = np.where(cluster.alive, resource.capacity, np.inf)
         self._fixed = np.where(cluster.alive, resource.fixed, 0.0)
-        self._expected = Expected(np.vstack([load, ahead.median]), np.vstack([load, ahead.upper]))
+        self._expected = ForecastQuantiles(np.vstack([load, forecast.median]), np.vstack([load, forecast.upper]))
         self._follower = np.broadcast_to(resource.follower, load.shape)
         self._margin = np.hstack([0.0, margin])[:, None]
         self._weights = weights[:, None]
         self._limit = limit
-        self._shown = resource.shown
+        self._to_reported_load = resource.to_reported_load
         self._shares = cluster.shares(resource.follower)
-        self._sums = Sums.of(self._expected, self._shares)
-        likely = self._fixed + self._sums.median / self._capacity
-        self._leader_limits = np.where(likely.max(axis=1, keepdims=True) > _OVERLOADED, min(limit, _RELIEVED), limit)
+        self._sums = BrokerSums.of(self._expected, self._shares)
+        median_load = self._fixed + self._sums.median / self._capacity
+        has_overload = median_load.max(axis=1, keepdims=True) > _OVERLOADED
+        self._leader_limits = np.where(has_overload, min(limit, _RELIEF_TARGET), limit)
 
     def fullness(self) -> Array:
         """Returns `[horizon, node]`: the p90 load, as a fraction of the broker's capacity."""
-        return self._shown(self.used())
+        return self._to_reported_load(self.used())
 
     def median_fullness(self) -> Array:
         """Returns `[horizon, node]`: the most likely load."""
-        return self._shown(self._fixed + self._sums.median / self._capacity)
+        return self._to_reported_load(self._fixed + self._sums.median / self._capacity)
 
     def worst_horizon(self, node: int) -> int:
         """Returns the present for a broker that is above the limit already, or else the horizon of its peak."""
@@ -165,16 +168,16 @@ class Projection:
         """Returns `fullness` as work, which grows linearly beyond a broker's capacity."""
         return np.asarray(self._fixed + (self._sums.median + self._margin * self._sums.spread()) / self._capacity)
 
-    def pressure(self, what: MoveKind = MoveKind.LEADER) -> Array:
+    def pressure(self, kind: MoveKind = MoveKind.LEADER) -> Array:
         """Returns `[node]`: the pressure that calls for this kind of move."""
-        return self._pressure(self._sums, np.arange(len(self._capacity)), what)
+        return self._pressure(self._sums, np.arange(len(self._capacity)), kind)
 
     def gains(self, source: int, moves: Candidates) -> Array:
         """Returns by how much pressure falls on source and target with each of the moves, taken alone."""
         rows, pressure = moves.partitions, self.pressure(moves.what)
-        expected = Expected(self._expected.median[:, rows], self._expected.upper[:, rows])
+        expected = ForecastQuantiles(self._expected.median[:, rows], self._expected.upper[:, rows])
         gains = np.zeros(len(rows))
-        for nodes, after in zip((np.full(len(rows), source), moves.targets), self._parts(moves), strict=True):
+        for nodes, after in zip((np.full(len(rows), source), moves.targets), self._shares_after(moves), strict=True):
             sums = self._sums.at(nodes).changed(expected, self._shares[rows, nodes], after)
             gains += pressure[nodes] - self._pressure(sums, nodes, moves.what)
         return gains
@@ -182,50 +185,51 @@ class Projection:
     def relief(self, source: int, moves: Candidates) -> Array:
         """Returns the fraction of the source's capacity that each move frees, at the horizon where that is largest."""
         rows = moves.partitions
-        remaining, _ = self._parts(moves)
+        remaining, _ = self._shares_after(moves)
         peak = self._expected.median[:, rows].max(axis=0)
         return np.asarray((self._shares[rows, source] - remaining) * peak / self._capacity[source])
 
     def overloads_target(self, moves: Candidates) -> Mask:
         """Returns the moves after which the target's predicted median load exceeds its capacity at any horizon."""
         rows, targets = moves.partitions, moves.targets
-        _, share = self._parts(moves)
+        _, share = self._shares_after(moves)
         usage = self._sums.median[:, targets] + (share - self._shares[rows, targets]) * self._expected.median[:, rows]
         return np.asarray(self._fixed[targets] + usage.max(axis=0) / self._capacity[targets] > 1)
 
-    def move(self, source: int, one: Candidates) -> None:
-        rows = one.partitions
+    def move(self, source: int, chosen: Candidates) -> None:
+        rows = chosen.partitions
         before = self._shares[rows[0]].copy()
         after = before.copy()
-        (after[source],), (after[one.targets[0]],) = self._parts(one)
-        expected = Expected(self._expected.median[:, rows], self._expected.upper[:, rows])
+        (after[source],), (after[chosen.targets[0]],) = self._shares_after(chosen)
+        expected = ForecastQuantiles(self._expected.median[:, rows], self._expected.upper[:, rows])
         self._sums = self._sums.changed(expected, before, after)
         self._shares[rows[0]] = after
 
-    def _parts(self, moves: Candidates) -> tuple[Array, Array]:
+    def _shares_after(self, moves: Candidates) -> tuple[Array, Array]:
         """Returns the fractions of each moved partition's load that its source and its target will have."""
         follower = self._follower[moves.partitions]
         return follower * (moves.what is MoveKind.LEADER), np.where(moves.leads, 1.0, follower)
 
-    def _pressure(self, sums: Sums, nodes: Integers, what: MoveKind) -> Array:
+    def _pressure(self, sums: BrokerSums, nodes: Integers, kind: MoveKind) -> Array:
         """Returns the mean square of the load above the limit.
 
         With `d` from the median up to the limit and a mean deviation `b`, it is `b² exp(-d/b)`. With a median above the
         limit, it is `d² + 2b² - b² exp(d/b)`.
         """
         capacity = self._capacity[nodes]
-        limit = self._leader_limits if what is MoveKind.LEADER else self._limit
-        room = limit - self._fixed[nodes] - sums.median / capacity
-        mean = np.maximum(np.maximum(self._margin, _MIN_SPREADS) * sums.spread() / capacity / _TAIL, _MIN_DEVIATION)
-        tail = mean**2 * np.exp(-np.abs(room) / mean)
-        beyond = np.where(room > 0, tail, room**2 + 2 * mean**2 - tail)
-        return np.asarray((self._weights * beyond).sum(axis=0) * _UNIT)
+        limit = self._leader_limits if kind is MoveKind.LEADER else self._limit
+        headroom = limit - self._fixed[nodes] - sums.median / capacity
+        spread = np.maximum(self._margin, _MIN_SPREADS) * sums.spread() / capacity
+        deviation = np.maximum(spread / _LAPLACE_P90, _MIN_DEVIATION)
+        tail = deviation**2 * np.exp(-np.abs(headroom) / deviation)
+        squared_excess = np.where(headroom > 0, tail, headroom**2 + 2 * deviation**2 - tail)
+        return np.asarray((self._weights * squared_excess).sum(axis=0) * _PRESSURE_SCALE)
 
 
 class Margin:
     """Calibrates the margin that is added to load forecasts of brokers, so that the load exceeds them one time in ten.
 
-    Forecasts of partitions are calibrated one by one (`forecast.conformal`), but their sums are not. Neither is the
+    Forecasts of partitions are calibrated one by one (`judge.Calibration`), but their sums are not. Neither is the
     current load where it replaces a forecast. Forecasts are therefore scored per broker, using the busier half of the
     brokers, with one number per horizon. The margin is the number of spreads to add to a broker's median.
     """
@@ -233,8 +237,8 @@ class Margin:
     def __init__(self, horizons: Sequence[int]) -> None:
         """Takes the forecast horizons in steps, after which each forecast can be scored."""
         self._horizons = tuple(horizons)
-        self._past: deque[Expected] = deque(maxlen=max(horizons) + 1)
-        self.doubts = np.ones(len(self._horizons))
+        self._past: deque[ForecastQuantiles] = deque(maxlen=max(horizons) + 1)
+        self.spreads = np.ones(len(self._horizons))
 
     def renumber(self, before: Integers) -> None:
         """Reindexes the partitions.
@@ -243,28 +247,28 @@ class Margin:
         """
         if (before < 0).all():
             self._past.clear()
-        for each in range(len(self._past)):
-            old = self._past[each]
-            self._past[each] = Expected(
+        for index in range(len(self._past)):
+            old = self._past[index]
+            self._past[index] = ForecastQuantiles(
                 np.where(before >= 0, old.median[:, before], 0.0), np.where(before >= 0, old.upper[:, before], 0.0)
             )
 
-    def learn(self, load: Array, shares: Array, expected: Expected) -> None:
+    def learn(self, load: Array, shares: Array, expected: ForecastQuantiles) -> None:
         """Learns from one step: the current load, the brokers that carry it, and the new forecast.
 
         Earlier forecasts are summed up by the present placement, so that moves do not count as errors.
         """
-        carried = load @ shares
-        for number, horizon in enumerate(self._horizons):
+        actual = load @ shares
+        for index, horizon in enumerate(self._horizons):
             if len(self._past) < horizon:
                 continue
-            sums = Sums.of(self._past[-horizon], shares)
-            median, spread = sums.median[number], sums.spread()[number]
+            sums = BrokerSums.of(self._past[-horizon], shares)
+            median, spread = sums.median[index], sums.spread()[index]
             busy = (median >= np.sort(median)[len(median) // 2]) & (spread > 0)
             if busy.any():
-                above = np.mean(carried[busy] > median[busy] + self.doubts[number] * spread[busy])
-                self.doubts[number] += _MARGIN_PACE * (above - (1 - UPPER))
-        self.doubts = np.clip(self.doubts, _MIN_MARGIN, _MAX_MARGIN)
+                above = np.mean(actual[busy] > median[busy] + self.spreads[index] * spread[busy])
+                self.spreads[index] += _MARGIN_LEARNING_RATE * (above - (1 - UPPER))
+        self.spreads = np.clip(self.spreads, _MIN_MARGIN, _MAX_MARGIN)
         self._past.append(expected)
 
 
@@ -282,21 +286,21 @@ class Outlook:
     load: Mapping[Goal, Array]
     """`[partition]`: current usage by its leader. `NETWORK`: bytes per second, in and out; `CPU`: part of the
     broker."""
-    expected: Mapping[Goal, Expected]
-    """The same, 5, 15 and 30 minutes ahead (`grid.HORIZON_MINUTES`)."""
+    expected: Mapping[Goal, ForecastQuantiles]
+    """The predicted `load` in 5, 15 and 30 minutes (`grid.HORIZON_MINUTES`)."""
     foreseen_by: str
     """Source of the forecast: `model`, `baseline`, or `now` (the current load, while too little history is known)."""
     traffic: Array | None = None
     """`[bytes in, bytes out, requests in, requests out; partition]` per second; None: not measured."""
     lag: Array | None = None
     """`[partition]`: largest lag of any group, in records; NaN: no group, or unknown. None: not measured."""
-    expected_batches: Expected | None = None
+    expected_batches: ForecastQuantiles | None = None
     """Batches in and reads out, per second. None: not measured."""
     costs: LoadCosts | None = None
     """The measured relation between traffic and `CPU`. None: not measured."""
 
     def peak_traffic(self) -> tuple[Array, Array]:
-        """Returns the most bytes and batches of each partition, now or at the median of any horizon."""
+        """Returns each partition's peak byte and batch rates, over the present and the medians of all horizons."""
         assert self.traffic is not None, "traffic is measured"
         assert self.expected_batches is not None, "traffic is measured"
         return (

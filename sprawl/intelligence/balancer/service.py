@@ -28,7 +28,7 @@ from sprawl.broker.events.event_log import EventLog
 from sprawl.broker.healing.healing_service import disks_of
 from sprawl.broker.internal_topics.common_topic import TopicDependencies
 from sprawl.cluster.calls.node_calls import NodeCalls
-from sprawl.cluster.controller.brokers import RAMP, setting_of, weight_of
+from sprawl.cluster.controller.brokers import RAMP, numeric_broker_setting, weight_of
 from sprawl.cluster.controller.controller import Controller
 from sprawl.cluster.controller.topic_changes import DecisionContext
 from sprawl.cluster.metadata.addresses import host_label
@@ -39,7 +39,7 @@ from sprawl.cluster.metadata.pinned_topics import pin_records, pinned_topics
 from sprawl.cluster.metadata.records import MetadataRecord
 from sprawl.cluster.metadata.settings import ClusterSettings
 from sprawl.intelligence.balancer.moves import AUTOMATIC_MODES
-from sprawl.intelligence.balancer.node_watch import SAMPLE_SECONDS, NodeWatch, PlanVerdict, awaits_relief
+from sprawl.intelligence.balancer.node_watch import SAMPLE_SECONDS, NodeWatch, PlanEffect, awaits_relief
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 if TYPE_CHECKING:  # imported later, because other nodes need neither these modules nor NumPy
@@ -47,7 +47,7 @@ if TYPE_CHECKING:  # imported later, because other nodes need neither these modu
     from sprawl.intelligence.balancer.move_history import BalancerMove
     from sprawl.intelligence.balancer.projection import Outlook
     from sprawl.intelligence.balancer.survey import ClusterSurvey, NodeFacts
-    from sprawl.intelligence.forecast.messages import Expectation
+    from sprawl.intelligence.forecast.messages import TrafficForecast
 
 log = logging.getLogger("sprawl.intelligence.balancer.service")
 
@@ -61,7 +61,7 @@ for the GIL, and without pauses it more than doubled the p99 latency of a busy c
 _MAX_PAUSE: Final = 0.4
 _MOVE_INTERVAL: Final = 1.0
 """Seconds between automatic moves, so that an overloaded broker redirects one partition's clients at a time."""
-_PAST: Final = 2000
+_HISTORY_EVENTS: Final = 2000
 """Number of events that are read to learn earlier moves."""
 
 
@@ -75,8 +75,8 @@ class Evaluation:
 
 @dataclass(slots=True)
 class PlanResult:
-    made: list[BalancerMove] = field(default_factory=list)
-    refused: str = ""
+    executed: list[BalancerMove] = field(default_factory=list)
+    rejection: str = ""
     """Reason why the remaining moves were dropped."""
 
 
@@ -92,7 +92,7 @@ class BalancerService:
         evaluated: Callable[[ClusterSurvey, bool], None],
         calls: NodeCalls,
         recent_outlook: Callable[[], Awaitable[Outlook | None]],
-        forecast: Callable[[], Expectation | None],
+        forecast: Callable[[], TrafficForecast | None],
         refresh_outlook: Callable[[], Awaitable[None]],
     ) -> None:
         """Creates the service.
@@ -112,16 +112,16 @@ class BalancerService:
         self._recent_outlook = recent_outlook
         self._refresh_outlook = refresh_outlook
         self._forecast = forecast
-        self._evaluated_forecast: Expectation | None = None
+        self._evaluated_forecast: TrafficForecast | None = None
         self._loads: Mapping[int, NodeLoad] = {}
         """The latest sample of the brokers."""
         self._automatic_plan = ""
         """ID of the last plan that was executed without approval."""
         self._watch = NodeWatch()
-        self._next = self._next_sample = 0.0
-        self._proposed = ""
+        self._next_evaluation = self._next_sample = 0.0
+        self._announced_plan = ""
         """Id of the last plan that was announced by an event."""
-        self._busy = asyncio.Lock()
+        self._lock = asyncio.Lock()
         """Allows one evaluation or plan at a time."""
         self.last: Evaluation | None = None
         """The last evaluation; None before the first one of this term."""
@@ -173,14 +173,14 @@ class BalancerService:
                 self._watch = NodeWatch()
                 self._loads = {}
                 await self._quorum.until_leading()
-                self._next = self._runtime.clock.monotonic() + interval
+                self._next_evaluation = self._runtime.clock.monotonic() + interval
             elif self.mode is not BalancerMode.OFF and len(self._quorum.image.brokers) > 1:
                 try:
                     if now >= self._next_sample and LOAD_TOPIC in self._quorum.image.topics:
                         self._next_sample = now + SAMPLE_SECONDS - _TICK / 2
                         await self._sample()
-                    if now >= self._next:
-                        self._next = now + interval
+                    if now >= self._next_evaluation:
+                        self._next_evaluation = now + interval
                         await self._step(is_regular=True)
                 except (ApiError, ClientError) as problem:
                     log.warning("balancer: evaluation failed, retrying within %.0f s: %s", interval, problem)
@@ -188,20 +188,20 @@ class BalancerService:
                     log.exception("balancer: evaluation failed, retrying within %.0f s; this is a bug", interval)
 
     async def _sample(self) -> None:
-        answers = await self._calls.ask(LOAD, NoQuery())
-        self._loads = {broker: load for broker, load in answers.by_node.items() if load is not None}
+        responses = await self._calls.ask(LOAD, NoQuery())
+        self._loads = {broker: load for broker, load in responses.by_node.items() if load is not None}
         loads = list(self._loads.values())
-        async with self._busy:
-            self._watch.observe_nodes({*answers.by_node, *answers.silent})
-            verdict = self._watch.sample(loads, is_settled=not answers.silent and not self._is_copying())
-            if verdict is not None:
-                await self._judge(verdict)
+        async with self._lock:
+            self._watch.observe_nodes({*responses.by_node, *responses.silent})
+            effect = self._watch.sample(loads, is_settled=not responses.silent and not self._is_copying())
+            if effect is not None:
+                await self._handle_plan_effect(effect)
         last = self.last
         has_first_loads = last is not None and not last.survey.resources and self.outlook() is not last.outlook
         has_new_forecast = self._forecast() is not self._evaluated_forecast
         has_reason = self._watch.is_urgent or self._watch.has_recovered or has_first_loads or has_new_forecast
         # An evaluation takes CPU time from the controller's clients, so it waits until its plan could be executed.
-        if verdict is not None or (has_reason and not self._is_measuring() and not self._watch.is_surging):
+        if effect is not None or (has_reason and not self._is_measuring() and not self._watch.is_surging):
             await self._step(is_regular=False)
 
     def _is_measuring(self) -> bool:
@@ -221,26 +221,27 @@ class BalancerService:
             for partition in topics[move.topic].partitions[move.partition : move.partition + 1]
         )
 
-    async def _judge(self, verdict: PlanVerdict) -> None:
+    async def _handle_plan_effect(self, effect: PlanEffect) -> None:
         from sprawl.intelligence.balancer.move_history import CHECKED
 
-        balancer = await self._of_this_term()
-        is_own_plan = self.mode is BalancerMode.LEADERS and verdict.plan == self._automatic_plan
-        reverts = verdict.has_harmed and (is_own_plan or self.mode is BalancerMode.AUTO) and not self.paused
-        step = ". To revert the plan, run `sprawl-admin balancer undo`" if verdict.has_harmed and not reverts else ""
+        balancer = await self._current_balancer()
+        is_own_plan = self.mode is BalancerMode.LEADERS and effect.plan == self._automatic_plan
+        reverts = effect.has_harmed and (is_own_plan or self.mode is BalancerMode.AUTO) and not self.paused
+        step = ". To revert the plan, run `sprawl-admin balancer undo`" if effect.has_harmed and not reverts else ""
         self._events.record(
             CHECKED,
-            f"plan {verdict.plan}",
-            verdict.text + step,
-            plan=verdict.plan,
-            harmed=verdict.has_harmed,
-            before_ms=round(verdict.before.latency_ms, 1),
-            after_ms=round(verdict.after.latency_ms, 1),
+            f"plan {effect.plan}",
+            effect.text + step,
+            plan=effect.plan,
+            harmed=effect.has_harmed,
+            before_ms=round(effect.before.latency_ms, 1),
+            after_ms=round(effect.after.latency_ms, 1),
         )
-        if verdict.has_harmed:
-            balancer.move_history.harmful.add(verdict.plan)
+        if effect.has_harmed:
+            balancer.move_history.harmful.add(effect.plan)
         if reverts:
-            await self._make(self._unpinned(balancer.back(self._runtime.clock.wall_ms(), f"reverted: {verdict.text}")))
+            moves = balancer.reverting_moves(self._runtime.clock.wall_ms(), f"reverted: {effect.text}")
+            await self._execute(self._unpinned(moves))
 
     def _unpinned(self, moves: Iterable[BalancerMove]) -> Iterator[BalancerMove]:
         """In mode `leaders`, skips topics that were pinned after the plan was made, up to the moment of each move."""
@@ -249,13 +250,13 @@ class BalancerService:
                 yield move
 
     async def _step(self, *, is_regular: bool) -> None:
-        async with self._busy:
+        async with self._lock:
             self._evaluated_forecast = self._forecast()
             mode = self.mode
-            poll = await self._evaluate(step=is_regular)
-            self.evaluated(poll.survey, is_regular)
-            self._record_outcomes(poll)
-            proposal = poll.proposal
+            evaluation = await self._evaluate(step=is_regular)
+            self.evaluated(evaluation.survey, is_regular)
+            self._record_outcomes(evaluation)
+            proposal = evaluation.proposal
             if self.paused or self.mode is not mode:  # an operator can change both during the evaluation
                 return
             if proposal.elects_preferred_leaders:
@@ -266,9 +267,9 @@ class BalancerService:
                 is_premature = any(move.source in self._forwarding_brokers() for move in proposal.moves)
                 if not (self._is_measuring() or self._watch.is_settling or is_premature):
                     self._automatic_plan = proposal.id
-                    await self._make(self._unpinned(proposal.moves), is_automatic=True)
-            elif proposal.id != self._proposed:
-                self._proposed = proposal.id
+                    await self._execute(self._unpinned(proposal.moves), is_automatic=True)
+            elif proposal.id != self._announced_plan:
+                self._announced_plan = proposal.id
                 moves = [move.event_fields() for move in proposal.moves]
                 self._events.record(PLANNED, f"plan {proposal.id}", proposal.moves[0].reason, moves=moves)
 
@@ -282,27 +283,27 @@ class BalancerService:
 
     async def plan(self) -> Evaluation:
         """Plans now without moving anything. Raises `ApiError`, `ClientError`."""
-        async with self._busy:
+        async with self._lock:
             return await self._evaluate(step=False, pause_factor=0.0)
 
     async def approve(self, plan: str) -> PlanResult:
         """Executes the plan with this id. Raises `ApiError`."""
-        async with self._busy:
+        async with self._lock:
             last = self.last
             if last is None or last.proposal.id != plan or not last.proposal.moves:
                 raise ApiError(
                     ErrorCode.NO_REASSIGNMENT_IN_PROGRESS,
                     f"plan {plan} is no longer current. Run `sprawl-admin balancer plan`, and approve the new plan",
                 )
-            return await self._make(last.proposal.moves)
+            return await self._execute(last.proposal.moves)
 
     async def undo(self) -> PlanResult:
         """Reverts the moves of the last plan. Raises `ApiError`, `ClientError`."""
-        async with self._busy:
-            moves = (await self._of_this_term()).back(self._runtime.clock.wall_ms())
+        async with self._lock:
+            moves = (await self._current_balancer()).reverting_moves(self._runtime.clock.wall_ms())
             if not moves:
                 raise ApiError(ErrorCode.NO_REASSIGNMENT_IN_PROGRESS, "the balancer has no moves to revert")
-            return await self._make(moves)
+            return await self._execute(moves)
 
     async def pause(self, paused: bool) -> None:
         """Pauses or resumes automatic moves. The quorum stores it, so it outlasts the controller. Raises `ApiError`."""
@@ -321,52 +322,52 @@ class BalancerService:
 
     async def history(self) -> list[BalancerMove]:
         """Returns all known moves, oldest first. Raises `ApiError`, `ClientError`."""
-        async with self._busy:
-            return list((await self._of_this_term()).move_history)
+        async with self._lock:
+            return list((await self._current_balancer()).move_history)
 
     # -- evaluation and moves -------------------------------------------------------------------------------------
 
-    async def _of_this_term(self) -> Balancer:
+    async def _current_balancer(self) -> Balancer:
         """Returns the balancer of this term. Raises `ApiError`, `ClientError` if earlier moves cannot be read."""
         if self._balancer is None:
             await import_in_thread(self._runtime.in_thread, "sprawl.intelligence.balancer.balancer")
             from sprawl.intelligence.balancer.balancer import Balancer  # with NumPy, which takes 250 ms
             from sprawl.intelligence.balancer.move_history import MoveHistory
 
-            move_history = MoveHistory(await self._events.past(_PAST))
+            move_history = MoveHistory(await self._events.past(_HISTORY_EVENTS))
             self._balancer = Balancer(self._settings.static.sprawl_balancer_interval_ms / 1000, move_history)
         return self._balancer
 
     async def _evaluate(self, *, step: bool, pause_factor: float = _PAUSE_FACTOR) -> Evaluation:
-        balancer, image = await self._of_this_term(), self._quorum.image
+        balancer, image = await self._current_balancer(), self._quorum.image
         mode = self.mode
         disks = await disks_of([broker.id for broker in image.brokers.values() if broker.active], self._dependencies)
         monotonic = self._runtime.clock.monotonic
-        began = monotonic()
+        started_at = monotonic()
         outlook = await self._recent_outlook() if self._watch.needs_recent_load else None
         if outlook is None:
             await self._refresh_outlook()
             outlook = self.outlook()
         image, now_ms = self._quorum.image, self._runtime.clock.wall_ms()
-        facts = {broker.id: self._node_of(broker) for broker in image.brokers.values()}
+        facts = {broker.id: self._broker_facts(broker) for broker in image.brokers.values()}
 
         def work() -> Iterator[Evaluation | None]:
             from sprawl.intelligence.balancer.survey import survey
 
-            found = survey(image, outlook, disks, lambda broker: facts[broker.id])
+            cluster_survey = survey(image, outlook, disks, lambda broker: facts[broker.id])
             yield None
-            proposal = yield from balancer.polling(now_ms, found, mode, step=step)
-            yield Evaluation(now_ms, outlook, found, proposal)
+            proposal = yield from balancer.polling(now_ms, cluster_survey, mode, step=step)
+            yield Evaluation(now_ms, outlook, cluster_survey, proposal)
 
         steps, evaluation = work(), None
         while evaluation is None:
-            await sleep(min(pause_factor * (monotonic() - began), _MAX_PAUSE))
-            began = monotonic()
+            await sleep(min(pause_factor * (monotonic() - started_at), _MAX_PAUSE))
+            started_at = monotonic()
             evaluation = await self._runtime.in_thread(lambda: next(steps))
         self.last = evaluation
         return evaluation
 
-    def _node_of(self, broker: BrokerImage) -> NodeFacts:
+    def _broker_facts(self, broker: BrokerImage) -> NodeFacts:
         from sprawl.intelligence.balancer.survey import NodeFacts
 
         image, static = self._quorum.image, self._settings.static
@@ -374,46 +375,46 @@ class BalancerService:
             RAMP not in image.config(ConfigKind.BROKER, str(broker.id)),
             broker.rack or host_label(broker),
             weight_of(image, broker.id, static.sprawl_weight),
-            setting_of(image, broker.id, CAPACITY, static.sprawl_capacity_network_bytes),
+            numeric_broker_setting(image, broker.id, CAPACITY, static.sprawl_capacity_network_bytes),
             host_label(broker),
             self._loads.get(broker.id),
             static.auto_leader_rebalance_enable and broker.id not in self._controller.periodic_tasks.ineligible_leaders,
         )
 
-    async def _make(self, moves: Iterable[BalancerMove], *, is_automatic: bool = False) -> PlanResult:
+    async def _execute(self, moves: Iterable[BalancerMove], *, is_automatic: bool = False) -> PlanResult:
         """Executes moves and withdraws the current plan, because the cluster has changed."""
-        from sprawl.intelligence.balancer.move_history import make_move
+        from sprawl.intelligence.balancer.move_history import execute_move
 
-        balancer, done = await self._of_this_term(), PlanResult()
+        balancer, result = await self._current_balancer(), PlanResult()
         mode = self.mode
         for move in moves:
-            made = replace(move, time_ms=self._runtime.clock.wall_ms())
+            executed = replace(move, time_ms=self._runtime.clock.wall_ms())
             try:
-                await make_move(self._controller, self._events, self._quorum.image, made)
-            except ApiError as refusal:
-                log.warning("%s: move rejected, canceling the rest of the plan: %s", move.subject, refusal)
-                done.refused = str(refusal)
+                await execute_move(self._controller, self._events, self._quorum.image, executed)
+            except ApiError as error:
+                log.warning("%s: move rejected, canceling the rest of the plan: %s", move.subject, error)
+                result.rejection = str(error)
                 break
-            balancer.move_history.add(made)
-            done.made.append(made)
+            balancer.move_history.add(executed)
+            result.executed.append(executed)
             if is_automatic:
                 await sleep(_MOVE_INTERVAL)
                 if self.paused or self.mode is not mode:
                     break
 
-        if done.made and done.made[0].undoes:
+        if result.executed and result.executed[0].undoes:
             self._watch.restored()
-        elif done.made:
+        elif result.executed:
             self._watch.moved(
-                done.made[0].plan, is_for_load=any(move.foreseen.source is not None for move in done.made)
+                result.executed[0].plan, is_for_load=any(move.forecast.source is not None for move in result.executed)
             )
         if self.last is not None:
             self.last = replace(self.last, proposal=replace(self.last.proposal, moves=()))
-        return done
+        return result
 
-    def _record_outcomes(self, poll: Evaluation) -> None:
-        from sprawl.intelligence.balancer.move_history import OUTCOME, outcome_in_words
+    def _record_outcomes(self, evaluation: Evaluation) -> None:
+        from sprawl.intelligence.balancer.move_history import OUTCOME, describe_outcome
 
         assert self._balancer is not None, "the evaluation has created it"
-        for made, used in self._balancer.outcomes(poll.time_ms, poll.survey):
-            self._events.record(OUTCOME, made.subject, outcome_in_words(made, used), move=made.id, used=list(used))
+        for move, used in self._balancer.outcomes(evaluation.time_ms, evaluation.survey):
+            self._events.record(OUTCOME, move.subject, describe_outcome(move, used), move=move.id, used=list(used))

@@ -18,20 +18,20 @@ from sprawl.base.contract.loads import LoadLimit, NodeLoad
 from sprawl.base.reporting.load_causes import remedy
 from sprawl.base.reporting.node_load import is_disk_bound
 from sprawl.broker.healing.healing_service import NodeDisk
-from sprawl.cluster.controller.slow_disks import stepped_aside
+from sprawl.cluster.controller.slow_disks import demoted_brokers
 from sprawl.cluster.metadata.image import BrokerImage, MetadataImage, Move, PartitionImage, TopicIdPartition
 from sprawl.cluster.metadata.pinned_topics import pinned_topics
 from sprawl.intelligence.balancer.cluster import NOBODY, ClusterArrays
 from sprawl.intelligence.balancer.moves import Goal
-from sprawl.intelligence.balancer.projection import Expected, NodeResource, Outlook
+from sprawl.intelligence.balancer.projection import ForecastQuantiles, NodeResource, Outlook
 from sprawl.intelligence.forecast.grid import Array, Integers, Mask
 from sprawl.intelligence.load.costs import BYTES_IN
 
-_ENOUGH: Final = 0.5
-"""Fraction of the partitions that must be in the outlook for it to describe brokers."""
+_MIN_COVERAGE: Final = 0.5
+"""Minimum fraction of all partitions that the outlook must cover to estimate the brokers' load."""
 _MIN_ATTRIBUTED: Final = 0.01
 """Fraction of a broker below which a partition's share in ten seconds is mostly noise."""
-_FULL: Final = 0.849
+_UNKNOWN_DISK_USAGE: Final = 0.849
 """Assumed usage of an unknown disk: too full for more replicas, but not full enough to be emptied."""
 
 
@@ -83,12 +83,14 @@ class ClusterSurvey:
     """True if automatic preferred leader election is about to change leaders, for example after a restart."""
 
     def used(self, goal: Goal) -> dict[int, float]:
-        """Returns the used part of its capacity for each live broker."""
+        """Returns the utilization of each live broker."""
         resource = self.resources.get(goal)
         if resource is None:
             return {}
-        carried = resource.shown(resource.used(self.cluster))
-        return {id_: float(carried[at]) for at, id_ in enumerate(self.nodes) if self.cluster.alive[at]}
+        loads = resource.to_reported_load(resource.used(self.cluster))
+        return {
+            broker_id: float(loads[index]) for index, broker_id in enumerate(self.nodes) if self.cluster.alive[index]
+        }
 
 
 def survey(
@@ -97,50 +99,62 @@ def survey(
     disks: Mapping[int, NodeDisk],
     node_of: Callable[[BrokerImage], NodeFacts],
 ) -> ClusterSurvey:
-    found = [
+    assigned = [
         (topic, partition) for topic in image.topics.values() for partition in topic.partitions if partition.replicas
     ]
-    nodes = tuple(sorted(image.brokers.keys() | {id_ for _, each in found for id_ in each.replicas}))
-    facts = {id_: node_of(broker) for id_, broker in image.brokers.items()}
-    fit = {id_ for id_, node in facts.items() if image.brokers[id_].active and node.weight > 0} - stepped_aside(image)
-    alive = np.array([id_ in fit for id_ in nodes], np.bool_)
-    names = tuple((topic.name, each.index) for topic, each in found)
+    replica_ids = {broker_id for _, partition in assigned for broker_id in partition.replicas}
+    nodes = tuple(sorted(image.brokers.keys() | replica_ids))
+    facts = {broker_id: node_of(broker) for broker_id, broker in image.brokers.items()}
+    serving = {broker_id for broker_id, node in facts.items() if image.brokers[broker_id].active and node.weight > 0}
+    eligible = serving - demoted_brokers(image)
+    alive = np.array([broker_id in eligible for broker_id in nodes], np.bool_)
+    names = tuple((topic.name, partition.index) for topic, partition in assigned)
     sizes = np.array([max((disk.sizes.get(name, 0) for disk in disks.values()), default=0) for name in names], float)
-    replicas, leader, in_sync = _placed([each for _, each in found], {id_: at for at, id_ in enumerate(nodes)})
+    index_of = {broker_id: index for index, broker_id in enumerate(nodes)}
+    replicas, leader, in_sync = _placement_arrays([partition for _, partition in assigned], index_of)
+    rack_labels = [facts[broker_id].label if broker_id in facts else f"gone {broker_id}" for broker_id in nodes]
+    host_labels = [
+        f"{facts[broker_id].label} {facts[broker_id].machine}" if broker_id in facts else "" for broker_id in nodes
+    ]
     cluster = ClusterArrays(
         replicas=replicas,
         leader=leader,
         in_sync=in_sync,
-        racks=_numbered([facts[id_].label if id_ in facts else f"gone {id_}" for id_ in nodes]),
-        machines=_numbered([f"{facts[id_].label} {facts[id_].machine}" if id_ in facts else "" for id_ in nodes]),
+        racks=_label_indexes(rack_labels),
+        machines=_label_indexes(host_labels),
         alive=alive,
-        disk_bound=np.array([id_ in facts and facts[id_].is_disk_bound for id_ in nodes], np.bool_),
+        disk_bound=np.array([broker_id in facts and facts[broker_id].is_disk_bound for broker_id in nodes], np.bool_),
         capacity=np.ones(len(nodes)),
         disk=sizes,
         disk_capacity=np.ones(len(nodes)),
     )
     stored = cluster.stored()
-    room = [stored[at] + disks[id_].free if id_ in disks else stored[at] / _FULL for at, id_ in enumerate(nodes)]
-    cluster = replace(cluster, disk_capacity=np.maximum(np.array(room, float), 1.0))
-    partitions = tuple((topic.id, each.index) for topic, each in found)
-    network = np.array([facts[id_].network if id_ in facts else 0.0 for id_ in nodes], float)
+    disk_capacity = [
+        stored[index] + disks[broker_id].free if broker_id in disks else stored[index] / _UNKNOWN_DISK_USAGE
+        for index, broker_id in enumerate(nodes)
+    ]
+    cluster = replace(cluster, disk_capacity=np.maximum(np.array(disk_capacity, float), 1.0))
+    partitions = tuple((topic.id, partition.index) for topic, partition in assigned)
+    network = np.array([facts[broker_id].network if broker_id in facts else 0.0 for broker_id in nodes], float)
     capacities = {Goal.CPU: np.ones(len(nodes))}
     if (network[alive] > 0).all():
         capacities[Goal.NETWORK] = np.where(network > 0, network, 1.0)
-    moving = tuple(at for at, (_, each) in enumerate(found) if Move.of(each).under_way)
-    drained = {id_ for id_, node in facts.items() if node.weight == 0}
+    moving = tuple(index for index, (_, partition) in enumerate(assigned) if Move.of(partition).under_way)
+    drained = {broker_id for broker_id, node in facts.items() if node.weight == 0}
     settled = all(node.settled for node in facts.values()) and not any(
-        drained.intersection(each.replicas) for _, each in found
+        drained.intersection(partition.replicas) for _, partition in assigned
     )
-    batching = np.array([facts[id_].records_per_batch if id_ in facts else math.inf for id_ in nodes])
+    batching = np.array([facts[broker_id].records_per_batch if broker_id in facts else math.inf for broker_id in nodes])
     resources = _resources(outlook, partitions, nodes, capacities, batching[leader])
     if Goal.CPU in resources:
-        loads = {at: facts[id_].load for at, id_ in enumerate(nodes) if id_ in facts}
+        loads = {index: facts[broker_id].load for index, broker_id in enumerate(nodes) if broker_id in facts}
         resources[Goal.CPU] = _as_attributed(resources[Goal.CPU], names, leader, loads)
     pins = pinned_topics(image)
-    pinned = np.array([topic.internal or topic.name in pins for topic, _ in found], np.bool_)
-    max_replicas = max((len(Move.of(each).original) for topic, each in found if not topic.internal), default=1)
-    electable = {id_ for id_ in fit if facts[id_].regains_leadership}
+    pinned = np.array([topic.internal or topic.name in pins for topic, _ in assigned], np.bool_)
+    max_replicas = max(
+        (len(Move.of(partition).original) for topic, partition in assigned if not topic.internal), default=1
+    )
+    electable = {broker_id for broker_id in eligible if facts[broker_id].regains_leadership}
     return ClusterSurvey(
         nodes=nodes,
         partitions=partitions,
@@ -152,7 +166,7 @@ def survey(
         max_replicas=max_replicas,
         pinned=pinned,
         remedy=remedy(node.load for node in facts.values() if node.load is not None),
-        awaits_preferred_leaders=any(_awaits_preferred_leader(partition, electable) for _, partition in found),
+        awaits_preferred_leaders=any(_awaits_preferred_leader(partition, electable) for _, partition in assigned),
     )
 
 
@@ -162,22 +176,22 @@ def _awaits_preferred_leader(partition: PartitionImage, electable: Set[int]) -> 
     return is_displaced and preferred in electable and not Move.of(partition).under_way
 
 
-def _placed(partitions: list[PartitionImage], number: Mapping[int, int]) -> tuple[Integers, Integers, Mask]:
+def _placement_arrays(partitions: list[PartitionImage], index_of: Mapping[int, int]) -> tuple[Integers, Integers, Mask]:
     """Returns replicas, leaders and in-sync flags. Replicas that are being copied are left out."""
-    present = [Move.of(partition).original for partition in partitions]
-    width = max(map(len, present), default=1)
+    assignments = [Move.of(partition).original for partition in partitions]
+    width = max(map(len, assignments), default=1)
     replicas = np.full((len(partitions), width), NOBODY, np.int64)
     in_sync = np.zeros(replicas.shape, np.bool_)
     leader = np.zeros(len(partitions), np.int64)
-    for row, (each, held) in enumerate(zip(partitions, present, strict=True)):
-        replicas[row, : len(held)] = [number[id_] for id_ in held]
-        in_sync[row, : len(held)] = [id_ in each.isr for id_ in held]
-        leader[row] = number[each.leader if each.leader in held else held[0]]
+    for row, (partition, brokers) in enumerate(zip(partitions, assignments, strict=True)):
+        replicas[row, : len(brokers)] = [index_of[broker_id] for broker_id in brokers]
+        in_sync[row, : len(brokers)] = [broker_id in partition.isr for broker_id in brokers]
+        leader[row] = index_of[partition.leader if partition.leader in brokers else brokers[0]]
     return replicas, leader, in_sync
 
 
-def _numbered(labels: list[str]) -> Integers:
-    numbers = {label: at for at, label in enumerate(dict.fromkeys(labels))}
+def _label_indexes(labels: list[str]) -> Integers:
+    numbers = {label: index for index, label in enumerate(dict.fromkeys(labels))}
     return np.array([numbers[label] for label in labels], np.int64)
 
 
@@ -190,37 +204,40 @@ def _resources(
 ) -> dict[Goal, NodeResource]:
     if outlook is None or not partitions:
         return {}
-    at = renumbered(outlook.partitions, partitions)
+    indexes = renumbered(outlook.partitions, partitions)
     batching = np.full(len(outlook.partitions), math.inf)
-    batching[at[at >= 0]] = records_per_batch[at >= 0]
-    found: dict[Goal, NodeResource] = {}
+    batching[indexes[indexes >= 0]] = records_per_batch[indexes >= 0]
+    resources: dict[Goal, NodeResource] = {}
     for goal, capacity in capacities.items():
         if goal not in outlook.load or goal not in outlook.expected:
             continue
-        if np.isfinite(np.where(at >= 0, outlook.load[goal][at], np.nan)).mean() < _ENOUGH:
+        if np.isfinite(np.where(indexes >= 0, outlook.load[goal][indexes], np.nan)).mean() < _MIN_COVERAGE:
             continue
         resource = NodeResource(outlook.expected[goal], outlook.load[goal], capacity)
         if outlook.costs is not None:
-            resource = _measured(resource, goal, outlook, nodes, batching)
-        found[goal] = replace(
+            resource = _with_measured_costs(resource, goal, outlook, nodes, batching)
+        resources[goal] = replace(
             resource,
-            expected=Expected(_filled(resource.expected.median, at), _filled(resource.expected.upper, at)),
-            load=_filled(resource.load, at),
-            follower=_filled(np.broadcast_to(resource.follower, len(outlook.partitions)), at),
-            round_growth=_filled(np.broadcast_to(resource.round_growth, len(outlook.partitions)), at),
+            expected=ForecastQuantiles(
+                _select_or_median(resource.expected.median, indexes),
+                _select_or_median(resource.expected.upper, indexes),
+            ),
+            load=_select_or_median(resource.load, indexes),
+            follower=_select_or_median(np.broadcast_to(resource.follower, len(outlook.partitions)), indexes),
+            round_growth=_select_or_median(np.broadcast_to(resource.round_growth, len(outlook.partitions)), indexes),
         )
-    return found
+    return resources
 
 
-def _measured(
+def _with_measured_costs(
     resource: NodeResource, goal: Goal, outlook: Outlook, nodes: tuple[int, ...], records_per_batch: Array
 ) -> NodeResource:
-    """Adds the measured costs. The outlook has the CPU at the prices of each leader, the policy at common ones."""
+    """Adds the measured costs, and converts CPU usage from each leader's own prices to the cluster-wide ones."""
     costs = outlook.costs
     assert costs is not None, "the caller has checked it"
     if goal is Goal.NETWORK:
         return replace(resource, follower=costs.mix[BYTES_IN])
-    expected = Expected(resource.expected.median / costs.factor, resource.expected.upper / costs.factor)
+    expected = ForecastQuantiles(resource.expected.median / costs.factor, resource.expected.upper / costs.factor)
     # A peak that was learned from a saturated leader has larger batches than the current traffic.
     peak_records = records_per_batch * outlook.peak_batch_growth()
     return costs.resource(nodes, resource.load / costs.factor, expected, outlook.peak_traffic(), peak_records)
@@ -251,16 +268,16 @@ def _as_attributed(
     # A forecast of growth refers to other traffic than the attribution, so only the current work is redistributed.
     shift = cpu.load * (scale - 1)
     median, upper = (np.maximum(values + shift, 0.0) for values in (cpu.expected.median, cpu.expected.upper))
-    return replace(cpu, load=cpu.load + shift, expected=Expected(median, upper), follower=cpu.follower / scale)
+    return replace(cpu, load=cpu.load + shift, expected=ForecastQuantiles(median, upper), follower=cpu.follower / scale)
 
 
-def _filled(values: Array, at: Integers) -> Array:
+def _select_or_median(values: Array, indexes: Integers) -> Array:
     """Returns the values at these indices. Unknown partitions get the median of the others."""
-    known = np.where(at >= 0, values[..., at], np.nan)
+    known = np.where(indexes >= 0, values[..., indexes], np.nan)
     return np.asarray(np.where(np.isfinite(known), known, np.nanmedian(known, axis=-1, keepdims=True)))
 
 
 def renumbered(before: tuple[TopicIdPartition, ...], after: tuple[TopicIdPartition, ...]) -> Integers:
     """Returns the index that each of `after` had in `before`; -1 for a new one."""
-    number: dict[tuple[UUID, int], int] = {key: at for at, key in enumerate(before)}
-    return np.array([number.get(key, -1) for key in after], np.int64)
+    index_of: dict[tuple[UUID, int], int] = {key: index for index, key in enumerate(before)}
+    return np.array([index_of.get(key, -1) for key in after], np.int64)

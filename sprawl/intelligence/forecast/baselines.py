@@ -19,7 +19,7 @@ from sprawl.intelligence.forecast.grid import Array, Grid, Integers
 
 _ALPHAS: Final = (0.1, 0.35, 0.7)
 _SEASONS: Final = ("day", "week")
-_MEDIANS: Final = (5, 15)
+_MEDIAN_WIDTHS: Final = (5, 15)
 _HOLT_WINTERS: Final = tuple(product((0.1, 0.3, 0.6), (0.1, 0.3)))
 
 
@@ -41,11 +41,11 @@ CANDIDATES: Final = (
     BaselineCandidate(BaselineKind.LAST),
     *(BaselineCandidate(BaselineKind.EWMA, f"alpha {alpha}") for alpha in _ALPHAS),
     *(BaselineCandidate(BaselineKind.SEASONAL, season) for season in _SEASONS),
-    *(BaselineCandidate(BaselineKind.MEDIAN, f"of {width}") for width in _MEDIANS),
+    *(BaselineCandidate(BaselineKind.MEDIAN, f"of {width}") for width in _MEDIAN_WIDTHS),
     *(BaselineCandidate(BaselineKind.HOLT_WINTERS, f"alpha {a} gamma {c}") for a, c in _HOLT_WINTERS),
 )
 
-_OF_KIND: Final = {
+_CANDIDATES_BY_KIND: Final = {
     kind: np.array([number for number, candidate in enumerate(CANDIDATES) if candidate.kind is kind])
     for kind in BaselineKind
 }
@@ -55,41 +55,41 @@ class Baselines:
     def __init__(self, series: int, grid: Grid) -> None:
         self._grid = grid
         self._past = np.full((grid.week + 1, series), np.nan)
-        """The last week, with gaps filled by the last known value. Row `_now` is the newest."""
-        self._now = 0
+        """The last week, with gaps filled by the last known value. Row `_newest_row` is the newest."""
+        self._newest_row = 0
         self._ewma = np.full((len(_ALPHAS), series), np.nan)
         self._alphas = np.array(_ALPHAS)[:, None]
         self._holt_winters = _HoltWinters(series, grid)
 
     def observe(self, values: Array) -> Array:
         """Takes the values of a step. Returns the forecasts: `[candidate, horizon, series]`."""
-        self._now = (self._now + 1) % len(self._past)
-        last = np.where(np.isnan(values), self._past[self._now - 1], values)
-        self._past[self._now] = last
+        self._newest_row = (self._newest_row + 1) % len(self._past)
+        last = np.where(np.isnan(values), self._past[self._newest_row - 1], values)
+        self._past[self._newest_row] = last
         self._ewma = np.where(np.isnan(self._ewma), last, self._ewma + self._alphas * (last - self._ewma))
         self._holt_winters.observe(values)
-        out = np.empty((len(CANDIDATES), len(self._grid.horizons), len(last)))
-        recent = self._past[np.arange(self._now - max(_MEDIANS) + 1, self._now + 1)]
+        forecasts = np.empty((len(CANDIDATES), len(self._grid.horizons), len(last)))
+        recent = self._past[np.arange(self._newest_row - max(_MEDIAN_WIDTHS) + 1, self._newest_row + 1)]
         first = len(_ALPHAS) + 1
-        out[0] = last
-        out[1:first] = self._ewma[:, None, :]
-        for row, width in enumerate(_MEDIANS, first + len(_SEASONS)):
-            out[row] = np.median(recent[-width:], axis=0)
+        forecasts[0] = last
+        forecasts[1:first] = self._ewma[:, None, :]
+        for row, width in enumerate(_MEDIAN_WIDTHS, first + len(_SEASONS)):
+            forecasts[row] = np.median(recent[-width:], axis=0)
         for column, horizon in enumerate(self._grid.horizons):
             day, week = (self._ago(days * self._grid.day - horizon) for days in (1, 7))
-            out[first : first + len(_SEASONS), column] = day, week
-            out[-len(_HOLT_WINTERS) :, column] = self._holt_winters.expect(horizon)
-        return np.maximum(np.where(np.isnan(out), last, out), 0.0)
+            forecasts[first : first + len(_SEASONS), column] = day, week
+            forecasts[-len(_HOLT_WINTERS) :, column] = self._holt_winters.predict(horizon)
+        return np.maximum(np.where(np.isnan(forecasts), last, forecasts), 0.0)
 
     def _ago(self, steps: int) -> Array:
-        row: Array = self._past[(self._now - steps) % len(self._past)]
+        row: Array = self._past[(self._newest_row - steps) % len(self._past)]
         return row
 
 
 def tuned(losses: Array) -> dict[BaselineKind, Integers]:
     """Returns the candidate of each kind with the smallest loss. The first axis of `losses` is that of the
     candidates."""
-    return {kind: each[losses[each].argmin(axis=0)] for kind, each in _OF_KIND.items()}
+    return {kind: indexes[losses[indexes].argmin(axis=0)] for kind, indexes in _CANDIDATES_BY_KIND.items()}
 
 
 class _HoltWinters:
@@ -105,31 +105,32 @@ class _HoltWinters:
         self._alpha, self._gamma = alpha[:, None], gamma[:, None]
         self._level = np.full((len(_HOLT_WINTERS), series), np.nan)
         self._season = np.zeros((grid.day, len(_HOLT_WINTERS), series))
-        self._seen = np.zeros(series)
-        self._place = 0
+        self._observations = np.zeros(series)
+        self._step_of_day = 0
 
     def observe(self, values: Array) -> None:
-        self._place = (self._place + 1) % self._day
+        self._step_of_day = (self._step_of_day + 1) % self._day
         known = ~np.isnan(values)
         self._level = np.where(np.isnan(self._level), values, self._level)
-        season = self._season[self._place]
-        alpha = np.maximum(self._alpha * (self._seen >= self._day), 1 / (self._seen + 1) * (self._seen < self._day))
+        season = self._season[self._step_of_day]
+        alpha = np.maximum(
+            self._alpha * (self._observations >= self._day),
+            1 / (self._observations + 1) * (self._observations < self._day),
+        )
         level = np.where(known, self._level + alpha * (values - season - self._level), self._level)
-        gamma = np.maximum(self._gamma, 1 / (np.floor(self._seen / self._day) + 1))
-        self._season[self._place] = np.where(known, season + gamma * (values - level - season), season)
+        gamma = np.maximum(self._gamma, 1 / (np.floor(self._observations / self._day) + 1))
+        self._season[self._step_of_day] = np.where(known, season + gamma * (values - level - season), season)
         self._level = np.where(np.isnan(level), self._level, level)
-        self._seen = self._seen + known
+        self._observations = self._observations + known
 
-    def expect(self, horizon: int) -> Array:
-        expected: Array = self._level + self._season[(self._place + horizon) % self._day]
+    def predict(self, horizon: int) -> Array:
+        expected: Array = self._level + self._season[(self._step_of_day + horizon) % self._day]
         return expected
 
 
 @dataclass(frozen=True, slots=True)
 class Tuning:
-    """Chooses the best setting of each baseline for a series by its past errors, and the baseline that the model
-    corrects.
-    """
+    """The best setting of each baseline for each series, and the baseline that the model corrects."""
 
     chosen: Integers
     """[horizon, kind, series]: the number of a candidate."""

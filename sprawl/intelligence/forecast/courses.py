@@ -22,14 +22,14 @@ from sprawl.cluster.metadata.image import TopicIdPartition
 from sprawl.intelligence.forecast import hotspots
 from sprawl.intelligence.forecast.grid import HORIZON_MINUTES, MAIN_HORIZONS, Array, Grid
 from sprawl.intelligence.forecast.judge import ForecastSource, LoadForecast
-from sprawl.intelligence.forecast.messages import Expectation, TrackedPartition
+from sprawl.intelligence.forecast.messages import TrackedPartition, TrafficForecast
 
 SHOWN_STEPS: Final = 36
-_MAXIMUM: Final = 30
+_MAX_TRACKED: Final = 30
 """Limit for each kind of tracked partition. The broker selects among them, because it has the topics and leaders."""
-_SAID: Final = HORIZON_MINUTES.index(15)
+_CHARTED_HORIZON: Final = HORIZON_MINUTES.index(15)
 """The main horizon whose earlier forecasts are shown."""
-_ENDED_MS: Final = 30 * 60_000
+_ENDED_WARNING_TTL_MS: Final = 30 * 60_000
 _SOURCES: Final = {
     ForecastSource.SHIPPED: HotspotSource.SHIPPED,
     ForecastSource.MODEL: HotspotSource.TRAINED,
@@ -39,7 +39,7 @@ _SOURCES: Final = {
 }
 
 
-class PartitionCourses:
+class PartitionCharts:
     """Keeps the forecasts of one measure for three hours. Only forecasts that the node has received are shown."""
 
     def __init__(self, grid: Grid, measure: LoadMeasure) -> None:
@@ -47,28 +47,32 @@ class PartitionCourses:
         self._measure = measure
         self._step_ms = grid.step_seconds * 1000
         self._earlier: deque[tuple[int, dict[TopicIdPartition, int], Array]] = deque(
-            maxlen=SHOWN_STEPS + grid.horizons[MAIN_HORIZONS[_SAID]]
+            maxlen=SHOWN_STEPS + grid.horizons[MAIN_HORIZONS[_CHARTED_HORIZON]]
         )
 
-    def recorded(
-        self, expected: Expectation, forecast: LoadForecast, week: Array, actual: Array
+    def track(
+        self, expected: TrafficForecast, forecast: LoadForecast, week: Array, actual: Array
     ) -> list[TrackedPartition]:
-        """Returns the partitions worth showing, the busiest first.
+        """Records a forecast, and returns the partitions to show, the busiest first.
 
         `week` is `[partition, step]` with gaps filled, and `actual` has the last `SHOWN_STEPS` with gaps.
         """
         rows = {key: row for row, key in enumerate(expected.partitions)}
         if self._earlier and self._earlier[-1][1] == rows:
             rows = self._earlier[-1][1]
-        self._earlier.append((expected.at_ms, rows, expected.median[_SAID]))
+        self._earlier.append((expected.at_ms, rows, expected.median[_CHARTED_HORIZON]))
         by_traffic = np.argsort(-week[:, -1], kind="stable").tolist()
-        firsts_of_topics = {expected.partitions[row][0]: row for row in reversed(by_traffic)}.values()
-        rises = dict(nlargest(_MAXIMUM, self._rises(expected, forecast, week), key=lambda pair: pair[1].peak))
-        shown = [*by_traffic[:_MAXIMUM], *nlargest(_MAXIMUM, firsts_of_topics, key=lambda row: week[row, -1]), *rises]
-        courses = {row: self._course(expected, forecast, row, actual[row]) for row in dict.fromkeys(shown)}
-        return [TrackedPartition(expected.partitions[row], course, rises.get(row)) for row, course in courses.items()]
+        busiest_per_topic = {expected.partitions[row][0]: row for row in reversed(by_traffic)}.values()
+        rises = dict(nlargest(_MAX_TRACKED, self._rises(expected, forecast, week), key=lambda pair: pair[1].peak))
+        shown = [
+            *by_traffic[:_MAX_TRACKED],
+            *nlargest(_MAX_TRACKED, busiest_per_topic, key=lambda row: week[row, -1]),
+            *rises,
+        ]
+        charts = {row: self._chart(expected, forecast, row, actual[row]) for row in dict.fromkeys(shown)}
+        return [TrackedPartition(expected.partitions[row], chart, rises.get(row)) for row, chart in charts.items()]
 
-    def _rises(self, expected: Expectation, forecast: LoadForecast, week: Array) -> Iterator[tuple[int, LoadRise]]:
+    def _rises(self, expected: TrafficForecast, forecast: LoadForecast, week: Array) -> Iterator[tuple[int, LoadRise]]:
         grid, minimum = self._grid, MIN_HOT_TRAFFIC[self._measure]
         hot = hotspots.hot_now(week, grid, minimum)
         for row in np.flatnonzero(hot).tolist():
@@ -76,7 +80,7 @@ class PartitionCourses:
                 at=expected.at_ms - self._step_ms,
                 chance=None,
                 reason=None,
-                usual=_rate(hotspots.usual(week[row : row + 1, :-1], grid)[0]),
+                usual=_rate(hotspots.hourly_mean(week[row : row + 1, :-1], grid)[0]),
                 peak=_rate(week[row, -1]),
             )
             yield row, rise
@@ -88,48 +92,48 @@ class PartitionCourses:
                 at=expected.at_ms + (steps - 1) * self._step_ms,
                 chance=round(float(chance[row]), 2),
                 reason=reason,
-                usual=_rate(hotspots.usual(week[row : row + 1], grid)[0]),
+                usual=_rate(hotspots.hourly_mean(week[row : row + 1], grid)[0]),
                 peak=_rate(forecast.median[:, row].max()),
             )
             yield row, rise
 
-    def _course(self, expected: Expectation, forecast: LoadForecast, row: int, actual: Array) -> LoadCourse:
+    def _chart(self, expected: TrafficForecast, forecast: LoadForecast, row: int, actual: Array) -> LoadCourse:
         """Builds a partition's chart. The forecast lines start at the last actual value, so that they connect to it."""
         ahead = [
             ForecastStep(
                 at=expected.at_ms + (horizon - 1) * self._step_ms,
-                median=_rate(forecast.median[number, row]),
-                upper=_rate(forecast.upper[number, row]),
-                source=_SOURCES[ForecastSource(forecast.source[number, row])],
+                median=_rate(forecast.median[index, row]),
+                upper=_rate(forecast.upper[index, row]),
+                source=_SOURCES[ForecastSource(forecast.source[index, row])],
             )
-            for number, horizon in enumerate(self._grid.horizons)
+            for index, horizon in enumerate(self._grid.horizons)
         ]
         times = [expected.at_ms + step * self._step_ms for step in range(-SHOWN_STEPS, 0)]
-        times += [ahead[number].at for number in MAIN_HORIZONS]
-        said = self._said(expected.partitions[row])
-        before = [nan] * (SHOWN_STEPS - 1) + [actual[-1]]
+        times += [ahead[index].at for index in MAIN_HORIZONS]
+        predicted = self._earlier_forecasts(expected.partitions[row])
+        leading_values = [nan] * (SHOWN_STEPS - 1) + [actual[-1]]
         return LoadCourse(
             self._measure,
             max(ahead, key=lambda step: step.median).source,
             times,
             actual=_rates([*actual, *[nan] * len(MAIN_HORIZONS)]),
-            said=_rates(said.get(time, nan) if time < expected.at_ms else nan for time in times),
-            median=_rates([*before, *expected.median[:, row]]),
-            upper=_rates([*before, *expected.upper[:, row]]),
+            said=_rates(predicted.get(time, nan) if time < expected.at_ms else nan for time in times),
+            median=_rates([*leading_values, *expected.median[:, row]]),
+            upper=_rates([*leading_values, *expected.upper[:, row]]),
             ahead=ahead,
         )
 
-    def _said(self, key: TopicIdPartition) -> dict[int, float]:
-        ahead_ms = (self._grid.horizons[MAIN_HORIZONS[_SAID]] - 1) * self._step_ms
-        return {at_ms + ahead_ms: said[rows[key]] for at_ms, rows, said in self._earlier if key in rows}
+    def _earlier_forecasts(self, key: TopicIdPartition) -> dict[int, float]:
+        ahead_ms = (self._grid.horizons[MAIN_HORIZONS[_CHARTED_HORIZON]] - 1) * self._step_ms
+        return {at_ms + ahead_ms: predicted[rows[key]] for at_ms, rows, predicted in self._earlier if key in rows}
 
 
-def one_rise_each(recorded: Sequence[TrackedPartition]) -> list[TrackedPartition]:
+def one_rise_each(tracked: Sequence[TrackedPartition]) -> list[TrackedPartition]:
     """Returns the partitions with a rise.
 
     A current rise takes precedence over a predicted one; otherwise the first wins.
     """
-    rises = [(partition.rise.chance is not None, partition) for partition in recorded if partition.rise is not None]
+    rises = [(partition.rise.chance is not None, partition) for partition in tracked if partition.rise is not None]
     by_key: dict[TopicIdPartition, TrackedPartition] = {}
     for _, partition in sorted(rises, key=lambda pair: pair[0]):
         by_key.setdefault(partition.key, partition)
@@ -137,7 +141,7 @@ def one_rise_each(recorded: Sequence[TrackedPartition]) -> list[TrackedPartition
 
 
 class EndedWarnings:
-    """Remembers for half an hour the warnings that have ended without their hotspot."""
+    """Retains for half an hour the warnings that ended without a hotspot."""
 
     def __init__(self) -> None:
         self._due: dict[TopicIdPartition, int] = {}
@@ -146,7 +150,9 @@ class EndedWarnings:
     def step(self, now_ms: int, rises: Mapping[TopicIdPartition, LoadRise]) -> list[tuple[TopicIdPartition, int, int]]:
         """Returns `HotspotFindings.ended`."""
         known = [*self._ended, *((key, due, now_ms) for key, due in self._due.items())]
-        self._ended = [(key, due, end) for key, due, end in known if key not in rises and now_ms - end < _ENDED_MS]
+        self._ended = [
+            (key, due, end) for key, due, end in known if key not in rises and now_ms - end < _ENDED_WARNING_TTL_MS
+        ]
         self._due = {key: rise.at for key, rise in rises.items() if rise.chance is not None}
         return self._ended
 

@@ -17,22 +17,22 @@ from sprawl.base.contract.hotspots import LoadMeasure
 from sprawl.cluster.metadata.image import TopicIdPartition
 from sprawl.intelligence.forecast import messages, shipped
 from sprawl.intelligence.forecast.baselines import BaselineKind
-from sprawl.intelligence.forecast.courses import SHOWN_STEPS, EndedWarnings, PartitionCourses, one_rise_each
-from sprawl.intelligence.forecast.features import names
+from sprawl.intelligence.forecast.courses import SHOWN_STEPS, EndedWarnings, PartitionCharts, one_rise_each
+from sprawl.intelligence.forecast.features import feature_names
 from sprawl.intelligence.forecast.grid import MAIN_HORIZONS, Array, Grid, Integers
 from sprawl.intelligence.forecast.hotspots import WarningLedger, steady_growth
 from sprawl.intelligence.forecast.judge import ForecastSource, LoadForecast
 from sprawl.intelligence.forecast.learning import TrainingRun
 from sprawl.intelligence.forecast.messages import (
     Begin,
-    Expectation,
     HotspotFindings,
     Learn,
     Predict,
     Take,
     TrackedPartition,
+    TrafficForecast,
 )
-from sprawl.intelligence.forecast.online import Online
+from sprawl.intelligence.forecast.online import OnlineForecaster
 from sprawl.intelligence.forecast.trees import Trees, TreesUnavailableError, load_library
 from sprawl.intelligence.load.report import MINUTE_MS, LoadReport, parse
 from sprawl_protocol.batches import headers
@@ -41,11 +41,11 @@ from sprawl_protocol.records import check_crc, records_of
 
 log = logging.getLogger("sprawl.intelligence.forecast.forecaster")
 
-_FEWEST: Final = 64
-_NOBODY: Final = -1
-_AHEAD: Final = 2
+_MIN_ROWS: Final = 64
+_UNASSIGNED: Final = -1
+_MAX_CLOCK_SKEW_MINUTES: Final = 2
 """Minutes that a node's clock may be ahead."""
-_LATE_REPORTS: Final = 10
+_MAX_LATE_REPORTS: Final = 10
 """Maximum number of late reports that a delay or clock skew can cause for one broker between two forecasts. Any more
 are history that a formerly single broker is handing over."""
 _BYTES: Final = LoadMeasure.BYTES
@@ -60,15 +60,15 @@ class Forecaster:
 
     def __init__(self) -> None:
         self._grid = Grid()
-        self._bytes = MeasureForecaster(self._grid, _FEWEST, _BYTES)
-        self._batches = MeasureForecaster(self._grid, _FEWEST, _BATCHES)
+        self._bytes = MeasureForecaster(self._grid, _MIN_ROWS, _BYTES)
+        self._batches = MeasureForecaster(self._grid, _MIN_ROWS, _BATCHES)
         self._trees: Trees | None = None
-        self._lesson: TrainingRun | None = None
+        self._training: TrainingRun | None = None
         self._ledger: WarningLedger | None = None
         self._ended = EndedWarnings()
 
     def __call__(self, message: bytes) -> bytes:
-        match messages.question(message):
+        match messages.parse_request(message):
             case Begin() as begin:
                 return messages.pack(self._begin(begin))
             case Take() as take:
@@ -79,18 +79,18 @@ class Forecaster:
             case Learn():
                 return messages.pack(self._learn())
 
-    def _begin(self, begin: Begin) -> messages.Lesson:
+    def _begin(self, begin: Begin) -> messages.TrainingStatus:
         self._bytes = MeasureForecaster(self._grid, begin.maximum, _BYTES)
         self._batches = MeasureForecaster(self._grid, begin.maximum, _BATCHES)
         try:
             self._bytes.shipped = self._batches.shipped = shipped.load()
             self._trees = Trees.from_text(begin.trees) if begin.trees else None
-            if self._trees is not None and self._trees.features != len(names(len(BaselineKind) + 1)):
+            if self._trees is not None and self._trees.features != len(feature_names(len(BaselineKind) + 1)):
                 self._trees = None
                 raise ValueError("the stored forecast model has a different version: training a new one")
         except (TreesUnavailableError, ValueError) as problem:
-            return messages.Lesson(more=False, problem=str(problem))
-        return messages.Lesson(more=False)
+            return messages.TrainingStatus(more=False, problem=str(problem))
+        return messages.TrainingStatus(more=False)
 
     def _take(self, take: Take) -> None:
         """Adds the reports in record batches. Skips other records, because any client may write to the topic."""
@@ -109,46 +109,46 @@ class Forecaster:
     def _predict(self, last: int) -> bytes:
         """Forecasts from `last`, the step that has just ended."""
         if self._bytes.outdated:
-            self._lesson = None
+            self._training = None
         expected = self._bytes.predict(last, self._trees)
         batches = self._batches.predict(last, self._trees)
         if expected is None:
             return messages.NOTHING
-        return messages.pack_expectation(replace(expected, batches=batches, findings=self._findings(expected.at_ms)))
+        return messages.pack_forecast(replace(expected, batches=batches, findings=self._findings(expected.at_ms)))
 
     def _findings(self, at_ms: int) -> HotspotFindings:
-        recorded = [*self._bytes.recorded, *self._batches.recorded]
-        hotspots = one_rise_each(recorded)
+        tracked = [*self._bytes.tracked, *self._batches.tracked]
+        hotspots = one_rise_each(tracked)
         rises = {partition.key: partition.rise for partition in hotspots if partition.rise is not None}
         self._ledger = self._ledger or WarningLedger(at_ms)
         self._ledger.step(at_ms, {key for key, rise in rises.items() if rise.chance is None}, rises.keys())
-        return HotspotFindings(hotspots, recorded, self._ledger.record, self._ended.step(at_ms, rises))
+        return HotspotFindings(hotspots, tracked, self._ledger.record, self._ended.step(at_ms, rises))
 
-    def _learn(self) -> messages.Lesson:
-        """Continues to learn. The present, incomplete step is not used."""
+    def _learn(self) -> messages.TrainingStatus:
+        """Runs the next part of the training, without the current, incomplete time step."""
         online, history = self._bytes.online, self._bytes.history
         span, used = history.span, len(history.keys)
-        steps = range(span.start, min(span.stop, self._bytes.looked_at + 1))
+        steps = range(span.start, min(span.stop, self._bytes.processed_step + 1))
         if online is None or len(steps) < self._grid.day // 2:
-            return messages.Lesson(more=False)
+            return messages.TrainingStatus(more=False)
         try:
-            if self._lesson is None:
+            if self._training is None:
                 load_library()
                 online.tune()
                 if self._batches.online is not None:
                     self._batches.online.tune()
                 start, values = steps.start * self._grid.step_seconds, history.values(steps)[:used]
-                self._lesson = TrainingRun(self._grid, start, values, online.tuning, history.topics()[:used])
-            if self._lesson.go_on():
-                return messages.Lesson(more=True)
+                self._training = TrainingRun(self._grid, start, values, online.tuning, history.topics()[:used])
+            if self._training.advance():
+                return messages.TrainingStatus(more=True)
         except TreesUnavailableError as problem:
-            self._lesson = None
-            return messages.Lesson(more=False, problem=str(problem))
-        learnt, self._lesson = self._lesson.learnt, None
-        if learnt is None:
-            return messages.Lesson(more=False)
-        self._trees = learnt
-        return messages.Lesson(more=False, trees=learnt.to_text())
+            self._training = None
+            return messages.TrainingStatus(more=False, problem=str(problem))
+        trained, self._training = self._training.trained, None
+        if trained is None:
+            return messages.TrainingStatus(more=False)
+        self._trees = trained
+        return messages.TrainingStatus(more=False, trees=trained.to_text())
 
 
 class MeasureForecaster:
@@ -156,73 +156,73 @@ class MeasureForecaster:
 
     def __init__(self, grid: Grid, maximum: int, measure: LoadMeasure) -> None:
         self._grid = grid
-        self._courses = PartitionCourses(grid, measure)
-        self.recorded: list[TrackedPartition] = []
-        """`PartitionCourses.recorded` for the latest forecast."""
+        self._charts = PartitionCharts(grid, measure)
+        self.tracked: list[TrackedPartition] = []
+        """The result of `PartitionCharts.track` for the latest forecast."""
         self.history = History(grid, maximum, measure)
         self.shipped: Trees | None = None
-        self.online: Online | None = None
-        self.looked_at = -1
+        self.online: OnlineForecaster | None = None
+        self.processed_step = -1
         """The last step that `online` has processed."""
         self._generation = -1
         """Generation of the history for which `online` was created."""
-        self._latest: Expectation | None = None
+        self._latest: TrafficForecast | None = None
 
     @property
     def outdated(self) -> bool:
         """True if history has arrived for steps that `online` has processed."""
-        return any(reports > _LATE_REPORTS for reports in self.history.late_reports.values())
+        return any(reports > _MAX_LATE_REPORTS for reports in self.history.late_reports.values())
 
-    def predict(self, last: int, trees: Trees | None) -> Expectation | None:
+    def predict(self, last: int, trees: Trees | None) -> TrafficForecast | None:
         """Returns a forecast, or None without enough history.
 
         Restarts if the history has changed, or the clock went back.
         """
         history = self.history
-        if self.online is None or self._generation != history.generation or self.outdated or last < self.looked_at:
-            self.online = Online(history.room, self._grid, self.shipped)
+        if self.online is None or self._generation != history.generation or self.outdated or last < self.processed_step:
+            self.online = OnlineForecaster(history.capacity, self._grid, self.shipped)
             past = range(max(history.span.start, last - self._grid.history), last) if history.span else range(0)
             self.online.warm(history.values(past), past)
             self._generation = history.generation
-            self.looked_at = last - 1
+            self.processed_step = last - 1
         history.mark_processed(last)
         seconds = self._grid.step_seconds
         retrained = trees is not self.online.trees
         self.online.trees = trees
-        if last > self.looked_at:
-            for step in range(max(self.looked_at + 1, last - self._grid.day), last):
+        if last > self.processed_step:
+            for step in range(max(self.processed_step + 1, last - self._grid.day), last):
                 self.online.step(history.at(step), float(step * seconds), None)
             forecast = self.online.step(history.at(last), float(last * seconds), history.topics())
-            self.looked_at = last
+            self.processed_step = last
         elif retrained:
-            forecast = self.online.revise(float(self.looked_at * seconds), history.topics())
+            forecast = self.online.revise(float(self.processed_step * seconds), history.topics())
         else:
             return self._latest
-        self._latest = self._expectation(self.online, forecast, (self.looked_at + 1) * seconds * 1000)
+        self._latest = self._traffic_forecast(self.online, forecast, (self.processed_step + 1) * seconds * 1000)
         return self._latest
 
-    def _expectation(self, online: Online, forecast: LoadForecast, at_ms: int) -> Expectation | None:
+    def _traffic_forecast(self, online: OnlineForecaster, forecast: LoadForecast, at_ms: int) -> TrafficForecast | None:
         rows = np.flatnonzero(online.known()[: len(self.history.keys)])
         if not rows.size:
-            self.recorded = []
+            self.tracked = []
             return None
         median = forecast.median[:, rows]
         upper = np.maximum(forecast.upper[:, rows], median)
         forecast = LoadForecast(median, upper, forecast.source[:, rows], forecast.baseline[:, rows])
         week = online.week()[rows]
-        learnt = np.where(forecast.source != ForecastSource.BASELINE, median, 0.0).sum()
-        expected = Expectation(
+        load_from_models = np.where(forecast.source != ForecastSource.BASELINE, median, 0.0).sum()
+        expected = TrafficForecast(
             at_ms,
             tuple(self.history.keys[row] for row in rows),
             median[MAIN_HORIZONS],
             upper[MAIN_HORIZONS],
-            "model" if learnt > median.sum() / 2 else "baseline",
-            {whose.name.lower(): part for whose, part in online.errors().items()},
+            "model" if load_from_models > median.sum() / 2 else "baseline",
+            {source.name.lower(): error for source, error in online.errors().items()},
             growth={row: growth for row, growth in enumerate(steady_growth(week, median).tolist()) if growth},
             all_steps=median,
         )
-        actual = self.history.values(range(self.looked_at + 1 - SHOWN_STEPS, self.looked_at + 1))
-        self.recorded = self._courses.recorded(expected, forecast, week, actual[rows])
+        actual = self.history.values(range(self.processed_step + 1 - SHOWN_STEPS, self.processed_step + 1))
+        self.tracked = self._charts.track(expected, forecast, week, actual[rows])
         return expected
 
 
@@ -248,16 +248,16 @@ class History:
         self.late_reports: Counter[int] = Counter()
         """Reports for processed steps since `mark_processed`, by node."""
         self._rows: dict[TopicIdPartition, int] = {}
-        self._leader = np.full(_FEWEST, _NOBODY, dtype=np.int64)
-        self._sums = np.zeros((_FEWEST, grid.history), dtype=np.float32)
-        self._known = np.zeros((_FEWEST, grid.history), dtype=np.uint8)
+        self._leader = np.full(_MIN_ROWS, _UNASSIGNED, dtype=np.int64)
+        self._sums = np.zeros((_MIN_ROWS, grid.history), dtype=np.float32)
+        self._reported_minutes = np.zeros((_MIN_ROWS, grid.history), dtype=np.uint8)
         """Number of reported minutes."""
         self._oldest = self._newest = -1
         self._last_minutes: dict[int, tuple[int, bool]] = {}
         """The last minute reported by each node, and whether it was idle then."""
 
     @property
-    def room(self) -> int:
+    def capacity(self) -> int:
         """Number of rows, including unused ones."""
         return len(self._sums)
 
@@ -275,39 +275,40 @@ class History:
     def take(self, report: LoadReport, now_minute: int) -> None:
         minute, node, step = report.minute, report.node, report.minute // self._minutes
         before, was_idle = self._last_minutes.get(node, (-1, False))
-        if minute <= before or minute > now_minute + _AHEAD or step <= self._newest - self._grid.history:
+        is_in_future = minute > now_minute + _MAX_CLOCK_SKEW_MINUTES
+        if minute <= before or is_in_future or step <= self._newest - self._grid.history:
             return
         self._last_minutes[node] = minute, not report.load.any()
         self._advance(step)
         self.late_reports[node] += step <= self._processed
         rows = self._rows_of(report)
-        kept, column = rows != _NOBODY, step % self._grid.history
+        kept, column = rows != _UNASSIGNED, step % self._grid.history
         rows, leads = rows[kept], report.leads[kept]
         self._sums[rows, column] += report.load[self._measure].sum(axis=0)[kept]
         self._leader[rows[leads]] = node
-        gone = rows[~leads]
-        self._leader[gone[self._leader[gone] == node]] = _NOBODY
+        handed_over = rows[~leads]
+        self._leader[handed_over[self._leader[handed_over] == node]] = _UNASSIGNED
         silent = minute - max(before, step * self._minutes - 1) - 1 if was_idle else 0
         """Minutes of this step that an idle node did not report."""
-        self._known[self._leader == node, column] += 1 + silent
+        self._reported_minutes[self._leader == node, column] += 1 + silent
 
     def at(self, step: int) -> Array:
-        """Returns `[row]`."""
+        """Returns `[row]`: the mean rates in a step, or NaN where nothing was reported."""
         if not self._newest - self._grid.history < step <= self._newest:
-            return np.full(self.room, np.nan)
+            return np.full(self.capacity, np.nan)
         column = step % self._grid.history
-        known = self._known[:, column]
+        known = self._reported_minutes[:, column]
         return np.where(known > 0, self._sums[:, column] / np.maximum(known, 1), np.nan)
 
     def values(self, steps: range) -> Array:
-        """Returns `[row, step]`."""
-        return np.stack([self.at(step) for step in steps], axis=1) if steps else np.empty((self.room, 0))
+        """Returns `[row, step]`: the mean rates in a range of steps."""
+        return np.stack([self.at(step) for step in steps], axis=1) if steps else np.empty((self.capacity, 0))
 
     def topics(self) -> Integers:
         """Returns `[row]`: a number per topic. Unused rows share one number."""
         numbers: dict[object, int] = {}
         used = [numbers.setdefault(topic, len(numbers)) for topic, _ in self.keys]
-        return np.array([*used, *([len(numbers)] * (self.room - len(used)))], dtype=np.int64)
+        return np.array([*used, *([len(numbers)] * (self.capacity - len(used)))], dtype=np.int64)
 
     def _advance(self, step: int) -> None:
         """Clears the columns that held the data of a week ago."""
@@ -316,41 +317,41 @@ class History:
             first = max(self._newest + 1, step - self._grid.history + 1)
             columns = np.arange(first, step + 1) % self._grid.history
             self._sums[:, columns] = 0
-            self._known[:, columns] = 0
+            self._reported_minutes[:, columns] = 0
             self._newest = step
 
     def _rows_of(self, report: LoadReport) -> Integers:
-        """Returns the row of each entry; `_NOBODY` for a partition that has none, or gets one now."""
+        """Returns the row of each entry; `_UNASSIGNED` for a partition that has none, or gets one now."""
         keys = [
             (report.topics[topic], partition)
             for topic, partition in zip(report.topic.tolist(), report.partition.tolist(), strict=True)
         ]
         busy = (report.load.sum(axis=0) > 0).tolist()
         new = [key for key, has_traffic in zip(keys, busy, strict=True) if has_traffic and key not in self._rows]
-        self._find_room(len(new))
-        rows = np.array([self._rows.get(key, _NOBODY) for key in keys], dtype=np.int64)
+        self._ensure_capacity(len(new))
+        rows = np.array([self._rows.get(key, _UNASSIGNED) for key in keys], dtype=np.int64)
         for key in new:
-            if key not in self._rows and len(self.keys) < self.room:
+            if key not in self._rows and len(self.keys) < self.capacity:
                 self._rows[key] = len(self.keys)
                 self.keys.append(key)
         return rows
 
-    def _find_room(self, wanted: int) -> None:
+    def _ensure_capacity(self, new_rows: int) -> None:
         """Adds rows up to the limit. Beyond it, drops the half with the least recent traffic."""
-        if len(self.keys) + wanted <= self.room:
+        if len(self.keys) + new_rows <= self.capacity:
             return
-        if self.room < self._maximum:
+        if self.capacity < self._maximum:
             kept = np.arange(len(self.keys))
-            room = min(self._maximum, max(2 * self.room, len(self.keys) + wanted))
+            capacity = min(self._maximum, max(2 * self.capacity, len(self.keys) + new_rows))
         else:
             busy = self._sums[: len(self.keys)].sum(axis=1)
             kept = np.sort(np.argsort(busy)[len(busy) // 2 :])
-            room = self._maximum
+            capacity = self._maximum
         self.keys = [self.keys[row] for row in kept]
         self._rows = {key: row for row, key in enumerate(self.keys)}
-        leader, sums, known = self._leader[kept], self._sums[kept], self._known[kept]
-        self._leader = np.full(room, _NOBODY, dtype=np.int64)
-        self._sums = np.zeros((room, self._grid.history), dtype=np.float32)
-        self._known = np.zeros((room, self._grid.history), dtype=np.uint8)
-        self._leader[: len(kept)], self._sums[: len(kept)], self._known[: len(kept)] = leader, sums, known
+        leader, sums, known = self._leader[kept], self._sums[kept], self._reported_minutes[kept]
+        self._leader = np.full(capacity, _UNASSIGNED, dtype=np.int64)
+        self._sums = np.zeros((capacity, self._grid.history), dtype=np.float32)
+        self._reported_minutes = np.zeros((capacity, self._grid.history), dtype=np.uint8)
+        self._leader[: len(kept)], self._sums[: len(kept)], self._reported_minutes[: len(kept)] = leader, sums, known
         self.generation += 1

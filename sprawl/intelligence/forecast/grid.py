@@ -63,12 +63,12 @@ class SeriesRings:
         self._ring = np.full((series, steps), np.nan)
         self._next = 0
         self._last = np.full(series, np.nan)
-        self._silent = np.zeros(series, dtype=np.int64)
+        self._steps_without_value = np.zeros(series, dtype=np.int64)
 
     def add(self, values: Array) -> None:
         known = ~np.isnan(values)
         self._last = np.where(known, values, self._last)
-        self._silent = np.where(known, 0, self._silent + 1)
+        self._steps_without_value = np.where(known, 0, self._steps_without_value + 1)
         self._ring[:, self._next] = self._last
         self._next = (self._next + 1) % self._ring.shape[1]
 
@@ -80,13 +80,13 @@ class SeriesRings:
 
     def silent(self, steps: int) -> Mask:
         """Returns the series without a known value for more than `steps` steps."""
-        silent: Mask = (self._silent > steps) | np.isnan(self._last)
+        silent: Mask = (self._steps_without_value > steps) | np.isnan(self._last)
         return silent
 
 
-def filled(values: Array) -> Array:
+def forward_filled(values: Array) -> Array:
     """Returns `[series, step]` with gaps filled by the last known value, as in the ring buffers."""
-    places = np.where(np.isnan(values), 0, np.arange(values.shape[1]))
-    np.maximum.accumulate(places, axis=1, out=places)
-    held: Array = np.take_along_axis(values, places, axis=1)
-    return held
+    last_known = np.where(np.isnan(values), 0, np.arange(values.shape[1]))
+    np.maximum.accumulate(last_known, axis=1, out=last_known)
+    filled: Array = np.take_along_axis(values, last_known, axis=1)
+    return filled

@@ -15,22 +15,22 @@ import numpy as np
 from sprawl.base.contract.hotspots import MAX_HOTSPOTS, HotspotReason, HotspotRecord
 from sprawl.intelligence.forecast.grid import Array, Grid, Mask
 
-RISE: Final = 1.25
+MIN_RISE_RATIO: Final = 1.25
 WARNING_CHANCE: Final = 0.45
 """Probability from which a partition gets a warning. On real traces, more than half of these warnings come true."""
-_SUREST: Final = 0.9
+_MAX_PROBABILITY: Final = 0.9
 """Cap on the probability. On real traces, even the clearest warnings fail at least one time in ten."""
-_TAIL: Final = float(np.log(5))
+_LAPLACE_P90: Final = float(np.log(5))
 """Distance between the median and the .9 quantile of Laplace's distribution, in mean deviations."""
 _RISING: Final = 1.05
 _EXPECTED_RISE: Final = 1.1
 _WARNED_RISE: Final = 1.2
-_WARNING_MS: Final = 45 * 60_000
+_WARNING_TTL_MS: Final = 45 * 60_000
 _SAME_HOTSPOT_MS: Final = 15 * 60_000
 """A partition that is hot again within this time continues its hotspot."""
 
 
-def busiest(partitions: int) -> int:
+def top_count(partitions: int) -> int:
     return min(MAX_HOTSPOTS, max(1, partitions // 5))
 
 
@@ -40,7 +40,8 @@ def hot_now(past: Array, grid: Grid, minimum: float = 0.0) -> Mask:
     `past` is `[row, step]` with over an hour of steps, NaN before a series began. Load below `minimum` is never hot.
     """
     now = past[:, -1]
-    return np.asarray(now >= np.maximum(np.maximum(_edge(now), minimum), RISE * usual(past[:, :-1], grid)))
+    floor = np.maximum(_rank_cutoff(now), minimum)
+    return np.asarray(now >= np.maximum(floor, MIN_RISE_RATIO * hourly_mean(past[:, :-1], grid)))
 
 
 def chances(past: Array, median: Array, upper: Array, grid: Grid, minimum: float = 0.0) -> Array:
@@ -50,11 +51,12 @@ def chances(past: Array, median: Array, upper: Array, grid: Grid, minimum: float
     rise gets 0, because wide bounds alone, as in a young cluster, tell nothing about one partition.
     """
     hour = past[:, -grid.hour :]
-    _, each_step = np.unique(grid.horizons, return_index=True)  # horizons share the steps of a coarse trace
-    course = np.hstack([np.where(np.isnan(hour), usual(past, grid)[:, None], hour), median[each_step].T])
-    before = np.stack([course[:, horizon - 1 : horizon - 1 + grid.hour].mean(axis=1) for horizon in grid.horizons])
-    needed = np.maximum(np.maximum(np.stack([_edge(loads) for loads in median]), minimum), RISE * before)
-    deviations = (median - needed) * _TAIL / np.maximum(upper - median, 1e-9)
+    _, distinct_horizons = np.unique(grid.horizons, return_index=True)  # horizons share the steps of a coarse trace
+    series = np.hstack([np.where(np.isnan(hour), hourly_mean(past, grid)[:, None], hour), median[distinct_horizons].T])
+    before = np.stack([series[:, horizon - 1 : horizon - 1 + grid.hour].mean(axis=1) for horizon in grid.horizons])
+    cutoffs = np.stack([_rank_cutoff(loads) for loads in median])
+    threshold = np.maximum(np.maximum(cutoffs, minimum), MIN_RISE_RATIO * before)
+    deviations = (median - threshold) * _LAPLACE_P90 / np.maximum(upper - median, 1e-9)
     tail = 0.5 * np.exp(-np.abs(deviations))
     is_expected = median >= _WARNED_RISE * before
     return np.asarray(np.where(deviations > 0, 1 - tail, tail) * is_expected)
@@ -65,16 +67,16 @@ def chance_soon(by_horizon: Array) -> Array:
 
     Two steps count as one trial, because the forecasts of adjacent steps have correlated errors.
     """
-    return np.asarray(np.minimum(1 - np.sqrt((1 - by_horizon).prod(axis=0)), _SUREST))
+    return np.asarray(np.minimum(1 - np.sqrt((1 - by_horizon).prod(axis=0)), _MAX_PROBABILITY))
 
 
-def usual(past: Array, grid: Grid) -> Array:
+def hourly_mean(past: Array, grid: Grid) -> Array:
     """Returns each row's mean of the last hour, as far as it is known. Each row needs one known step."""
     return np.asarray(np.nanmean(past[:, -grid.hour :], axis=1))
 
 
 def onset(week: Array, by_horizon: Array, grid: Grid) -> tuple[int, HotspotReason]:
-    """Returns the number of steps until a partition gets hot, and what in its `week` supports that."""
+    """Returns the number of steps until a partition gets hot, and the pattern in its last `week` that explains it."""
     horizon = grid.horizons[int(np.argmax(by_horizon >= by_horizon.max() / 2))]
     for reason, lags in (
         (HotspotReason.HOURLY, (grid.hour, 2 * grid.hour, 3 * grid.hour)),
@@ -83,7 +85,7 @@ def onset(week: Array, by_horizon: Array, grid: Grid) -> tuple[int, HotspotReaso
     ):
         if all(_had_risen(week, lag, horizon, grid) for lag in lags):
             return horizon, reason
-    is_rising = week[-1] >= week[-2] and week[-1] >= _RISING * usual(week[None], grid)[0]
+    is_rising = week[-1] >= week[-2] and week[-1] >= _RISING * hourly_mean(week[None], grid)[0]
     return horizon, HotspotReason.RISING if is_rising else HotspotReason.UNSTEADY
 
 
@@ -99,13 +101,13 @@ def steady_growth(past: Array, median: Array) -> Array:
 
 def _had_risen(week: Array, lag: int, step: int, grid: Grid) -> bool:
     """Returns True if the load rose `step` steps after the time `lag` steps ago; False if that is not known."""
-    then = len(week) - lag
-    return bool(week[then - 1 + step] > RISE * week[then - grid.hour : then].mean())
+    origin = len(week) - lag
+    return bool(week[origin - 1 + step] > MIN_RISE_RATIO * week[origin - grid.hour : origin].mean())
 
 
-def _edge(loads: Array) -> Array:
+def _rank_cutoff(loads: Array) -> Array:
     """Returns the load that each row needs to rank among the busiest: the cutoff among all other rows."""
-    top = busiest(len(loads))
+    top = top_count(len(loads))
     ranked = np.sort(np.append(loads, 0.0))
     return np.asarray(np.where(loads >= ranked[-top], ranked[-top - 1], ranked[-top]))
 
@@ -128,7 +130,7 @@ class WarningLedger:
             elif key not in self._hot_at and now_ms > record.since:
                 record.missed += 1
             self._hot_at[key] = now_ms
-        for key in [key for key, at in self._warned_at.items() if now_ms - at >= _WARNING_MS]:
+        for key in [key for key, at in self._warned_at.items() if now_ms - at >= _WARNING_TTL_MS]:
             del self._warned_at[key]
             record.false += 1
         for key in warned - self._hot_at.keys():

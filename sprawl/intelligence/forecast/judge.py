@@ -16,32 +16,32 @@ import numpy as np
 from sprawl.intelligence.forecast.grid import Array, Grid, Integers, Mask
 from sprawl.intelligence.forecast.trees import UPPER
 
-_QUANTILE_PACE: Final = 0.05
-"""Change per outcome, as a part of the usual error."""
-_MEMORY: Final = 0.01
+_QUANTILE_LEARNING_RATE: Final = 0.05
+"""Step size of the calibration, as a fraction of the typical error."""
+_ERROR_SMOOTHING: Final = 0.01
 _HALF_LIFE_DAYS: Final = 1.5
-_CREDIT_DAYS: Final = 0.5
-_CREDIT: Final = (0.95, 1.0, 0.96, 0.95, 0.9)
+_PRIOR_DAYS: Final = 0.5
+_PRIOR_ERRORS: Final = (0.95, 1.0, 0.96, 0.95, 0.9)
 """Assumed error of each `ForecastSource` before its own errors are known, relative to the best baseline."""
 _MAX_ERROR: Final = 100.0
-"""Limit of a single error, in usual errors. With a lower limit, forecasts of periodic bursts would get no credit."""
+"""Limit of a single error, in typical errors. With a lower limit, forecasts of periodic bursts would get no credit."""
 _MIN_ERROR: Final = 0.005
 """Errors below this part of the load count as equal, so that steady load does not choose its source by chance."""
-_MISSES: Final = 2
+_MISSES_FOR_TAKEOVER: Final = 2
 _MIN_MISS: Final = 0.02
 """Smallest error that is a miss, as a part of the traffic."""
-_USUAL_ERRORS: Final = 3.0
-"""An error of this many usual ones is a miss, however wide the bounds were."""
+_MISS_ERROR_RATIO: Final = 3.0
+"""An error of this many typical ones is a miss, however wide the bounds were."""
 _WIDENING_ERROR: Final = 0.05
 """Smallest error that widens the bounds, as a part of the traffic."""
-_WIDENING_KEPT: Final = 0.6
+_WIDENING_DECAY: Final = 0.6
 _TAKEOVER_STEPS: Final = 4
 _TAKEOVER_ERROR: Final = 0.7
 """Maximum recent error of a source that takes over, relative to that of the current source."""
 
 
 @dataclass(frozen=True, slots=True)
-class Answers:
+class SourceForecasts:
     """The forecasts of all sources for all horizons, made at one step."""
 
     baselines: Array
@@ -57,7 +57,7 @@ class Answers:
     shipped: Array | None = None
     """[horizon, series]: forecast of the shipped model, if there is one."""
     shipped_spread: Array | None = None
-    """Takes the place of `spread` where the shipped model is followed, or the cluster has no trees."""
+    """Replaces `spread` where the shipped model is selected, or the cluster has no trees."""
 
     def at(self, horizon: int) -> tuple[Array, Array, Array | None, Array | None]:
         """Returns the forecasts of the baselines, the trees, the weighted sum and the shipped model."""
@@ -76,57 +76,57 @@ class LoadForecast:
     """[horizon, series]: number of the baseline with the smallest recent errors."""
 
 
-class Judge:
+class ForecastSelector:
     def __init__(self, series: int, baselines: int, grid: Grid) -> None:
         self._horizons = grid.horizons
         self._selection = Selection(len(self._horizons), baselines, series, grid)
         self._calibration = Calibration(len(self._horizons), series)
-        self._surprises = Surprises(len(self._horizons), series)
-        self._past: deque[tuple[Answers, LoadForecast]] = deque(maxlen=max(self._horizons))
+        self._shifts = ShiftDetector(len(self._horizons), series)
+        self._past: deque[tuple[SourceForecasts, LoadForecast]] = deque(maxlen=max(self._horizons))
 
-    def step(self, came: Array, answers: Answers) -> LoadForecast:
+    def step(self, actual: Array, forecasts: SourceForecasts) -> LoadForecast:
         if self._past:
-            then, promised = self._past[-1]
-            offers = self._selection.offers(0, *then.at(0))
-            proven = self._selection.sources(0, ~np.isnan(offers))
-            self._surprises.learn(came, offers, proven, promised, self._selection.usual_error(0))
-        for number, horizon in enumerate(self._horizons):
+            earlier, predicted = self._past[-1]
+            by_source = self._selection.by_source(0, *earlier.at(0))
+            selected = self._selection.sources(0, ~np.isnan(by_source))
+            self._shifts.learn(actual, by_source, selected, predicted, self._selection.typical_error(0))
+        for index, horizon in enumerate(self._horizons):
             if len(self._past) >= horizon:
-                then, promised = self._past[-horizon]
-                baselines, model, summed, shipped = then.at(number)
-                self._selection.learn(number, baselines, model, came, summed, shipped)
-                self._calibration.learn(number, promised.upper[number], came, then.scale)
-                self._surprises.learn_bound(number, promised, came)
-        forecast = self._forecast(answers)
-        self._past.append((answers, forecast))
+                earlier, predicted = self._past[-horizon]
+                baselines, model, summed, shipped = earlier.at(index)
+                self._selection.learn(index, baselines, model, actual, summed, shipped)
+                self._calibration.learn(index, predicted.upper[index], actual, earlier.scale)
+                self._shifts.learn_bound(index, predicted, actual)
+        forecast = self._forecast(forecasts)
+        self._past.append((forecasts, forecast))
         return forecast
 
-    def revise(self, answers: Answers) -> LoadForecast:
+    def revise(self, forecasts: SourceForecasts) -> LoadForecast:
         """Replaces the forecasts of the last step."""
-        forecast = self._forecast(answers)
-        self._past[-1] = answers, forecast
+        forecast = self._forecast(forecasts)
+        self._past[-1] = forecasts, forecast
         return forecast
 
-    def _forecast(self, answers: Answers) -> LoadForecast:
-        every = range(len(self._horizons))
-        best = np.stack([self._selection.best(number) for number in every])
-        offers = np.stack([self._selection.offers(number, *answers.at(number)) for number in every])
-        source = np.stack([self._selection.sources(number, ~np.isnan(offers[number])) for number in every])
-        source = self._surprises.sources(source, ~np.isnan(offers[0]))
-        median = np.maximum(np.take_along_axis(offers, source[:, None], axis=1)[:, 0], 0.0)
-        spread = answers.spread
-        if answers.shipped_spread is not None:
-            is_shipped = np.isnan(answers.model) | (source == ForecastSource.SHIPPED)
-            spread = np.where(is_shipped, answers.shipped_spread, spread)
-        spread = spread + self._calibration.offset * answers.scale
-        upper = median + np.maximum(spread, np.minimum(self._surprises.min_spread(), 2 * median))
+    def _forecast(self, forecasts: SourceForecasts) -> LoadForecast:
+        horizons = range(len(self._horizons))
+        best = np.stack([self._selection.best(index) for index in horizons])
+        by_source = np.stack([self._selection.by_source(index, *forecasts.at(index)) for index in horizons])
+        source = np.stack([self._selection.sources(index, ~np.isnan(by_source[index])) for index in horizons])
+        source = self._shifts.sources(source, ~np.isnan(by_source[0]))
+        median = np.maximum(np.take_along_axis(by_source, source[:, None], axis=1)[:, 0], 0.0)
+        spread = forecasts.spread
+        if forecasts.shipped_spread is not None:
+            is_shipped = np.isnan(forecasts.model) | (source == ForecastSource.SHIPPED)
+            spread = np.where(is_shipped, forecasts.shipped_spread, spread)
+        spread = spread + self._calibration.offset * forecasts.scale
+        upper = median + np.maximum(spread, np.minimum(self._shifts.min_spread(), 2 * median))
         return LoadForecast(median, np.maximum(upper, 0.0), source, best)
 
 
-class Surprises:
-    """Reacts to two misses in one direction, for which `Selection` and `Calibration` would take hours.
+class ShiftDetector:
+    """Detects a shift from two misses in the same direction. `Selection` and `Calibration` would take hours to adapt.
 
-    The source with clearly the smallest errors of the last steps takes over from the proven one. Only forecasts for
+    The source with clearly the smallest errors of the last steps takes over from the selected one. Only forecasts for
     the next step count for that. After two values in a row above the upper quantile of a horizon, the quantile makes
     room for such an error, and falls back within half an hour.
     """
@@ -135,27 +135,31 @@ class Surprises:
         self._widening = np.zeros((horizons, series))
         self._bound_error = np.zeros((horizons, series))
         self._misses = np.zeros(series)
-        """Misses in a row of the proven source; negative if it expected too much."""
+        """Consecutive misses of the selected source; negative if it predicted too much."""
         self._steps_left = np.zeros(series)
         self._errors = np.zeros((len(ForecastSource), series))
 
-    def learn(self, came: Array, offers: Array, proven: Integers, promised: LoadForecast, usual_error: Array) -> None:
-        """Updates the recent errors and consecutive misses with the actual values (`came`).
+    def learn(
+        self, actual: Array, by_source: Array, selected: Integers, predicted: LoadForecast, typical_error: Array
+    ) -> None:
+        """Updates the recent errors and consecutive misses with the actual values.
 
-        `offers` is `[source, series]`, and `proven` the choice of `Selection`.
+        `by_source` is `[source, series]`, and `selected` the choice of `Selection`.
         """
-        error = came - np.take_along_axis(offers, proven[None], axis=0)[0]
-        bound = np.minimum(promised.upper[0] - promised.median[0], _USUAL_ERRORS * usual_error)
-        direction = np.where(np.abs(error) > np.maximum(bound, _MIN_MISS * came), np.sign(error), 0.0)
+        error = actual - np.take_along_axis(by_source, selected[None], axis=0)[0]
+        bound = np.minimum(predicted.upper[0] - predicted.median[0], _MISS_ERROR_RATIO * typical_error)
+        direction = np.where(np.abs(error) > np.maximum(bound, _MIN_MISS * actual), np.sign(error), 0.0)
         self._misses = direction + np.where(direction * self._misses > 0, self._misses, 0.0)
-        self._steps_left = np.where(np.abs(self._misses) >= _MISSES, _TAKEOVER_STEPS, self._steps_left - 1)
-        self._errors = self._errors / 2 + np.nan_to_num(np.abs(np.where(np.isnan(offers), error, came - offers)))
+        self._steps_left = np.where(np.abs(self._misses) >= _MISSES_FOR_TAKEOVER, _TAKEOVER_STEPS, self._steps_left - 1)
+        self._errors = self._errors / 2 + np.nan_to_num(
+            np.abs(np.where(np.isnan(by_source), error, actual - by_source))
+        )
 
-    def learn_bound(self, horizon: int, promised: LoadForecast, came: Array) -> None:
-        error = came - promised.median[horizon]
-        error = np.where((came > promised.upper[horizon]) & (error > _WIDENING_ERROR * came), error, 0.0)
+    def learn_bound(self, horizon: int, predicted: LoadForecast, actual: Array) -> None:
+        error = actual - predicted.median[horizon]
+        error = np.where((actual > predicted.upper[horizon]) & (error > _WIDENING_ERROR * actual), error, 0.0)
         repeated = np.minimum(error, 2 * self._bound_error[horizon])
-        self._widening[horizon] = np.maximum(_WIDENING_KEPT * self._widening[horizon], repeated)
+        self._widening[horizon] = np.maximum(_WIDENING_DECAY * self._widening[horizon], repeated)
         self._bound_error[horizon] = error
 
     def min_spread(self) -> Array:
@@ -163,11 +167,11 @@ class Surprises:
         steps = np.sqrt(np.arange(1, len(self._widening) + 1))[:, None]
         return np.asarray(np.maximum.accumulate(self._widening / steps) * steps)
 
-    def sources(self, proven: Integers, offered: Mask) -> Integers:
-        """Returns the sources to follow, `[horizon, series]`, among those `offered`: `[source, series]`."""
-        errors = np.where(offered, self._errors, np.inf)
-        is_better = errors.min(axis=0) < _TAKEOVER_ERROR * np.take_along_axis(errors, proven, axis=0)
-        return np.where(is_better & (self._steps_left > 0), errors.argmin(axis=0), proven)
+    def sources(self, selected: Integers, available: Mask) -> Integers:
+        """Returns the sources to follow, `[horizon, series]`, among those `available`: `[source, series]`."""
+        errors = np.where(available, self._errors, np.inf)
+        is_better = errors.min(axis=0) < _TAKEOVER_ERROR * np.take_along_axis(errors, selected, axis=0)
+        return np.where(is_better & (self._steps_left > 0), errors.argmin(axis=0), selected)
 
 
 class Calibration:
@@ -180,16 +184,18 @@ class Calibration:
 
     def __init__(self, horizons: int, series: int) -> None:
         self.offset = np.zeros((horizons, series))
-        self._usual = np.ones((horizons, series))
+        self._typical_error = np.ones((horizons, series))
 
-    def learn(self, horizon: int, promised: Array, came: Array, scale: Array) -> None:
-        """Compares the quantile `promised` for now, including its offset, with the actual value; NaN: unknown."""
-        known = ~(np.isnan(promised) | np.isnan(came))
-        miss = np.where(known, np.abs(came - promised) / scale, 0.0)
-        usual = self._usual[horizon]
-        usual += np.where(known, _MEMORY * (np.minimum(miss, 10 * usual) - usual), 0.0)
-        above = (came > promised).astype(np.float64)
-        self.offset[horizon] += np.where(known, _QUANTILE_PACE * np.maximum(usual, 0.05) * (above - (1 - UPPER)), 0.0)
+    def learn(self, horizon: int, predicted: Array, actual: Array, scale: Array) -> None:
+        """Compares the quantile `predicted` for now, including its offset, with the actual value; NaN: unknown."""
+        known = ~(np.isnan(predicted) | np.isnan(actual))
+        miss = np.where(known, np.abs(actual - predicted) / scale, 0.0)
+        typical = self._typical_error[horizon]
+        typical += np.where(known, _ERROR_SMOOTHING * (np.minimum(miss, 10 * typical) - typical), 0.0)
+        above = (actual > predicted).astype(np.float64)
+        self.offset[horizon] += np.where(
+            known, _QUANTILE_LEARNING_RATE * np.maximum(typical, 0.05) * (above - (1 - UPPER)), 0.0
+        )
 
 
 class ForecastSource(IntEnum):
@@ -209,74 +215,80 @@ class Selection:
 
     Errors fade with a half-life. A model that a change has made worse than the baseline is therefore replaced within
     hours, and can return. An unexpected burst says little about the quality of a source, but could decide for days.
-    Each error is therefore limited to `_MAX_ERROR` usual ones.
+    Each error is therefore limited to `_MAX_ERROR` typical ones.
 
     If a series has only had whole numbers, its forecasts are rounded. Its median is a whole number, and other values
     have larger errors.
     """
 
     def __init__(self, horizons: int, baselines: int, series: int, grid: Grid) -> None:
-        self._keep = 0.5 ** (1 / (_HALF_LIFE_DAYS * grid.day))
-        self._credit = _CREDIT_DAYS * grid.day
-        self._baselines = np.zeros((horizons, baselines, series))
-        self._sources = np.zeros((horizons, len(ForecastSource), series))
-        self._rival = np.zeros(self._sources.shape)
+        self._decay = 0.5 ** (1 / (_HALF_LIFE_DAYS * grid.day))
+        self._prior_steps = _PRIOR_DAYS * grid.day
+        self._baseline_errors = np.zeros((horizons, baselines, series))
+        self._source_errors = np.zeros((horizons, len(ForecastSource), series))
+        self._reference_errors = np.zeros(self._source_errors.shape)
         """Errors of the baseline on the steps that each source has forecast."""
-        self._steps = np.zeros(self._sources.shape)
-        self._usual = np.zeros((horizons, series))
+        self._steps = np.zeros(self._source_errors.shape)
+        self._typical_error = np.zeros((horizons, series))
         """Square roots of the sources' mean errors, which dampen the effect of a burst."""
-        self._whole = np.ones(series, dtype=np.bool_)
+        self._is_integer = np.ones(series, dtype=np.bool_)
 
     def learn(
         self,
         horizon: int,
         baselines: Array,
         model: Array,
-        came: Array,
+        actual: Array,
         summed: Array | None = None,
         shipped: Array | None = None,
     ) -> None:
-        """Learns from the actual values `came` and the forecasts for them; NaN: unknown.
+        """Learns from the actual values and the forecasts for them; NaN: unknown.
 
         `baselines` is `[baseline, series]`. `model` (of the trees), `summed` and `shipped` are `[series]`.
         """
-        self._whole &= np.isnan(came) | (came == np.rint(came))
-        known = ~(np.isnan(came) | np.isnan(baselines).any(axis=0))
-        errors = np.maximum(np.abs(self.offers(horizon, baselines, model, summed, shipped) - came), _MIN_ERROR * came)
-        judged = known & ~np.isnan(errors)
-        mean = np.where(judged, errors, 0.0).sum(axis=0) / np.maximum(judged.sum(axis=0), 1)
-        self._fade(self._baselines[horizon], np.abs(baselines - came), known)
-        self._fade(self._usual[horizon], np.sqrt(mean), known)
-        self._fade(self._steps[horizon], np.ones(len(came)), judged)
-        errors = np.minimum(errors, _MAX_ERROR * self.usual_error(horizon))
-        self._fade(self._sources[horizon], errors, judged)
-        self._fade(self._rival[horizon], errors[ForecastSource.BASELINE], judged)
+        self._is_integer &= np.isnan(actual) | (actual == np.rint(actual))
+        known = ~(np.isnan(actual) | np.isnan(baselines).any(axis=0))
+        errors = np.maximum(
+            np.abs(self.by_source(horizon, baselines, model, summed, shipped) - actual), _MIN_ERROR * actual
+        )
+        scored = known & ~np.isnan(errors)
+        mean = np.where(scored, errors, 0.0).sum(axis=0) / np.maximum(scored.sum(axis=0), 1)
+        self._accumulate(self._baseline_errors[horizon], np.abs(baselines - actual), known)
+        self._accumulate(self._typical_error[horizon], np.sqrt(mean), known)
+        self._accumulate(self._steps[horizon], np.ones(len(actual)), scored)
+        errors = np.minimum(errors, _MAX_ERROR * self.typical_error(horizon))
+        self._accumulate(self._source_errors[horizon], errors, scored)
+        self._accumulate(self._reference_errors[horizon], errors[ForecastSource.BASELINE], scored)
 
-    def usual_error(self, horizon: int) -> Array:
-        return np.asarray((self._usual[horizon] / np.maximum(self._steps[horizon, ForecastSource.BASELINE], 1e-9)) ** 2)
+    def typical_error(self, horizon: int) -> Array:
+        return np.asarray(
+            (self._typical_error[horizon] / np.maximum(self._steps[horizon, ForecastSource.BASELINE], 1e-9)) ** 2
+        )
 
-    def offers(
+    def by_source(
         self, horizon: int, baselines: Array, model: Array, summed: Array | None, shipped: Array | None = None
     ) -> Array:
         """Returns the forecast of each `ForecastSource`: `[source, series]`; NaN where it has none."""
         best = np.take_along_axis(baselines, self.best(horizon)[None], axis=0)[0]
         summed = model if summed is None else summed
         shipped = np.full(len(model), np.nan) if shipped is None else shipped
-        offers = np.stack([model, best, summed, (model + summed) / 2, shipped])
-        return np.where(self._whole, np.rint(offers), offers)
+        by_source = np.stack([model, best, summed, (model + summed) / 2, shipped])
+        return np.where(self._is_integer, np.rint(by_source), by_source)
 
     def best(self, horizon: int) -> Integers:
         """Returns for each series the number of the baseline with the smallest recent errors."""
-        best: Integers = self._baselines[horizon].argmin(axis=0)
+        best: Integers = self._baseline_errors[horizon].argmin(axis=0)
         return best
 
-    def sources(self, horizon: int, offered: Mask) -> Integers:
-        """Returns the `ForecastSource` to follow for each series, among those `offered`: `[source, series]`."""
+    def sources(self, horizon: int, available: Mask) -> Integers:
+        """Returns the `ForecastSource` to follow for each series, among those `available`: `[source, series]`."""
         baseline = ForecastSource.BASELINE
-        usual = self._sources[horizon, baseline] / np.maximum(self._steps[horizon, baseline], 1e-9)
-        credit = self._credit * np.where(usual > 0, usual, 1.0)
-        ratios = (self._sources[horizon] + np.array(_CREDIT)[:, None] * credit) / (self._rival[horizon] + credit)
-        return np.where(offered.any(axis=0), np.where(offered, ratios, np.inf).argmin(axis=0), int(baseline))
+        typical = self._source_errors[horizon, baseline] / np.maximum(self._steps[horizon, baseline], 1e-9)
+        prior_weight = self._prior_steps * np.where(typical > 0, typical, 1.0)
+        ratios = (self._source_errors[horizon] + np.array(_PRIOR_ERRORS)[:, None] * prior_weight) / (
+            self._reference_errors[horizon] + prior_weight
+        )
+        return np.where(available.any(axis=0), np.where(available, ratios, np.inf).argmin(axis=0), int(baseline))
 
-    def _fade(self, errors: Array, latest: Array, known: Mask) -> None:
-        errors[...] = np.where(known, self._keep * errors + latest, errors)
+    def _accumulate(self, errors: Array, latest: Array, known: Mask) -> None:
+        errors[...] = np.where(known, self._decay * errors + latest, errors)

@@ -44,11 +44,11 @@ class Learn:
     """Starts or continues training."""
 
 
-Question = Begin | Take | Predict | Learn
+ForecasterRequest = Begin | Take | Predict | Learn
 
 
 @dataclass(frozen=True, slots=True)
-class Lesson:
+class TrainingStatus:
     more: bool
     trees: str = ""
     """Set once learning is complete."""
@@ -74,7 +74,7 @@ class HotspotFindings:
 
 
 @dataclass(frozen=True, slots=True)
-class Expectation:
+class TrafficForecast:
     at_ms: int
     """End of the last step that the forecast uses."""
     partitions: tuple[TopicIdPartition, ...]
@@ -85,8 +85,8 @@ class Expectation:
     """Source of most of the expected load: `model`, shipped or learned here, or `baseline`."""
     errors: dict[str, float] = field(default_factory=dict)
     """Recent errors of the `followed` forecasts, the `model` and the best `baseline`, as parts of the actual load."""
-    batches: Expectation | None = None
-    """The same for batches in and reads out, per second."""
+    batches: TrafficForecast | None = None
+    """The forecast of produced batches plus reads, per second."""
     findings: HotspotFindings | None = None
     """Hotspots by bytes and by batches. None in `batches`."""
     growth: dict[int, float] = field(default_factory=dict)
@@ -94,7 +94,7 @@ class Expectation:
     all_steps: Array | None = None
     """[horizon, partition]: the medians of the whole half hour."""
 
-    def with_all_steps(self) -> Expectation:
+    def with_all_steps(self) -> TrafficForecast:
         """Returns the medians of all horizons in place of the main ones, without bounds."""
         if self.all_steps is None or self.batches is None or self.batches.all_steps is None:
             return self
@@ -102,14 +102,14 @@ class Expectation:
         return replace(self, median=self.all_steps, upper=self.all_steps, batches=batches)
 
 
-def pack(message: Question | Lesson) -> bytes:
+def pack(message: ForecasterRequest | TrainingStatus) -> bytes:
     """Encodes a message. Trees and batches follow the JSON line as bytes."""
     fields = asdict(message)
     body: bytes = fields.pop("batches", b"") or fields.pop("trees", "").encode()
     return _line({"kind": type(message).__name__, **fields}) + body
 
 
-def question(data: bytes) -> Question:
+def parse_request(data: bytes) -> ForecasterRequest:
     """Parses a request to the forecaster. Raises `ValueError`."""
     fields, body = _split(data)
     match fields["kind"]:
@@ -124,41 +124,41 @@ def question(data: bytes) -> Question:
     raise ValueError(f"{fields['kind']!r} is not a valid forecaster request")
 
 
-def lesson(data: bytes) -> Lesson:
+def parse_training_status(data: bytes) -> TrainingStatus:
     fields, body = _split(data)
-    return Lesson(fields["more"], body.decode(), fields["problem"])
+    return TrainingStatus(fields["more"], body.decode(), fields["problem"])
 
 
-def pack_expectation(fields: Expectation) -> bytes:
+def pack_forecast(forecast: TrafficForecast) -> bytes:
     """Encodes a forecast: first the message for bytes, then the one for batches."""
     arrays = io.BytesIO()
     np.savez(
         arrays,
-        topics=np.frombuffer(b"".join(topic.bytes for topic, _ in fields.partitions), np.uint8),
-        partitions=np.array([partition for _, partition in fields.partitions], np.int64),
-        median=fields.median,
-        upper=fields.upper,
-        all_steps=fields.median if fields.all_steps is None else fields.all_steps,
+        topics=np.frombuffer(b"".join(topic.bytes for topic, _ in forecast.partitions), np.uint8),
+        partitions=np.array([partition for _, partition in forecast.partitions], np.int64),
+        median=forecast.median,
+        upper=forecast.upper,
+        all_steps=forecast.median if forecast.all_steps is None else forecast.all_steps,
     )
     body = arrays.getvalue()
-    head = {"at_ms": fields.at_ms, "by": fields.by, "errors": fields.errors, "size": len(body)}
-    line = _line({**head, "growth": list(fields.growth.items()), "findings": msgspec.to_builtins(fields.findings)})
-    return line + body + (NOTHING if fields.batches is None else pack_expectation(fields.batches))
+    head = {"at_ms": forecast.at_ms, "by": forecast.by, "errors": forecast.errors, "size": len(body)}
+    line = _line({**head, "growth": list(forecast.growth.items()), "findings": msgspec.to_builtins(forecast.findings)})
+    return line + body + (NOTHING if forecast.batches is None else pack_forecast(forecast.batches))
 
 
-def expectation(data: bytes) -> Expectation | None:
+def parse_forecast(data: bytes) -> TrafficForecast | None:
     """Decodes a forecast, or returns None if there was too little history for one."""
     fields, body = _split(data)
     if not body:
         return None
-    batches = expectation(body[fields["size"] :])
+    batches = parse_forecast(body[fields["size"] :])
     with np.load(io.BytesIO(body[: fields["size"]]), allow_pickle=False) as arrays:
         ids = arrays["topics"].tobytes()
-        topics = (UUID(bytes=ids[at : at + 16]) for at in range(0, len(ids), 16))
+        topics = (UUID(bytes=ids[position : position + 16]) for position in range(0, len(ids), 16))
         partitions = tuple(zip(topics, arrays["partitions"].tolist(), strict=True))
         median, upper, all_steps = arrays["median"], arrays["upper"], arrays["all_steps"]
     findings = fields["findings"] and msgspec.convert(fields["findings"], HotspotFindings)
-    return Expectation(
+    return TrafficForecast(
         fields["at_ms"],
         partitions,
         median,

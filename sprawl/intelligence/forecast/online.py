@@ -1,8 +1,8 @@
 """Forecasts online, one step at a time. `tools.forecast` evaluates the same method on recorded data.
 
 Each step takes one value per series (NaN if missing), and returns a `LoadForecast`. Baselines are tuned by their past
-errors. Trees come from a `Lesson`, and compete with the shipped model. Forecast errors are relative to the actual load,
-and decay with a half-life of one day.
+errors. Trees come from a `TrainingRun`, and compete with the shipped model. Forecast errors are relative to the actual
+load, and decay with a half-life of one day.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from numpy.lib.stride_tricks import sliding_window_view
 
 from sprawl.intelligence.forecast import shipped, sums
 from sprawl.intelligence.forecast.baselines import CANDIDATES, BaselineKind, Baselines, Tuning, tune, untuned
-from sprawl.intelligence.forecast.features import ahead, recent_history, scale_of, topic_context, usable
+from sprawl.intelligence.forecast.features import horizon_features, recent_history, scale_of, topic_context, usable
 from sprawl.intelligence.forecast.grid import (
     AHEAD_MINUTES,
     NEAREST_MAIN,
@@ -28,27 +28,27 @@ from sprawl.intelligence.forecast.grid import (
     Integers,
     Mask,
     SeriesRings,
-    filled,
+    forward_filled,
 )
-from sprawl.intelligence.forecast.judge import Answers, Judge, LoadForecast
+from sprawl.intelligence.forecast.judge import ForecastSelector, LoadForecast, SourceForecasts
 from sprawl.intelligence.forecast.trees import Trees
 
-_WATCHED: Final = AHEAD_MINUTES.index(15)
+_REPORTED_HORIZON: Final = AHEAD_MINUTES.index(15)
 """Index of the horizon whose errors are reported."""
 _WARM_FORECASTS: Final = 40_000
-"""Limit of series times steps that the shipped model forecasts from the past: about 20 s of CPU time."""
+"""Maximum number of past forecasts (series times steps) for warming up the shipped model: about 20 s of CPU time."""
 _WARM_ROWS: Final = 1000
 _Shipped = tuple[Array, Array] | None
 """The medians and spreads of the shipped model."""
 
 
-class Whose(IntEnum):
+class ScoredSource(IntEnum):
     FOLLOWED = 0
     MODEL = 1
     BASELINE = 2
 
 
-class Online:
+class OnlineForecaster:
     def __init__(self, series: int, grid: Grid, shipped_trees: Trees | None = None) -> None:
         assert shipped_trees is None or grid == shipped.GRID, "the shipped model knows one grid"
         self._shipped = shipped_trees
@@ -56,22 +56,22 @@ class Online:
         self._series = series
         self._baselines = Baselines(series, grid)
         self._rings = SeriesRings(series, grid.history)
-        self._judge = Judge(series, len(BaselineKind), grid)
+        self._selector = ForecastSelector(series, len(BaselineKind), grid)
         self.tuning = untuned(len(grid.horizons), series)
         self.trees: Trees | None = None
         self._candidates: deque[Array] = deque(maxlen=max(grid.horizons))
         self._losses = np.zeros((len(CANDIDATES), len(grid.horizons), series))
-        self._fade = 0.5 ** (1 / grid.week)
-        self._expected: deque[Array] = deque(maxlen=grid.horizons[_WATCHED])
-        """Forecasts for 15 minutes ahead: `[whose, series]`."""
+        self._decay = 0.5 ** (1 / grid.week)
+        self._expected: deque[Array] = deque(maxlen=grid.horizons[_REPORTED_HORIZON])
+        """Forecasts for 15 minutes ahead: `[source, series]`."""
         self._scale = np.full(series, np.nan)
         """Usual change of each series from step to step; NaN if unknown."""
         self._since_scaled = 0
-        self._missed = np.zeros(len(Whose))
-        self._came = np.zeros(len(Whose))
+        self._error_sums = np.zeros(len(ScoredSource))
+        self._actual_sums = np.zeros(len(ScoredSource))
 
     def warm(self, values: Array, steps: range) -> None:
-        """Processes past values, `[series, step]`, to tune baselines and judge without the cluster's trees.
+        """Processes past values, `[series, step]`, to tune the baselines and the selector without the cluster's trees.
 
         The shipped model forecasts only the last day of them, or less of many series, because a week takes minutes.
         """
@@ -89,41 +89,43 @@ class Online:
             return
         first = max(0, values.shape[1] - min(self._grid.day + self._grid.hour, _WARM_FORECASTS // self._series))
         yield from repeat(None, first)
-        padded = np.pad(filled(values), ((0, 0), (shipped.WINDOW - 1, 0)), constant_values=np.nan)
+        padded = np.pad(forward_filled(values), ((0, 0), (shipped.WINDOW - 1, 0)), constant_values=np.nan)
         windows = sliding_window_view(padded, shipped.WINDOW, axis=1).swapaxes(0, 1)
-        at_once = max(1, _WARM_ROWS // self._series)
-        for step in range(first, len(windows), at_once):
-            some = windows[step : step + at_once]
-            median, spread = shipped.forecast(self._shipped, some.reshape(-1, shipped.WINDOW))
-            yield from zip(np.hsplit(median, len(some)), np.hsplit(spread, len(some)), strict=True)
+        steps_per_call = max(1, _WARM_ROWS // self._series)
+        for step in range(first, len(windows), steps_per_call):
+            chunk = windows[step : step + steps_per_call]
+            median, spread = shipped.forecast(self._shipped, chunk.reshape(-1, shipped.WINDOW))
+            yield from zip(np.hsplit(median, len(chunk)), np.hsplit(spread, len(chunk)), strict=True)
 
     def tune(self) -> None:
         """Tunes the baselines again by all errors so far. New series keep their settings."""
-        tuned, begun = tune(self._losses), np.asarray(self._losses.any(axis=0))
-        chosen = np.where(begun[:, None], tuned.chosen, self.tuning.chosen)
-        self.tuning = Tuning(chosen, np.where(begun, tuned.base, self.tuning.base))
+        tuned, has_errors = tune(self._losses), np.asarray(self._losses.any(axis=0))
+        chosen = np.where(has_errors[:, None], tuned.chosen, self.tuning.chosen)
+        self.tuning = Tuning(chosen, np.where(has_errors, tuned.base, self.tuning.base))
 
     def step(self, values: Array, at: float, topics: Integers | None) -> LoadForecast:
         """Processes one step. `at` is in UTC seconds. `topics` numbers each series' topic; None skips the trees."""
         return self._step(values, at, topics, self._shipped_now)
 
-    def _step(self, values: Array, at: float, topics: Integers | None, ask: Callable[[], _Shipped]) -> LoadForecast:
-        self._check_errors(values)
+    def _step(
+        self, values: Array, at: float, topics: Integers | None, shipped_forecast: Callable[[], _Shipped]
+    ) -> LoadForecast:
+        self._update_errors(values)
         candidates = self._baselines.observe(values)
         self._candidates.append(candidates.astype(np.float32))
         self._rings.add(values)
-        simple = self.tuning.baselines(candidates)
-        answers = _with_shipped(self._answers(simple, at, topics), ask())
-        forecast = self._judge.step(values, answers)
-        self._expected.append(_watched(answers, forecast))
+        baselines = self.tuning.baselines(candidates)
+        forecasts = _with_shipped(self._source_forecasts(baselines, at, topics), shipped_forecast())
+        forecast = self._selector.step(values, forecasts)
+        self._expected.append(_scored_forecasts(forecasts, forecast))
         return forecast
 
     def revise(self, at: float, topics: Integers) -> LoadForecast:
         """Forecasts from the last step again, with the present trees and tuning."""
-        simple = self.tuning.baselines(self._candidates[-1].astype(np.float64))
-        answers = _with_shipped(self._answers(simple, at, topics), self._shipped_now())
-        forecast = self._judge.revise(answers)
-        self._expected[-1] = _watched(answers, forecast)
+        baselines = self.tuning.baselines(self._candidates[-1].astype(np.float64))
+        forecasts = _with_shipped(self._source_forecasts(baselines, at, topics), self._shipped_now())
+        forecast = self._selector.revise(forecasts)
+        self._expected[-1] = _scored_forecasts(forecasts, forecast)
         return forecast
 
     def known(self) -> Mask:
@@ -136,16 +138,20 @@ class Online:
         """Returns `[series, step]`, with gaps filled."""
         return self._rings.window()
 
-    def errors(self) -> dict[Whose, float]:
+    def errors(self) -> dict[ScoredSource, float]:
         """Returns recent errors 15 minutes ahead, as parts of the actual load, for the sources where they are known."""
-        return {whose: float(self._missed[whose] / self._came[whose]) for whose in Whose if self._came[whose] > 0}
+        return {
+            source: float(self._error_sums[source] / self._actual_sums[source])
+            for source in ScoredSource
+            if self._actual_sums[source] > 0
+        }
 
-    def _answers(self, simple: Array, at: float, topics: Integers | None) -> Answers:
+    def _source_forecasts(self, baselines: Array, at: float, topics: Integers | None) -> SourceForecasts:
         model = np.full((len(self._grid.horizons), self._series), np.nan)
         spread = np.zeros(model.shape)
         rows = np.flatnonzero(usable(self._rings.window(self._grid.hour)))
         if self.trees is None or topics is None or not rows.size:
-            return Answers(simple, model, spread, self._scales(rows))
+            return SourceForecasts(baselines, model, spread, self._scales(rows))
         window = self._rings.window()
         recent = recent_history(window[rows], self._grid)
         self._scale[rows] = recent.scale
@@ -153,18 +159,19 @@ class Online:
         summed = np.full(model.shape, np.nan)
         context = topic_context(window[:, -37:], topics)[rows]
         times = np.full(len(rows), at)
-        for number, horizon in enumerate(self._grid.horizons):
-            expected = simple[number][:, rows].T
-            base = expected[np.arange(len(rows)), self.tuning.base[number, rows]]
-            features = ahead(recent, times, horizon, self._grid, context, np.hstack([expected, base[:, None]]))
-            low, high = self.trees.quantiles(NEAREST_MAIN[number], features)
-            model[number, rows] = np.maximum(base + low * recent.scale, 0.0)
-            spread[number, rows] = (high - low) * recent.scale
+        for index, horizon in enumerate(self._grid.horizons):
+            expected = baselines[index][:, rows].T
+            base = expected[np.arange(len(rows)), self.tuning.base[index, rows]]
+            baseline_features = np.hstack([expected, base[:, None]])
+            features = horizon_features(recent, times, horizon, self._grid, context, baseline_features)
+            median, upper = self.trees.quantiles(NEAREST_MAIN[index], features)
+            model[index, rows] = np.maximum(base + median * recent.scale, 0.0)
+            spread[index, rows] = (upper - median) * recent.scale
             if self.trees.weights is not None:
-                features = sums.ahead(logs, times, horizon, self._grid)
-                summed[number, rows] = logs.back(features @ self.trees.weights[NEAREST_MAIN[number]])
+                features = sums.horizon_features(logs, times, horizon, self._grid)
+                summed[index, rows] = logs.to_values(features @ self.trees.weights[NEAREST_MAIN[index]])
         scale = np.where(np.isnan(self._scale), 1.0, self._scale)
-        return Answers(simple, model, spread, scale, None if self.trees.weights is None else summed)
+        return SourceForecasts(baselines, model, spread, scale, None if self.trees.weights is None else summed)
 
     def _shipped_now(self) -> _Shipped:
         return None if self._shipped is None else shipped.forecast(self._shipped, self._rings.window(shipped.WINDOW))
@@ -178,31 +185,32 @@ class Online:
             self._scale[due] = scale_of(self._rings.window(self._grid.day)[due], self._grid)
         return np.where(np.isnan(self._scale), 1.0, self._scale)
 
-    def _check_errors(self, came: Array) -> None:
+    def _update_errors(self, actual: Array) -> None:
         """Compares earlier forecasts with the values that arrived now."""
-        known = ~np.isnan(came)
-        for number, horizon in enumerate(self._grid.horizons):
+        known = ~np.isnan(actual)
+        for index, horizon in enumerate(self._grid.horizons):
             if len(self._candidates) >= horizon:
-                errors = np.abs(self._candidates[-horizon][:, number] - came)
-                self._losses[:, number] = self._fade * self._losses[:, number] + np.where(
+                errors = np.abs(self._candidates[-horizon][:, index] - actual)
+                self._losses[:, index] = self._decay * self._losses[:, index] + np.where(
                     known & ~np.isnan(errors), errors, 0.0
                 )
         if len(self._expected) == self._expected.maxlen:
-            then = self._expected[0]
-            both_known = known & ~np.isnan(then)
-            fade = 0.5 ** (1 / self._grid.day)
-            self._missed = fade * self._missed + np.where(both_known, np.abs(then - came), 0.0).sum(axis=1)
-            self._came = fade * self._came + np.where(both_known, came, 0.0).sum(axis=1)
+            predicted = self._expected[0]
+            both_known = known & ~np.isnan(predicted)
+            decay = 0.5 ** (1 / self._grid.day)
+            step_errors = np.where(both_known, np.abs(predicted - actual), 0.0).sum(axis=1)
+            self._error_sums = decay * self._error_sums + step_errors
+            self._actual_sums = decay * self._actual_sums + np.where(both_known, actual, 0.0).sum(axis=1)
 
 
-def _with_shipped(answers: Answers, forecast: _Shipped) -> Answers:
-    return answers if forecast is None else replace(answers, shipped=forecast[0], shipped_spread=forecast[1])
+def _with_shipped(forecasts: SourceForecasts, forecast: _Shipped) -> SourceForecasts:
+    return forecasts if forecast is None else replace(forecasts, shipped=forecast[0], shipped_spread=forecast[1])
 
 
-def _watched(answers: Answers, forecast: LoadForecast) -> Array:
-    """Returns `[whose, series]`. The model is the cluster's own where it has one, and else the shipped one."""
-    baselines, model, _, from_shipped = answers.at(_WATCHED)
+def _scored_forecasts(forecasts: SourceForecasts, forecast: LoadForecast) -> Array:
+    """Returns `[source, series]`. The model is the cluster's own where it has one, and else the shipped one."""
+    baselines, model, _, from_shipped = forecasts.at(_REPORTED_HORIZON)
     if from_shipped is not None:
         model = np.where(np.isnan(model), from_shipped, model)
-    best = np.take_along_axis(baselines, forecast.baseline[_WATCHED][None], axis=0)[0]
-    return np.stack([forecast.median[_WATCHED], model, best])
+    best = np.take_along_axis(baselines, forecast.baseline[_REPORTED_HORIZON][None], axis=0)[0]
+    return np.stack([forecast.median[_REPORTED_HORIZON], model, best])

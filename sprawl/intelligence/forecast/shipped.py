@@ -25,15 +25,15 @@ GRID: Final = Grid()
 WINDOW: Final = 2 * (GRID.day + GRID.hour)
 """Steps that the features use."""
 MIN_STEPS: Final = 2
-_AHEAD: Final = np.array(GRID.horizons)[:, None]
+_HORIZON_STEPS: Final = np.array(GRID.horizons)[:, None]
 _FLOOR: Final = 0.05
 """Fraction of the mean traffic that is added before taking logarithms, so that 0 has a logarithm."""
 _MIN_UNIT: Final = 0.003
-_FARTHEST: Final = 10.0
-"""Limit of a forecast's distance from the present, as an exponent of e."""
-_WIDEST: Final = 2.5
+_MAX_LOG_RATIO: Final = 10.0
+"""Maximum natural logarithm of the ratio of a forecast to the current value."""
+_MAX_UPPER_RATIO: Final = 2.5
 """Limit of an upper quantile, as a multiple of the median or the highest past traffic: the autoscaler follows it."""
-_SPECTRUM: Final = 1024
+_FFT_LENGTH: Final = 1024
 """Length of the Fourier transform: more than the window and the longest period."""
 
 
@@ -58,21 +58,41 @@ class ShapeFeatures:
         noise = np.nanmean(np.sqrt(np.abs(changes)), axis=1) ** 2 + _MIN_UNIT
         levels = [_median(logs[:, -width:]) for width in (3, 6, 12, 36, GRID.day)]
         levels += [np.nanmean(logs[:, -width:], axis=1) for width in (3, 6, 12, 36)]
-        levels += [edge(logs[:, -width:], axis=1) for width in (12, WINDOW) for edge in (np.nanmin, np.nanmax)]
-        gains = np.diff(window[:, -9:], axis=1)
-        slopes = [_median(gains[:, -3:]), _median(gains), *(_slope(window[:, -width:]) for width in (3, 6, 12))]
-        trends = [np.log((np.maximum(now + _AHEAD * slope, now / 2) + floor) / (now + floor)) for slope in slopes]
-        period, fit, day_fit = _periods(logs)
-        repeats = _repeats(logs, period, 5)
-        daily = _repeats(logs, np.full(len(logs), GRID.day), 2)
-        hourly = _repeats(logs, np.full(len(logs), GRID.hour), 5)
-        bold = [levels[2], trends[0], repeats[0] * np.minimum(2 * fit, 1), daily[0] * np.clip(2 * day_fit, 0, 1)]
-        unit = noise + np.nanmax(np.abs(np.broadcast_arrays(*bold)), axis=0)
-        guesses = [noise, *changes[:, -5:].T, *levels, *trends, *repeats, *daily, *hourly[:2]]
-        shape = [_AHEAD, unit, noise, period, fit, day_fit, (~np.isnan(logs)).sum(axis=1), *_steadiness(changes)]
+        levels += [extreme(logs[:, -width:], axis=1) for width in (12, WINDOW) for extreme in (np.nanmin, np.nanmax)]
+        increments = np.diff(window[:, -9:], axis=1)
+        slopes = [
+            _median(increments[:, -3:]),
+            _median(increments),
+            *(_slope(window[:, -width:]) for width in (3, 6, 12)),
+        ]
+        trends = [
+            np.log((np.maximum(now + _HORIZON_STEPS * slope, now / 2) + floor) / (now + floor)) for slope in slopes
+        ]
+        period, correlation, daily_correlation = _periods(logs)
+        periodic = _seasonal_candidates(logs, period, 5)
+        daily = _seasonal_candidates(logs, np.full(len(logs), GRID.day), 2)
+        hourly = _seasonal_candidates(logs, np.full(len(logs), GRID.hour), 5)
+        main_candidates = [
+            levels[2],
+            trends[0],
+            periodic[0] * np.minimum(2 * correlation, 1),
+            daily[0] * np.clip(2 * daily_correlation, 0, 1),
+        ]
+        unit = noise + np.nanmax(np.abs(np.broadcast_arrays(*main_candidates)), axis=0)
+        candidates = [noise, *changes[:, -5:].T, *levels, *trends, *periodic, *daily, *hourly[:2]]
+        shape = [
+            _HORIZON_STEPS,
+            unit,
+            noise,
+            period,
+            correlation,
+            daily_correlation,
+            (~np.isnan(logs)).sum(axis=1),
+            *_steadiness(changes),
+        ]
         shape += [now / (now + floor), np.nanmean(np.abs(np.diff(logs[:, -GRID.day :], axis=1)), axis=1) / noise]
-        shape += [_straightness(gains[:, -3:], floor), _straightness(gains, floor)]
-        table = np.stack(np.broadcast_arrays(*(guess / unit for guess in guesses), *shape), dtype=np.float32)
+        shape += [_trend_strength(increments[:, -3:], floor), _trend_strength(increments, floor)]
+        table = np.stack(np.broadcast_arrays(*(candidate / unit for candidate in candidates), *shape), dtype=np.float32)
         return cls(now, floor, unit, np.asarray(table.reshape(-1, unit.size).T))
 
     def in_units(self, traffic: Array) -> Array:
@@ -81,7 +101,7 @@ class ShapeFeatures:
 
     def traffic(self, units: Array) -> Array:
         """The reverse of `in_units`."""
-        logs = np.minimum(units.reshape(self.unit.shape) * self.unit, _FARTHEST)
+        logs = np.minimum(units.reshape(self.unit.shape) * self.unit, _MAX_LOG_RATIO)
         return np.maximum((self.now + self.floor) * np.exp(logs) - self.floor, 0.0)
 
 
@@ -90,29 +110,33 @@ def _periods(logs: Array) -> tuple[Integers, Array, Array]:
 
     The rows are detrended first. A shorter period is found as one of its multiples.
     """
-    jumps = np.nan_to_num(logs[:, 3:] - (logs[:, 1:-2] + logs[:, :-3]) / 2)
-    spectrum = np.fft.rfft(jumps, _SPECTRUM)
+    detrended = np.nan_to_num(logs[:, 3:] - (logs[:, 1:-2] + logs[:, :-3]) / 2)
+    spectrum = np.fft.rfft(detrended, _FFT_LENGTH)
     products = np.fft.irfft(spectrum.real**2 + spectrum.imag**2)[:, : GRID.day + 1]
-    fits = np.round(products / (products[:, :1] + _MIN_UNIT**2), 6)
+    correlations = np.round(products / (products[:, :1] + _MIN_UNIT**2), 6)
     shortest = GRID.horizons[-1]
-    return fits[:, shortest:].argmax(axis=1) + shortest, fits[:, shortest:].max(axis=1), fits[:, -1]
+    return (
+        correlations[:, shortest:].argmax(axis=1) + shortest,
+        correlations[:, shortest:].max(axis=1),
+        correlations[:, -1],
+    )
 
 
-def _repeats(logs: Array, period: Integers, count: int) -> list[Array]:
-    """Returns guesses from the last `count` periods, their median first, and how well they fit the last half hour."""
-    steps = np.arange(1 - GRID.hour, len(_AHEAD) + 2)[:, None, None]
-    places = WINDOW - 1 + steps - period[:, None] * np.arange(1, count + 1)
-    earlier = np.where(places >= 0, logs[np.arange(len(logs))[:, None], np.clip(places, 0, WINDOW - 1)], np.nan)
+def _seasonal_candidates(logs: Array, period: Integers, count: int) -> list[Array]:
+    """Returns candidates from the last `count` periods, their median first, and their error in the last half hour."""
+    steps = np.arange(1 - GRID.hour, len(_HORIZON_STEPS) + 2)[:, None, None]
+    indexes = WINDOW - 1 + steps - period[:, None] * np.arange(1, count + 1)
+    earlier = np.where(indexes >= 0, logs[np.arange(len(logs))[:, None], np.clip(indexes, 0, WINDOW - 1)], np.nan)
     """[step, row, period]"""
     typical, ahead = _median(earlier), slice(GRID.hour, -1)
-    misfit = logs[:, -GRID.hour :] - typical[: GRID.hour].T
+    residuals = logs[:, -GRID.hour :] - typical[: GRID.hour].T
     return [
-        typical[ahead] + np.nan_to_num(_median(misfit)),
-        typical[ahead] + misfit[:, -2:].mean(axis=1),
+        typical[ahead] + np.nan_to_num(_median(residuals)),
+        typical[ahead] + residuals[:, -2:].mean(axis=1),
         earlier[ahead, :, 0],
         np.fmin.reduce(earlier[ahead, :, :3], axis=2),
         np.fmax(typical[GRID.hour - 1 : -2], typical[GRID.hour + 1 :]),
-        np.abs(misfit[:, -6:]).mean(axis=1),
+        np.abs(residuals[:, -6:]).mean(axis=1),
     ]
 
 
@@ -125,11 +149,11 @@ def _steadiness(changes: Array) -> list[Array]:
     return measures
 
 
-def _straightness(gains: Array, floor: Array) -> Array:
-    """Returns the typical gain of a step, as a multiple of its deviation. One odd step changes little."""
-    typical = _median(gains)
-    deviation = np.nanmean(np.sqrt(np.abs(gains - typical[:, None])), axis=1) ** 2
-    return np.where(np.isnan(gains[:, -2]), 0.0, typical / (deviation + _MIN_UNIT * floor))
+def _trend_strength(increments: Array, floor: Array) -> Array:
+    """Returns the median increment per step, relative to its deviation. It is robust to a single outlier."""
+    typical = _median(increments)
+    deviation = np.nanmean(np.sqrt(np.abs(increments - typical[:, None])), axis=1) ** 2
+    return np.where(np.isnan(increments[:, -2]), 0.0, typical / (deviation + _MIN_UNIT * floor))
 
 
 def _median(values: Array) -> Array:
@@ -152,9 +176,10 @@ def _continued_rise(window: Array) -> Array:
     """
     quarter = GRID.hour // 4
     now, before, first = (window[:, -1 - quarters * quarter] for quarters in range(3))
-    is_new = now > np.fmax.reduce(np.minimum(window[:, 1:], window[:, :-1])[:, :-quarter], axis=1)
-    speeding = np.clip((now - before) / np.fmax(before - first, 1e-9), 1, 3)
-    return np.where(is_new, now + 2 * (now - before) * _AHEAD / quarter * speeding ** (_AHEAD / len(_AHEAD)), 0.0)
+    is_new_peak = now > np.fmax.reduce(np.minimum(window[:, 1:], window[:, :-1])[:, :-quarter], axis=1)
+    acceleration = np.clip((now - before) / np.fmax(before - first, 1e-9), 1, 3)
+    rise = 2 * (now - before) * _HORIZON_STEPS / quarter * acceleration ** (_HORIZON_STEPS / len(_HORIZON_STEPS))
+    return np.where(is_new_peak, now + rise, 0.0)
 
 
 def forecast(trees: Trees, window: Array) -> tuple[Array, Array]:
@@ -169,7 +194,7 @@ def forecast(trees: Trees, window: Array) -> tuple[Array, Array]:
         features = ShapeFeatures.of(window[rows])
         middle, upper = map(features.traffic, trees.quantiles(0, features.table))
         upper = np.maximum(upper, _continued_rise(window[rows]))
-        upper = np.minimum(upper, _WIDEST * np.maximum(middle, np.nanmax(window[rows], axis=1)))
+        upper = np.minimum(upper, _MAX_UPPER_RATIO * np.maximum(middle, np.nanmax(window[rows], axis=1)))
         median[:, rows], spread[:, rows] = middle, upper - middle
     return median, spread
 

@@ -16,7 +16,7 @@ from typing import Final
 
 import numpy as np
 
-from sprawl.intelligence.forecast.features import Recent, ago, around
+from sprawl.intelligence.forecast.features import SharedFeatures, lagged, lagged_mean
 from sprawl.intelligence.forecast.grid import Array, Grid
 
 _LAGS: Final = 6
@@ -24,26 +24,26 @@ _ALPHAS: Final = (0.12, 0.5, 0.25, 0.06, 0.02)
 """Weights of exponential means; the first is the level to which all values are relative."""
 _DAYS: Final = (1, 2, 3, 7)
 _HOURS: Final = (1, 2, 3)
-_WAVES: Final = (1, 2, 3)
-_ADDED: Final = 0.3
+_HARMONICS: Final = (1, 2, 3)
+_LOG_OFFSET: Final = 0.3
 _MIN_UNIT: Final = 0.002
 _MAX_UNITS: Final = 200.0
 """Limit of a value in units. After a day without load, a series is too far from its level to learn from."""
-_FARTHEST: Final = 5.0
-"""Limit of the distance between forecast and level, as an exponent of e."""
-_HELD_BACK: Final = 100.0
+_MAX_LOG_RATIO: Final = 5.0
+"""Maximum natural logarithm of the ratio between forecast and level."""
+_RIDGE_PENALTY: Final = 100.0
 """Strength of the regularization, in rows. With less, the model overfits three days of one series. With more, daily
 patterns are lost."""
-_TURNS: Final = 3
-_NEAR: Final = 1.5
+_HUBER_ITERATIONS: Final = 3
+_HUBER_THRESHOLD: Final = 1.5
 
 
 @dataclass(frozen=True, slots=True)
-class Logs:
+class LogFeatures:
     """Values that all horizons share."""
 
     window: Array
-    added: Array
+    offset: Array
     level: Array
     unit: Array
     """Usual change of the logarithms from step to step."""
@@ -52,12 +52,12 @@ class Logs:
 
     def of(self, values: Array) -> Array:
         """Converts values to units relative to the level."""
-        units = (np.log(values + self.added) - self.level) / self.unit
+        units = (np.log(values + self.offset) - self.level) / self.unit
         return np.asarray(np.clip(units, -_MAX_UNITS, _MAX_UNITS))
 
-    def back(self, units: Array) -> Array:
-        far = np.clip(units * self.unit, -_FARTHEST, _FARTHEST)
-        return np.maximum(np.exp(self.level + far) - self.added, 0.0)
+    def to_values(self, units: Array) -> Array:
+        log_ratio = np.clip(units * self.unit, -_MAX_LOG_RATIO, _MAX_LOG_RATIO)
+        return np.maximum(np.exp(self.level + log_ratio) - self.offset, 0.0)
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,35 +68,35 @@ class SumRows:
     target: Array
 
 
-def recent_history(past: Recent, grid: Grid) -> Logs:
-    added = _ADDED * past.scale
-    logs = np.log(past.window[:, -grid.day :] + added[:, None])
+def recent_history(past: SharedFeatures, grid: Grid) -> LogFeatures:
+    offset = _LOG_OFFSET * past.scale
+    logs = np.log(past.window[:, -grid.day :] + offset[:, None])
     unknown = np.isnan(logs)
     if unknown.any():
         known = np.maximum((~unknown).sum(axis=1), 1)
         logs = np.where(unknown, (np.where(unknown, 0.0, logs).sum(axis=1) / known)[:, None], logs)
-    fading = np.array([(1 - alpha) ** np.arange(grid.day - 1.0, -1.0, -1.0) for alpha in _ALPHAS])
-    level, *means = np.einsum("ks,rs->kr", fading / fading.sum(axis=1, keepdims=True), logs)
+    decay = np.array([(1 - alpha) ** np.arange(grid.day - 1.0, -1.0, -1.0) for alpha in _ALPHAS])
+    level, *means = np.einsum("ks,rs->kr", decay / decay.sum(axis=1, keepdims=True), logs)
     changes = np.diff(logs, axis=1)
     unit = np.abs(changes, out=changes).mean(axis=1) + _MIN_UNIT
     recent = np.stack([*(logs[:, -1 - lag] for lag in range(_LAGS)), *means], axis=1)
-    return Logs(past.window, added, level, unit, (recent - level[:, None]) / unit[:, None])
+    return LogFeatures(past.window, offset, level, unit, (recent - level[:, None]) / unit[:, None])
 
 
-def ahead(logs: Logs, times: Array, horizon: int, grid: Grid) -> Array:
+def horizon_features(logs: LogFeatures, times: Array, horizon: int, grid: Grid) -> Array:
     """Returns the summands for one horizon, `[row, feature]`. `times` are the present in UTC seconds."""
     columns = []
     for days in _DAYS:
-        near = logs.of(around(logs.window, days * grid.day - horizon))
-        columns += [logs.of(ago(logs.window, days * grid.day - horizon)), near]
-        columns.append(near - logs.of(around(logs.window, days * grid.day)))
-    columns += [logs.of(ago(logs.window, hours * grid.hour - horizon % grid.hour)) for hours in _HOURS]
-    then = times + horizon * grid.step_seconds
-    clock = 2 * np.pi * (then % 86_400) / 86_400
-    waves = [wave(turns * clock) for turns in _WAVES for wave in (np.sin, np.cos)]
-    place = then % 3600 // grid.step_seconds
-    places = [place == each for each in range(grid.hour)]
-    return np.hstack([logs.recent, np.nan_to_num(np.stack([*columns, *waves, *places], axis=1))])
+        near = logs.of(lagged_mean(logs.window, days * grid.day - horizon))
+        columns += [logs.of(lagged(logs.window, days * grid.day - horizon)), near]
+        columns.append(near - logs.of(lagged_mean(logs.window, days * grid.day)))
+    columns += [logs.of(lagged(logs.window, hours * grid.hour - horizon % grid.hour)) for hours in _HOURS]
+    target_times = times + horizon * grid.step_seconds
+    clock = 2 * np.pi * (target_times % 86_400) / 86_400
+    waves = [wave(harmonic * clock) for harmonic in _HARMONICS for wave in (np.sin, np.cos)]
+    step_of_hour = target_times % 3600 // grid.step_seconds
+    one_hot = [step_of_hour == step for step in range(grid.hour)]
+    return np.hstack([logs.recent, np.nan_to_num(np.stack([*columns, *waves, *one_hot], axis=1))])
 
 
 def joined(parts: Sequence[SumRows]) -> SumRows | None:
@@ -108,17 +108,17 @@ def joined(parts: Sequence[SumRows]) -> SumRows | None:
 
 
 def learn(horizons: Sequence[SumRows]) -> Array:
-    """Returns `[horizon, weight]`."""
+    """Fits the model, and returns its weights: `[horizon, weight]`."""
     return np.stack([_weights(rows) for rows in horizons])
 
 
 def _weights(rows: SumRows) -> Array:
     features, target = rows.features, rows.target
-    held_back = np.diag(_HELD_BACK * (features.var(axis=0) + 1e-4))
-    trust = np.ones(len(target))
-    for _ in range(_TURNS):
-        trusted = features * trust[:, None]
-        weights = np.linalg.solve(trusted.T @ features + held_back, trusted.T @ target)
-        off = np.abs(target - features @ weights)
-        trust = np.minimum(1.0, _NEAR * float(np.median(off)) / np.maximum(off, 1e-9))
+    penalty = np.diag(_RIDGE_PENALTY * (features.var(axis=0) + 1e-4))
+    row_weights = np.ones(len(target))
+    for _ in range(_HUBER_ITERATIONS):
+        weighted = features * row_weights[:, None]
+        weights = np.linalg.solve(weighted.T @ features + penalty, weighted.T @ target)
+        residuals = np.abs(target - features @ weights)
+        row_weights = np.minimum(1.0, _HUBER_THRESHOLD * float(np.median(residuals)) / np.maximum(residuals, 1e-9))
     return np.asarray(weights)

@@ -25,12 +25,12 @@ MEDIAN: Final = 0.5
 UPPER: Final = 0.9
 QUANTILES: Final = (MEDIAN, UPPER)
 ROUNDS: Final = 110
-"""Limit for forecasting 2,000 partitions within half a second."""
+"""The most boosting rounds with which 2,000 partitions can be forecast within half a second."""
 _LEAVES: Final = 47
 _ROWS_FOR_TWO_THREADS: Final = 500
 """Two threads give the same results faster; the trees take most of a large forecast's time."""
-_HEAD: Final = re.compile(r"^=== horizon (\d+) quantile ([0-9.]+)\n", re.MULTILINE)
-_SUMMED: Final = "=== weights of the sum\n"
+_BOOSTER_HEADER: Final = re.compile(r"^=== horizon (\d+) quantile ([0-9.]+)\n", re.MULTILINE)
+_WEIGHTS_HEADER: Final = "=== weights of the sum\n"
 _SETTINGS: Final[dict[str, str | int | float | bool]] = {
     "objective": "quantile",
     "learning_rate": 0.1,
@@ -88,26 +88,26 @@ class Trees:
             f"=== horizon {horizon} quantile {quantile}\n{booster.model_to_string()}"
             for (horizon, quantile), booster in sorted(self._boosters.items())
         )
-        return boosted if self.weights is None else f"{boosted}{_SUMMED}{json.dumps(self.weights.tolist())}\n"
+        return boosted if self.weights is None else f"{boosted}{_WEIGHTS_HEADER}{json.dumps(self.weights.tolist())}\n"
 
     @classmethod
     def from_text(cls, text: str) -> Trees:
         library = load_library()
-        boosted, _, summed = text.partition(_SUMMED)
-        parts = _HEAD.split(boosted)[1:]
+        boosted, _, weights_text = text.partition(_WEIGHTS_HEADER)
+        parts = _BOOSTER_HEADER.split(boosted)[1:]
         if not parts:
             raise ValueError("no trees in this text")
         keys = [(int(horizon), float(quantile)) for horizon, quantile in zip(parts[::3], parts[1::3], strict=True)]
         boosters = {key: library.Booster(model_str=part) for key, part in zip(keys, parts[2::3], strict=True)}
-        return cls(boosters, np.array(json.loads(summed), dtype=np.float64) if summed else None)
+        return cls(boosters, np.array(json.loads(weights_text), dtype=np.float64) if weights_text else None)
 
 
 def learn(horizons: Sequence[TreeRows], rounds: int, leaves: int = _LEAVES) -> Trees:
-    *_, learnt = learnt_by_horizon(horizons, rounds, leaves)
-    return learnt
+    *_, trained = train_by_horizon(horizons, rounds, leaves)
+    return trained
 
 
-def learnt_by_horizon(horizons: Sequence[TreeRows], rounds: int, leaves: int = _LEAVES) -> Iterator[Trees]:
+def train_by_horizon(horizons: Sequence[TreeRows], rounds: int, leaves: int = _LEAVES) -> Iterator[Trees]:
     """Trains one horizon after the other, so that callers can do other work in between. The last result is complete."""
     library = load_library()
     boosters = {}

@@ -13,16 +13,16 @@ from sprawl.base.reporting.consumer_traffic import catch_up_bytes
 from sprawl.base.reporting.load_causes import fix_text, partitions_needed
 from sprawl.intelligence.hotspots.hotspot_loads import harm
 
-NAMED: Final = 3
+MAX_LISTED: Final = 3
 """Keys, producers and consumers that are listed."""
 _HOT_KEY_SHARE: Final = 0.5
 _SUBKEYS_PER_PARTITION: Final = 4
 """Subkeys are hashed, so there must be more of them than partitions to spread over."""
-_OF_PRODUCERS: Final = frozenset({LoadCauseKind.HEAVY_PRODUCER, LoadCauseKind.SMALL_BATCHES})
+_PRODUCER_CAUSES: Final = frozenset({LoadCauseKind.HEAVY_PRODUCER, LoadCauseKind.SMALL_BATCHES})
 
 
 def explain(
-    hotspot: Hotspot, sample: PartitionSample, keys: list[HotKey], of_leader: Sequence[LoadCause], partitions: int
+    hotspot: Hotspot, sample: PartitionSample, keys: list[HotKey], leader_causes: Sequence[LoadCause], partitions: int
 ) -> HotspotCause:
     """Derives a hotspot's causes and fixes from a traffic sample.
 
@@ -37,15 +37,15 @@ def explain(
     def concerns_partition(cause: LoadCause) -> bool:
         if cause.kind is LoadCauseKind.CATCH_UP_READER:
             return any(backlogs[client] for client in cause.client_ids)
-        if cause.kind in _OF_PRODUCERS:
+        if cause.kind in _PRODUCER_CAUSES:
             return not writers.isdisjoint(cause.client_ids)
         return cause.kind is not LoadCauseKind.OVERSIZED_PARTITION  # `_skew` replaces it
 
-    causes = list(filter(concerns_partition, of_leader)) if hotspot.fills_leader else []
+    causes = list(filter(concerns_partition, leader_causes)) if hotspot.fills_leader else []
     blamed = next((cause.kind for cause in causes if cause.client_ids), None)
     is_made_by_reads = backlog_share >= 0.5 if blamed is None else blamed is LoadCauseKind.CATCH_UP_READER
     if harm(hotspot) is not Level.OK and sample.written.bytes and not is_made_by_reads:
-        causes += _skew(hotspot, keys, of_leader, partitions)
+        causes += _skew(hotspot, keys, leader_causes, partitions)
     causes.sort(key=lambda cause: (cause.kind is LoadCauseKind.CAPACITY, -(cause.share or 0.0)))
     by_bytes = hotspot.course.measure is LoadMeasure.BYTES
     written, read = (total.bytes if by_bytes else total.batches for total in (sample.written, sample.read))
@@ -56,7 +56,7 @@ def explain(
         made_by="reads" if is_made_by_reads else "writes" if written else None,
         keys=keys,
         clients=list(_top_clients(sample, by_bytes=by_bytes)),
-        advice="; ".join(map(fix_text, causes)) or _without_causes(hotspot, sample),
+        advice="; ".join(map(fix_text, causes)) or _default_advice(hotspot, sample),
         causes=causes,
     )
 
@@ -66,28 +66,28 @@ def _top_clients(sample: PartitionSample, *, by_bytes: bool) -> Iterator[HotClie
         amounts: Counter[tuple[str, str, str]] = Counter()
         for client in (client for client in sample.clients if client.writes == total.writes):
             amounts[client.client_id, client.principal, client.host] += client.bytes if by_bytes else client.batches
-        for name, amount in (+amounts).most_common(NAMED):
+        for name, amount in (+amounts).most_common(MAX_LISTED):
             yield HotClient(*name, total.writes, round(amount / (total.bytes if by_bytes else total.batches), 2))
 
 
 def _skew(
-    hotspot: Hotspot, keys: Sequence[HotKey], of_leader: Sequence[LoadCause], partitions: int
+    hotspot: Hotspot, keys: Sequence[HotKey], leader_causes: Sequence[LoadCause], partitions: int
 ) -> Iterator[LoadCause]:
     """Yields the reason why the partition's records are not spread. Texts omit the key, which is user data."""
     share = hotspot.load_share
     needed = partitions_needed((share or 0.0) * min(hotspot.leader_load or 0.0, 1.2))
     if keys and keys[0].share >= _HOT_KEY_SHARE:
         subkeys = _SUBKEYS_PER_PARTITION * needed
-        has_few = partitions < needed
+        needs_partitions = partitions < needed
         yield LoadCause(
             kind=LoadCauseKind.HOT_KEY,
             share=None if share is None else round(share * keys[0].share, 2),
             cause=f"One key has {keys[0].share:.0%} of the writes to {hotspot.name}. "
             "Reassigning or adding partitions does not help with a single hot key",
             step=f"split the key into {subkeys} subkeys in the producers"
-            + (f", and increase {hotspot.topic} to {needed} partitions" if has_few else "")
+            + (f", and increase {hotspot.topic} to {needed} partitions" if needs_partitions else "")
             + ", so that several brokers can share the load",
-            command=_add_partitions(hotspot.topic, needed) if has_few else None,
+            command=_add_partitions_command(hotspot.topic, needed) if needs_partitions else None,
             value=subkeys,
         )
     elif hotspot.topic_share is not None:
@@ -98,22 +98,22 @@ def _skew(
             step=f"make the producers' partitioner use all {partitions} partitions evenly",
             value=partitions,
         )
-    elif (share or 0.0) > 0.5 and any(cause.kind is LoadCauseKind.OVERSIZED_PARTITION for cause in of_leader):
+    elif (share or 0.0) > 0.5 and any(cause.kind is LoadCauseKind.OVERSIZED_PARTITION for cause in leader_causes):
         yield LoadCause(
             kind=LoadCauseKind.OVERSIZED_PARTITION,
             share=round(share or 0.0, 2),
             cause=f"Partition {hotspot.name} alone would saturate any broker, and has no dominant key",
             step=f"increase {hotspot.topic} to {needed * partitions} partitions",
-            command=_add_partitions(hotspot.topic, needed * partitions),
+            command=_add_partitions_command(hotspot.topic, needed * partitions),
             value=needed * partitions,
         )
 
 
-def _add_partitions(topic: str, count: int) -> str:
+def _add_partitions_command(topic: str, count: int) -> str:
     return f"sprawl-admin topic alter {topic} --partitions {count}"
 
 
-def _without_causes(hotspot: Hotspot, sample: PartitionSample) -> str:
+def _default_advice(hotspot: Hotspot, sample: PartitionSample) -> str:
     if harm(hotspot) is Level.OK:
         return "no action is needed"
     if not sample.clients:

@@ -20,10 +20,10 @@ from sprawl.intelligence.load.report import MINUTE_MS
 
 Courses = Mapping[tuple[TopicIdPartition, LoadMeasure], LoadCourse]
 _MAX_PER_BROKER: Final = 5
-_COMPARABLE: Final = 0.25
-"""Fraction of the largest partition's share from which another partition also fills a broker."""
+_MIN_RELATIVE_SHARE: Final = 0.25
+"""Minimum share of a main contributor to a broker's load, relative to the share of its largest partition."""
 _MIN_LED_SHARE: Final = 0.25
-"""Share that led partitions must have together. Otherwise replication or other work fills the broker."""
+"""Minimum combined share of a broker's leader partitions. Below it, replication or other work causes the load."""
 _DOMINANT_SHARE: Final = 0.5
 _NOTABLE_LOAD: Final = 0.1
 """A topic with one partition has no peers to compare with. It is hot if it dominates its broker with this much load."""
@@ -36,34 +36,34 @@ def with_loads(
 ) -> list[Hotspot]:
     """Returns the ranking with the partitions that fill brokers first, and harmless hotspots last."""
     hotspots = {hotspot.name: hotspot for hotspot in ranking}
-    places: dict[str, tuple[int, float]] = {}
+    ranks: dict[str, tuple[int, float]] = {}
     for node, load in loads.items():
         if load.full is None or load.attribution is None:
             continue
-        filling = _filling(load.attribution) if load.full >= RELIEVED else []
+        contributors = _main_contributors(load.attribution) if load.full >= RELIEVED else []
         for share in load.attribution.partitions:
             topic = image.topics.get(share.topic)
             partition = None if topic is None else image.partition(topic.id, share.partition)
             if topic is None or topic.internal or partition is None or partition.leader != node:
                 continue
             is_dominant = share.share >= _DOMINANT_SHARE and share.share * load.full >= _NOTABLE_LOAD
-            if share.name not in hotspots and (share in filling or (is_dominant and len(topic.partitions) == 1)):
+            if share.name not in hotspots and (share in contributors or (is_dominant and len(topic.partitions) == 1)):
                 hotspots[share.name] = _hotspot(share, (topic.id, share.partition), node, courses, now_ms)
             if share.name in hotspots:
-                fills = share in filling
+                fills = share in contributors
                 hotspots[share.name] = with_fields(hotspots[share.name], load_share=share.share, fills_leader=fills)
                 if fills:
-                    places[share.name] = filling.index(share), -load.full
+                    ranks[share.name] = contributors.index(share), -load.full
     peaks = {hotspot.leader: hotspot.leader_peak for hotspot in ranking}
     joined = [_with_leader(hotspot, loads.get(hotspot.leader), peaks) for hotspot in hotspots.values()]
-    return sorted(joined, key=lambda hotspot: (harm(hotspot).rank, places.get(hotspot.name, (_MAX_PER_BROKER, 0.0))))
+    return sorted(joined, key=lambda hotspot: (harm(hotspot).rank, ranks.get(hotspot.name, (_MAX_PER_BROKER, 0.0))))
 
 
-def _filling(attribution: LoadAttribution) -> list[PartitionShare]:
+def _main_contributors(attribution: LoadAttribution) -> list[PartitionShare]:
     if 1 - attribution.replication - attribution.unattributed < _MIN_LED_SHARE:
         return []
     largest = attribution.partitions[:_MAX_PER_BROKER]
-    return [partition for partition in largest if partition.share >= _COMPARABLE * largest[0].share]
+    return [partition for partition in largest if partition.share >= _MIN_RELATIVE_SHARE * largest[0].share]
 
 
 def _hotspot(share: PartitionShare, key: TopicIdPartition, leader: int, courses: Courses, now_ms: int) -> Hotspot:

@@ -28,24 +28,24 @@ from sprawl.base.runtime.late_imports import import_in_thread
 from sprawl.base.security.access import CLUSTER, Authorizer, Operation, Requester, check_access
 from sprawl.cluster.calls.node_calls import NodeCalls
 from sprawl.cluster.metadata.image import MetadataImage
-from sprawl.intelligence.balancer.orders import Orders
+from sprawl.intelligence.balancer.orders import BalancerRequests
 from sprawl.intelligence.hotspots import hotspot_texts as texts
 from sprawl.intelligence.hotspots.hotspot_loads import with_loads
 from sprawl.intelligence.load_monitor import LoadMonitor
 
 if TYPE_CHECKING:
     from sprawl.intelligence.balancer.projection import Outlook
-    from sprawl.intelligence.forecast.messages import Expectation, HotspotFindings
+    from sprawl.intelligence.forecast.messages import HotspotFindings, TrafficForecast
 
 _HEAT_ROWS: Final = 12
-_MOVES: Final = RowLimit(20)
+_RECENT_MOVES: Final = RowLimit(20)
 
 
 class HotspotQueries:
     def __init__(
         self,
         monitor: LoadMonitor | None,
-        orders: Orders,
+        balancer: BalancerRequests,
         calls: NodeCalls,
         image: Callable[[], MetadataImage],
         config: Callable[[], BrokerConfig],
@@ -53,7 +53,7 @@ class HotspotQueries:
         authorizer: Authorizer,
     ) -> None:
         self._monitor = monitor
-        self._orders = orders
+        self._balancer = balancer
         self._calls = calls
         self._image = image
         self._config = config
@@ -66,13 +66,13 @@ class HotspotQueries:
         """Returns the cluster's ranked hotspots and busy brokers. Raises `ApiError`, `ClientError`."""
         check_access(self._authorizer, requester, Operation.DESCRIBE, CLUSTER)
         monitor, loads = self._monitor, await self._calls.ask(LOAD, NoQuery())
-        outlook, expected = (None, None) if monitor is None else (monitor.outlook(), monitor.latest())
-        findings = None if expected is None else expected.findings
+        outlook, forecast = (None, None) if monitor is None else (monitor.outlook(), monitor.latest())
+        findings = None if forecast is None else forecast.findings
         courses = {} if findings is None else {(row.key, row.course.measure): row.course for row in findings.courses}
         known = {node: load for node, load in loads.by_node.items() if load is not None}
-        ranking = await self._ranked(outlook, expected)
+        ranking = await self._ranked(outlook, forecast)
         ranking = with_loads(ranking, known, self._image(), courses, self._runtime.clock.wall_ms())
-        answer = ClusterHotspots(
+        response = ClusterHotspots(
             texts.DISABLED,
             hotspots=await self._described(requester, ranking[:MAX_HOTSPOTS]) if ranking else [],
             note=self._config().sprawl_forecast_note,
@@ -80,35 +80,35 @@ class HotspotQueries:
             brokers=_busy_brokers(known),
             silent_brokers=loads.silent,
         )
-        if expected is not None and findings is not None:
-            answer.at = expected.at_ms
-            _add_findings(answer, findings, self._image())
+        if forecast is not None and findings is not None:
+            response.at = forecast.at_ms
+            _add_findings(response, findings, self._image())
         elif monitor is not None:
             problem = "" if monitor.forecasting is None else monitor.forecasting.problem
-            answer.summary = texts.no_forecast(monitor.traffic.busy_minutes, problem)
+            response.summary = texts.no_forecast(monitor.traffic.busy_minutes, problem)
         is_measured = all(load is not None and load.full is not None for load in loads.by_node.values())
-        answer.summary = _summary(answer, is_measured=is_measured)
-        return answer
+        response.summary = _summary(response, is_measured=is_measured)
+        return response
 
-    async def _ranked(self, outlook: Outlook | None, expected: Expectation | None) -> list[Hotspot]:
-        if outlook is None and expected is None:
+    async def _ranked(self, outlook: Outlook | None, forecast: TrafficForecast | None) -> list[Hotspot]:
+        if outlook is None and forecast is None:
             return []
-        facts = outlook, expected, self._image()
-        if self._ranking is None or any(map(is_not, facts, self._ranking[0])):
+        inputs = outlook, forecast, self._image()
+        if self._ranking is None or any(map(is_not, inputs, self._ranking[0])):
             await import_in_thread(self._runtime.in_thread, "sprawl.intelligence.hotspots.hotspot_ranking")
             from sprawl.intelligence.hotspots.hotspot_ranking import ranked  # with NumPy, as an outlook
 
             network_bytes = self._config().sprawl_capacity_network_bytes
-            self._ranking = facts, await self._runtime.in_thread(lambda: ranked(*facts, network_bytes))
+            self._ranking = inputs, await self._runtime.in_thread(lambda: ranked(*inputs, network_bytes))
         return self._ranking[1]
 
     async def _described(self, requester: Requester, hotspots: Sequence[Hotspot]) -> list[Hotspot]:
-        now_ms, is_alone = self._runtime.clock.wall_ms(), len(self._image().brokers) == 1
-        balancer = None if is_alone else await self._orders.state(requester, NoQuery())
-        made = [] if is_alone else await self._orders.history(requester, _MOVES)
+        now_ms, is_single_broker = self._runtime.clock.wall_ms(), len(self._image().brokers) == 1
+        balancer = None if is_single_broker else await self._balancer.state(requester, NoQuery())
+        past_moves = [] if is_single_broker else await self._balancer.history(requester, _RECENT_MOVES)
         described = []
         for hotspot in hotspots:
-            proposal = texts.proposal(hotspot, balancer, made, now_ms)
+            proposal = texts.proposal(hotspot, balancer, past_moves, now_ms)
             text = f"{texts.hotspot_line(hotspot, now_ms)}; {proposal}"
             described.append(with_fields(hotspot, proposal=proposal, text=text))
         return described
@@ -123,36 +123,34 @@ def _busy_brokers(loads: Mapping[int, NodeLoad]) -> list[BusyBroker]:
     return sorted(busy, key=lambda broker: -broker.load)
 
 
-def _summary(answer: ClusterHotspots, *, is_measured: bool) -> str:
+def _summary(response: ClusterHotspots, *, is_measured: bool) -> str:
     """Keeps the forecast's all-clear in `answer.summary` only if no broker is busy or silent."""
-    parts = [hotspot.text for hotspot in answer.hotspots[:1]]
-    if answer.brokers and not (answer.hotspots and answer.hotspots[0].fills_leader):
-        parts.append(answer.brokers[0].diagnosis.cause)
-    if answer.silent_brokers:
-        parts.append(f"hotspots may be missing, because {brokers_named(answer.silent_brokers)} did not respond")
-    if not parts and answer.at is None and is_measured:
+    parts = [hotspot.text for hotspot in response.hotspots[:1]]
+    if response.brokers and not (response.hotspots and response.hotspots[0].fills_leader):
+        parts.append(response.brokers[0].diagnosis.cause)
+    if response.silent_brokers:
+        parts.append(f"hotspots may be missing, because {brokers_named(response.silent_brokers)} did not respond")
+    if not parts and response.at is None and is_measured:
         parts.append("all online brokers have spare capacity")
-    if not parts or answer.at is None:
-        parts.append(answer.summary)
+    if not parts or response.at is None:
+        parts.append(response.summary)
     return "; ".join(parts)
 
 
-def _add_findings(answer: ClusterHotspots, findings: HotspotFindings, image: MetadataImage) -> None:
+def _add_findings(response: ClusterHotspots, findings: HotspotFindings, image: MetadataImage) -> None:
     """Adds the forecaster's findings, except for deleted and internal topics."""
     topics = image.topics_by_id
     courses = [
-        CourseOfPartition(topic.name, recorded.key[1], recorded.course)
-        for recorded in findings.courses
-        if recorded.course.measure is LoadMeasure.BYTES
-        and (topic := topics.get(recorded.key[0]))
-        and not topic.internal
+        CourseOfPartition(topic.name, tracked.key[1], tracked.course)
+        for tracked in findings.courses
+        if tracked.course.measure is LoadMeasure.BYTES and (topic := topics.get(tracked.key[0])) and not topic.internal
     ]
-    places = {hotspot.name: place for place, hotspot in enumerate(answer.hotspots)}
-    answer.busiest = courses[0] if courses else None
-    answer.summary = texts.none_predicted((answer.busiest or findings.courses[0]).course.source)
-    answer.record = findings.record
-    answer.heat = sorted(courses, key=lambda row: places.get(row.name, MAX_HOTSPOTS))[:_HEAT_ROWS]
-    answer.ended = [
+    ranks = {hotspot.name: rank for rank, hotspot in enumerate(response.hotspots)}
+    response.busiest = courses[0] if courses else None
+    response.summary = texts.none_predicted((response.busiest or findings.courses[0]).course.source)
+    response.record = findings.record
+    response.heat = sorted(courses, key=lambda row: ranks.get(row.name, MAX_HOTSPOTS))[:_HEAT_ROWS]
+    response.ended = [
         EndedWarning(topic.name, partition, due, "passed" if due < ended_ms else "withdrawn")
         for (topic_id, partition), due, ended_ms in findings.ended
         if (topic := topics.get(topic_id)) and not topic.internal

@@ -23,7 +23,7 @@ from sprawl_protocol.errors import ApiError, ProtocolError
 log = logging.getLogger("sprawl.intelligence.hotspot_samples")
 
 _SAMPLE_SECONDS: Final = 3.0
-_KEPT_SECONDS: Final = 30.0
+_CACHE_SECONDS: Final = 30.0
 
 
 class HotspotSampler:
@@ -32,7 +32,7 @@ class HotspotSampler:
         self._runtime = runtime
         self._authorizer = authorizer
         self._sampling = asyncio.Lock()
-        self._kept: dict[Partition, PartitionSample] = {}
+        self._cache: dict[Partition, PartitionSample] = {}
 
     async def samples(self, requester: Requester, query: SamplesQuery) -> list[PartitionSample | None]:
         """Samples each partition.
@@ -46,20 +46,22 @@ class HotspotSampler:
     async def _sample(self, partition: Partition | None) -> PartitionSample | None:
         if partition is None or not partition.leading:
             return None
-        if partition in self._kept:
-            return self._kept[partition]
-        began, records = self._runtime.clock.monotonic(), partition.records_in
-        tally = partition.tally = PartitionClientCounters()
+        if partition in self._cache:
+            return self._cache[partition]
+        started_at, records = self._runtime.clock.monotonic(), partition.records_in
+        counters = partition.tally = PartitionClientCounters()
         try:
             await sleep(_SAMPLE_SECONDS)
         finally:
             partition.tally = None
-        seconds = self._runtime.clock.monotonic() - began
+        seconds = self._runtime.clock.monotonic() - started_at
         try:
             keys = await frequent_keys(partition, self._runtime.in_thread, partition.records_in - records)
         except (ApiError, ProtocolError) as problem:
             log.debug("%s: keys not sampled, retrying with the next request: %s", partition, problem)
             return None
-        sample = self._kept[partition] = PartitionSample(seconds, tally.largest(), tally.written, tally.read, keys)
-        asyncio.get_running_loop().call_later(_KEPT_SECONDS, self._kept.pop, partition, None)
+        sample = self._cache[partition] = PartitionSample(
+            seconds, counters.largest(), counters.written, counters.read, keys
+        )
+        asyncio.get_running_loop().call_later(_CACHE_SECONDS, self._cache.pop, partition, None)
         return sample

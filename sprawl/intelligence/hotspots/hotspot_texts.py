@@ -16,7 +16,7 @@ from sprawl.intelligence.hotspots.hotspot_loads import harm, has_spare_capacity
 DISABLED: Final = "no forecast: sprawl.forecast.enable is false"
 BUSY_MINUTES: Final = 5
 """Minutes with traffic after which the forecaster starts."""
-FIRST_MINUTES: Final = 12
+FIRST_FORECAST_MINUTES: Final = 12
 """Longest time from the first traffic to the first forecast: two steps, and the delays of reports."""
 _RECENT_MS: Final = 30 * 60_000
 
@@ -26,8 +26,9 @@ def no_forecast(busy_minutes: int, problem: str) -> str:
     if problem:
         return f"no forecast: {problem}"
     if not busy_minutes:
-        return f"no forecast yet: the first one takes up to {FIRST_MINUTES} minutes of traffic"
-    return f"first forecast within {FIRST_MINUTES - min(busy_minutes, BUSY_MINUTES)} minutes, if traffic continues"
+        return f"no forecast yet: the first one takes up to {FIRST_FORECAST_MINUTES} minutes of traffic"
+    minutes = FIRST_FORECAST_MINUTES - min(busy_minutes, BUSY_MINUTES)
+    return f"first forecast within {minutes} minutes, if traffic continues"
 
 
 def none_predicted(source: HotspotSource) -> str:
@@ -41,9 +42,9 @@ def hotspot_line(hotspot: Hotspot, now_ms: int) -> str:
         minutes = round((rise.at - now_ms) / 60_000)
         when = "at any moment" if minutes < 1 else f"in about {minutes} min"
         peak = "" if hotspot.peak_at is None else f" at {clock_text(hotspot.peak_at)}"
-        why = f"{REASONS[rise.reason]}, according to {SOURCES[course.source]}"
+        reason = f"{REASONS[rise.reason]}, according to {SOURCES[course.source]}"
         state = "is hot now, and predicted to rise" if is_hot_now(hotspot) else "is predicted to be hot"
-        return f"{hotspot.name} {state} {when} ({rise.chance:.0%} probability): {change}{peak}, {why}"
+        return f"{hotspot.name} {state} {when} ({rise.chance:.0%} probability): {change}{peak}, {reason}"
     rate = change if rise.peak > 1.1 * rise.usual else rate_text(rise.peak, course.measure)
     line = f"{hotspot.name} {'was hot' if has_subsided(hotspot) else 'is hot now'}: {rate} in+out"
     if hotspot.traffic != rise.peak:
@@ -80,9 +81,11 @@ def diagnosis_of(hotspot: Hotspot, now_ms: int) -> Diagnosis:
     )
 
 
-def proposal(hotspot: Hotspot, balancer: BalancerState | None, made: Sequence[MoveRow], now_ms: int) -> str:
-    """Describes the leader's load and the balancer's response. `balancer` is None on a single broker, and `made` are
-    earlier moves, oldest first."""
+def proposal(hotspot: Hotspot, balancer: BalancerState | None, past_moves: Sequence[MoveRow], now_ms: int) -> str:
+    """Describes the leader's load and the balancer's response.
+
+    `balancer` is None on a single broker. `past_moves` are ordered oldest first.
+    """
     name, leader, peak = hotspot.name, hotspot.leader, hotspot.leader_peak
     if leader < 0:
         return "the partition is offline"
@@ -90,10 +93,10 @@ def proposal(hotspot: Hotspot, balancer: BalancerState | None, made: Sequence[Mo
     planned = [] if balancer is None or balancer.plan is None else balancer.plan.moves
     for move in sorted(planned, key=lambda move: move.place != name):
         if move.place == name or move.source == leader:
-            return f"{load}; proposed: move {_move(move)} (`sprawl-admin balancer apply`)"
-    for move in reversed(made):
+            return f"{load}; proposed: move {_describe_move(move)} (`sprawl-admin balancer apply`)"
+    for move in reversed(past_moves):
         if now_ms - move.time < _RECENT_MS and (move.place == name or move.source == leader):
-            return f"{load}; the balancer has moved {_move(move)}"
+            return f"{load}; the balancer has moved {_describe_move(move)}"
     if harm(hotspot) is Level.OK:
         return f"{load}{', because of other traffic' if (hotspot.leader_load or 0.0) >= RELIEVED else ''}"
     if balancer is None:
@@ -120,6 +123,6 @@ def _leader_load(hotspot: Hotspot) -> str:
     return text
 
 
-def _move(move: MoveRow) -> str:
+def _describe_move(move: MoveRow) -> str:
     what = "the leader" if move.what == "leader" else "a replica"
     return f"{what} of {move.place} from broker {move.source} to {move.target}"

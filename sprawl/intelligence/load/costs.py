@@ -2,7 +2,7 @@
 
 A broker's work is a fixed cost, plus a price per byte, batch and read of the partitions that it leads, and per byte and
 batch of those that it follows. Prices are fitted to the history of all brokers, and stay near the proportions of
-`_USUAL_PRICES` where that history is uninformative. Each broker then gets its own fixed cost and factor, so that the
+`_PRIOR_PRICES` where that history is uninformative. Each broker then gets its own fixed cost and factor, so that the
 model matches its latest report without that report's noise.
 
 Much of that work is the fixed cost of a round, in which a leader accepts each producer's next request and answers each
@@ -24,7 +24,7 @@ from typing import Final
 
 import numpy as np
 
-from sprawl.intelligence.balancer.projection import Expected, NodeResource
+from sprawl.intelligence.balancer.projection import ForecastQuantiles, NodeResource
 from sprawl.intelligence.forecast.grid import Array
 
 BYTES_IN: Final = 0
@@ -36,45 +36,45 @@ FOLLOWED_BATCHES: Final = 5
 KINDS: Final = 6
 """The kinds of a broker's traffic, per second. The first four are those of a load report."""
 
-_USUAL_PRICES: Final = np.array([1.8e-9, 0.4e-9, 780e-6, 150e-6, 2.2e-9, 540e-6])
+_PRIOR_PRICES: Final = np.array([1.8e-9, 0.4e-9, 780e-6, 150e-6, 2.2e-9, 540e-6])
 """Measured on lightly loaded brokers with a whole core (docs/inside/forecast.md)."""
-_USUAL_FIXED: Final = 0.02
-_FIXED_DOUBT: Final = 0.04
-_FACTOR_DOUBT: Final = 5.0
+_PRIOR_FIXED: Final = 0.02
+_FIXED_STDDEV: Final = 0.04
+_FACTOR_STDDEV: Final = 5.0
 """Machines, CPU limits and clients change all prices by up to this multiple."""
-_PRICE_DOUBT: Final = 0.3
+_PRICE_STDDEV: Final = 0.3
 """Deviation of one price from its usual proportion to the others."""
-_NODE_DOUBT: Final = 0.1
+_NODE_STDDEV: Final = 0.1
 """Deviation of one broker's prices from those of the cluster."""
-_NODE_FIXED_DOUBT: Final = 0.1
+_NODE_FIXED_STDDEV: Final = 0.1
 """Deviation of one broker's fixed work. A controller with a tenth of a core had 5 to 10 points more, at any load."""
 _NOISE: Final = 0.03
 """Error of one report."""
 _RECENT_REPORTS: Final = 8
-_SURPRISE: Final = 0.12
+_MAX_SMOOTHED_DEVIATION: Final = 0.12
 """Deviation from a broker's recent reports at which a report is no longer smoothed."""
-_MIN_PART: Final = 0.05
-"""No fitted value falls below this part of its usual one."""
-_FADING: Final = 0.5 ** (1 / 1440)
-"""Weight that history keeps with each further report of its broker: half after a day."""
+_MIN_PRIOR_FRACTION: Final = 0.05
+"""Lower bound of each fitted value, as a fraction of its prior."""
+_DECAY: Final = 0.5 ** (1 / 1440)
+"""Decay of a broker's history per report, which gives a half-life of one day."""
 _MAX_REPORTS: Final = 60.0
 """Maximum weight of a broker's history. Its reports have correlated errors, so more of them add no evidence."""
-_TELLING_WORK: Final = 0.4
+_SIGNIFICANT_WORK: Final = 0.4
 """Below this work, a broker's deviation from the model is attributed more to fixed cost than to traffic."""
-_REACH: Final = 4.0
+_MAX_EXTRAPOLATION: Final = 4.0
 """Multiple of the peak traffic so far up to which the prices are trusted."""
 _QUEUE_GROWTH: Final = 5.0
 _MAX_FULL: Final = 2.0
-_BEHIND_WORK: Final = 1.15
-_BEHIND_WEIGHT: Final = 1e-4
-"""Weight of a past report from `_BEHIND_WORK` on. An overloaded broker cannot measure its demand."""
+_OVERLOADED_WORK: Final = 1.15
+_OVERLOADED_WEIGHT: Final = 1e-4
+"""Weight of reports with at least `_OVERLOADED_WORK`, because an overloaded broker cannot measure its demand."""
 _MAX_BATCH_GROWTH: Final = 1.8
 """Limit of the factor by which producers send more batches to a faster leader, because `linger.ms` also fills them."""
 _MAX_ROUND_GROWTH: Final = 2.0
 """Limit of `LoadCosts.round_growth`. A broker with more than twice the rounds starts to combine them again."""
 _LARGE_BATCH_BYTES: Final = (100_000.0, 400_000.0)
 """Batch sizes between which the saving from shared rounds fades, because requests approach their size limits."""
-_USUAL_MIX: Final = np.array([0.25, 0.75, 0.25, 0.75])
+_DEFAULT_MIX: Final = np.array([0.25, 0.75, 0.25, 0.75])
 """Traffic in and out of a partition with two followers and a consumer."""
 
 
@@ -120,25 +120,25 @@ class LoadCosts:
         `traffic` is `[bytes in, bytes out, batches, reads; partition]`.
         """
         totals = np.repeat(traffic[::2] + traffic[1::2], 2, axis=0)
-        mix = np.where(totals > 0, traffic / np.maximum(totals, 1e-12), _USUAL_MIX[:, None])
+        mix = np.where(totals > 0, traffic / np.maximum(totals, 1e-12), _DEFAULT_MIX[:, None])
         factors = {node: cost.factor for node, cost in fit.nodes.items()}
         return cls(fit.nodes, fit.prices, mix, np.array([factors.get(node, np.nan) for node in leaders]), fit.reach)
 
-    def leading(self, size: Array, batches: Array) -> Array:
+    def leading(self, byte_rate: Array, batches: Array) -> Array:
         """Returns the work of each partition's leader."""
         price = self.prices[:FOLLOWED_BYTES, None] * self.mix
-        return np.asarray(size * (price[BYTES_IN] + price[BYTES_OUT]) + batches * (price[BATCHES] + price[READS]))
+        return np.asarray(byte_rate * (price[BYTES_IN] + price[BYTES_OUT]) + batches * (price[BATCHES] + price[READS]))
 
-    def expected(self, size: Expected, batches: Expected) -> Expected:
+    def expected(self, byte_rate: ForecastQuantiles, batches: ForecastQuantiles) -> ForecastQuantiles:
         """Returns the predicted work of each partition's leader. Beyond `reach`, only the upper value grows."""
-        median = np.minimum(self.leading(size.median, batches.median), self.reach)
-        return Expected(median, self.leading(size.upper, batches.upper))
+        median = np.minimum(self.leading(byte_rate.median, batches.median), self.reach)
+        return ForecastQuantiles(median, self.leading(byte_rate.upper, batches.upper))
 
     def resource(
         self,
         nodes: Sequence[int],
         load: Array,
-        expected: Expected,
+        expected: ForecastQuantiles,
         peak: tuple[Array, Array],
         records_per_batch: Array | float = math.inf,
     ) -> NodeResource:
@@ -155,34 +155,34 @@ class LoadCosts:
             expected,
             load,
             1 / factor,
-            self._follower_part(*peak),
+            self._follower_share(*peak),
             fixed,
             self.round_growth(*peak, records_per_batch),
             fullness_from,
             self.reach,
         )
 
-    def _follower_part(self, size: Array, batches: Array) -> Array:
+    def _follower_share(self, byte_rate: Array, batches: Array) -> Array:
         """Returns a follower's work as a fraction of the leader's. It is below 1, because a leader also stores."""
-        following = size * self.mix[BYTES_IN] * self.prices[FOLLOWED_BYTES]
+        following = byte_rate * self.mix[BYTES_IN] * self.prices[FOLLOWED_BYTES]
         following = following + batches * self.mix[BATCHES] * self.prices[FOLLOWED_BATCHES]
-        return np.asarray(np.minimum(following / np.maximum(self.leading(size, batches), 1e-12), 0.9))
+        return np.asarray(np.minimum(following / np.maximum(self.leading(byte_rate, batches), 1e-12), 0.9))
 
-    def parts(self, size: Array, batches: Array) -> Array:
+    def parts(self, byte_rate: Array, batches: Array) -> Array:
         """Returns `[bytes, batches, reads; partition]`: the parts of the leader's work."""
-        work = self.prices[:FOLLOWED_BYTES, None] * self.mix * np.stack([size, size, batches, batches])
+        work = self.prices[:FOLLOWED_BYTES, None] * self.mix * np.stack([byte_rate, byte_rate, batches, batches])
         parts = np.stack([work[BYTES_IN] + work[BYTES_OUT], work[BATCHES], work[READS]])
         return np.asarray(parts / np.maximum(parts.sum(axis=0), 1e-12))
 
-    def round_growth(self, size: Array, batches: Array, records_per_batch: Array | float) -> Array:
+    def round_growth(self, byte_rate: Array, batches: Array, records_per_batch: Array | float) -> Array:
         """Returns the factor by which each partition's work grows if its saturated leader gets time for more rounds.
 
         Producers then send more batches, at most one per record. Each reader then fetches each batch separately, and
         the ratio of bytes out to bytes in gives the number of readers.
         """
-        by_bytes, by_batches, by_reads = self.parts(size, batches)
+        by_bytes, by_batches, by_reads = self.parts(byte_rate, batches)
         mix = np.maximum(self.mix, 1e-12)
-        batch_bytes = size * mix[BYTES_IN] / np.maximum(batches * mix[BATCHES], 1e-12)
+        batch_bytes = byte_rate * mix[BYTES_IN] / np.maximum(batches * mix[BATCHES], 1e-12)
         smallness = np.interp(batch_bytes, _LARGE_BATCH_BYTES, (1.0, 0.0))
         more_batches = 1 + smallness * (np.clip(records_per_batch, 1.0, _MAX_BATCH_GROWTH) - 1)
         batches_per_read = mix[BATCHES] * mix[BYTES_OUT] / mix[BYTES_IN] / mix[READS]
@@ -211,7 +211,7 @@ class CostFit:
     def matching(self, latest: Mapping[int, NodeMinute]) -> CostFit:
         """Changes the costs of these brokers, so that they give exactly the work of their latest minute."""
         matched = {
-            node: _matching(self.nodes[node], float(minute.traffic @ self.prices), minute.work)
+            node: _calibrated(self.nodes[node], float(minute.traffic @ self.prices), minute.work)
             for node, minute in latest.items()
         }
         return replace(self, nodes={**self.nodes, **matched})
@@ -219,17 +219,17 @@ class CostFit:
 
 @dataclass(frozen=True, slots=True)
 class _Moments:
-    """The sums of least squares over a broker's reports. A row is 1, the traffic at its usual prices, and the work."""
+    """The sums of least squares over a broker's reports. A row is 1, the traffic at the prior prices, and the work."""
 
     sums: Array
     maximum: float
-    """Peak traffic in a minute, at its usual prices."""
+    """Peak traffic in a minute, at the prior prices."""
 
     def plus(self, minute: NodeMinute, weight: float = 1.0) -> _Moments:
-        usual = minute.traffic * _USUAL_PRICES
-        row = np.hstack([1.0, usual, minute.work])
+        priced = minute.traffic * _PRIOR_PRICES
+        row = np.hstack([1.0, priced, minute.work])
         return _Moments(
-            _FADING * self.sums + weight * np.outer(row, row), max(_FADING**0.1 * self.maximum, float(usual.sum()))
+            _DECAY * self.sums + weight * np.outer(row, row), max(_DECAY**0.1 * self.maximum, float(priced.sum()))
         )
 
     def weighted(self) -> Array:
@@ -245,7 +245,7 @@ class CostModel:
         self._recent: dict[int, deque[NodeMinute]] = {}
 
     def learn(self, node: int, minute: NodeMinute) -> None:
-        weight = _BEHIND_WEIGHT if minute.work >= _BEHIND_WORK else 1.0
+        weight = _OVERLOADED_WEIGHT if minute.work >= _OVERLOADED_WORK else 1.0
         self._history[node] = self._history.get(node, _NO_REPORTS).plus(minute, weight)
         self._recent.setdefault(node, deque(maxlen=_RECENT_REPORTS)).append(minute)
 
@@ -258,13 +258,13 @@ class CostModel:
 
         Without smoothing, the balancer moves four times as many leaders. An overload is never smoothed.
         """
-        steady: dict[int, NodeMinute] = {}
+        smoothed: dict[int, NodeMinute] = {}
         for node, minute in latest.items():
             errors = [fit.error(node, report) for report in (*self._recent.get(node, ()), minute)]
             deviation = errors[-1] - fmean(errors)
-            noise = deviation * max(1 - (deviation / _SURPRISE) ** 4, 0.0) if minute.work < 1 else 0.0
-            steady[node] = replace(minute, work=max(minute.work - noise, 0.0))
-        return steady
+            noise = deviation * max(1 - (deviation / _MAX_SMOOTHED_DEVIATION) ** 4, 0.0) if minute.work < 1 else 0.0
+            smoothed[node] = replace(minute, work=max(minute.work - noise, 0.0))
+        return smoothed
 
     def fit(self, latest: Mapping[int, NodeMinute]) -> CostFit:
         """Returns the costs that fit the history best, with the latest minute of brokers as its end."""
@@ -272,32 +272,33 @@ class CostModel:
             node: self._history.get(node, _NO_REPORTS).plus(minute) for node, minute in latest.items()
         }
         if not known:
-            return CostFit({}, _USUAL_PRICES, 0.0)
+            return CostFit({}, _PRIOR_PRICES, 0.0)
         pooled = np.sum([moments.weighted() for moments in known.values()], axis=0)
-        usual = np.ones(KINDS)
-        _, factor = _fitted(_at_prices(pooled, usual), [_USUAL_FIXED, 1.0], [_FIXED_DOUBT, _FACTOR_DOUBT])
-        fitted = _fitted(pooled, [_USUAL_FIXED, *factor * usual], [_FIXED_DOUBT, *_PRICE_DOUBT * factor * usual])
+        prior = np.ones(KINDS)
+        _, factor = _fitted(_at_prices(pooled, prior), [_PRIOR_FIXED, 1.0], [_FIXED_STDDEV, _FACTOR_STDDEV])
+        fitted = _fitted(pooled, [_PRIOR_FIXED, *factor * prior], [_FIXED_STDDEV, *_PRICE_STDDEV * factor * prior])
         fixed, multiples = fitted[0], fitted[1:]
-        prices = multiples * _USUAL_PRICES
+        prices = multiples * _PRIOR_PRICES
         nodes: dict[int, NodeCost] = {}
         for node, moments in known.items():
-            own = _fitted(_at_prices(moments.weighted(), multiples), [fixed, 1.0], [_NODE_FIXED_DOUBT, _NODE_DOUBT])
-            nodes[node] = NodeCost(*own.tolist())
-        return CostFit(nodes, prices, _REACH * factor * max(moments.maximum for moments in known.values()))
+            sums = _at_prices(moments.weighted(), multiples)
+            node_fit = _fitted(sums, [fixed, 1.0], [_NODE_FIXED_STDDEV, _NODE_STDDEV])
+            nodes[node] = NodeCost(*node_fit.tolist())
+        return CostFit(nodes, prices, _MAX_EXTRAPOLATION * factor * max(moments.maximum for moments in known.values()))
 
 
 def _at_prices(sums: Array, multiples: Array) -> Array:
-    """Returns the sums for rows of 1, the whole traffic at these multiples of its usual prices, and the work."""
-    joining = np.zeros((KINDS + 2, 3))
-    joining[0, 0], joining[1:-1, 1], joining[-1, 2] = 1.0, multiples, 1.0
-    return np.asarray(joining.T @ sums @ joining)
+    """Returns the sums for rows of 1, the whole traffic at these multiples of the prior prices, and the work."""
+    projection = np.zeros((KINDS + 2, 3))
+    projection[0, 0], projection[1:-1, 1], projection[-1, 2] = 1.0, multiples, 1.0
+    return np.asarray(projection.T @ sums @ projection)
 
 
-def _fitted(sums: Array, usual: list[float], doubts: list[float]) -> Array:
+def _fitted(sums: Array, prior: list[float], stddevs: list[float]) -> Array:
     """Solves least squares with a normal prior. A value that gets too small is fixed, and the rest solved again."""
-    trust, minimum = 1 / np.array(doubts) ** 2, _MIN_PART * np.array(usual)
-    matrix, target = sums[:-1, :-1] + np.diag(trust), sums[:-1, -1] + trust * usual
-    values, free = minimum.copy(), np.ones(len(usual), np.bool_)
+    precision, minimum = 1 / np.array(stddevs) ** 2, _MIN_PRIOR_FRACTION * np.array(prior)
+    matrix, target = sums[:-1, :-1] + np.diag(precision), sums[:-1, -1] + precision * prior
+    values, free = minimum.copy(), np.ones(len(prior), np.bool_)
     while free.any():
         rest = target[free] - matrix[np.ix_(free, ~free)] @ minimum[~free]
         values[free] = np.linalg.solve(matrix[np.ix_(free, free)], rest)
@@ -308,9 +309,9 @@ def _fitted(sums: Array, usual: list[float], doubts: list[float]) -> Array:
     return np.asarray(values)
 
 
-def _matching(cost: NodeCost, priced: float, work: float) -> NodeCost:
+def _calibrated(cost: NodeCost, priced: float, work: float) -> NodeCost:
     """Changes a broker's costs so that they give `work` for traffic that is `priced` at the cluster's prices."""
-    modelled = cost.factor * priced
-    factor = cost.factor * (1 + (work - cost.fixed - modelled) * modelled / (modelled**2 + _TELLING_WORK**2))
-    factor = max(min(factor, work / priced if priced else factor), _MIN_PART)
+    modeled = cost.factor * priced
+    factor = cost.factor * (1 + (work - cost.fixed - modeled) * modeled / (modeled**2 + _SIGNIFICANT_WORK**2))
+    factor = max(min(factor, work / priced if priced else factor), _MIN_PRIOR_FRACTION)
     return NodeCost(work - factor * priced, factor)

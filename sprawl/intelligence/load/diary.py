@@ -24,8 +24,8 @@ log = logging.getLogger("sprawl.intelligence.load.diary")
 DIRECTORY: Final = "loads"
 _SUFFIX: Final = ".reports"
 _DAY_MS: Final = 86_400_000
-_KEPT_MS: Final = 8 * _DAY_MS
-"""Counted from the start of a file, whose end is then a week old."""
+_RETENTION_MS: Final = 8 * _DAY_MS
+"""Measured from a file's first report, so that its last one is retained for a week."""
 
 _BATCH_BYTES: Final = 900_000
 
@@ -37,33 +37,33 @@ class LocalReports:
         self._data_dir = directory
         self._directory = f"{directory}/{DIRECTORY}"
         self._file: File | None = None
-        self._began = 0
+        self._file_start_ms = 0
 
     @property
-    def begun(self) -> bool:
+    def exists(self) -> bool:
         return self._files.exists(self._directory)
 
     def add(self, report: bytes, now_ms: int) -> bytes:
         """Appends a report and returns it as a record batch. Raises `OSError`."""
         batch = bytes(build_batch([Record(0, now_ms, None, report, [])], compression=Codec.ZSTD))
-        if self._file is None or now_ms - self._began >= _DAY_MS:
-            self._begin(now_ms)
+        if self._file is None or now_ms - self._file_start_ms >= _DAY_MS:
+            self._roll(now_ms)
         assert self._file is not None, "the file has been opened"
         self._file.append([batch])
         return batch
 
     async def read(self, since_ms: int) -> AsyncIterator[bytes]:
         """Yields the whole batches of each file, oldest file first. Some may be older than `since_ms`."""
-        for began in self._all():
-            if began + _DAY_MS < since_ms:
+        for start_ms in self._file_start_times():
+            if start_ms + _DAY_MS < since_ms:
                 continue
-            path = self._path(began)
+            path = self._path(start_ms)
             try:
                 data = await self._runtime.in_thread(partial(self._files.read_bytes, path))
             except OSError as problem:
                 log.warning("load reports in %s skipped: %s", path, problem)
             else:
-                yield _sound(data)
+                yield _valid_prefix(data)
 
     def remove(self) -> None:
         """Deletes all files, after the load topic has taken over. Raises `OSError`."""
@@ -75,29 +75,29 @@ class LocalReports:
             self._file.close()
             self._file = None
 
-    def _begin(self, now_ms: int) -> None:
+    def _roll(self, now_ms: int) -> None:
         self.close()
         self._files.make_dirs(self._directory)
-        for began in self._all():
-            if began < now_ms - _KEPT_MS:
-                self._files.remove(self._path(began))
-        self._file, self._began = self._files.open(self._path(now_ms), create=True), now_ms
+        for start_ms in self._file_start_times():
+            if start_ms < now_ms - _RETENTION_MS:
+                self._files.remove(self._path(start_ms))
+        self._file, self._file_start_ms = self._files.open(self._path(now_ms), create=True), now_ms
 
-    def _all(self) -> list[int]:
+    def _file_start_times(self) -> list[int]:
         """Returns the start times of all files, oldest first."""
-        names = self._files.list(self._directory) if self.begun else []
+        names = self._files.list(self._directory) if self.exists else []
         return sorted(int(stem) for name in names if (stem := name.removesuffix(_SUFFIX)).isdigit())
 
-    def _path(self, began: int) -> str:
-        return f"{self._data_dir}/{file_name(began)}"
+    def _path(self, start_ms: int) -> str:
+        return f"{self._data_dir}/{file_name(start_ms)}"
 
 
-def file_name(began_ms: int) -> str:
+def file_name(start_ms: int) -> str:
     """Returns the path of a file of reports, below the data directory."""
-    return f"{DIRECTORY}/{began_ms}{_SUFFIX}"
+    return f"{DIRECTORY}/{start_ms}{_SUFFIX}"
 
 
-def hours(data: bytes) -> Iterator[tuple[int, list[bytes]]]:
+def hourly_groups(data: bytes) -> Iterator[tuple[int, list[bytes]]]:
     """Yields reports in groups of at most an hour and one batch, with the time of the last one."""
     reports: list[bytes] = []
     size = at_ms = 0
@@ -113,7 +113,7 @@ def hours(data: bytes) -> Iterator[tuple[int, list[bytes]]]:
         yield at_ms, reports
 
 
-def _sound(data: bytes) -> bytes:
+def _valid_prefix(data: bytes) -> bytes:
     """Returns the data before the first torn or damaged batch."""
     end = 0
     while end < len(data):

@@ -16,8 +16,8 @@ from sprawl.intelligence.load_monitor import LoadMonitor
 if TYPE_CHECKING:
     from sprawl.intelligence.balancer.projection import Outlook
 
-_OFF: Final = "forecasts are disabled: sprawl.forecast.enable=false"
-_TOO_EARLY: Final = "no load data yet: brokers report their load every minute, once there are topics"
+_DISABLED: Final = "forecasts are disabled: sprawl.forecast.enable=false"
+_NO_DATA: Final = "no load data yet: brokers report their load every minute, once there are topics"
 
 
 def hottest(outlook: Outlook, image: MetadataImage, maximum: int) -> list[ForeseenPartition]:
@@ -28,10 +28,10 @@ def hottest(outlook: Outlook, image: MetadataImage, maximum: int) -> list[Forese
     median, upper = outlook.expected[Goal.NETWORK].median.T, outlook.expected[Goal.NETWORK].upper.T
     traffic = None if outlook.traffic is None else outlook.traffic.T
     lag = [nan] * len(now) if outlook.lag is None else outlook.lag.tolist()
-    worst = _highest_work(outlook)
+    peak_work = _highest_work(outlook)
     batches = None if outlook.expected_batches is None else outlook.expected_batches.median.T
     rows = []
-    for row in sorted(range(len(now)), key=worst.__getitem__, reverse=True):
+    for row in sorted(range(len(now)), key=peak_work.__getitem__, reverse=True):
         topic_id, partition = outlook.partitions[row]
         topic = image.topics_by_id.get(topic_id)
         if topic is not None:
@@ -82,8 +82,8 @@ class ForecastQueries:
         check_access(self._authorizer, requester, Operation.DESCRIBE, CLUSTER)
         outlook = None if self._load_monitor is None else self._load_monitor.outlook()
         if self._load_monitor is None or outlook is None:
-            why = _OFF if self._load_monitor is None else _TOO_EARLY
-            return ClusterForecast(at=None, why=why, foreseen_by=None, minutes=[], errors={}, partitions=[])
+            reason = _DISABLED if self._load_monitor is None else _NO_DATA
+            return ClusterForecast(at=None, why=reason, foreseen_by=None, minutes=[], errors={}, partitions=[])
         from sprawl.intelligence.forecast.grid import HORIZON_MINUTES
 
         return ClusterForecast(
@@ -91,6 +91,6 @@ class ForecastQueries:
             why=None,
             foreseen_by=outlook.foreseen_by,
             minutes=list(HORIZON_MINUTES),
-            errors={whose: round(part, 4) for whose, part in self._load_monitor.errors().items()},
+            errors={source: round(error, 4) for source, error in self._load_monitor.errors().items()},
             partitions=hottest(outlook, self._image(), query.limit),
         )

@@ -23,7 +23,7 @@ Lags = Mapping[TopicIdPartition, int]
 SPAN_SECONDS: Final = 10
 
 
-class Counting(Protocol):
+class MeteredPartition(Protocol):
     """A partition, as far as the meter uses it."""
 
     topic_id: UUID
@@ -47,7 +47,7 @@ class PartitionTraffic(NamedTuple):
     leads: bool = True
     """True if this node led the partition at the end of the span."""
 
-    def then(self, later: PartitionTraffic) -> PartitionTraffic:
+    def plus(self, later: PartitionTraffic) -> PartitionTraffic:
         return PartitionTraffic(
             self.bytes_in + later.bytes_in,
             self.bytes_out + later.bytes_out,
@@ -68,86 +68,91 @@ class Span:
 
     @property
     def used(self) -> float:
-        """Mean used part of the node's capacity; NaN if unknown."""
+        """The broker's mean utilization; NaN if unknown."""
         return math.nan if self.cpu_seconds is None else self.cpu_seconds / (self.seconds or math.inf)
 
 
-class _Seen(NamedTuple):
-    partition: Counting
+class _CounterSample(NamedTuple):
+    partition: MeteredPartition
     leading: bool
     counts: tuple[int, int, int, int]
 
 
 class TrafficMeter:
     def __init__(self) -> None:
-        self._open: list[Span] = []
+        self._minute_spans: list[Span] = []
         """Spans of the present minute."""
         self.recent: deque[Span] = deque(maxlen=2)
-        self._seen: dict[int, _Seen] = {}
+        self._samples: dict[int, _CounterSample] = {}
         """The last measurement of each partition, by the identity of its object: hashing topic ids took half the time.
         """
-        self._at: float | None = None
+        self._sampled_at: float | None = None
         self._cpu_seconds: float | None = None
         self.lags: Lags = {}
         """Lags of the last measurement."""
 
     def sampling(
-        self, now: float, partitions: Iterable[Counting], cpu_seconds: float | None, lags: Lags
+        self, now: float, partitions: Iterable[MeteredPartition], cpu_seconds: float | None, lags: Lags
     ) -> Generator[None, None, None]:
         """Takes a measurement at `now`, in seconds. The first one only sets the starting counts.
 
         Yields after every few hundred partitions, so that the caller can pause.
         """
-        seconds = None if self._at is None else now - self._at
-        before, self._seen = self._seen, {}
-        carried: dict[TopicIdPartition, PartitionTraffic] = {}
-        for count, each in enumerate(partitions, 1):
+        seconds = None if self._sampled_at is None else now - self._sampled_at
+        before, self._samples = self._samples, {}
+        traffic: dict[TopicIdPartition, PartitionTraffic] = {}
+        for count, partition in enumerate(partitions, 1):
             if count % ITEMS_PER_ITERATION == 0:
                 yield
-            leading, counts = each.leading, (each.bytes_in, each.bytes_out, each.appends, each.reads)
-            past = before.pop(id(each), None)
-            if past is not None and past.counts == counts and past.leading == leading:
-                self._seen[id(each)] = past
+            leading = partition.leading
+            counts = (partition.bytes_in, partition.bytes_out, partition.appends, partition.reads)
+            previous = before.pop(id(partition), None)
+            if previous is not None and previous.counts == counts and previous.leading == leading:
+                self._samples[id(partition)] = previous
                 continue
-            self._seen[id(each)] = _Seen(each, leading, counts)
-            if leading or (past is not None and past.leading):
-                base = (0, 0, 0, 0) if past is None else past.counts
+            self._samples[id(partition)] = _CounterSample(partition, leading, counts)
+            if leading or (previous is not None and previous.leading):
+                base = (0, 0, 0, 0) if previous is None else previous.counts
                 bytes_in, bytes_out, appends, reads = (new - old for new, old in zip(counts, base, strict=True))
-                carried[each.topic_id, each.index] = PartitionTraffic(bytes_in, bytes_out, appends, reads, leading)
-        for past in before.values():
-            if past.leading:
-                carried.setdefault((past.partition.topic_id, past.partition.index), PartitionTraffic(leads=False))
-        cpu_before, self._cpu_seconds, self._at = self._cpu_seconds, cpu_seconds, now
+                key = partition.topic_id, partition.index
+                traffic[key] = PartitionTraffic(bytes_in, bytes_out, appends, reads, leading)
+        for previous in before.values():
+            if previous.leading:
+                key = previous.partition.topic_id, previous.partition.index
+                traffic.setdefault(key, PartitionTraffic(leads=False))
+        cpu_before, self._cpu_seconds, self._sampled_at = self._cpu_seconds, cpu_seconds, now
         if seconds is None:
-            carried = {key: PartitionTraffic() for key in carried}
+            traffic = {key: PartitionTraffic() for key in traffic}
         cpu = None if cpu_seconds is None or cpu_before is None else max(0.0, cpu_seconds - cpu_before)
-        span = Span(max(seconds or 0.0, 0.0), cpu, carried, _changed(self.lags, lags))
+        span = Span(max(seconds or 0.0, 0.0), cpu, traffic, _changed_lags(self.lags, lags))
         self.lags = lags
-        self._open.append(span)
+        self._minute_spans.append(span)
         self.recent.append(span)
 
     def close_minute(self) -> Span:
         """Returns the span since the last call."""
-        minute, self._open = joined(self._open), []
+        minute, self._minute_spans = merge_spans(self._minute_spans), []
         return minute
 
     @property
     def follows(self) -> bool:
-        return not all(seen.leading for seen in self._seen.values())
+        return not all(sample.leading for sample in self._samples.values())
 
     def led(self) -> Iterable[TopicIdPartition]:
         """Returns the partitions led at the last measurement."""
-        return ((each.partition.topic_id, each.partition.index) for each in self._seen.values() if each.leading)
+        return (
+            (sample.partition.topic_id, sample.partition.index) for sample in self._samples.values() if sample.leading
+        )
 
 
-def joined(spans: Sequence[Span]) -> Span:
+def merge_spans(spans: Sequence[Span]) -> Span:
     partitions: dict[TopicIdPartition, PartitionTraffic] = {}
     for span in spans:
-        for key, carried in span.partitions.items():
+        for key, traffic in span.partitions.items():
             known = partitions.get(key)
-            partitions[key] = carried if known is None else known.then(carried)
+            partitions[key] = traffic if known is None else known.plus(traffic)
     cpu = [span.cpu_seconds for span in spans if span.seconds]
-    known_cpu = [each for each in cpu if each is not None]
+    known_cpu = [seconds for seconds in cpu if seconds is not None]
     return Span(
         sum(span.seconds for span in spans),
         sum(known_cpu) if cpu and len(known_cpu) == len(cpu) else None,
@@ -156,6 +161,6 @@ def joined(spans: Sequence[Span]) -> Span:
     )
 
 
-def _changed(before: Lags, now: Lags) -> dict[TopicIdPartition, int | None]:
+def _changed_lags(before: Lags, now: Lags) -> dict[TopicIdPartition, int | None]:
     changed: dict[TopicIdPartition, int | None] = {key: lag for key, lag in now.items() if before.get(key) != lag}
     return changed | {key: None for key in before if key not in now}

@@ -21,31 +21,31 @@ _OPEN_MINUTES: Final = 2
 """Minutes for which further reports may still arrive."""
 _MAX_MINUTES: Final = 250
 """Maximum number of buffered minutes. A new controller reads about this many from the last day."""
-_REPORTS_AT_ONCE: Final = 100
+_MAX_REPORTS_PER_FIT: Final = 100
 """Limit of the reports that one call learns from, so that it takes only milliseconds."""
 
 
 class NodeMinutes:
     def __init__(self) -> None:
         self._model = CostModel()
-        self._waiting: dict[int, dict[int, LoadReport]] = {}
+        self._pending: dict[int, dict[int, LoadReport]] = {}
         """Reports that the model has not learned from, by minute and broker."""
 
     def take(self, report: LoadReport) -> None:
-        self._waiting.setdefault(report.minute, {})[report.node] = report
-        if len(self._waiting) > _MAX_MINUTES:
-            del self._waiting[min(self._waiting)]
+        self._pending.setdefault(report.minute, {})[report.node] = report
+        if len(self._pending) > _MAX_MINUTES:
+            del self._pending[min(self._pending)]
 
     def fit(self, image: MetadataImage, latest: Mapping[int, LoadReport]) -> CostFit:
         """Returns the costs of the brokers, which match their `latest` reports."""
         placement = _ReplicaTable(image)
         learned = 0
-        for minute in sorted(self._waiting, reverse=True)[_OPEN_MINUTES:]:
-            reports = self._waiting.pop(minute)
+        for minute in sorted(self._pending, reverse=True)[_OPEN_MINUTES:]:
+            reports = self._pending.pop(minute)
             for node, node_minute in placement.joined(reports).items():
                 self._model.learn(node, node_minute)
             learned += len(reports)
-            if learned >= _REPORTS_AT_ONCE:
+            if learned >= _MAX_REPORTS_PER_FIT:
                 break
         minutes = placement.joined(latest)
         fit = self._model.fit(minutes)
@@ -71,9 +71,9 @@ class _ReplicaTable:
                         rows.append(row)
                         columns.append(self._columns[node])
             count += len(topic.partitions)
-        self._holds = np.zeros((count, len(self._columns)))
+        self._in_sync = np.zeros((count, len(self._columns)))
         """[partition, node]: 1 for a replica in sync."""
-        self._holds[rows, columns] = 1.0
+        self._in_sync[rows, columns] = 1.0
 
     def joined(self, reports: Mapping[int, LoadReport]) -> dict[int, NodeMinute]:
         """Combines the reports into each broker's traffic and work, omitting brokers whose load was unknown."""
@@ -82,7 +82,7 @@ class _ReplicaTable:
             if len(report.partition):
                 first, count = np.array([self._rows.get(topic, (0, 0)) for topic in report.topics])[report.topic].T
                 exists = report.partition < count
-                copied = report.load[[BYTES_IN, BATCHES]][:, exists] @ self._holds[(first + report.partition)[exists]]
+                copied = report.load[[BYTES_IN, BATCHES]][:, exists] @ self._in_sync[(first + report.partition)[exists]]
                 if node in self._columns:
                     copied[:, self._columns[node]] = 0.0
                 followed += copied

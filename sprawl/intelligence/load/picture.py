@@ -21,20 +21,20 @@ from sprawl_protocol.records import records_of
 if TYPE_CHECKING:
     from sprawl.cluster.metadata.image import MetadataImage
     from sprawl.intelligence.balancer.projection import Outlook
-    from sprawl.intelligence.load.present import Present
+    from sprawl.intelligence.load.present import CurrentLoad
 
 
 STEP_MINUTES: Final = 10
-KEPT_MINUTES: Final = 25 * 60
+HISTORY_MINUTES: Final = 25 * 60
 
-Past = Mapping[str, Sequence[tuple[float, float]]]
+UsageHistory = Mapping[str, Sequence[tuple[float, float]]]
 """Seconds ago and usage, by resource. The values can only be compared with each other."""
 log = logging.getLogger("sprawl.intelligence.load.picture")
-SEEN_MS: Final = KEPT_MINUTES * MINUTE_MS
+HISTORY_MS: Final = HISTORY_MINUTES * MINUTE_MS
 """Age up to which reports are read."""
 _PRESENT_MINUTES: Final = HOUR + 10
 """Age up to which reports describe the present load."""
-_AHEAD: Final = 2
+_MAX_CLOCK_SKEW_MINUTES: Final = 2
 """Minutes that a node's clock may be ahead."""
 
 
@@ -55,36 +55,36 @@ class ClusterUsage:
         It may run in a thread during `past`, because it replaces the dictionaries instead of changing them.
         """
         step = report.minute // STEP_MINUTES
-        steps = self._steps if step in self._steps else self._kept(report.minute)
+        steps = self._steps if step in self._steps else self._retained_steps(report.minute)
         usage = float(report.load[:2].sum()), report.cpu
         self._steps = {**steps, step: {**steps.get(step, {}), report.node: usage}}
 
-    def _kept(self, minute: float) -> dict[int, dict[int, tuple[float, float]]]:
-        oldest = (minute - KEPT_MINUTES) // STEP_MINUTES
+    def _retained_steps(self, minute: float) -> dict[int, dict[int, tuple[float, float]]]:
+        oldest = (minute - HISTORY_MINUTES) // STEP_MINUTES
         return {step: nodes for step, nodes in self._steps.items() if step >= oldest}
 
-    def past(self, now_ms: int) -> Past:
+    def past(self, now_ms: int) -> UsageHistory:
         now = now_ms / MINUTE_MS
-        found: dict[str, list[tuple[float, float]]] = {"network": [], "cpu": []}
-        for step, nodes in sorted(self._kept(now).items()):
+        history: dict[str, list[tuple[float, float]]] = {"network": [], "cpu": []}
+        for step, nodes in sorted(self._retained_steps(now).items()):
             ago = 60 * (now - (step + 0.5) * STEP_MINUTES)
-            for resource, used in zip(found.values(), map(sum, zip(*nodes.values(), strict=True)), strict=True):
+            for resource, used in zip(history.values(), map(sum, zip(*nodes.values(), strict=True)), strict=True):
                 if not math.isnan(used):
                     resource.append((ago, used))
-        return found
+        return history
 
 
 class ClusterLoad:
     def __init__(self) -> None:
-        self._present: Present | None = None
-        self.course = ClusterUsage()
+        self._present: CurrentLoad | None = None
+        self.usage = ClusterUsage()
 
-    def prepare(self) -> Present:
-        """Imports NumPy, once."""
+    def prepare(self) -> CurrentLoad:
+        """Returns the current load's tracker. The first call creates it, which imports NumPy."""
         if self._present is None:
-            from sprawl.intelligence.load.present import Present
+            from sprawl.intelligence.load.present import CurrentLoad
 
-            self._present = Present()
+            self._present = CurrentLoad()
         return self._present
 
     def take(self, data: bytes | bytearray, now_ms: int) -> int:
@@ -92,7 +92,7 @@ class ClusterLoad:
         end = 0
         for position, header in headers(data):
             end = header.next_offset
-            if header.is_control or not _wanted(header, now_ms):
+            if header.is_control or not _is_sampled(header, now_ms):
                 continue
             try:
                 for record in records_of(data, position):
@@ -108,17 +108,17 @@ class ClusterLoad:
         return (self._present.with_recent(recent, now_ms) if recent else self._present).outlook(now_ms, image)
 
     def _observe(self, report: LoadReport, now: int) -> None:
-        if report.minute <= now + _AHEAD:
-            self.course.take(report)
+        if report.minute <= now + _MAX_CLOCK_SKEW_MINUTES:
+            self.usage.take(report)
             if report.minute >= now - _PRESENT_MINUTES:
                 self.prepare().take(report)
             else:
                 self.prepare().take_past(report)
 
 
-def _wanted(header: BatchHeader, now_ms: int) -> bool:
+def _is_sampled(header: BatchHeader, now_ms: int) -> bool:
     minutes = (now_ms - header.max_timestamp) // MINUTE_MS
     if minutes <= _PRESENT_MINUTES:
         return True
-    alone = header.record_count == 1
-    return minutes <= KEPT_MINUTES and not (alone and header.max_timestamp // MINUTE_MS % STEP_MINUTES)
+    is_single_report = header.record_count == 1
+    return minutes <= HISTORY_MINUTES and not (is_single_report and header.max_timestamp // MINUTE_MS % STEP_MINUTES)

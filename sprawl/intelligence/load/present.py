@@ -20,19 +20,19 @@ import numpy as np
 from sprawl.base.reporting.producer_traffic import BATCH_BYTES, REQUEST_BYTES
 from sprawl.cluster.metadata.image import MetadataImage, TopicIdPartition
 from sprawl.intelligence.balancer.moves import Goal
-from sprawl.intelligence.balancer.projection import Expected, Outlook
+from sprawl.intelligence.balancer.projection import ForecastQuantiles, Outlook
 from sprawl.intelligence.forecast.grid import HORIZON_MINUTES, Array
-from sprawl.intelligence.forecast.messages import Expectation
+from sprawl.intelligence.forecast.messages import TrafficForecast
 from sprawl.intelligence.load.costs import LoadCosts
 from sprawl.intelligence.load.node_minutes import NodeMinutes
 from sprawl.intelligence.load.report import MINUTE_MS, LoadReport
 
 LATE_MINUTES: Final = 3
 """Time without reports after which the load of a busy node is unknown."""
-_BATCH: Final = BATCH_BYTES + REQUEST_BYTES
+_BATCH_COST_BYTES: Final = BATCH_BYTES + REQUEST_BYTES
 """The cost of a batch in its own request, because a partition's counters do not show whether requests were shared."""
-_NOTHING: Final = np.zeros(4)
-_FRESH_MINUTES: Final = 65
+_NO_LOAD: Final = np.zeros(4)
+_LAG_TTL_MINUTES: Final = 65
 """An hour, plus the possible delay of reports."""
 
 
@@ -46,11 +46,11 @@ class _LatestReport:
     """An idle node sends no reports until it has load again."""
 
 
-class Present:
+class CurrentLoad:
     def __init__(self) -> None:
-        self._leads: dict[TopicIdPartition, tuple[int, int]] = {}
+        self._leaders: dict[TopicIdPartition, tuple[int, int]] = {}
         """The latest minute and node that reported to lead the partition."""
-        self._given: dict[TopicIdPartition, tuple[int, Array]] = {}
+        self._handed_over: dict[TopicIdPartition, tuple[int, Array]] = {}
         """Load in the minute in which another node took over the partition, as reported by the former leader."""
         self._latest: dict[int, _LatestReport] = {}
         self._lags = PartitionLags()
@@ -66,10 +66,12 @@ class Present:
         """Adds a report that is too old for the current load, but still trains the cost model."""
         self._minutes.take(report)
 
-    def with_recent(self, reports: Iterable[LoadReport], now_ms: int) -> Present:
+    def with_recent(self, reports: Iterable[LoadReport], now_ms: int) -> CurrentLoad:
         """Returns a view in which these reports of the last seconds replace the latest minute of their nodes."""
         view = copy(self)
-        view._leads, view._given, view._latest = dict(self._leads), dict(self._given), dict(self._latest)
+        view._leaders = dict(self._leaders)
+        view._handed_over = dict(self._handed_over)
+        view._latest = dict(self._latest)
         minute = max([now_ms // MINUTE_MS, *(latest.minute + 1 for latest in self._latest.values())])
         for report in reports:
             view._observe(replace(report, minute=minute))
@@ -84,9 +86,9 @@ class Present:
             key = report.topics[topic], partition
             loads[key] = load
             if not leads:
-                self._given[key] = minute, load
-            elif (minute, node) > self._leads.get(key, (-1, -1)):
-                self._leads[key] = minute, node
+                self._handed_over[key] = minute, load
+            elif (minute, node) > self._leaders.get(key, (-1, -1)):
+                self._leaders[key] = minute, node
         latest = self._latest.get(node)
         if latest is None or latest.minute < minute:
             self._latest[node] = _LatestReport(minute, report, loads, not report.load.any())
@@ -94,21 +96,21 @@ class Present:
     def outlook(self, now_ms: int, image: MetadataImage) -> Outlook | None:
         """Returns the outlook, or None while nothing is known."""
         self._forget(image)
-        latest = now_ms // MINUTE_MS - 1 - LATE_MINUTES
+        oldest_minute = now_ms // MINUTE_MS - 1 - LATE_MINUTES
         known: list[tuple[TopicIdPartition, int, Array]] = []
-        for key, (_, node) in self._leads.items():
-            report, given = self._latest[node], self._given.get(key)
-            if report.idle or report.minute >= latest:
-                load = report.loads.get(key, _NOTHING)
-                if given is not None and given[0] == report.minute:
-                    load = load + given[1]
+        for key, (_, node) in self._leaders.items():
+            report, handed_over = self._latest[node], self._handed_over.get(key)
+            if report.idle or report.minute >= oldest_minute:
+                load = report.loads.get(key, _NO_LOAD)
+                if handed_over is not None and handed_over[0] == report.minute:
+                    load = load + handed_over[1]
                 known.append((key, node, load))
         if not known:
             return None
         loads = np.stack([load for _, _, load in known], axis=1)
         network = loads[0] + loads[1]
         batches = loads[2] + loads[3]
-        fresh = {node: report.whole for node, report in self._latest.items() if report.minute >= latest}
+        fresh = {node: report.whole for node, report in self._latest.items() if report.minute >= oldest_minute}
         costs = LoadCosts.of(self._minutes.fit(image, fresh), loads, [leader for _, leader, _ in known])
         cpu = costs.factor * costs.leading(network, batches)
         uses = {Goal.NETWORK: network, Goal.CPU: cpu}
@@ -116,32 +118,32 @@ class Present:
             now_ms,
             tuple(key for key, _, _ in known),
             uses,
-            {goal: unchanged(each) for goal, each in uses.items()},
+            {goal: constant_forecast(usage) for goal, usage in uses.items()},
             "now",
             loads,
             np.array([self._lags.of(key, now_ms // MINUTE_MS, image) for key, _, _ in known]),
-            unchanged(batches),
+            constant_forecast(batches),
             costs,
         )
 
     def _forget(self, image: MetadataImage) -> None:
-        """Drops partitions that were deleted or never existed, and nodes that are gone for good."""
+        """Drops partitions that were deleted or never existed, and unregistered brokers."""
         self._lags.forget(image)
-        for key in [key for key in {**self._leads, **self._given} if image.partition(*key) is None]:
-            self._leads.pop(key, None)
-            self._given.pop(key, None)
-        gone = {node for node in self._latest if node not in image.brokers}
-        for key in [key for key, (_, node) in self._leads.items() if node in gone]:
-            del self._leads[key]
-        for node in gone:
+        for key in [key for key in {**self._leaders, **self._handed_over} if image.partition(*key) is None]:
+            self._leaders.pop(key, None)
+            self._handed_over.pop(key, None)
+        unregistered = {node for node in self._latest if node not in image.brokers}
+        for key in [key for key, (_, node) in self._leaders.items() if node in unregistered]:
+            del self._leaders[key]
+        for node in unregistered:
             del self._latest[node]
             self._minutes.forget(node)
 
 
-def unchanged(load: Array) -> Expected:
+def constant_forecast(load: Array) -> ForecastQuantiles:
     """Returns the forecast that the load stays as it is."""
     same = np.broadcast_to(load, (len(HORIZON_MINUTES), len(load)))
-    return Expected(same, same)
+    return ForecastQuantiles(same, same)
 
 
 class PartitionLags:
@@ -172,7 +174,7 @@ class PartitionLags:
             lag
             for node, (reported, lag) in by_node.items()
             if lag == lag
-            and minute - reported <= _FRESH_MINUTES
+            and minute - reported <= _LAG_TTL_MINUTES
             and node in image.brokers
             and image.brokers[node].active
         ]
@@ -184,7 +186,7 @@ class PartitionLags:
             del self._reported[key]
 
 
-def with_forecast(now: Outlook, expected: Expectation) -> Outlook:
+def with_forecast(now: Outlook, expected: TrafficForecast) -> Outlook:
     """Adds the forecast to the outlook.
 
     Partitions without a forecast keep their present load. The CPU follows from bytes and batches by the measured costs.
@@ -194,10 +196,10 @@ def with_forecast(now: Outlook, expected: Expectation) -> Outlook:
     assert now.traffic is not None, "the outlook comes from reports"
     assert now.costs is not None, "the outlook comes from reports"
     costs = now.costs
-    bytes_ahead = _ahead(now, now.load[Goal.NETWORK], expected)
-    batches_ahead = _ahead(now, now.traffic[2] + now.traffic[3], expected.batches)
+    bytes_ahead = _align_forecast(now, now.load[Goal.NETWORK], expected)
+    batches_ahead = _align_forecast(now, now.traffic[2] + now.traffic[3], expected.batches)
     work = costs.expected(bytes_ahead, batches_ahead)
-    cpu_ahead = Expected(costs.factor * work.median, costs.factor * work.upper)
+    cpu_ahead = ForecastQuantiles(costs.factor * work.median, costs.factor * work.upper)
     return replace(
         now,
         expected={Goal.NETWORK: bytes_ahead, Goal.CPU: cpu_ahead},
@@ -206,20 +208,20 @@ def with_forecast(now: Outlook, expected: Expectation) -> Outlook:
     )
 
 
-def work_of(size: Array, batches: Array) -> Array:
+def work_of(byte_rate: Array, batches: Array) -> Array:
     """Returns the CPU cost, expressed in equivalent bytes of large batches."""
-    return size + _BATCH * batches
+    return byte_rate + _BATCH_COST_BYTES * batches
 
 
-def _ahead(now: Outlook, present: Array, expected: Expectation | None) -> Expected:
+def _align_forecast(now: Outlook, present: Array, expected: TrafficForecast | None) -> ForecastQuantiles:
     if expected is None:
-        return unchanged(present)
+        return constant_forecast(present)
     by_partition = {key: column for column, key in enumerate(expected.partitions)}
     columns = np.array([by_partition.get(key, -1) for key in now.partitions])
     median = np.where(columns >= 0, expected.median[:, columns], present)
     upper = np.where(columns >= 0, expected.upper[:, columns], present)
     # A forecast is up to five minutes old. Load above its first upper bound is newer than that, and may persist.
-    is_overtaken = present > upper[0]
-    median[0] = np.where(is_overtaken, present, median[0])
+    exceeds_forecast = present > upper[0]
+    median[0] = np.where(exceeds_forecast, present, median[0])
     upper[0] = np.maximum(upper[0], present)
-    return Expected(median, upper)
+    return ForecastQuantiles(median, upper)

@@ -17,7 +17,7 @@ from heapq import nlargest
 from typing import TYPE_CHECKING, Final
 from uuid import UUID
 
-from sprawl.intelligence.load.meter import Counting, Lags, PartitionTraffic, Span, TrafficMeter, joined
+from sprawl.intelligence.load.meter import Lags, MeteredPartition, PartitionTraffic, Span, TrafficMeter, merge_spans
 
 if TYPE_CHECKING:
     from sprawl.intelligence.forecast.grid import Array, Integers, Mask
@@ -29,16 +29,16 @@ MAX_ENTRIES: Final = 50_000
 MAX_LAGS: Final = 20_000
 """Limit of lags per report, for the same reason. The longest are kept."""
 MINUTE_MS: Final = 60_000
-_HEAD: Final = struct.Struct("<BiIfHII")
+_HEADER: Final = struct.Struct("<BiIfHII")
 _ENTRY_BYTES: Final = 14
 _LAG_BYTES: Final = 8
-_MAX_HALF: Final = 65_504.0
+_MAX_FLOAT16: Final = 65_504.0
 _BYTES_UNIT: Final = 65_536.0
 _REQUESTS_UNIT: Final = 16.0
 """Units of the half floats. They distinguish 0.004 bytes per second from 0, and 4 GB from 8 GB."""
 _LAG_UNIT: Final = 2.0**24
 """Unit of lags: exact up to 2,048 records, with a maximum of 10^12."""
-_WORKING: Final = 0.1
+_MIN_FOLLOWER_LOAD: Final = 0.1
 """Fullness from which a follower reports, even if it leads no traffic."""
 HOUR: Final = 60
 """Minutes."""
@@ -53,27 +53,27 @@ def pack(node: int, minute: int, span: Span) -> bytes:
         lags = dict(nlargest(MAX_LAGS, lags.items(), key=lambda item: math.inf if item[1] is None else item[1]))
     topics = {topic: number for number, topic in enumerate(sorted({topic for topic, _ in (*chosen, *lags)}))}
     entries = sorted(chosen, key=lambda key: (topics[key[0]], key[1]))
-    carried = [chosen[key] for key in entries]
+    traffic = [chosen[key] for key in entries]
     seconds = span.seconds or math.inf
     count = len(entries)
     return b"".join(
         (
-            _HEAD.pack(VERSION, node, minute, span.used, len(topics), count, len(lags)),
+            _HEADER.pack(VERSION, node, minute, span.used, len(topics), count, len(lags)),
             *(topic.bytes for topic in topics),
             struct.pack(f"<{count}H", *(topics[topic] for topic, _ in entries)),
             struct.pack(
                 f"<{count}I",
-                *(2 * partition + each.leads for (_, partition), each in zip(entries, carried, strict=True)),
+                *(2 * partition + entry.leads for (_, partition), entry in zip(entries, traffic, strict=True)),
             ),
             *(
-                struct.pack(f"<{count}e", *(min(each[column] / seconds / unit, _MAX_HALF) for each in carried))
+                struct.pack(f"<{count}e", *(min(entry[column] / seconds / unit, _MAX_FLOAT16) for entry in traffic))
                 for column, unit in enumerate((_BYTES_UNIT, _BYTES_UNIT, _REQUESTS_UNIT, _REQUESTS_UNIT))
             ),
             struct.pack(f"<{len(lags)}H", *(topics[topic] for topic, _ in lags)),
             struct.pack(f"<{len(lags)}I", *(partition for _, partition in lags)),
             struct.pack(
                 f"<{len(lags)}e",
-                *(math.nan if lag is None else min(lag / _LAG_UNIT, _MAX_HALF) for lag in lags.values()),
+                *(math.nan if lag is None else min(lag / _LAG_UNIT, _MAX_FLOAT16) for lag in lags.values()),
             ),
         )
     )
@@ -105,12 +105,12 @@ def parse(data: bytes) -> LoadReport:
 
     if not data or data[0] != VERSION:
         raise ValueError(f"unsupported load report version {data[0] if data else 'none'}: only {VERSION} is supported")
-    if len(data) < _HEAD.size:
+    if len(data) < _HEADER.size:
         raise ValueError("load report is truncated")
-    _, node, minute, cpu, topics, count, lags = _HEAD.unpack_from(data)
-    entries = _HEAD.size + 16 * topics
-    begin = entries + _ENTRY_BYTES * count
-    if count > MAX_ENTRIES or lags > MAX_LAGS or len(data) != begin + _LAG_BYTES * lags:
+    _, node, minute, cpu, topics, count, lags = _HEADER.unpack_from(data)
+    entries = _HEADER.size + 16 * topics
+    lags_start = entries + _ENTRY_BYTES * count
+    if count > MAX_ENTRIES or lags > MAX_LAGS or len(data) != lags_start + _LAG_BYTES * lags:
         raise ValueError(
             f"malformed load report: its length of {len(data)} bytes does not match {topics} topics, {count} entries, "
             f"{lags} lags"
@@ -118,9 +118,9 @@ def parse(data: bytes) -> LoadReport:
     topic = np.frombuffer(data, "<u2", count, entries).astype(np.int64)
     packed = np.frombuffer(data, "<u4", count, entries + 2 * count).astype(np.int64)
     rates = np.frombuffer(data, "<f2", 4 * count, entries + 6 * count).astype(np.float64).reshape(4, count)
-    lag_topic = np.frombuffer(data, "<u2", lags, begin).astype(np.int64)
-    lag_partition = np.frombuffer(data, "<u4", lags, begin + 2 * lags).astype(np.int64)
-    lag = np.frombuffer(data, "<f2", lags, begin + 6 * lags).astype(np.float64)
+    lag_topic = np.frombuffer(data, "<u2", lags, lags_start).astype(np.int64)
+    lag_partition = np.frombuffer(data, "<u4", lags, lags_start + 2 * lags).astype(np.int64)
+    lag = np.frombuffer(data, "<f2", lags, lags_start + 6 * lags).astype(np.float64)
     if any(numbers.size and numbers.max() >= topics for numbers in (topic, lag_topic)):
         raise ValueError("load report refers to topics that it does not contain")
     if not (np.isfinite(rates).all() and (rates >= 0).all()) or cpu < 0 or cpu == math.inf:
@@ -128,7 +128,7 @@ def parse(data: bytes) -> LoadReport:
     if (lag < 0).any() or np.isinf(lag).any():
         raise ValueError("load report has invalid lags")
     units = np.array([_BYTES_UNIT, _BYTES_UNIT, _REQUESTS_UNIT, _REQUESTS_UNIT])
-    ids = tuple(UUID(bytes=data[at : at + 16]) for at in range(_HEAD.size, entries, 16))
+    ids = tuple(UUID(bytes=data[position : position + 16]) for position in range(_HEADER.size, entries, 16))
     load = rates * units[:, None]
     return LoadReport(
         node, minute, cpu, ids, topic, packed >> 1, packed % 2 == 1, load, lag_topic, lag_partition, lag * _LAG_UNIT
@@ -149,7 +149,7 @@ class LoadReporter:
         """The present minute."""
         self.idle = False
         """True if the node was idle in the last reported minute."""
-        self._works = False
+        self._is_busy_follower = False
         """True if the node had work as a follower in the last minute."""
 
     def recent(self) -> bytes | None:
@@ -158,7 +158,7 @@ class LoadReporter:
         May run in a thread during a measurement, because it copies the list of spans, which are immutable.
         """
         spans = tuple(self.meter.recent)
-        span = joined(spans)
+        span = merge_spans(spans)
         if not span.seconds:
             return None
         # A span's load was measured up to ten seconds before its traffic, so only the last one covers this period.
@@ -169,7 +169,7 @@ class LoadReporter:
         self,
         now: float,
         now_ms: int,
-        partitions: Iterable[Counting],
+        partitions: Iterable[MeteredPartition],
         cpu_seconds: float | None,
         lags: Lags,
     ) -> Generator[None, None, int | None]:
@@ -185,13 +185,14 @@ class LoadReporter:
         """
         span = self.meter.close_minute()
         idle = not any(any(partition[:4]) for partition in span.partitions.values())
-        listed = minute % HOUR == self._node_id % HOUR
-        was_working, self._works = self._works, self.meter.follows and span.used >= _WORKING
-        is_news = span.partitions or span.lags or self._works or was_working
-        if idle and self.idle and not is_news and not listed:
+        is_full_report = minute % HOUR == self._node_id % HOUR
+        was_busy_follower = self._is_busy_follower
+        self._is_busy_follower = self.meter.follows and span.used >= _MIN_FOLLOWER_LOAD
+        has_changes = span.partitions or span.lags or self._is_busy_follower or was_busy_follower
+        if idle and self.idle and not has_changes and not is_full_report:
             return None
         self.idle = idle
-        if listed:
-            everything = {key: span.partitions.get(key, PartitionTraffic()) for key in self.meter.led()}
-            span = replace(span, partitions={**span.partitions, **everything}, lags={**span.lags, **self.meter.lags})
+        if is_full_report:
+            all_led = {key: span.partitions.get(key, PartitionTraffic()) for key in self.meter.led()}
+            span = replace(span, partitions={**span.partitions, **all_led}, lags={**span.lags, **self.meter.lags})
         return pack(self._node_id, minute, span)

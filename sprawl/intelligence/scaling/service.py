@@ -24,21 +24,21 @@ from sprawl.cluster.controller.controller import Controller
 from sprawl.cluster.metadata.image import ConfigKind
 from sprawl.cluster.metadata.settings import ClusterSettings
 from sprawl.cluster.raft.quorum import MetadataQuorum
-from sprawl.intelligence.scaling.steps import CallCommand, DrainNode, ForgetNode, KeepNode, Nodes, Steps
+from sprawl.intelligence.scaling.steps import CallCommand, DrainNode, KeepNode, Nodes, Steps, UnregisterNode
 from sprawl_protocol.errors import ApiError
 
 if TYPE_CHECKING:
     from sprawl.intelligence.balancer.survey import ClusterSurvey
-    from sprawl.intelligence.load.picture import Past
-    from sprawl.intelligence.scaling.advice import Advice, Sizing
+    from sprawl.intelligence.load.picture import UsageHistory
+    from sprawl.intelligence.scaling.advice import Advice, ScalingAdvisor
 
 log = logging.getLogger("sprawl.intelligence.scaling.service")
 
 ADVICE: Final = "scale-advice"
 STEP: Final = "scale"
 _TICK: Final = 1.0
-_PAUSE: Final = 60.0
-_PAST: Final = 1000
+_RETRY_SECONDS: Final = 60.0
+_HISTORY_EVENTS: Final = 1000
 
 
 class ScalingService:
@@ -49,7 +49,7 @@ class ScalingService:
         events: EventLog,
         settings: ClusterSettings,
         runtime: Runtime,
-        past: Callable[[], Past],
+        past: Callable[[], UsageHistory],
     ) -> None:
         """Creates the service. `past` returns the cluster's usage since yesterday."""
         self._quorum = quorum
@@ -57,7 +57,7 @@ class ScalingService:
         self._events = events
         self._settings = settings
         self._runtime = runtime
-        self._sizing: Sizing | None = None
+        self._advisor: ScalingAdvisor | None = None
         self._steps: Steps | None = None
         self._advice: Advice | None = None
         self._past = past
@@ -71,21 +71,21 @@ class ScalingService:
         """The current recommendation.
 
         None if this broker is not the controller, or too little is known. It is also None after the number of brokers
-        has changed in another way, until the next evaluation.
+        has changed contrary to the advice, until the next evaluation.
         """
-        return None if self._advice is None or not self._advice.stands(self.nodes) else self._advice
+        return None if self._advice is None or not self._advice.is_valid_for(self.nodes) else self._advice
 
     @property
     def nodes(self) -> int:
         """Number of active brokers that are not drained."""
-        found = self._nodes()
-        return len(set(found.active) - set(found.drained))
+        nodes = self._nodes()
+        return len(set(nodes.active) - set(nodes.drained))
 
     def evaluated(self, survey: ClusterSurvey, is_regular: bool) -> None:
         """Updates the recommendation after an evaluation of the balancer."""
-        from sprawl.intelligence.scaling.advice import ScalingRules, Sizing, demand_of
+        from sprawl.intelligence.scaling.advice import ScalingAdvisor, ScalingRules, demand_of
 
-        self._sizing = self._sizing or Sizing()
+        self._advisor = self._advisor or ScalingAdvisor()
         config, before = self._config, self.nodes if self.advice is None else self.advice.nodes
         rules = ScalingRules(
             config.sprawl_autoscale_nodes_min,
@@ -93,7 +93,7 @@ class ScalingService:
             config.sprawl_autoscale_calm_ms / 1000,
         )
         now = self._runtime.clock.monotonic()
-        self._advice = self._sizing.poll(now, demand_of(survey), rules, self._past(), is_regular=is_regular)
+        self._advice = self._advisor.poll(now, demand_of(survey), rules, self._past(), is_regular=is_regular)
         advice = self.advice
         if advice is not None and advice.nodes != before:
             hours = {str(hour): nodes for hour, nodes in advice.hours.items()}
@@ -104,43 +104,44 @@ class ScalingService:
         while True:
             await sleep(_TICK)
             if not self._quorum.leading:
-                self._sizing = self._steps = self._advice = None
+                self._advisor = self._steps = self._advice = None
                 await self._quorum.until_leading()
             elif self._config.sprawl_autoscale_command and (advice := self.advice) is not None:
                 try:
-                    await self._follow(advice)
+                    await self._apply_advice(advice)
                 except (ApiError, ClientError) as problem:
                     log.warning("scaling: step failed, retrying: %s", problem)
                 except Exception:
-                    log.exception("scaling: step failed, retrying in %.0f s; this is a bug", _PAUSE)
-                    await sleep(_PAUSE)
+                    log.exception("scaling: step failed, retrying in %.0f s; this is a bug", _RETRY_SECONDS)
+                    await sleep(_RETRY_SECONDS)
 
-    async def _follow(self, advice: Advice) -> None:
+    async def _apply_advice(self, advice: Advice) -> None:
         if self._steps is None:
-            self._steps = Steps(_leaving(await self._events.past(_PAST)))
+            self._steps = Steps(_draining_broker(await self._events.past(_HISTORY_EVENTS)))
         match step := self._steps.next(self._runtime.clock.monotonic(), self._nodes(), advice.nodes):
             case DrainNode(node):
                 self._events.record(STEP, f"node {node}", f"draining: {advice.reason}", act="drain", broker=node)
-                await self._weigh(node, "0")
+                await self._set_weight(node, "0")
             case KeepNode(node):
-                await self._weigh(node, None)
+                await self._set_weight(node, None)
                 self._events.record(STEP, f"node {node}", f"still needed: {advice.reason}", act="keep", broker=node)
-            case ForgetNode(node):
-                await self._weigh(node, None)
+            case UnregisterNode(node):
+                await self._set_weight(node, None)
                 if node in self._quorum.image.brokers:
                     await self._controller.brokers.unregister(node)
                 self._events.record(STEP, f"node {node}", "removed from the cluster", act="forget", broker=node)
             case CallCommand():
-                await self._call(step, advice)
+                await self._run_command(step, advice)
 
-    async def _call(self, call: CallCommand, advice: Advice) -> None:
+    async def _run_command(self, call: CallCommand, advice: Advice) -> None:
         arguments = [
-            each.replace("{nodes}", str(call.nodes)) for each in shlex.split(self._config.sprawl_autoscale_command)
+            argument.replace("{nodes}", str(call.nodes))
+            for argument in shlex.split(self._config.sprawl_autoscale_command)
         ]
-        given = {"nodes": call.nodes, "leaving": call.leaving, "reason": advice.reason}
+        payload = {"nodes": call.nodes, "leaving": call.leaving, "reason": advice.reason}
         timeout = self._config.sprawl_autoscale_timeout_ms / 1000
         try:
-            code = await self._runtime.run_command(arguments, json.dumps(given).encode() + b"\n", timeout)
+            code = await self._runtime.run_command(arguments, json.dumps(payload).encode() + b"\n", timeout)
             outcome = "done" if code == 0 else f"failed with exit code {code}"
         except TimeoutError:
             outcome = f"killed after {timeout:g} s"
@@ -151,7 +152,7 @@ class ScalingService:
             STEP, "cluster", reason, act="call", outcome=outcome, nodes=call.nodes, leaving=call.leaving
         )
 
-    async def _weigh(self, node: int, weight: str | None) -> None:
+    async def _set_weight(self, node: int, weight: str | None) -> None:
         """Sets a broker's weight. Raises `ApiError`."""
         await self._controller.set_config(ConfigKind.BROKER, str(node), WEIGHT, weight)
 
@@ -167,7 +168,7 @@ class ScalingService:
         )
 
 
-def _leaving(events: list[dict[str, object]]) -> int | None:
+def _draining_broker(events: list[dict[str, object]]) -> int | None:
     """Returns the broker that earlier controllers were draining."""
     leaving: int | None = None
     for event in events:

@@ -16,7 +16,7 @@ from collections.abc import Collection
 from dataclasses import dataclass
 from typing import Final
 
-AGAIN_SECONDS: Final = 600.0
+RETRY_SECONDS: Final = 600.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,11 +41,11 @@ class CallCommand:
 
 
 @dataclass(frozen=True, slots=True)
-class ForgetNode:
+class UnregisterNode:
     node: int
 
 
-Step = DrainNode | KeepNode | CallCommand | ForgetNode
+Step = DrainNode | KeepNode | CallCommand | UnregisterNode
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,8 +57,8 @@ class Nodes:
     holding: Collection[int]
     """Brokers that hold any replica."""
 
-    def may_lose(self, node: int) -> bool:
-        """Returns True if a lower number would remove this broker, and all others run."""
+    def can_remove(self, node: int) -> bool:
+        """Returns True if scaling down would remove this broker, and all others are active."""
         return node == max(self.registered) and all(other in self.active for other in self.registered if other != node)
 
 
@@ -66,37 +66,37 @@ class Steps:
     def __init__(self, leaving: int | None = None) -> None:
         self.leaving = leaving
         """The broker that is leaving; not one that an operator drains."""
-        self._keeping = False
+        self._is_removal_canceled = False
         """True if the leaving broker should stay after all."""
-        self._called: tuple[CallCommand, float] | None = None
+        self._last_call: tuple[CallCommand, float] | None = None
 
     def next(self, now: float, nodes: Nodes, advised: int) -> Step | None:
         """Returns the next step. A failed step is returned again."""
-        taking_part = sorted(set(nodes.active) - set(nodes.drained))
-        if self.leaving not in nodes.registered or (self._keeping and self.leaving not in nodes.drained):
-            self.leaving, self._keeping = None, False
+        serving = sorted(set(nodes.active) - set(nodes.drained))
+        if self.leaving not in nodes.registered or (self._is_removal_canceled and self.leaving not in nodes.drained):
+            self.leaving, self._is_removal_canceled = None, False
         if self.leaving is not None:
-            return self._let_go(now, self.leaving, nodes, needed=advised > len(taking_part))
-        if advised > len(taking_part):
-            wanted = len(nodes.active) + advised - len(taking_part)
+            return self._next_removal_step(now, self.leaving, nodes, needed=advised > len(serving))
+        if advised > len(serving):
+            wanted = len(nodes.active) + advised - len(serving)
             return self._call(now, CallCommand(max(wanted, len(nodes.registered))))
-        if advised < len(taking_part) and nodes.may_lose(taking_part[-1]):
-            self.leaving = taking_part[-1]
-            return DrainNode(taking_part[-1])
+        if advised < len(serving) and nodes.can_remove(serving[-1]):
+            self.leaving = serving[-1]
+            return DrainNode(serving[-1])
         return None
 
-    def _let_go(self, now: float, leaving: int, nodes: Nodes, *, needed: bool) -> Step | None:
+    def _next_removal_step(self, now: float, leaving: int, nodes: Nodes, *, needed: bool) -> Step | None:
         if leaving not in nodes.active and leaving not in nodes.holding:
-            return ForgetNode(leaving)
-        if needed or self._keeping or not nodes.may_lose(leaving):
-            self._keeping = True
+            return UnregisterNode(leaving)
+        if needed or self._is_removal_canceled or not nodes.can_remove(leaving):
+            self._is_removal_canceled = True
             return KeepNode(leaving)
         if leaving not in nodes.drained:
             return DrainNode(leaving)
         return None if leaving in nodes.holding else self._call(now, CallCommand(len(nodes.active) - 1, leaving))
 
     def _call(self, now: float, call: CallCommand) -> CallCommand | None:
-        if self._called is not None and self._called[0] == call and now - self._called[1] < AGAIN_SECONDS:
+        if self._last_call is not None and self._last_call[0] == call and now - self._last_call[1] < RETRY_SECONDS:
             return None
-        self._called = call, now
+        self._last_call = call, now
         return call

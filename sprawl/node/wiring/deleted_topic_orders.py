@@ -42,10 +42,10 @@ from sprawl.cluster.calls.node_calls import NodeCalls
 from sprawl.cluster.controller.controller import Controller
 from sprawl.cluster.controller.topic_changes import DecisionContext
 from sprawl.cluster.controller.undeletion import (
-    Holdings,
+    RetainedLogs,
     Undeletion,
-    admit_again,
-    check_may_return,
+    admit_undeleted,
+    check_can_undelete,
     copies,
     missing_partitions,
     topic_to_replace,
@@ -56,8 +56,8 @@ from sprawl.cluster.metadata.deleted_topics import (
     DeletedTopic,
     deleted_topics,
     find_deleted,
-    give_up_all,
-    mark_returning,
+    mark_all_unrecoverable,
+    mark_undelete_attempt,
     remove_marker,
 )
 from sprawl.cluster.metadata.image import MetadataImage, TopicImage
@@ -112,7 +112,7 @@ class DeletedTopicOrders:
         ]
         return KeptTopics(rows, sorted(image.brokers.keys() - logs.keys()))
 
-    def _row(self, image: MetadataImage, deleted: DeletedTopic, holdings: Holdings) -> KeptTopic:
+    def _row(self, image: MetadataImage, deleted: DeletedTopic, holdings: RetainedLogs) -> KeptTopic:
         kept_until = deleted.deleted_ms + self._controller.context().broker.sprawl_deleted_topic_retention_ms
         tiered = range(deleted.partition_count) if deleted.settings.is_tiered else ()
         return KeptTopic(
@@ -137,7 +137,7 @@ class DeletedTopicOrders:
         self._check_may_undelete(requester, deleted, name)
         wanted = Undeletion(name, bool(query.replace))
         image = self._quorum.image
-        check_may_return(image, deleted, name)
+        check_can_undelete(image, deleted, name)
         replaced = self._to_replace(requester, self._controller.context(), deleted, wanted)
         losses = self._protection_losses(requester, deleted.name, name)
         if losses and not query.drop_protection:
@@ -154,7 +154,7 @@ class DeletedTopicOrders:
                 requester, "topics-undeleted", [name if name == deleted.name else f"{deleted.name} as {name}"]
             )
         warnings = _warnings(replaced, is_plan=query.plan)
-        warnings += admit_again(self._controller.context(), deleted, name).report
+        warnings += admit_undeleted(self._controller.context(), deleted, name).report
         warnings += [loss.description for loss in losses]
         replaced_id = UNSET if replaced is None else replaced.id
         return UndeletedTopic(name, deleted.id, deleted.partition_count, deleted.deleted_ms, warnings, replaced_id)
@@ -298,8 +298,8 @@ class DeletedTopicOrders:
         """Purges topics whose time is over, and removes the marks of failed attempts. Raises `ApiError`."""
         image = self._quorum.proposed
         version = (self._quorum.epoch, self._quorum.image.maps_version)
-        if (older := brokers_without(image, Capability.UNDELETE)) and give_up_all(image, older[0]):
-            await self._controller.commit(lambda context: give_up_all(context.image, older[0]))
+        if (older := brokers_without(image, Capability.UNDELETE)) and mark_all_unrecoverable(image, older[0]):
+            await self._controller.commit(lambda context: mark_all_unrecoverable(context.image, older[0]))
         oldest_ms = (
             self._runtime.clock.expiry_ms() - self._controller.context().broker.sprawl_deleted_topic_retention_ms
         )
@@ -318,14 +318,14 @@ class DeletedTopicOrders:
         self._idle_version = None if any(deleted.returning for deleted in all_deleted) else version
 
 
-def _holdings(logs: Mapping[int, Mapping[UUID, Sequence[KeptLog]]], topic_id: UUID) -> Holdings:
+def _holdings(logs: Mapping[int, Mapping[UUID, Sequence[KeptLog]]], topic_id: UUID) -> RetainedLogs:
     return {node: {kept.partition: kept for kept in by_topic.get(topic_id, ())} for node, by_topic in logs.items()}
 
 
 def _mark(topic_id: UUID, attempt: str | None, context: DecisionContext) -> list[MetadataRecord]:
     if find_deleted(context.image, topic_id) is None:
         raise _changed_meanwhile()
-    return mark_returning(topic_id, attempt)
+    return mark_undelete_attempt(topic_id, attempt)
 
 
 def _purge(topic_id: UUID, context: DecisionContext) -> list[MetadataRecord]:

@@ -23,7 +23,7 @@ from sprawl.base.contract.loads import DISK, DiskFigures
 from sprawl.base.reporting.slow_disk import SlowDisk
 from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.access import CLUSTER, Operation, Requester, check_access
-from sprawl.cluster.controller.slow_disks import mark_slow, marked_slow, may_step_aside, stepped_aside
+from sprawl.cluster.controller.slow_disks import demoted_brokers, mark_slow, marked_slow, supports_demotion
 from sprawl.cluster.gossip.sync_times import DiskComparison, SyncGauge
 from sprawl.cluster.metadata.addresses import host_label
 from sprawl.cluster.metadata.image import MetadataImage
@@ -82,7 +82,7 @@ class DisksFeature(NodeFeature):
     def _slow_disk(self, node: int) -> SlowDisk:
         image, times = self._node.image(), self._comparison.sync_times
         own_ms = times.pop(node, None)
-        return SlowDisk(node, own_ms, times, marked_slow(image).get(node) if node in stepped_aside(image) else None)
+        return SlowDisk(node, own_ms, times, marked_slow(image).get(node) if node in demoted_brokers(image) else None)
 
     async def _describe(self, requester: Requester, _: NoQuery) -> DiskFigures:
         """Returns the usage and fsync latency of this broker's disk. Raises `ApiError`."""
@@ -130,7 +130,7 @@ class DisksFeature(NodeFeature):
         me, image, now = node.identity.node_id, node.image(), node.runtime.clock.monotonic()
         limit_ms = node.present().sprawl_slow_disk_ms
         machines = {broker.id: host_label(broker) for broker in image.brokers.values() if not broker.fenced}
-        aside = stepped_aside(image) & image.brokers.keys() if limit_ms else frozenset()
+        aside = demoted_brokers(image) & image.brokers.keys() if limit_ms else frozenset()
         comparison.compare(node.gossip.digests(), machines, aside, limit_ms or math.inf, now)
         self._compared_entries = marked_slow(image)
         is_news = (self.sync_ms or 0.0) >= limit_ms > comparison.sync_times.get(me, limit_ms)
@@ -200,7 +200,7 @@ class DisksFeature(NodeFeature):
         recorded = marked_slow(image).keys()
         if recorded != self._compared_entries.keys():
             return  # the comparison predates the current marks
-        slow = self._comparison.slow & (recorded | times.keys()) if may_step_aside(image) else frozenset()
+        slow = self._comparison.slow & (recorded | times.keys()) if supports_demotion(image) else frozenset()
         records = mark_slow(image, slow, times)
         if not records:
             return

@@ -22,10 +22,10 @@ from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.access import Requester
 from sprawl.base.wire.client import ClientError
 from sprawl.cluster.controller import lifecycle
-from sprawl.cluster.controller.brokers import PARTITIONS_AT_ONCE
+from sprawl.cluster.controller.brokers import MAX_CHANGES_PER_BATCH
 from sprawl.cluster.controller.elections import leadership_rules
 from sprawl.cluster.controller.leadership import all_partitions
-from sprawl.cluster.controller.network_cuts import CutJudge, NetworkCuts, work_around
+from sprawl.cluster.controller.network_cuts import NetworkCutDetector, NetworkCuts, work_around
 from sprawl.cluster.metadata.image import MetadataImage, TopicIdPartition
 from sprawl.cluster.metadata.records import MetadataRecord
 from sprawl.cluster.raft import following
@@ -53,7 +53,7 @@ class NetworkFeature(NodeFeature):
         self._suspects: asyncio.Queue[int] = asyncio.Queue()
         """Has each broker at most once."""
         self._probed: set[int] = set()
-        self._judge = CutJudge(2 * metadata.controller.brokers.heartbeats.times.death)
+        self._judge = NetworkCutDetector(2 * metadata.controller.brokers.heartbeats.times.failover_delay)
         self._reported = asyncio.Event()
         self.cuts = NetworkCuts()
         """Empty on all nodes but the controller."""
@@ -180,7 +180,7 @@ class NetworkFeature(NodeFeature):
 
     def _judge_now(self) -> None:
         node, control, before = self._node, self._metadata.controller.brokers, self.cuts
-        heard = control.heartbeats.heard() if node.quorum.is_active_controller else {}
+        heard = control.heartbeats.last_heartbeat_times() if node.quorum.is_active_controller else {}
         cuts = self.cuts = self._judge.judge(heard, node.identity.node_id, node.runtime.clock.monotonic())
         control.cut_off = cuts.cut_off
         for broker in sorted(cuts.cut_off - before.cut_off):
@@ -213,7 +213,7 @@ class NetworkFeature(NodeFeature):
                 )
 
     def _changes(self, image: MetadataImage) -> list[MetadataRecord]:
-        return work_around(image, self.cuts, leadership_rules(self._node.settings, image), PARTITIONS_AT_ONCE)
+        return work_around(image, self.cuts, leadership_rules(self._node.settings, image), MAX_CHANGES_PER_BATCH)
 
 
 async def _echo(_: Requester, probe: PaddedProbe) -> PaddedProbe:

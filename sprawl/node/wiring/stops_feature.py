@@ -22,7 +22,7 @@ from sprawl.broker.internal_topics.replication import own_replicas
 from sprawl.cluster.controller import departures
 from sprawl.cluster.controller.elections import leadership_rules
 from sprawl.cluster.controller.stop_grants import GRANTS, STOP_SECONDS, StopGrants, grant_obstacle
-from sprawl.cluster.controller.stops import ReplicaCensus, StopJudge, hosts_of
+from sprawl.cluster.controller.stops import ReplicaCensus, StopSafety, hosts_of
 from sprawl.cluster.controller.wanted_replicas import wanted_count
 from sprawl.cluster.metadata.capabilities import Capability, brokers_without
 from sprawl.cluster.metadata.image import TIER_TOPIC
@@ -125,7 +125,7 @@ class StopsFeature(NodeFeature):
             is_hopeless = (self._lifecycle.seconds_without_controller or 0) > _ELECTION_SECONDS and not has_only_copy
             return StopAnswer(StopVerdict.UNKNOWN if is_hopeless else StopVerdict.WAIT, _NO_CONTROLLER)
         judge = self._judge(census)
-        return _answer(judge.stop_obstacle(self._id), judge.lasting_harm(self._id))
+        return _answer(judge.stop_obstacle(self._id), judge.unavoidable_harm(self._id))
 
     async def may_leave(self) -> StopAnswer:
         """Begins the departure if a file in the data directory requests it, so the caller needs no authentication."""
@@ -177,9 +177,9 @@ class StopsFeature(NodeFeature):
     def _is_current(self, census: ReplicaCensus) -> bool:
         return self._id in census.hosts and self._lifecycle.has_session_lease
 
-    def _judge(self, census: ReplicaCensus) -> StopJudge:
+    def _judge(self, census: ReplicaCensus) -> StopSafety:
         quorum = self._node.quorum
-        return StopJudge(census, quorum.voters, quorum.leader_id, self._node.config.sprawl_quorum_voters_max)
+        return StopSafety(census, quorum.voters, quorum.leader_id, self._node.config.sprawl_quorum_voters_max)
 
     async def _census(self) -> ReplicaCensus:
         """Counts once for each image, however many probes ask."""

@@ -30,7 +30,7 @@ from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.access import CLUSTER, Operation, topic
 from sprawl.broker.quotas.long_requests import WorkKind
 from sprawl.cluster.controller.wanted_replicas import former_replicas_of
-from sprawl.cluster.metadata.growth_minimum import GROWTH_MINIMUM, copies_needed
+from sprawl.cluster.metadata.growth_minimum import GROWTH_MINIMUM, effective_min_isr
 from sprawl.cluster.metadata.image import EVENTS_TOPIC, FORMER_REPLICAS
 
 _Checks = Annotated[
@@ -99,7 +99,7 @@ class DiagnosisRoutes(HttpRoutes):
                 settings[name] = {key: text_of(config.value_of(key)) or "" for key in BEARING}
                 if count := former_replicas_of(image, health.topic.id):
                     settings[name][FORMER_REPLICAS] = str(count)
-                if (copies := copies_needed(image, name, config.min_insync_replicas)) < config.min_insync_replicas:
+                if (copies := effective_min_isr(image, name, config.min_insync_replicas)) < config.min_insync_replicas:
                     settings[name][GROWTH_MINIMUM] = str(copies)
         return settings
 

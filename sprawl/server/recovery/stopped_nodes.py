@@ -26,7 +26,14 @@ from sprawl.cluster.metadata.image import (
 from sprawl.cluster.metadata.own_settings import topic_settings
 from sprawl.cluster.metadata.settings import ClusterSettings
 from sprawl.cluster.metadata.snapshots import MetadataSnapshotId, Snapshot, write_snapshot
-from sprawl.cluster.metadata.voters import NOBODY, QuorumState, ReplicaKey, Voters, keep, state_in
+from sprawl.cluster.metadata.voters import (
+    NOBODY,
+    QuorumState,
+    ReplicaKey,
+    Voters,
+    load_quorum_state,
+    store_quorum_state,
+)
 from sprawl.cluster.raft.history import MetadataHistory
 from sprawl.cluster.raft.last_contact import last_contact_ms
 from sprawl.cluster.raft.metadata_log import DamagedMetadataError, MetadataLog, metadata_topic_config
@@ -70,7 +77,11 @@ class StoppedNode:
 
     @property
     def may_vote(self) -> bool:
-        return self.metadata is not None and not state_in(self._state).log_lost and GIVEN_UP_KEY not in self._state
+        return (
+            self.metadata is not None
+            and not load_quorum_state(self._state).log_lost
+            and GIVEN_UP_KEY not in self._state
+        )
 
     async def read_metadata(self) -> None:
         """Loads the broker's metadata log into `metadata`, unless it is damaged or has no brokers.
@@ -88,7 +99,7 @@ class StoppedNode:
             history.take(batch)
         image = history.newest()
         check_features(image.features)
-        vote, me = state_in(self._state), self.key.node_id
+        vote, me = load_quorum_state(self._state), self.key.node_id
         was_controller = (vote.epoch, vote.voted_id) == (image.epoch, me) and vote.leader_id in (NOBODY, me)
         if image.brokers:
             before_stop = image_before_failed_stop(loaded.image, loaded.batches, image) if was_controller else None
@@ -133,8 +144,8 @@ class StoppedNode:
             if self.metadata is None:
                 await metadata_log.quarantine()
             await metadata_log.install(data, MetadataSnapshotId(image.offset + 1, image.epoch))
-        epoch = max(image.epoch, state_in(self._state).epoch + 1)
-        keep(self._state, QuorumState(epoch, begun=True, others_vote=not is_voter))
+        epoch = max(image.epoch, load_quorum_state(self._state).epoch + 1)
+        store_quorum_state(self._state, QuorumState(epoch, begun=True, others_vote=not is_voter))
         self.allow_start(image.epoch)
 
     async def open_logs(

@@ -105,7 +105,7 @@ def test_a_node_is_unregistered() -> None:
 
 def test_the_preferred_leader_returns() -> None:
     image = placed(at([1, 2, 3], 2, [1, 2, 3]))
-    (found,), _ = told(image, elections.return_leaders(image, rules_of))
+    (found,), _ = told(image, elections.elect_preferred_leaders(image, rules_of))
     assert (found.kind, found.reason) == ("leader", "preferred leader election")
 
 

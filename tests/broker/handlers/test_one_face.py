@@ -110,7 +110,7 @@ def test_metadata_still_lists_the_last_broker_when_it_is_fenced(is_one_address) 
     async def run(served: Served) -> None:
         controller, quorum = served.member.controller, served.member.quorum
         await controller.create_topics([WantedTopic("topic", 1, 1)])
-        last = Heartbeat(1, quorum.image.brokers[1].epoch, quorum.image.offset, wants_to_leave=True)
+        last = Heartbeat(1, quorum.image.brokers[1].epoch, quorum.image.offset, wants_shutdown=True)
         assert (await controller.brokers.heartbeat(last)).fenced
         answer = await told(served, 12)
         assert [broker.node_id for broker in answer.brokers] == [1]

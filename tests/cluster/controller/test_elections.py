@@ -9,8 +9,13 @@ import pytest
 
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.cluster.controller import brokers
-from sprawl.cluster.controller.elections import Election, ElectionType, elect, elections, return_leaders
-from sprawl.cluster.controller.leadership import LeadershipRules, broker_gone, disk_lost, rules_changed
+from sprawl.cluster.controller.elections import Election, ElectionType, elect, elect_preferred_leaders, elections
+from sprawl.cluster.controller.leadership import (
+    LeadershipRules,
+    handle_broker_inactive,
+    handle_disk_replaced,
+    rules_changed,
+)
 from sprawl.cluster.controller.topic_changes import (
     DecisionContext,
     NewPartitions,
@@ -85,10 +90,10 @@ def test_preferred_leaders_return_only_if_in_sync() -> None:
     image = placed(
         at([1, 2], 2, [2, 1]), at([1, 2], 2, [2]), at([1, 2], 1, [1, 2]), at([3, 2], 2, [2, 3]), at([1, 2], -1, [])
     )
-    after = then(image, return_leaders(image, one))
+    after = then(image, elect_preferred_leaders(image, one))
     assert [each.leader for each in after.topics["t"].partitions] == [1, 2, 1, 3, -1]
-    assert return_leaders(after, one) == []
-    assert len(return_leaders(image, one, limit=1)) == 1
+    assert elect_preferred_leaders(after, one) == []
+    assert len(elect_preferred_leaders(image, one, limit=1)) == 1
 
 
 def test_lower_min_insync_replicas_clears_eligible_leader_replicas() -> None:
@@ -96,7 +101,7 @@ def test_lower_min_insync_replicas_clears_eligible_leader_replicas() -> None:
         return rules(2)
 
     image = placed(at([1, 2, 3], 1, [1, 2]), fenced=[2, 3])
-    alone = then(image, broker_gone(image, 2, two))
+    alone = then(image, handle_broker_inactive(image, 2, two))
     assert (first(alone).isr, first(alone).eligible_leader_replicas) == ((1,), (2,))
     now = first(then(alone, rules_changed(alone, two, one)))
     assert (now.leader, now.leader_epoch, now.isr, now.eligible_leader_replicas) == (1, 4, (1,), ())
@@ -125,5 +130,5 @@ def test_new_partition_survives_losing_its_only_isr_member_if_nothing_was_commit
     for each in image.topics["new"].partitions:
         assert (each.leader, each.isr, each.eligible_leader_replicas) == (2, (2,), eligible)
     image = then(image, brokers.unfence(image, 1, image.brokers[1].epoch, rules_of))
-    image = then(image, disk_lost(image, 2, rules_of))
+    image = then(image, handle_disk_replaced(image, 2, rules_of))
     assert [each.leader for each in image.topics["new"].partitions] == [leader, leader]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from sprawl.cluster.controller.elections import return_leaders
+from sprawl.cluster.controller.elections import elect_preferred_leaders
 from sprawl.cluster.controller.isr_changes import alter_partition
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -22,9 +22,9 @@ def test_leader_leaving_the_isr_hands_over_in_a_new_epoch() -> None:
 
 def test_the_preferred_leader_does_not_return_before_it_is_in_sync() -> None:
     image = asked(placed(at((1, 2, 3), 1, (1, 2, 3))), 2, 3)
-    assert return_leaders(image, lambda _: rules(2)) == []
+    assert elect_preferred_leaders(image, lambda _: rules(2)) == []
     image = asked(image, 2, 3, 1)
-    assert first(then(image, return_leaders(image, lambda _: rules(2)))).leader == 1
+    assert first(then(image, elect_preferred_leaders(image, lambda _: rules(2)))).leader == 1
 
 
 @pytest.mark.parametrize("isr", [(), (3,), (2, 3)], ids=["nobody", "not in sync", "one of them not in sync"])

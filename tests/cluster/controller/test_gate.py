@@ -20,7 +20,7 @@ from sprawl.cluster.controller.topic_changes import (
     delete_topic,
 )
 from sprawl.cluster.controller.topic_rules.gate import admit_restored, violations
-from sprawl.cluster.controller.undeletion import Undeletion, admit_again, undelete
+from sprawl.cluster.controller.undeletion import Undeletion, admit_undeleted, undelete
 from sprawl.cluster.metadata.capabilities import Capability
 from sprawl.cluster.metadata.cluster_state import STATE_TOPICS
 from sprawl.cluster.metadata.deleted_topics import deleted_topics, find_deleted, mark_deletion
@@ -126,7 +126,7 @@ class Topics:
 
     def undelete(self, topic_id, name):
         deleted = find_deleted(self.image, topic_id)
-        report = admit_again(self.context, deleted, name).report
+        report = admit_undeleted(self.context, deleted, name).report
         logs = {index: KeptLog(topic_id, index, 0, 0, 0) for index in range(deleted.partition_count)}
         self.take(undelete(self.context, deleted, Undeletion(name), {1: logs}, 0))
         return report

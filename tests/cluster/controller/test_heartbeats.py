@@ -46,14 +46,14 @@ def test_broker_is_fenced_after_the_session_timeout(controller: Controller) -> N
 def test_a_dead_process_is_fenced_soon_after_its_last_heartbeat(controller: Controller) -> None:
     assert controller.until(103.0) == []
     controller.heartbeats.touch(1, 103.0)
-    controller.heartbeats.died(1)
-    assert controller.until(103.0 + TIMES.death - 0.01) == []
-    assert controller.until(103.0 + TIMES.death + 0.01) == [1]
-    assert TIMES.death <= 1.0
+    controller.heartbeats.mark_dead(1)
+    assert controller.until(103.0 + TIMES.failover_delay - 0.01) == []
+    assert controller.until(103.0 + TIMES.failover_delay + 0.01) == [1]
+    assert TIMES.failover_delay <= 1.0
 
 
 def test_heartbeat_cancels_a_process_death_report(controller: Controller) -> None:
-    controller.heartbeats.died(1)
+    controller.heartbeats.mark_dead(1)
     controller.heartbeats.touch(1, 100.1)
     assert controller.until(108.0) == []
 
@@ -74,15 +74,15 @@ def test_a_pause_of_the_controller_does_not_make_later_sessions_longer(controlle
 
 
 def test_a_controller_never_fences_its_own_broker(controller: Controller) -> None:
-    controller.heartbeats.died(ME)
+    controller.heartbeats.mark_dead(ME)
     assert controller.until(200.0) == [1, 2]
 
 
 def test_new_controller_term_clears_process_death_reports(
     controller: Controller,
 ) -> None:
-    controller.heartbeats.died(1)
-    controller.heartbeats.died(2)
+    controller.heartbeats.mark_dead(1)
+    controller.heartbeats.mark_dead(2)
     controller.heartbeats.forget(1)
     controller.heartbeats.begin([1, 2], 100.0, 0)
     assert controller.until(108.0) == []
@@ -92,11 +92,11 @@ def test_new_controller_term_clears_process_death_reports(
 @pytest.mark.parametrize("session", [0.1, 2.0, 9.0])
 def test_broker_lease_expires_before_the_controller_can_fence_it(interval: float, session: float) -> None:
     times = HeartbeatTimes(interval, session)
-    assert 1.2 * times.lease <= min(times.death, session)
+    assert 1.2 * times.lease <= min(times.failover_delay, session)
 
 
 def test_deposed_leader_is_caught_up_only_after_reading_the_leader_change(controller: Controller) -> None:
-    controller.heartbeats.deposed(1, 50)
-    assert not controller.heartbeats.knows(1, 49)
-    assert controller.heartbeats.knows(1, 50)
-    assert controller.heartbeats.knows(2, 0)
+    controller.heartbeats.require_offset(1, 50)
+    assert not controller.heartbeats.may_renew_lease(1, 49)
+    assert controller.heartbeats.may_renew_lease(1, 50)
+    assert controller.heartbeats.may_renew_lease(2, 0)

@@ -11,7 +11,7 @@ from sprawl.cluster.controller import isr_changes
 from sprawl.cluster.controller.brokers import fence
 from sprawl.cluster.controller.elections import Election, ElectionType, elect
 from sprawl.cluster.controller.isr_changes import IsrChange, alter_partition
-from sprawl.cluster.controller.leadership import LeadershipRules, changed, disk_lost
+from sprawl.cluster.controller.leadership import LeadershipRules, handle_disk_replaced, partition_change
 from sprawl.cluster.metadata.image import LOST, OFFLINE, MetadataImage, PartitionImage
 from sprawl.cluster.metadata.records import PartitionRecord, TopicRecord, decode, encode
 from sprawl.cluster.metadata.snapshots import partition_record
@@ -110,7 +110,7 @@ def test_a_replica_that_opens_again_leads_after_the_other_disk_is_lost() -> None
     image = assign(cluster((1, 3)), 1, OFFLINE)
     alone = partition(image)
     assert (alone.leader, alone.isr, alone.eligible_leader_replicas, alone.offline) == (3, (3,), (1,), (1,))
-    image = then(image, disk_lost(image, 3, rules))
+    image = then(image, handle_disk_replaced(image, 3, rules))
     assert (partition(image).leader, partition(image).eligible_leader_replicas) == (-1, (1,))
     after = partition(assign(image, 1, HOMES[1]))
     assert (after.leader, after.isr, after.offline, after.directories) == (1, (1,), (), tuple(HOMES.values()))
@@ -155,7 +155,7 @@ def test_repaired_replica_on_a_fenced_broker_becomes_eligible():
 
 def test_new_disk_does_not_count_as_a_repair():
     image = all_damaged()
-    image = then(image, disk_lost(image, 2, rules))
+    image = then(image, handle_disk_replaced(image, 2, rules))
     assert partition(assign(image, 2, HOMES[2])).leader == -1
     assert partition(elect_unclean(image)).leader == 1
 
@@ -204,6 +204,6 @@ def test_assign_directory_rejects_unknown_replicas_and_directories(
 )
 def test_only_event_and_load_topics_elect_uncleanly_after_losing_the_last_isr_disk(name, goes_on):
     topic = replace(cluster(isr=(1,)).topics["orders"], name=name)
-    away = changed(topic, topic.partitions[0], rules(topic), lambda broker: broker != 1)
-    wiped = changed(topic, topic.partitions[0], rules(topic), lambda broker: True, without=[1])
+    away = partition_change(topic, topic.partitions[0], rules(topic), lambda broker: broker != 1)
+    wiped = partition_change(topic, topic.partitions[0], rules(topic), lambda broker: True, without=[1])
     assert (away.leader, wiped.leader) == (-1, 2 if goes_on else -1)

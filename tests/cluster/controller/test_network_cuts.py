@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from sprawl.cluster.controller.network_cuts import CUT_SECONDS, CutJudge, NetworkCuts, work_around
+from sprawl.cluster.controller.network_cuts import CUT_SECONDS, NetworkCutDetector, NetworkCuts, work_around
 from tests.cluster.controller.placed import at, placed, rules
 
 CONTROLLER = 3
@@ -24,26 +24,26 @@ def cut(cut_off, *others):
 
 
 def test_brief_connection_failure_is_not_a_network_partition():
-    assert judged(CutJudge(2.0), {1: [2]}, 0, CUT_SECONDS - 0.5) == NetworkCuts()
+    assert judged(NetworkCutDetector(2.0), {1: [2]}, 0, CUT_SECONDS - 0.5) == NetworkCuts()
 
 
 def test_partition_between_two_brokers_isolates_one_that_is_not_the_controller():
-    assert judged(CutJudge(2.0), {1: [2]}, 0, CUT_SECONDS) == cut(2, 1)
-    assert judged(CutJudge(2.0), {1: [CONTROLLER]}, 0, CUT_SECONDS) == cut(1, CONTROLLER)
+    assert judged(NetworkCutDetector(2.0), {1: [2]}, 0, CUT_SECONDS) == cut(2, 1)
+    assert judged(NetworkCutDetector(2.0), {1: [CONTROLLER]}, 0, CUT_SECONDS) == cut(1, CONTROLLER)
 
 
 def test_controller_is_isolated_if_several_brokers_cannot_reach_it():
-    assert judged(CutJudge(2.0), {4: [CONTROLLER], 5: [CONTROLLER]}, 0, CUT_SECONDS) == cut(CONTROLLER, 4, 5)
+    assert judged(NetworkCutDetector(2.0), {4: [CONTROLLER], 5: [CONTROLLER]}, 0, CUT_SECONDS) == cut(CONTROLLER, 4, 5)
 
 
 def test_paused_broker_is_not_treated_as_a_network_partition():
-    judge = CutJudge(2.0)
+    judge = NetworkCutDetector(2.0)
     assert judged(judge, {1: [2]}, 0, 8, silent={2}) == NetworkCuts()
     assert judged(judge, {1: [2]}, 8.5, 10) == NetworkCuts()
 
 
 def test_network_partition_clears_when_reports_stop():
-    judge = CutJudge(2.0)
+    judge = NetworkCutDetector(2.0)
     assert judged(judge, {1: [2], 4: [5]}, 0, 4).cut_off == {2, 5}
     assert judged(judge, {1: []}, 4.5, 5).cut_off == {5}
     assert judged(judge, {}, 5.5, 10) == NetworkCuts()

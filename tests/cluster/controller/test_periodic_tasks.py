@@ -37,11 +37,13 @@ async def test_fencing_continues_while_a_leader_handover_hangs() -> None:
         check_interval=0.1,
         mark_awake=Mock(),
         fence_stale=AsyncMock(),
-        change_rest=AsyncMock(),
+        apply_remaining_changes=AsyncMock(),
     )
     clock: Any = SimpleNamespace(monotonic=asyncio.get_running_loop().time)
     handovers = Handovers(quorum, Heartbeats(HeartbeatTimes(0.4, 9.0), 1, 0.1), step_down)
-    tasks = PeriodicTasks(quorum, settings, clock, brokers, SimpleNamespace(forget=Mock(), tend=AsyncMock()), handovers)  # type: ignore[arg-type]
+    tasks = PeriodicTasks(
+        quorum, settings, clock, brokers, SimpleNamespace(forget=Mock(), reconcile=AsyncMock()), handovers
+    )  # type: ignore[arg-type]
     running = asyncio.create_task(tasks.run())
     quorum.on_leadership.call_args.args[0](True)
     await asked.wait()

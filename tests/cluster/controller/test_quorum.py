@@ -343,7 +343,7 @@ def test_replica_in_a_long_poll_counts_as_caught_up() -> None:
 
 def test_controlled_shutdown_moves_leaders_in_bounded_batches(monkeypatch: pytest.MonkeyPatch) -> None:
     """A batch of thousands would hold up each node."""
-    monkeypatch.setattr("sprawl.cluster.controller.brokers.PARTITIONS_AT_ONCE", 2)
+    monkeypatch.setattr("sprawl.cluster.controller.brokers.MAX_CHANGES_PER_BATCH", 2)
 
     async def run() -> None:
         member = await start(node.runtime)
@@ -357,7 +357,7 @@ def test_controlled_shutdown_moves_leaders_in_bounded_batches(monkeypatch: pytes
         before, sizes = _led_by(9, quorum.image), list[int]()
         assert before > 3
         quorum.subscribe_to_batches(lambda step: sizes.append(len(step.batch.records)))
-        left = await controller.brokers.heartbeat(Heartbeat(9, epoch, quorum.image.offset, wants_to_leave=True))
+        left = await controller.brokers.heartbeat(Heartbeat(9, epoch, quorum.image.offset, wants_shutdown=True))
         assert left.may_leave
         assert _led_by(9, quorum.image) == 0
         assert sum(sizes) == 2 + 9, "the broker leaves and is fenced, and its partitions"
@@ -381,7 +381,7 @@ def test_broker_stays_fenced_after_controlled_shutdown_until_it_reregisters() ->
         epoch = await control.register(other)
         assert not (await control.heartbeat(Heartbeat(9, epoch, quorum.image.offset))).fenced
         for _ in range(2):
-            left = await control.heartbeat(Heartbeat(9, epoch, quorum.image.offset, wants_to_leave=True))
+            left = await control.heartbeat(Heartbeat(9, epoch, quorum.image.offset, wants_shutdown=True))
             assert left.may_leave
             assert quorum.image.brokers[9].fenced
         epoch = await control.register(replace(other, incarnation=UUID(int=10)))
@@ -395,7 +395,7 @@ def test_broker_stays_fenced_after_controlled_shutdown_until_it_reregisters() ->
 
 def test_restarted_broker_loses_all_leaderships_before_it_is_registered(monkeypatch: pytest.MonkeyPatch) -> None:
     """It may have lost its newest records, and begins to lead as soon as its image says so."""
-    monkeypatch.setattr("sprawl.cluster.controller.brokers.PARTITIONS_AT_ONCE", 2)
+    monkeypatch.setattr("sprawl.cluster.controller.brokers.MAX_CHANGES_PER_BATCH", 2)
 
     async def run() -> None:
         member = await start(node.runtime)

@@ -9,7 +9,7 @@ import pytest
 
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.cluster.controller import brokers
-from sprawl.cluster.controller.elections import Reassignment, reassign, under_way
+from sprawl.cluster.controller.elections import Reassignment, ongoing_reassignments, reassign
 from sprawl.cluster.controller.isr_changes import alter_partition
 from sprawl.cluster.controller.leadership import LeadershipRules
 from sprawl.cluster.controller.topic_changes import DecisionContext, NewPartitions, create_partitions
@@ -48,7 +48,7 @@ def test_reassignment_removes_replicas_only_after_the_new_ones_join_the_isr() ->
     assert (now.replicas, now.adding_replicas, now.removing_replicas) == ((3, 4, 1, 2), (3, 4), (1, 2))
     assert (now.leader, now.leader_epoch, now.isr) == (1, 4, (1, 2)), "clients notice nothing"
     assert now.directories == tuple(map(directory, (3, 4, 1, 2)))
-    assert [(topic.name, each.index) for topic, each in under_way(image)] == [("t", 0)]
+    assert [(topic.name, each.index) for topic, each in ongoing_reassignments(image)] == [("t", 0)]
     image = in_sync(image, 1, 2, 3)
     assert first(image).replicas == (3, 4, 1, 2), "one of two is not enough"
     image = in_sync(image, 1, 2, 3, 4)
@@ -56,7 +56,7 @@ def test_reassignment_removes_replicas_only_after_the_new_ones_join_the_isr() ->
     assert (now.replicas, now.adding_replicas, now.removing_replicas) == ((3, 4), (), ())
     assert (now.leader, now.leader_epoch, now.isr) == (3, 5, (3, 4))
     assert now.directories == (directory(3), directory(4))
-    assert not list(under_way(image))
+    assert not list(ongoing_reassignments(image))
 
 
 def test_leader_that_stays_after_reassignment_drops_removed_replica_in_new_epoch() -> None:

@@ -12,7 +12,7 @@ from sprawl.cluster.metadata.features import FeatureError
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.cluster.metadata.records import FeatureLevelRecord, NoOpRecord, data_batch, encode
 from sprawl.cluster.metadata.snapshots import Snapshot
-from sprawl.cluster.metadata.voters import QuorumState, keep, state_in
+from sprawl.cluster.metadata.voters import QuorumState, load_quorum_state, store_quorum_state
 from sprawl.cluster.raft.metadata_log import MetadataLogError
 from sprawl.cluster.raft.replica import SnapshotPolicy
 from sprawl.storage.manager import INDEX_DIRECTORY
@@ -332,10 +332,12 @@ def test_voter_ignores_stored_vote_older_than_its_log_epoch() -> None:
 
     async def second() -> tuple[int, QuorumState]:
         state = node.runtime.open_state(f"{DIRECTORY}/node.sqlite")
-        keep(state, QuorumState(epoch=0, leader_id=7, voted_id=7, voted_directory_id="elsewhere", begun=True))
+        store_quorum_state(
+            state, QuorumState(epoch=0, leader_id=7, voted_id=7, voted_directory_id="elsewhere", begun=True)
+        )
         state.close()
         member = await start(node.runtime)
-        found = member.quorum.epoch, state_in(member.state)
+        found = member.quorum.epoch, load_quorum_state(member.state)
         await member.stop()
         return found
 

@@ -9,7 +9,7 @@ import pytest
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.cluster.controller import elections, leadership
 from sprawl.cluster.controller.elections import leadership_rules
-from sprawl.cluster.controller.slow_disks import mark_slow, step_aside, stepped_aside
+from sprawl.cluster.controller.slow_disks import demoted_brokers, demotion_records, mark_slow
 from sprawl.cluster.metadata.features import REGISTERED
 from sprawl.cluster.metadata.image import MetadataImage, PartitionImage
 from sprawl.cluster.metadata.settings import ClusterSettings
@@ -40,27 +40,27 @@ def rules_of(image: MetadataImage, min_isr: int = 2) -> leadership.RulesOf:
 )
 def test_slow_broker_leaves_leadership_and_isr_where_others_can_replace_it(slow, isr, min_isr, leader, in_sync):
     image = with_slow(slow, at([1, 2, 3], 1, isr))
-    image = then(image, step_aside(image, rules_of(image, min_isr), 10))
+    image = then(image, demotion_records(image, rules_of(image, min_isr), 10))
     assert (first(image).leader, set(first(image).isr), first(image).replicas) == (leader, in_sync, (1, 2, 3))
-    assert not step_aside(image, rules_of(image, min_isr), 10)
+    assert not demotion_records(image, rules_of(image, min_isr), 10)
 
 
 def test_failover_elects_a_slow_broker_only_as_a_last_resort():
     image = with_slow({2}, at([1, 2, 3], 1, [1, 2, 3]), at([1, 2], 1, [1, 2]))
-    after = then(image, leadership.broker_gone(image, 1, rules_of(image)))
+    after = then(image, leadership.handle_broker_inactive(image, 1, rules_of(image)))
     assert [partition.leader for partition in after.topics["t"].partitions] == [3, 2]
 
 
 def test_no_periodic_task_gives_a_leadership_to_a_slow_broker():
     image = with_slow({1}, at([1, 2], 2, [1, 2]))
-    assert not elections.return_leaders(image, rules_of(image))
-    assert not elections.relieve(image, {2})
+    assert not elections.elect_preferred_leaders(image, rules_of(image))
+    assert not elections.move_leaders_off(image, {2})
     well = then(image, mark_slow(image, set(), {}))
-    assert first(then(well, elections.return_leaders(well, rules_of(well)))).leader == 1
+    assert first(then(well, elections.elect_preferred_leaders(well, rules_of(well)))).leader == 1
 
 
 def test_slow_disk_marks_are_ignored_while_an_older_broker_is_online():
     image = with_slow({1}, at([1, 2, 3], 1, [1, 2, 3]))
     earlier = replace(image.brokers[6], features={})
-    assert not stepped_aside(replace(image, brokers={**image.brokers, 6: earlier}))
-    assert stepped_aside(replace(image, brokers={**image.brokers, 6: replace(earlier, fenced=True)})) == {1}
+    assert not demoted_brokers(replace(image, brokers={**image.brokers, 6: earlier}))
+    assert demoted_brokers(replace(image, brokers={**image.brokers, 6: replace(earlier, fenced=True)})) == {1}

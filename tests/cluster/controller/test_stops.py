@@ -11,9 +11,9 @@ import pytest
 from sprawl.base.runtime.cooperative import finish
 from sprawl.cluster.controller import departures
 from sprawl.cluster.controller.brokers import RAMP
-from sprawl.cluster.controller.leadership import LeadershipRules, changed
+from sprawl.cluster.controller.leadership import LeadershipRules, partition_change
 from sprawl.cluster.controller.stop_grants import GRANT_SECONDS, STOP_SECONDS, StopGrants
-from sprawl.cluster.controller.stops import ReplicaCensus, StopJudge
+from sprawl.cluster.controller.stops import ReplicaCensus, StopSafety
 from sprawl.cluster.metadata.addresses import HOST_LABEL
 from sprawl.cluster.metadata.delta import apply
 from sprawl.cluster.metadata.image import (
@@ -56,11 +56,11 @@ def census(
     return finish(ReplicaCensus(image).count(lambda _: rules, lambda _: wanted))
 
 
-def judge(counted: ReplicaCensus, voting: Collection[int] = PODS) -> StopJudge:
+def judge(counted: ReplicaCensus, voting: Collection[int] = PODS) -> StopSafety:
     voters = Voters(())
     for number in voting:
         voters = voters.with_voter(ReplicaKey(number, UUID(int=number)), None)
-    return StopJudge(counted, voters, controller=1, max_voters=3)
+    return StopSafety(counted, voters, controller=1, max_voters=3)
 
 
 CASES = {
@@ -109,14 +109,14 @@ CASES = {
 
 
 @pytest.mark.parametrize(("rule", "waiting", "unavailable"), CASES.values(), ids=CASES)
-def test_pod_stop_waits_for_unavailable_pods(rule: StopJudge, waiting: list[int], unavailable: list[int]) -> None:
+def test_pod_stop_waits_for_unavailable_pods(rule: StopSafety, waiting: list[int], unavailable: list[int]) -> None:
     assert [pod for pod in PODS if rule.stop_obstacle(pod)] == waiting
     assert [pod for pod in PODS if rule.availability_obstacle(pod)] == unavailable
 
 
 def test_unavoidable_partition_outage_is_reported() -> None:
     rule = judge(census(partition((11,), (11,))))
-    assert [rule.lasting_harm(pod) for pod in PODS] == [
+    assert [rule.unavoidable_harm(pod) for pod in PODS] == [
         "1 partition will become unavailable, because other hosts have too few replicas",
         "",
         "",
@@ -135,7 +135,7 @@ def test_pod_removal_is_rejected_if_too_few_brokers_would_remain() -> None:
 
 def test_failure_of_an_adding_replica_does_not_block_writes() -> None:
     growing = replace(partition(PODS, (1, 2)), adding_replicas=(2, 3))
-    record = changed(census(growing).image.topics["orders"], growing, TWO_IN_SYNC, lambda broker: broker != 2)
+    record = partition_change(census(growing).image.topics["orders"], growing, TWO_IN_SYNC, lambda broker: broker != 2)
     assert record is not None
     assert (record.isr, record.eligible_leader_replicas) == ([1], None)
 

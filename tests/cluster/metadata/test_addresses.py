@@ -32,7 +32,7 @@ def test_authenticated_peer_address_is_used_until_metadata_changes() -> None:
     book = AddressBook(1)
     book.sources.append(recorded.get)
     assert book.of(2) == old
-    book.met(2, new)
+    book.mark_verified(2, new)
     assert book.of(2) == new
     recorded[2] = later
     assert book.of(2) == later

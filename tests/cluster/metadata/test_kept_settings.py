@@ -9,7 +9,7 @@ import pytest
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.cluster.controller.topic_rules import tiered
 from sprawl.cluster.controller.topic_rules.gate import admit
-from sprawl.cluster.controller.topic_rules.outcome import Actor, JudgedTopic
+from sprawl.cluster.controller.topic_rules.outcome import Actor, CandidateTopic
 from sprawl.cluster.metadata.delta import apply
 from sprawl.cluster.metadata.image import BrokerImage, ConfigKind, ListenerImage, MetadataImage
 from sprawl.cluster.metadata.kept_settings import (
@@ -44,7 +44,7 @@ def image_of(*starts, dynamic=None):
 
 
 def topic_in(image, settings, name="orders"):
-    return JudgedTopic.new(image, BrokerConfig.of(TIER), name, 1, 1, OwnTopicSettings.parse(settings))
+    return CandidateTopic.new(image, BrokerConfig.of(TIER), name, 1, 1, OwnTopicSettings.parse(settings))
 
 
 @pytest.mark.parametrize(

@@ -8,13 +8,13 @@ from sprawl.base.config.balance import BALANCER_MODE
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.cluster.controller.config_descriptions import describe_broker
 from sprawl.cluster.metadata.image import CLUSTER_WIDE, ConfigKind, MetadataImage
-from sprawl.cluster.metadata.new_cluster_defaults import balancer_mode, founding_defaults
+from sprawl.cluster.metadata.new_cluster_defaults import balancer_mode, initial_default_records
 from sprawl.cluster.metadata.own_settings import setting_records
 from sprawl.cluster.metadata.settings import ClusterSettings
 from tests.cluster.controller.placed import then
 from tests.cluster.metadata.test_pinned_topics import IMAGE, WITH_OLDER_BROKERS
 
-NEW = then(IMAGE, founding_defaults())
+NEW = then(IMAGE, initial_default_records())
 
 
 @pytest.mark.parametrize(
@@ -22,7 +22,7 @@ NEW = then(IMAGE, founding_defaults())
     [
         (NEW, {}, "leaders"),
         (IMAGE, {}, "advise"),
-        (then(WITH_OLDER_BROKERS, founding_defaults()), {}, "advise"),
+        (then(WITH_OLDER_BROKERS, initial_default_records()), {}, "advise"),
         (NEW, {BALANCER_MODE: "advise"}, "advise"),
         (then(NEW, setting_records(ConfigKind.BROKER, CLUSTER_WIDE, {BALANCER_MODE: "off"})), {}, "off"),
     ],

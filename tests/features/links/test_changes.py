@@ -21,7 +21,7 @@ from sprawl.cluster.controller.topic_changes import (
 from sprawl.cluster.metadata.delta import apply
 from sprawl.cluster.metadata.features import LINKS, REGISTERED, UNIQUE_PRODUCERS_SINCE
 from sprawl.cluster.metadata.image import BrokerImage, ConfigKind, MetadataImage
-from sprawl.cluster.metadata.link_settings import LinkSettings, is_expected
+from sprawl.cluster.metadata.link_settings import LinkSettings, is_reserved_by_link
 from sprawl.cluster.metadata.mirrors import EPOCHS, LINK, PROMOTED, STOPPED, LinkedTopic, MirrorState
 from sprawl.cluster.metadata.records import ConfigRecord, FeatureLevelRecord, MetadataRecord, ProducerIdsRecord
 from sprawl.cluster.metadata.snapshots import MetadataSnapshotId, Snapshot, read_snapshot, write_snapshot
@@ -338,9 +338,9 @@ def test_a_link_with_wrong_settings_is_refused(settings: dict[str, str]) -> None
 
 
 def test_no_question_of_a_client_creates_a_topic_that_a_link_follows(cluster: Cluster) -> None:
-    assert is_expected(cluster.image, "payments")
+    assert is_reserved_by_link(cluster.image, "payments")
     cluster.change(lambda context: changes.alter_link(context.image, "old", {"topics.include": "orders.*"}))
-    assert not is_expected(cluster.image, "payments")
+    assert not is_reserved_by_link(cluster.image, "payments")
 
 
 def test_the_progress_of_tables_is_no_group_to_exchange() -> None:

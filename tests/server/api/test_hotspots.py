@@ -17,7 +17,7 @@ from sprawl.base.wire.dispatch import RequestContext
 from sprawl.broker.partitions.client_tally import PartitionClientCounters
 from sprawl.intelligence.feature import IntelligenceFeature
 from sprawl.intelligence.load.meter import PartitionTraffic, Span
-from sprawl.intelligence.load.present import Present
+from sprawl.intelligence.load.present import CurrentLoad
 from sprawl.intelligence.load.report import pack, parse
 from sprawl.storage.files.volume import PressureGauge
 from sprawl_protocol.compression import Codec
@@ -36,7 +36,7 @@ async def with_orders(directory: Path, **settings: str) -> AsyncIterator[Asked]:
 
 async def hotspots(api: Asked, key: bytes, reads: int = 0, origin: bytes = b"") -> Any:
     """Asks while partition 0 is far above the others. The traffic takes the place of the sample's wait."""
-    services, now_ms, present = api.world.built[0], api.world.runtime.clock.wall_ms(), Present()
+    services, now_ms, present = api.world.built[0], api.world.runtime.clock.wall_ms(), CurrentLoad()
     topic = services.image().topics["orders"]
     carried = {
         (topic.id, index): PartitionTraffic(size, 0, 60) for index, size in enumerate((18_000_000, 10**6, 10**6))

@@ -28,7 +28,7 @@ MUTANTS: Final = (
     Mutant(
         "voters-stay-on-the-first-machine",
         "sprawl.cluster.controller.voter_changes:next_voters",
-        "coming = choice.better_than(movable)",
+        "addition = choice.best_replacement(movable)",
         "pass",
         kinds=(FaultKind.RESET,),
         world=_LATE_MACHINES,
@@ -65,8 +65,8 @@ MUTANTS: Final = (
     Mutant(
         "slow-node-leaves-below-min-isr",
         "sprawl.cluster.controller.slow_disks:without_slow",
-        "(*well, *needed)",
-        "tuple(well)",
+        "(*healthy, *needed)",
+        "tuple(healthy)",
         world=_SLOW_CONTROLLER,
     ),
     Mutant(

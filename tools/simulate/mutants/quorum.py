@@ -36,7 +36,7 @@ MUTANTS: Final = (
     Mutant(
         "vote-not-kept",
         "sprawl.cluster.raft.replica:QuorumReplica._persist",
-        "keep(self._state, state)",
+        "store_quorum_state(self._state, state)",
         "pass",
         kinds=(FaultKind.RIVALS,),
         world={**_QUORUM, "rhythm": (1, 3)},
@@ -112,8 +112,8 @@ MUTANTS: Final = (
     Mutant(
         "a-single-voter-will-do",
         "sprawl.cluster.controller.voter_changes:next_voters",
-        "size = max(here, min(_FEWEST, wanted_size(len(registered), limit)))",
-        "size = here",
+        "size = max(supported_size, min(_MIN_VOTERS, wanted_size(len(registered), limit)))",
+        "size = supported_size",
         kinds=(FaultKind.CRASH,),
         world={**_QUORUM, "rhythm": (8, 10)},
     ),

@@ -102,7 +102,7 @@ MUTANTS: Final = (
         "lease-from-refused-connections",
         "sprawl.cluster.controller.lifecycle:BrokerLifecycle._heartbeat",
         'log.debug("the controller did not respond to a heartbeat, retrying: %s", problem)',
-        "self._confirm(self._clock.monotonic())",
+        "self._renew_lease(self._clock.monotonic())",
         kinds=(FaultKind.REJECT,),
         world=_LONG_REJECTED,
     ),
@@ -132,7 +132,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "coordinator-replaced-during-its-lease",
-        "sprawl.cluster.controller.handover:Handovers._ask",
+        "sprawl.cluster.controller.handover:Handovers._request_handover",
         "self._heartbeats.times",
         "type(self._heartbeats.times)(interval=0.0, session=0.0)",
         kinds=(FaultKind.COORDINATORS,),
@@ -261,7 +261,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "isr-change-on-stale-knowledge",
-        "sprawl.cluster.controller.isr_changes:_check_standing",
+        "sprawl.cluster.controller.isr_changes:_check_leader_and_epochs",
         "if request.partition_epoch < partition.partition_epoch:",
         "if False:",
         kinds=(FaultKind.LINK,),
@@ -269,7 +269,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "unclean-election",
-        "sprawl.cluster.controller.leadership:_leader",
+        "sprawl.cluster.controller.leadership:_choose_leader",
         "for candidates in (in_sync, eligible):",
         "for candidates in (in_sync, eligible, members):",
         kinds=(FaultKind.DOMINO,),
@@ -278,7 +278,7 @@ MUTANTS: Final = (
     Mutant(
         "wiped-disk-still-in-sync",
         "sprawl.cluster.controller.brokers:register",
-        "leadership.disk_lost(image, request.id, rules_of)",
+        "leadership.handle_disk_replaced(image, request.id, rules_of)",
         "[]",
         kinds=(FaultKind.WIPE,),
         world=_ALL_NEEDED,
@@ -286,7 +286,7 @@ MUTANTS: Final = (
     Mutant(
         "leader-epoch-not-raised",
         f"{_DELTA}.partition_change",
-        "before.leader_epoch + led",
+        "before.leader_epoch + sets_leader",
         "before.leader_epoch",
         kinds=(FaultKind.SPLIT,),
         world=FAILOVERS,

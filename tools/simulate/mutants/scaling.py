@@ -10,7 +10,7 @@ _STEPS: Final = "sprawl.intelligence.scaling.steps"
 MUTANTS: Final = (
     Mutant(
         "node-leaves-undrained",
-        f"{_STEPS}:Steps._let_go",
+        f"{_STEPS}:Steps._next_removal_step",
         "None if leaving in nodes.holding else ",
         "",
         story="scaling",
@@ -18,7 +18,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "drain-goes-on-in-outage",
-        f"{_STEPS}:Nodes.may_lose",
+        f"{_STEPS}:Nodes.can_remove",
         "other in self.active",
         "True",
         story="scaling",

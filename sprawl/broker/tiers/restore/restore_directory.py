@@ -22,7 +22,7 @@ from sprawl.broker.tiers.catalog.topic import CONFIGS, PARTITIONS, partition_of
 from sprawl.broker.tiers.restore.restore import OFFSETS_TOPIC, RestoredPartition, RestorePlan, tier_records
 from sprawl.cluster.controller.topic_rules.gate import TopicAdmission, admit_restored
 from sprawl.cluster.controller.wanted_replicas import Shortage, WantedReplicas
-from sprawl.cluster.metadata.cluster_state import floor_record
+from sprawl.cluster.metadata.cluster_state import schema_id_floor_record
 from sprawl.cluster.metadata.delta import apply
 from sprawl.cluster.metadata.image import (
     INTERNAL_TOPICS,
@@ -134,7 +134,7 @@ def _create_identity(runtime: Runtime, directory: str, restored: RestoredState) 
 
 
 def _image(runtime: Runtime, plan: RestorePlan, restored: RestoredState, identity: Identity) -> MetadataImage:
-    records = [*restored.metadata, floor_record(plan.backup.cluster.schema_id_floor)]
+    records = [*restored.metadata, schema_id_floor_record(plan.backup.cluster.schema_id_floor)]
     for topic in plan.topics:
         epochs = [partition.leader_epoch for partition in topic.partitions]
         placement = _RestorePlacement(identity, restored.others, topic.topic.replicas)

@@ -7,7 +7,7 @@ from typing import Final
 
 from sprawl.base.config.topics import TRAFFIC_DROP_LEVEL
 from sprawl.base.config.validation import SWITCHES
-from sprawl.cluster.controller.topic_rules.outcome import Actor, JudgedTopic, RuleViolation, needs
+from sprawl.cluster.controller.topic_rules.outcome import Actor, CandidateTopic, RuleViolation, capability_violations
 from sprawl.cluster.metadata.capabilities import Capability
 from sprawl.cluster.metadata.cluster_state import STATE_TOPICS, is_protected
 from sprawl.cluster.metadata.image import TIER_TOPIC
@@ -16,12 +16,12 @@ from sprawl.cluster.metadata.own_settings import (
 )
 from sprawl_protocol.errors import ErrorCode
 
-_NOT_KAFKAS: Final = ("confluent.", "diskless.", "redpanda.", "sprawl.")
-_OF_FIRST_RELEASE: Final = "sprawl.durability"
+_NON_KAFKA_PREFIXES: Final = ("confluent.", "diskless.", "redpanda.", "sprawl.")
+_FIRST_RELEASE_SETTING: Final = "sprawl.durability"
 """The only non-Kafka setting that the first release supports. Any other stops such a broker."""
 
 
-def of_state(topic: JudgedTopic) -> Iterator[RuleViolation]:
+def state_violations(topic: CandidateTopic) -> Iterator[RuleViolation]:
     minimum, maximum = topic.config.min_compaction_lag_ms, topic.config.max_compaction_lag_ms
     if minimum > maximum:
         yield RuleViolation(
@@ -31,29 +31,29 @@ def of_state(topic: JudgedTopic) -> Iterator[RuleViolation]:
         )
     for name, value in topic.own.values.items():
         if name == TRAFFIC_DROP_LEVEL:
-            yield from needs(topic, name, Capability.TRAFFIC_DROPS)
-        if name.startswith(_NOT_KAFKAS) and name != _OF_FIRST_RELEASE:
-            yield from needs(topic, name, Capability.OWN_TOPIC_SETTINGS)
+            yield from capability_violations(topic, name, Capability.TRAFFIC_DROPS)
+        if name.startswith(_NON_KAFKA_PREFIXES) and name != _FIRST_RELEASE_SETTING:
+            yield from capability_violations(topic, name, Capability.OWN_TOPIC_SETTINGS)
         if name in SWITCHES and value:
             if topic.name in STATE_TOPICS:
                 yield RuleViolation(
                     name, f"{name} cannot be enabled, because the records of {topic.name} do not use schemas."
                 )
-            yield from needs(topic, name, Capability.SCHEMA_VALIDATION, ErrorCode.INVALID_CONFIG)
+            yield from capability_violations(topic, name, Capability.SCHEMA_VALIDATION, ErrorCode.INVALID_CONFIG)
     if topic.own.protection:
-        yield from needs(topic, PROTECTION, Capability.DELETE_PROTECTION, ErrorCode.INVALID_CONFIG)
+        yield from capability_violations(topic, PROTECTION, Capability.DELETE_PROTECTION, ErrorCode.INVALID_CONFIG)
 
 
-def of_change(before: JudgedTopic | None, after: JudgedTopic, by: Actor) -> Iterator[RuleViolation]:
+def change_violations(before: CandidateTopic | None, after: CandidateTopic, by: Actor) -> Iterator[RuleViolation]:
     if after.name not in STATE_TOPICS:
         if by is not Actor.LINK:  # a mirror has the shape of its source
-            yield from _beyond_limits(before, after)
+            yield from _limit_violations(before, after)
     elif by is Actor.UNDELETE and after.own.protection is False:
         message = f"Delete protection is enabled again on the undeleted topic {after.name}."
         yield RuleViolation(PROTECTION, message, adjustment={PROTECTION: None})
 
 
-def _beyond_limits(before: JudgedTopic | None, after: JudgedTopic) -> Iterator[RuleViolation]:
+def _limit_violations(before: CandidateTopic | None, after: CandidateTopic) -> Iterator[RuleViolation]:
     """Checks the operator's limits, which replace Kafka's policy classes."""
     maximum = after.broker.sprawl_topic_partitions_max
     if after.partitions > maximum and (before is None or after.partitions > before.partitions):
@@ -73,7 +73,7 @@ def _beyond_limits(before: JudgedTopic | None, after: JudgedTopic) -> Iterator[R
         )
 
 
-def of_deletion(topic: JudgedTopic, by: Actor) -> Iterator[RuleViolation]:
+def deletion_violations(topic: CandidateTopic, by: Actor) -> Iterator[RuleViolation]:
     """Yields the violations of a deletion. A link may delete its copy of the schemas, because it copies them again."""
     name = topic.name
     if name == TIER_TOPIC:

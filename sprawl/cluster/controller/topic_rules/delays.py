@@ -11,7 +11,7 @@ from typing import Final
 
 from sprawl.base.config.definitions import text_of
 from sprawl.base.config.delays import DELIVER_AFTER, DELIVER_TO
-from sprawl.cluster.controller.topic_rules.outcome import Actor, JudgedTopic, RuleViolation, needs
+from sprawl.cluster.controller.topic_rules.outcome import Actor, CandidateTopic, RuleViolation, capability_violations
 from sprawl.cluster.metadata.capabilities import Capability
 from sprawl.cluster.metadata.image import INTERNAL_TOPICS, MetadataImage, TopicImage
 from sprawl.cluster.metadata.own_settings import (
@@ -22,18 +22,18 @@ from sprawl.cluster.metadata.own_settings import (
 from sprawl_protocol.errors import ErrorCode
 
 _FIXED: Final = {"retention.ms": "-1", "retention.bytes": "-1", "message.timestamp.type": "CreateTime"}
-"""Settings of all delay topics. Older versions obey them, too, and so delete no waiting record."""
+"""Fixed settings of all delay topics. Older versions also apply them, and so never delete pending records."""
 _POLICY: Final = "cleanup.policy"
-"""Decides whether records replace each other. So each delay topic has its own, whatever the brokers' default is."""
+"""Each delay topic overrides this setting, because it determines whether pending records replace each other."""
 DELAY_TOPIC_SETTINGS: Final = {"segment.ms": str(6 * 3_600_000), _POLICY: "delete", **_FIXED}
 """Settings that a new delay topic gets. Segments are short, because only closed ones are deleted."""
 
 
-def initial_settings(topic: JudgedTopic) -> Mapping[str, str]:
+def initial_settings(topic: CandidateTopic) -> Mapping[str, str]:
     return DELAY_TOPIC_SETTINGS if topic.own.delivers_to else {}
 
 
-def kept_names(own: OwnTopicSettings) -> set[str]:
+def preserved_settings(own: OwnTopicSettings) -> set[str]:
     return {DELIVER_TO, DELIVER_AFTER, _POLICY, *_FIXED} if own.delivers_to else set()
 
 
@@ -42,33 +42,33 @@ def delay_topics_of(image: MetadataImage, target: str) -> Iterator[TopicImage]:
     return (topic for topic, own in topics_that_set(image, DELIVER_TO) if own.delivers_to == target)
 
 
-def partner_of(topic: JudgedTopic) -> TopicImage | None:
+def partner_of(topic: CandidateTopic) -> TopicImage | None:
     """Returns the topic whose number of partitions a new topic must have: its target, or one that delivers to it."""
     return topic.image.topics.get(topic.own.delivers_to) or next(delay_topics_of(topic.image, topic.name), None)
 
 
-def of_state(topic: JudgedTopic) -> Iterator[RuleViolation]:
+def state_violations(topic: CandidateTopic) -> Iterator[RuleViolation]:
     target = topic.own.delivers_to
     if not target:
         if DELIVER_AFTER in topic.own:
             message = f"{DELIVER_AFTER} also requires {DELIVER_TO}, the topic that receives the records."
             yield RuleViolation(DELIVER_AFTER, message)
         return
-    yield from needs(topic, DELIVER_TO, Capability.DELAY_TOPICS)
-    if problem := _why_no_target(topic, target):
+    yield from capability_violations(topic, DELIVER_TO, Capability.DELAY_TOPICS)
+    if problem := _target_problem(topic, target):
         yield RuleViolation((DELIVER_TO, target), problem)
     for name, text in _FIXED.items():
         if text_of(topic.own.values.get(name)) != text:
-            why = (
+            reason = (
                 "the due times of its records would change"
                 if name == "message.timestamp.type"
                 else "it keeps records until they are delivered"
             )
-            message = f"{name} of a delay topic must be {text}, because {why}."
+            message = f"{name} of a delay topic must be {text}, because {reason}."
             yield RuleViolation((DELIVER_TO, name, text), message, adjustment={name: text})
 
 
-def _why_no_target(topic: JudgedTopic, target: str) -> str:
+def _target_problem(topic: CandidateTopic, target: str) -> str:
     if topic.is_internal:
         return f"{DELIVER_TO}: {topic.name} is an internal topic, and cannot be a delay topic."
     if target == topic.name:
@@ -77,14 +77,14 @@ def _why_no_target(topic: JudgedTopic, target: str) -> str:
         return f"{DELIVER_TO}={target}: the topic does not exist. Create it first."
     if target in INTERNAL_TOPICS:
         return f"{DELIVER_TO}={target}: the target is an internal topic, and only brokers may write to it."
-    if following := topic_settings(topic.image, target).delivers_to:
-        return f"{DELIVER_TO}={target}: the target is a delay topic itself. Deliver to {following} instead."
-    if delaying := next(delay_topics_of(topic.image, topic.name), None):
-        return f"{topic.name} cannot be a delay topic, because {delaying.name} delivers to it."
+    if next_target := topic_settings(topic.image, target).delivers_to:
+        return f"{DELIVER_TO}={target}: the target is a delay topic itself. Deliver to {next_target} instead."
+    if delay_topic := next(delay_topics_of(topic.image, topic.name), None):
+        return f"{topic.name} cannot be a delay topic, because {delay_topic.name} delivers to it."
     return ""
 
 
-def of_change(before: JudgedTopic | None, after: JudgedTopic, by: Actor) -> Iterator[RuleViolation]:
+def change_violations(before: CandidateTopic | None, after: CandidateTopic, by: Actor) -> Iterator[RuleViolation]:
     if before is None:
         partner = partner_of(after)
         if partner is not None and len(partner.partitions) != after.partitions:
@@ -98,23 +98,23 @@ def of_change(before: JudgedTopic | None, after: JudgedTopic, by: Actor) -> Iter
     elif problem := _why_records_would_change(before, after):
         yield RuleViolation("waiting records", problem)
     elif after.own.delivers_to:
-        yield from _other_partitions(before, after)
+        yield from _partition_count_violations(before, after)
 
 
-def _why_records_would_change(before: JudgedTopic, after: JudgedTopic) -> str:
-    present, wanted = before.own, after.own
-    has_other_delay = wanted.values.get(DELIVER_AFTER) != present.values.get(DELIVER_AFTER)
-    if not present.delivers_to:
+def _why_records_would_change(before: CandidateTopic, after: CandidateTopic) -> str:
+    current, desired = before.own, after.own
+    has_other_delay = desired.values.get(DELIVER_AFTER) != current.values.get(DELIVER_AFTER)
+    if not current.delivers_to:
         only_new = f"{DELIVER_TO} and {DELIVER_AFTER} can be set only when a topic is created."
-        return only_new if wanted.delivers_to or has_other_delay else ""
-    if not wanted.delivers_to:
+        return only_new if desired.delivers_to or has_other_delay else ""
+    if not desired.delivers_to:
         return f"{DELIVER_TO} cannot be removed, because the pending records of {after.name} would never be delivered."
     if has_other_delay:
         return (
             f"{DELIVER_AFTER} cannot be changed, because it determines when pending records are due. Create another "
             "delay topic, or set the deliverAfter header on records."
         )
-    if set(wanted.values.get(_POLICY, ())) != set(present.values.get(_POLICY, ())):
+    if set(desired.values.get(_POLICY, ())) != set(current.values.get(_POLICY, ())):
         return (
             f"{_POLICY} of a delay topic cannot be changed, because it determines which pending records are "
             "canceled. Create another delay topic."
@@ -122,7 +122,7 @@ def _why_records_would_change(before: JudgedTopic, after: JudgedTopic) -> str:
     return ""
 
 
-def _other_partitions(before: JudgedTopic, after: JudgedTopic) -> Iterator[RuleViolation]:
+def _partition_count_violations(before: CandidateTopic, after: CandidateTopic) -> Iterator[RuleViolation]:
     name = after.own.delivers_to
     target = after.image.topics.get(name)
     if target is not None and len(target.partitions) == after.partitions:

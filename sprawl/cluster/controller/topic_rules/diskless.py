@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Final
 
-from sprawl.cluster.controller.topic_rules.outcome import Actor, JudgedTopic, RuleViolation
+from sprawl.cluster.controller.topic_rules.outcome import Actor, CandidateTopic, RuleViolation
 from sprawl.cluster.metadata.capabilities import Capability, brokers_without
 from sprawl.cluster.metadata.own_settings import (
     OwnTopicSettings,
@@ -14,17 +14,17 @@ from sprawl.cluster.metadata.own_settings import (
 _SETTINGS: Final = {"diskless.enable": "true", "remote.storage.enable": "true"}
 
 
-def initial_settings(topic: JudgedTopic) -> Mapping[str, str]:
-    """Returns the settings that a new topic gets unless it names them, so that its kind never depends on a default."""
+def initial_settings(topic: CandidateTopic) -> Mapping[str, str]:
+    """Returns a new topic's implicit overrides, so that it stays diskless if the default changes."""
     by_default = topic.broker.log_diskless_enable and not topic.is_internal and "diskless.enable" not in topic.own
     return _SETTINGS if by_default or topic.own.is_diskless else {}
 
 
-def kept_names(own: OwnTopicSettings) -> set[str]:
+def preserved_settings(own: OwnTopicSettings) -> set[str]:
     return set(_SETTINGS) if own.is_diskless else set()
 
 
-def of_state(topic: JudgedTopic) -> Iterator[RuleViolation]:
+def state_violations(topic: CandidateTopic) -> Iterator[RuleViolation]:
     if not topic.own.is_diskless:
         if topic.broker.sprawl_diskless_node and not topic.is_internal:
             yield RuleViolation(
@@ -33,11 +33,11 @@ def of_state(topic: JudgedTopic) -> Iterator[RuleViolation]:
                 "remove diskless.enable=false.",
             )
         return
-    if unable := brokers_without(topic.image, Capability.DISKLESS):
+    if unsupported := brokers_without(topic.image, Capability.DISKLESS):
         yield RuleViolation(
             Capability.DISKLESS,
-            f"Broker {', '.join(map(str, unable))} cannot lead diskless topics: start it with this version of Sprawl "
-            "and diskless.storage.system.enable=true, or unregister it.",
+            f"Broker {', '.join(map(str, unsupported))} cannot lead diskless topics: start it with this version "
+            "of Sprawl and diskless.storage.system.enable=true, or unregister it.",
         )
     if topic.is_internal:
         yield RuleViolation("diskless internal", "diskless.enable is not supported for internal topics.")
@@ -55,7 +55,7 @@ def of_state(topic: JudgedTopic) -> Iterator[RuleViolation]:
         )
 
 
-def of_change(before: JudgedTopic | None, after: JudgedTopic, by: Actor) -> Iterator[RuleViolation]:
+def change_violations(before: CandidateTopic | None, after: CandidateTopic, by: Actor) -> Iterator[RuleViolation]:
     if before is not None and before.own.is_diskless != after.own.is_diskless:
         yield RuleViolation(
             "diskless changes",

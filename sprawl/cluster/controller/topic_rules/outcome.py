@@ -1,4 +1,4 @@
-"""The terms of the rules: a topic before or after a change, the actor of the change, and a violation."""
+"""The types that topic rules use: a topic before or after a change, the actor of the change, and a violation."""
 
 from __future__ import annotations
 
@@ -32,8 +32,8 @@ class Actor(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class JudgedTopic:
-    """A topic as it is or would be, in its cluster."""
+class CandidateTopic:
+    """A topic's current or proposed state, with the cluster state that its validation needs."""
 
     image: MetadataImage
     broker: BrokerConfig
@@ -54,16 +54,16 @@ class JudgedTopic:
         partitions: int,
         replicas: int,
         own: OwnTopicSettings,
-    ) -> JudgedTopic:
+    ) -> CandidateTopic:
         return cls(image, broker, name, partitions, replicas, own, own.in_force(broker))
 
     @classmethod
-    def present(cls, image: MetadataImage, broker: BrokerConfig, name: str) -> JudgedTopic:
+    def from_image(cls, image: MetadataImage, broker: BrokerConfig, name: str) -> CandidateTopic:
         partitions = image.topics[name].partitions
         replicas = len(Move.of(partitions[0]).target)
         return cls.new(image, broker, name, len(partitions), replicas, topic_settings(image, name))
 
-    def changed(self, changes: Mapping[str, str | None]) -> JudgedTopic:
+    def changed(self, changes: Mapping[str, str | None]) -> CandidateTopic:
         """Returns the topic with changed settings. None removes one. Raises `ApiError` for an invalid key or value."""
         for name, text in changes.items():
             if text is not None:
@@ -79,15 +79,15 @@ class JudgedTopic:
 @dataclass(frozen=True, slots=True)
 class RuleViolation:
     key: Hashable
-    """Names the rule, and the values that break it. A topic may keep a violation with the same key."""
+    """Identifies the rule and the offending values. A change is not rejected for a key that the topic already had."""
     message: str
     code: ErrorCode = ErrorCode.INVALID_CONFIG
     adjustment: Mapping[str, str | None] = field(default_factory=dict)
-    """Changes of settings with which a repair ends the violation. They never delete records."""
+    """The setting changes with which a repair resolves the violation. They never delete records."""
 
 
-def needs(
-    topic: JudgedTopic, setting: str, capability: Capability, code: ErrorCode = ErrorCode.UNSUPPORTED_VERSION
+def capability_violations(
+    topic: CandidateTopic, setting: str, capability: Capability, code: ErrorCode = ErrorCode.UNSUPPORTED_VERSION
 ) -> Iterator[RuleViolation]:
     """Yields a violation if a registered broker is too old for a setting."""
     if advice := upgrade_advice(topic.image, capability):

@@ -7,7 +7,7 @@ from typing import Final
 
 from sprawl.base.config.tables import CONNECT_TYPES, TABLE_MODE, TableLayout, can_write_tables
 from sprawl.base.runtime.installation import is_installing
-from sprawl.cluster.controller.topic_rules.outcome import Actor, JudgedTopic, RuleViolation, needs
+from sprawl.cluster.controller.topic_rules.outcome import Actor, CandidateTopic, RuleViolation, capability_violations
 from sprawl.cluster.metadata.capabilities import Capability
 from sprawl.cluster.metadata.kept_settings import kept_settings
 from sprawl.extras import install_advice, why_unavailable
@@ -16,9 +16,9 @@ _ERASE_LAG: Final = "sprawl.table.erase.lag.ms"
 _RETENTION: Final = "sprawl.table.retention.ms"
 
 
-def of_state(topic: JudgedTopic) -> Iterator[RuleViolation]:
+def state_violations(topic: CandidateTopic) -> Iterator[RuleViolation]:
     if _ERASE_LAG in topic.own:
-        yield from needs(topic, _ERASE_LAG, Capability.TABLE_ERASURE)
+        yield from capability_violations(topic, _ERASE_LAG, Capability.TABLE_ERASURE)
     if topic.config.sprawl_table_erase_lag_ms >= 0 and not topic.config.compacts:
         yield RuleViolation(
             _ERASE_LAG,
@@ -26,9 +26,9 @@ def of_state(topic: JudgedTopic) -> Iterator[RuleViolation]:
             "For other topics, set sprawl.table.retention.ms.",
         )
     if CONNECT_TYPES in topic.own:
-        yield from needs(topic, CONNECT_TYPES, Capability.TABLE_LAYOUTS)
+        yield from capability_violations(topic, CONNECT_TYPES, Capability.TABLE_LAYOUTS)
     if topic.config.table_layout is TableLayout.CURRENT_ROWS:
-        yield from needs(topic, TABLE_MODE, Capability.TABLE_LAYOUTS)
+        yield from capability_violations(topic, TABLE_MODE, Capability.TABLE_LAYOUTS)
         if topic.config.sprawl_table_retention_ms != -1:
             message = f"{_RETENTION} would delete current rows from an upsert table: set it to -1."
             yield RuleViolation(_RETENTION, message, adjustment={_RETENTION: None})
@@ -36,7 +36,7 @@ def of_state(topic: JudgedTopic) -> Iterator[RuleViolation]:
         yield RuleViolation(TABLE_MODE, f"{TABLE_MODE}={topic.config.sprawl_table_mode}: {problem}")
 
 
-def _why_no_table(topic: JudgedTopic) -> str:
+def _why_no_table(topic: CandidateTopic) -> str:
     if topic.is_internal:
         return "internal topics cannot have tables."
     if is_installing("tables"):
@@ -51,7 +51,7 @@ def _why_no_table(topic: JudgedTopic) -> str:
     return ""
 
 
-def of_change(before: JudgedTopic | None, after: JudgedTopic, by: Actor) -> Iterator[RuleViolation]:
+def change_violations(before: CandidateTopic | None, after: CandidateTopic, by: Actor) -> Iterator[RuleViolation]:
     if by is Actor.UNDELETE and after.own.has_table:
         mode = after.config.sprawl_table_mode
         message = f"The topic's table is not restored: set {TABLE_MODE}={mode} to write its records to a new table."

@@ -6,30 +6,30 @@ from collections.abc import Iterator, Mapping
 from typing import Final
 
 from sprawl.base.config.topics import TopicConfig
-from sprawl.cluster.controller.topic_rules.outcome import Actor, JudgedTopic, RuleViolation
+from sprawl.cluster.controller.topic_rules.outcome import Actor, CandidateTopic, RuleViolation
 from sprawl.cluster.metadata.cluster_state import STATE_TOPICS
 from sprawl.cluster.metadata.kept_settings import brokers_without_tier, defaults_by_broker
 
 _ENABLE: Final = "remote.storage.enable"
 
 
-def initial_settings(topic: JudgedTopic) -> Mapping[str, str]:
-    """Returns the settings that a new topic gets unless it names them, so that its kind never depends on a default."""
+def initial_settings(topic: CandidateTopic) -> Mapping[str, str]:
+    """Returns a new topic's implicit overrides, so that a later change of the default does not affect its tiering."""
     may_be_tiered = topic.name not in STATE_TOPICS and not topic.own.delivers_to
-    return {_ENABLE: "true"} if may_be_tiered and _is_default(topic) else {}
+    return {_ENABLE: "true"} if may_be_tiered and _is_tiered_by_default(topic) else {}
 
 
-def kept_names(topic: JudgedTopic) -> set[str]:
-    return {_ENABLE} if _is_default(topic) else set()
+def preserved_settings(topic: CandidateTopic) -> set[str]:
+    return {_ENABLE} if _is_tiered_by_default(topic) else set()
 
 
-def _is_default(topic: JudgedTopic) -> bool:
+def _is_tiered_by_default(topic: CandidateTopic) -> bool:
     brokers = defaults_by_broker(topic.image).values()
     is_wanted = topic.broker.sprawl_tier_by_default or any(defaults["sprawl.tier.by.default"] for defaults in brokers)
     return is_wanted and topic.broker.remote_log_storage_system_enable and not brokers_without_tier(topic.image)
 
 
-def of_state(topic: JudgedTopic) -> Iterator[RuleViolation]:
+def state_violations(topic: CandidateTopic) -> Iterator[RuleViolation]:
     config = topic.config
     if not config.remote_storage_enable:
         return
@@ -41,20 +41,20 @@ def of_state(topic: JudgedTopic) -> Iterator[RuleViolation]:
             "Tiered storage is disabled in the broker: remote.storage.enable needs "
             "remote.log.storage.system.enable=true, and sprawl.tier.url, on every broker.",
         )
-    elif unable := brokers_without_tier(topic.image):
+    elif without_tier := brokers_without_tier(topic.image):
         yield RuleViolation(
             "no tier",
-            f"Broker {', '.join(map(str, unable))} has no cloud tier: start it with the same --bucket or tier settings "
-            "as the others, or unregister it.",
+            f"Broker {', '.join(map(str, without_tier))} has no cloud tier: start it with the same --bucket or "
+            "tier settings as the others, or unregister it.",
         )
     if config.deletes:
-        yield from _above(config, "local.retention.ms", "retention.ms", config.retention_ms)
-        yield from _above(config, "local.retention.bytes", "retention.bytes", config.retention_bytes)
-    yield from _above(config, "remote.copy.lag.ms", "local.retention.ms", config.local_ms)
-    yield from _above(config, "remote.copy.lag.bytes", "local.retention.bytes", config.local_bytes)
+        yield from _limit_violations(config, "local.retention.ms", "retention.ms", config.retention_ms)
+        yield from _limit_violations(config, "local.retention.bytes", "retention.bytes", config.retention_bytes)
+    yield from _limit_violations(config, "remote.copy.lag.ms", "local.retention.ms", config.local_ms)
+    yield from _limit_violations(config, "remote.copy.lag.bytes", "local.retention.bytes", config.local_bytes)
 
 
-def of_change(before: JudgedTopic | None, after: JudgedTopic, by: Actor) -> Iterator[RuleViolation]:
+def change_violations(before: CandidateTopic | None, after: CandidateTopic, by: Actor) -> Iterator[RuleViolation]:
     leaves_tier = before is not None and before.own.is_tiered and not after.own.is_tiered
     if leaves_tier and not after.own.is_diskless and not after.config.remote_log_delete_on_disable:
         yield RuleViolation(
@@ -65,7 +65,7 @@ def of_change(before: JudgedTopic | None, after: JudgedTopic, by: Actor) -> Iter
         )
 
 
-def _above(config: TopicConfig, name: str, limit_name: str, limit: int) -> Iterator[RuleViolation]:
+def _limit_violations(config: TopicConfig, name: str, limit_name: str, limit: int) -> Iterator[RuleViolation]:
     """Yields a violation if a value is above its limit. -1 means no limit; a derived value always fits."""
     value = config.value_of(name)
     derived = -2 if name.startswith("local.") else -1

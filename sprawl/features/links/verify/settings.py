@@ -21,12 +21,12 @@ from sprawl.base.contract.link_findings import FindingKind, LinkFinding, MoveSte
 from sprawl.cluster.controller.config_descriptions import ConfigSource
 from sprawl.cluster.controller.topic_changes import DecisionContext
 from sprawl.cluster.metadata.cluster_state import is_protected
-from sprawl.cluster.metadata.mirrors import FOLLOWED, LINKS_OWN, RETENTION
+from sprawl.cluster.metadata.mirrors import LINK_MANAGED_SETTINGS, MIRRORED_SETTINGS, RETENTION
 from sprawl.cluster.metadata.own_settings import PROTECTION, OwnTopicSettings, topic_settings
 from sprawl.features.links.topic_settings import SourceSettings, is_allowed, is_in_force
 from sprawl_protocol.messages import MetadataResponseTopic
 
-_OF_ONE_CLUSTER: Final = LINKS_OWN | {
+_OF_ONE_CLUSTER: Final = LINK_MANAGED_SETTINGS | {
     "leader.replication.throttled.replicas",
     "follower.replication.throttled.replicas",
 }
@@ -89,7 +89,7 @@ class SettingComparison:
         name = topic.name or ""
         own = topic_settings(image, name)
         protected = is_protected(name, own)
-        values = tuple(pair for pair in own.values.items() if pair[0] not in LINKS_OWN)
+        values = tuple(pair for pair in own.values.items() if pair[0] not in LINK_MANAGED_SETTINGS)
         key = own.linked.is_mirror, protected, tuple(described.items()), values
         if key not in self._known:
             config = replace(own.in_force(self._context.broker), sprawl_delete_protection=protected)
@@ -117,7 +117,7 @@ class SettingComparison:
                 if described[name].origin == ConfigSource.TOPIC:
                     yield _SettingDifference(name, value, "unknown", _SettingWeight.HARMLESS)
             elif not definition.inert and not is_in_force(here, name, value):
-                if name in FOLLOWED and own.linked.is_mirror and is_allowed(name, value):
+                if name in MIRRORED_SETTINGS and own.linked.is_mirror and is_allowed(name, value):
                     weight = _SettingWeight.FOLLOWS
                 elif name.startswith(_OF_STORAGE) or (is_allowed(name, value) and _is_harmless(name, there, here)):
                     weight = _SettingWeight.HARMLESS
