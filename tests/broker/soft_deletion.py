@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from sprawl.cluster.metadata.deleted_topics import mark_deletion, mark_returning
+from sprawl.cluster.metadata.deleted_topics import mark_deletion, mark_undelete_attempt
 from sprawl.cluster.metadata.image import ConfigKind, MetadataImage, StoredSettings, TopicImage
 
 
@@ -20,6 +20,6 @@ def soft_deleted(image: MetadataImage, topic: TopicImage, *, is_undeleting: bool
     """Returns the next image, whose only topic is soft-deleted."""
     records = mark_deletion(image, topic, 0)
     if is_undeleting:
-        records += mark_returning(topic.id, "attempt")
+        records += mark_undelete_attempt(topic.id, "attempt")
     marker = StoredSettings({record.name: record.value for record in records})
     return replace(with_only(image), configs={ConfigKind.BROKER_LOGGER: {records[0].resource_name: marker}})
