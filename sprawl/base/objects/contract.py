@@ -127,6 +127,8 @@ class Condition:
         return self.if_absent or self.if_match is not None
 
 
+UNREADABLE_ETAG: Final = ""
+"""As `if_match`, replaces an object for which `head` raises `Corrupt`, such as a truncated file in a directory."""
 ALWAYS: Final = Condition()
 
 

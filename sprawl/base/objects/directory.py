@@ -24,6 +24,7 @@ from crc32c import crc32c as checksum
 from sprawl.base.contract.stores import StoreDescription
 from sprawl.base.objects.contract import (
     ALWAYS,
+    UNREADABLE_ETAG,
     Condition,
     ListedObject,
     ObjectInfo,
@@ -295,11 +296,11 @@ class Directory:
             )
         if condition.if_match is None:
             return
-        etag = ""
+        etag = None
         if there:
             raw = self._files.read_bytes(path)
             trailer = Trailer.parse(raw[-TRAILER_BYTES:], len(raw))
-            etag = trailer.mark if trailer is not None else ""
+            etag = trailer.mark if trailer is not None else UNREADABLE_ETAG
         if etag != condition.if_match:
             raise PreconditionFailed(f"{key} in {self.url} was changed or deleted since it was read", "Read it again")
 

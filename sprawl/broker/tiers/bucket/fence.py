@@ -24,7 +24,9 @@ import msgspec
 
 from sprawl.base.contract.buckets import BIND_BUCKET, BindBucket, Region
 from sprawl.base.contract.stamps import DirectoryStamp
+from sprawl.base.objects.contract import UNREADABLE_ETAG
 from sprawl.base.objects.errors import (
+    Corrupt,
     ForeignBucket,
     NoSuchBucket,
     NotFound,
@@ -84,14 +86,13 @@ async def compare_stamp_at_start(store: ObjectStore, stamps: DirectoryStamps) ->
 async def _read_stamp(store: ObjectStore, directory_id: str) -> tuple[DirectoryStamp | None, str | None]:
     """Returns the stored stamp and its ETag. A damaged stamp proves nothing, and is replaced. Raises `StoreError`."""
     key = STAMPS + directory_id
+    etag = UNREADABLE_ETAG
     try:
         etag = (await store.head(key)).etag
-        raw = await store.get(key, etag=etag)
+        return msgspec.json.decode(await store.get(key, etag=etag), type=DirectoryStamp), etag
     except NotFound:
         return None, None
-    try:
-        return msgspec.json.decode(raw, type=DirectoryStamp), etag
-    except msgspec.DecodeError as problem:
+    except (Corrupt, msgspec.DecodeError) as problem:
         log.error("%s in %s is damaged; replacing it: %s", key, store.url, problem)
         return None, etag
 

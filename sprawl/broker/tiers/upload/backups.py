@@ -20,6 +20,7 @@ from uuid import UUID
 
 from crc32c import crc32c
 
+from sprawl.base.objects.contract import UNREADABLE_ETAG
 from sprawl.base.objects.errors import (
     Corrupt,
     NotFound,
@@ -513,14 +514,15 @@ class Backups:
 
     async def _read_replaceable(self, key: str, pending: _PendingSection) -> _StoredSection:
         """Reads the section of the last writer. Raises `PreconditionFailed` if it is newer, `StoreError`."""
+        etag = UNREADABLE_ETAG
         try:
-            info = await self._store.head(key)
-            section = Section.parse(await self._store.get(key, etag=info.etag), key)
+            etag = (await self._store.head(key)).etag
+            section = Section.parse(await self._store.get(key, etag=etag), key)
             if section.epoch > pending.epoch and (pending.topic_id is None or section.is_of(pending.topic_id)):
                 raise PreconditionFailed(
                     f"{key} was written in epoch {section.epoch}, but this broker is in epoch {pending.epoch}"
                 )
-            return _StoredSection(info.etag, pending.epoch, await self._runtime.in_thread(partial(history_of, section)))
+            return _StoredSection(etag, pending.epoch, await self._runtime.in_thread(partial(history_of, section)))
         except NotFound:
             await self._bucket.fence.verify()  # a section in the wrong store would pass for proof of its identity
             return _StoredSection(None, pending.epoch)
@@ -528,7 +530,7 @@ class Backups:
             raise
         except (BadBackup, Corrupt) as problem:
             log.error("%s is damaged; replacing it: %s", key, problem)
-            return _StoredSection(info.etag, pending.epoch)
+            return _StoredSection(etag, pending.epoch)
 
 
 class BucketContents(Protocol):
