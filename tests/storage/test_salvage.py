@@ -3,15 +3,18 @@
 import errno
 import random
 from contextlib import closing
+from unittest.mock import patch
 
 import pytest
 
+from sprawl.base.runtime.real.keyvalue import RocksStore
 from sprawl.storage.cleanup.log_retention import expired
 from sprawl.storage.files.damage_markers import mark_no_other_replica
 from sprawl.storage.files.log_bounds import BoundsFile, LogBounds
 from sprawl.storage.files.log_start_file import save_tier_start
+from sprawl.storage.files.producers import ProducerStates
 from sprawl.storage.manager import INDEX_DIRECTORY
-from sprawl.storage.salvage import salvage_logs
+from sprawl.storage.salvage import _LogSalvage, salvage_logs
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.records import Record, build_batch, headers
 from sprawl_protocol.transaction_markers import ReadCommitted, TransactionMarker, build_marker
@@ -302,3 +305,47 @@ async def test_lost_segments_of_a_tiered_topic_do_not_advance_the_log_start(disk
     assert loss.new_start is None
     async with disk.log(remote_storage_enable="true") as log:
         assert (log.damaged, log.log_start_offset, log.local_start_offset) == (None, 0, 8)
+
+
+async def damage_first_batch(disk):
+    await write(disk)
+    disk.flip(disk.segments[0], 100)
+    await find_damage(disk)
+
+
+async def test_segment_that_reads_differently_twice_is_not_rewritten(disk):
+    await damage_first_batch(disk)
+    before = disk.segments[0].read_bytes()
+    rewrite = _LogSalvage._rewrite
+
+    async def rewrite_with_a_flipped_byte(log_salvage, segment):
+        disk.flip(disk.segments[0], -1)
+        try:
+            await rewrite(log_salvage, segment)
+        finally:
+            disk.flip(disk.segments[0], -1)
+
+    with patch.object(_LogSalvage, "_rewrite", rewrite_with_a_flipped_byte), pytest.raises(OSError, match="two reads"):
+        await salvage(disk)
+    assert disk.segments[0].read_bytes() == before
+
+
+async def test_shortage_of_file_descriptors_does_not_discard_the_index(disk):
+    await damage_first_batch(disk)
+    shortage = OSError(errno.EMFILE, "too many files")
+    with patch.object(type(disk.runtime), "open_kv", side_effect=shortage), pytest.raises(OSError, match="too many"):
+        await salvage(disk)
+    assert (disk.path / INDEX_DIRECTORY).exists()
+
+
+@pytest.mark.parametrize(
+    ("owner", "method", "error"),
+    [(RocksStore, "delete_range", OSError(errno.EIO, "lost write")), (ProducerStates, "load", ValueError("truncated"))],
+)
+async def test_index_that_cannot_be_parsed_or_updated_is_discarded(disk, owner, method, error):
+    await damage_first_batch(disk)
+    with patch.object(owner, method, side_effect=error):
+        await salvage(disk)
+
+    assert not (disk.path / INDEX_DIRECTORY).exists()
+    await check_sound_without(disk, range(2))

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 from collections.abc import Callable, Iterator, Sequence
+from unittest.mock import Mock
 
 import pytest
 
@@ -120,3 +122,16 @@ def test_lagging_index_store_gets_one_entry_per_mebibyte() -> None:
     assert noted_of(range(0, 3 << 20, 4096)) == 3
     disk.stores[0].is_behind = False
     assert noted_of(range(3 << 20, 4 << 20, 4096)) == 256
+
+
+def test_transient_read_error_is_not_reported_as_a_missing_key() -> None:
+    store = IndexStore(lambda: Mock(get=Mock(side_effect=OSError(errno.EMFILE, "too many files"))), Mock())
+    with pytest.raises(OSError, match="too many files"):
+        store.get(b"key")
+    assert not store.damaged
+
+
+def test_failed_range_deletion_marks_the_store_broken() -> None:
+    store = IndexStore(lambda: Mock(delete_range=Mock(side_effect=OSError(errno.ENOSPC, "no space"))), Mock())
+    store.delete_range(b"a", b"b")
+    assert store.broken is not None
