@@ -25,7 +25,7 @@ from sprawl.cluster.metadata.image import SCHEMAS_TOPIC, TIER_TOPIC, ConfigKind,
 from sprawl.cluster.metadata.own_settings import PROTECTION
 from sprawl.cluster.metadata.records import ConfigRecord
 from sprawl.cluster.metadata.security_image import acl_record, quota_record, scram_record, token_record
-from sprawl_protocol.errors import ErrorCode
+from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import (
     DeleteRecordsPartition,
     DeleteRecordsRequest,
@@ -36,7 +36,7 @@ from sprawl_protocol.messages import (
     DeleteTopicState,
 )
 from tests.broker.tiers.restore.test_restore_simulated import RARELY, backup_stands_still, lose_disk_and_restore
-from tests.broker.tiers.upload.test_backups_simulated import backup
+from tests.broker.tiers.upload.test_backups_simulated import OFTEN, backup
 from tests.broker.tiers.world import TIERED, TieredWorld, tell
 from tools.simulate.clients import TOPIC
 
@@ -248,3 +248,23 @@ def test_schemas_in_a_topic_that_a_client_created_neither_expire_nor_are_trimmed
         assert services(world).records.partitions.find(SCHEMAS_TOPIC, 0).log.log_start_offset == 0
 
     tell(9, story)
+
+
+def test_unreadable_schemas_block_neither_registrations_nor_other_sections() -> None:
+    async def story(world: TieredWorld) -> None:
+        await world.start()
+        counters = world.tiering(1).counters
+        await world.until(lambda: counters.last_backup > 0)
+
+        unreadable = ApiError(ErrorCode.KAFKA_STORAGE_ERROR, "damaged")
+        with mock.patch("sprawl.broker.tiers.upload.backups._committed_batches", side_effect=unreadable):
+            await register(world, "Order")
+            await world.make_topic(1, {}, "payments")
+            await asyncio.sleep(5)
+            assert counters.backup_errors > 0
+            assert "payments" in {topic.name for topic in (await backup(world)).cluster.topics}
+
+        await asyncio.sleep(5)
+        assert b"Order" in ((await backup(world)).schemas or b"")
+
+    tell(1, story, settings=OFTEN | {"diskless.storage.system.enable": "true"})

@@ -11,7 +11,7 @@ import pytest
 from sprawl.base.objects.contract import ListedObject
 from sprawl.base.objects.marker import MARKER, Marker
 from sprawl.base.objects.store import ObjectStore
-from sprawl.broker.tiers.backup.backup import Section
+from sprawl.broker.tiers.backup.backup import FORMAT, Section
 from sprawl.broker.tiers.backup.backup_reading import Backup, read_backup
 from sprawl.broker.tiers.catalog.segments import ROOT
 from sprawl.broker.tiers.restore.restore import plan_restore
@@ -278,3 +278,18 @@ def test_a_cluster_whose_bucket_was_taken_over_touches_nothing_there() -> None:
         await world.read_back()
 
     tell(44, story, settings=OFTEN)
+
+
+def test_section_of_a_newer_format_is_not_overwritten() -> None:
+    async def story(world: TieredWorld) -> None:
+        await world.start()
+        await world.until(lambda: world.tiering(1).counters.last_backup > 0)
+        (key,) = [name for name in world.bucket.names() if name.endswith("/node-1.json")]
+        newer = b'{"format": %d}' % (FORMAT + 1)
+        await world.store.put(key, newer)
+
+        world.cluster.members[1].restart()
+        await world.until(lambda: world.leader is not None and world.tiering(1).counters.backup_errors > 0)
+        assert await world.store.get(key) == newer
+
+    tell(1, story, settings=OFTEN)

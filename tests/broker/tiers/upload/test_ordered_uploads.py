@@ -77,3 +77,16 @@ async def test_cancelled_caller_cancels_all_its_uploads() -> None:
         await sailing
     assert port.arrived == []
     assert sorted(port.ended) == [0, 1, 2]
+
+
+async def test_upload_that_starts_after_a_failure_is_not_published() -> None:
+    port = Port()
+    port.loaded[0].set()
+    port.loaded[1].set()
+    with pytest.raises(OSError, match="0 sank"):
+        async with OrderedUploads() as uploads:
+            port.send(uploads, 0, sinks=True)
+            while not port.ended:
+                await asyncio.sleep(0)
+            port.send(uploads, 1)
+    assert port.arrived == []
