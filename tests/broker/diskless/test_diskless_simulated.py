@@ -19,15 +19,16 @@ from sprawl.broker.diskless.catalog import PartitionStanding
 from sprawl.broker.diskless.objects import ROOT, number_in
 from sprawl.broker.diskless.tails import seal
 from sprawl.broker.tiers.audit.audit import BucketReport, verify
+from sprawl.broker.tiers.backup.backup_reading import read_backup
 from sprawl.broker.tiers.catalog.segments import MANIFEST
 from sprawl.broker.tiers.journal_catalog import JournalCatalog
 from sprawl.broker.tiers.upload.backups import Backups
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
 from sprawl_protocol.records import Record, build_batch
-from tests.broker.tiers.world import TieredWorld, tell
+from tests.broker.tiers.world import TieredWorld, tell, write
 from tests.scenarios.test_compaction_simulated import Table
-from tools.simulate.clients import SimulatedProducer
+from tools.simulate.clients import TOPIC, SimulatedProducer
 from tools.simulate.cluster import DIRECTORY
 from tools.simulate.transactions import TransactionWriter, read_committed
 
@@ -422,34 +423,46 @@ async def holes(it: TieredWorld) -> list[tuple[int, int]]:
 def test_a_restore_with_a_gap_is_refused_and_keeps_all_other_records_if_the_loss_is_accepted(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
+    """The lost segment is newer than the backup, and older than the last leader's journal."""
+
+    async def write_and_upload(it: TieredWorld) -> None:
+        await write(it, 0, 5)
+        await it.until(lambda: it.leader is not None and it.tier_end() == it.leader.log.log_end_offset)
+
     async def story(it: TieredWorld) -> None:
-        await it.start(configs=DISKLESS)
-        it.produce()
-        await it.until(lambda: it.tier_end() > 0)
-        began = it.tiering(1).counters.last_backup
-        await it.until(lambda: it.tiering(1).counters.last_backup > began)
-        monkeypatch.setattr(Backups, "round", AsyncMock())  # the backup does not learn of later segments
-        await it.acknowledged(len(it.seen.acknowledged) + 100)
-        end = it.tier_end()
-        await it.until(lambda: it.tier_end() > end)
-        gone = it.catalog().chain[-1].segment
+        await it.start(configs=DISKLESS | {"diskless.segment.ms": "1000", "internal.segment.bytes": "1000000"})
+        await write_and_upload(it)
+        while (await read_backup_end(it)) < it.tier_end():
+            await asyncio.sleep(1)
+        monkeypatch.setattr(Backups, "round", AsyncMock())
+        await write_and_upload(it)
+
+        await it.alter(TOPIC, {"diskless.segment.ms": "3600000"})  # later records stay in the journal
         it.cluster.members[1].restart()
-        await it.acknowledged(len(it.seen.acknowledged) + 20)
-        await it.stop_producing()
+        end = max((await write(it, 0, 5)).acknowledged.values()) + 1
         assert await holes(it) == []
-        name = next(each for each in it.bucket.names() if gone.id in each and each.endswith(MANIFEST))
-        del it.bucket.objects[name]
-        assert await holes(it) == [(gone.base_offset, gone.end_offset)]
-        with pytest.raises(ClusterRefusedError, match=f"orders-0, offsets {gone.base_offset} to {gone.end_offset - 1}"):
+
+        lost = it.catalog().chain[-1].segment
+        it.bucket.remove(next(name for name in it.bucket.names() if name.endswith(lost.id + MANIFEST)))
+        assert await holes(it) == [(lost.base_offset, lost.end_offset)]
+        with pytest.raises(ClusterRefusedError, match=f"orders-0, offsets {lost.base_offset} to {lost.end_offset - 1}"):
             await restore_from_bucket(it)
+
         partition = await restore_from_bucket(it, accept_loss=True)
         assert len(partition.missing) == 1
-        until = max(it.seen.acknowledged.values()) + 1
-        there = {offset for offset, _ in (await it.read_from(0, until))[0]}
-        assert set(range(until)) - there == set(range(gone.base_offset, gone.end_offset))
+        await it.until(lambda: it.leader is not None and it.tier_end() >= lost.end_offset)  # the gap is closed
+        restored = {offset for offset, _ in (await it.read_from(0, end))[0]}
+        assert set(range(end)) - restored == set(range(lost.base_offset, lost.end_offset))
 
-    settings = {"diskless.segment.ms": "1000", "sprawl.tier.backup.interval.ms": "120000"}
-    tell(25, story, settings=SETTINGS | settings | {"sprawl.tier.delete.grace.ms": "60000"})
+    settings = {"sprawl.tier.backup.interval.ms": "1000", "sprawl.tier.delete.grace.ms": "60000"}
+    tell(1, story, settings=SETTINGS | settings)
+
+
+async def read_backup_end(it: TieredWorld) -> int:
+    """Returns the end offset of the segments in the backup."""
+    await it.until(lambda: it.tiering(1).counters.last_backup > 0)
+    partitions = (await read_backup(it.store)).tier.values()
+    return max((backed.end_offset for partition in partitions for backed in partition.segments), default=0)
 
 
 def test_a_copy_in_a_second_region_is_known_to_lack_the_newest_records() -> None:

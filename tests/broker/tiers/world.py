@@ -321,6 +321,16 @@ class TieredWorld:
         return self.leader is not None and self.leader.log.local_start_offset > self.leader.log.log_start_offset
 
 
+async def write(world: TieredWorld, partition: int, count: int, topic: str = TOPIC) -> Seen:
+    seen = Seen()
+    producer = SimulatedProducer(world.world.driver.runtime, world.operator.names, partition, seen, topic=topic)
+    producing = asyncio.create_task(producer.run())
+    await world.until(lambda: len(seen.acknowledged) >= count)
+    producing.cancel()
+    await asyncio.wait([producing])
+    return seen
+
+
 def _partition_of(member: SimulatedMember) -> Partition | None:
     services = None if member.node is None else member.node.services
     return None if services is None else services.records.partitions.find(TOPIC, 0)

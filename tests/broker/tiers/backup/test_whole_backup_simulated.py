@@ -10,8 +10,8 @@ import pytest
 from sprawl.base.config.definitions import ConfigError
 from sprawl.cluster.metadata.image import ConfigKind
 from sprawl.cluster.metadata.kept_settings import CONFIRM_COMMAND, UNCONFIRMED
-from tests.broker.tiers.restore.test_restore_simulated import lose_disk_and_restore, write
-from tests.broker.tiers.world import SECOND, tell
+from tests.broker.tiers.restore.test_restore_simulated import lose_disk_and_restore
+from tests.broker.tiers.world import SECOND, tell, write
 from tools.simulate.clients import TOPIC
 
 QUIET = {

@@ -13,8 +13,7 @@ from sprawl.base.objects.probe import TRIALS
 from sprawl.broker.tiers.bucket.fence import STAMPS
 from sprawl.server.recover_quorum import recover_nodes
 from sprawl.storage.files.directory_stamps import STAMPS_FILE
-from tests.broker.tiers.restore.test_restore_simulated import write
-from tests.broker.tiers.world import tell
+from tests.broker.tiers.world import tell, write
 from tools.simulate.clients import TOPIC
 from tools.simulate.cluster import DIRECTORY
 from tools.simulate.operators.mistakes import READERS, commit

@@ -14,8 +14,8 @@ from sprawl.broker.tiers.catalog.segments import LOG, ROOT
 from sprawl.broker.tiers.restore.trash_reading import read_trash, trash_rows, trashed_batches
 from sprawl.cluster.metadata.image import ConfigKind
 from sprawl_protocol.records import Record, build_batch, read_header, records_of
-from tests.broker.tiers.restore.test_restore_simulated import lose_disk_and_restore, write
-from tests.broker.tiers.world import tell
+from tests.broker.tiers.restore.test_restore_simulated import lose_disk_and_restore
+from tests.broker.tiers.world import tell, write
 from tools.simulate.clients import TOPIC
 
 WITH_TRASH = {

@@ -19,8 +19,8 @@ from sprawl.cluster.metadata.image import TIER_TOPIC, ConfigKind
 from sprawl_protocol.messages import CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic
 from tests.broker.diskless.test_diskless_simulated import DISKLESS, SETTINGS
 from tests.broker.tiers.upload.test_backups_simulated import backup
-from tests.broker.tiers.world import TieredWorld, tell
-from tools.simulate.clients import TOPIC, Seen, SimulatedProducer, check, read_whole
+from tests.broker.tiers.world import TieredWorld, tell, write
+from tools.simulate.clients import TOPIC, check, read_whole
 from tools.simulate.cluster import DIRECTORY
 
 RARELY = {"sprawl.tier.backup.interval.ms": "600000"}
@@ -36,16 +36,6 @@ async def add_partitions(world: TieredWorld, count: int) -> None:
     topic = CreatePartitionsTopic(name=TOPIC, count=count, assignments=None)
     request = CreatePartitionsRequest(topics=[topic], timeout_ms=2000)
     assert (await world.operator.ask(request, CreatePartitionsResponse)).results[0].error_code == 0
-
-
-async def write(world: TieredWorld, partition: int, count: int, topic: str = TOPIC) -> Seen:
-    seen = Seen()
-    producer = SimulatedProducer(world.world.driver.runtime, world.operator.names, partition, seen, topic=topic)
-    producing = asyncio.create_task(producer.run())
-    await world.until(lambda: len(seen.acknowledged) >= count)
-    producing.cancel()
-    await asyncio.wait([producing])
-    return seen
 
 
 async def lose_disk_and_restore(world: TieredWorld):
