@@ -31,7 +31,7 @@ from sprawl.base.objects.marker import marker_etag, read_marker, reject_other_cl
 from sprawl.base.objects.probe import probe
 from sprawl.base.runtime import Runtime
 from sprawl.base.runtime.cooperative import cooperatively
-from sprawl.broker.tiers.backup.backup_reading import newest_backed_cluster
+from sprawl.broker.tiers.backup.backup_reading import newest_backup_owner
 from sprawl.broker.tiers.bucket.fence import BucketFence
 from sprawl.broker.tiers.catalog.catalogs import Catalogs
 from sprawl.broker.tiers.restore.restore_adoption import reclaim_bucket
@@ -87,7 +87,7 @@ class BucketAdmin:
         require(self._quorum.image, Capability.BUCKET_IDS)
         await self._check_bucket_is_lost(fence)
         await reject_other_cluster(store, self._quorum.image.cluster_id)
-        if owner := await newest_backed_cluster(store):
+        if owner := await newest_backup_owner(store):
             raise _rejected(f"{store.url} has a backup of cluster {owner}. Start over with an empty bucket or prefix")
 
         plan = BucketChange(store.url, done=False)

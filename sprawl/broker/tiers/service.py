@@ -151,7 +151,7 @@ class TierService:
         self.auditor: BucketAuditor | None = None
         """None while the store is not usable."""
         self.buckets: dict[str, TierBucket] = {}
-        """By the URL in the settings. The first region's is added once its store has been usable."""
+        """The buckets by configured URL. The first region's is added once its store has been usable."""
         self._trash_keeper: TrashKeeper | None = None
         self._cache: ChunkCache | None = None
         self._fetching: TierFetching | None = None
@@ -184,7 +184,7 @@ class TierService:
             lambda: self.fence.segment_tag,
         )
         self.former: dict[str, FormerObjects] = {}
-        """By the URL of each region's store."""
+        """The objects of a former cluster, by the URL of each region's store."""
         self.admin: BucketAdmin | None = None
         """None before `start`."""
         self._started = 0.0

@@ -127,7 +127,7 @@ MUTANTS: Final = (
         "restore-needs-the-marker",
         "expire_marker",
         "sprawl.broker.tiers.backup.backup_reading:owner_of",
-        "await newest_backed_cluster(store)",
+        "await newest_backup_owner(store)",
         "''",
     ),
     _bug(

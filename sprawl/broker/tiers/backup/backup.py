@@ -151,7 +151,7 @@ class BackedTopic:
     name: str
     id: UUID
     leader_epochs: tuple[int, ...]
-    """One for each partition."""
+    """The leader epoch of each partition."""
     replicas: int
     """The replication factor."""
     configs: Mapping[str, str]
@@ -197,7 +197,7 @@ class ClusterBody:
     """Names of the resources that a restore loses, by state item. A missing key means that they are unknown."""
     schema_id_floor: int = 0
     metadata_offset: int | None = None
-    """None: a version up to 0.4.0 wrote the section."""
+    """The offset of the metadata image, or None if a version up to 0.4.0 wrote the section."""
     defaults: Mapping[str, str] | None = None
     """See `cluster_defaults`. None also if a version up to 0.5.0 wrote the section."""
 
@@ -238,7 +238,7 @@ class ClusterBody:
 class BackedSegment:
     segment: TierSegment
     end_offset: int
-    """Exclusive; before the segment's own end if the log was truncated there."""
+    """The end offset (exclusive). It is below the segment's own end if the log was truncated within the segment."""
 
     def member(self, segment: TierSegment) -> BackedSegment:
         """Returns the entry of a segment in this page."""

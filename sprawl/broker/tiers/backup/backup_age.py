@@ -131,7 +131,7 @@ class BackupAges:
         return replace(records, age_seconds=age)
 
     def record_upload(self, partition: Partition, end: int) -> None:
-        """Records that an upload will take all present records, so that the age is exact afterwards."""
+        """Samples the log end offset at the start of an upload, so that the age is exact after it completes."""
         _, arrivals = self._arrivals_of(partition)
         arrivals.observe(self._uploaded_end(partition), end, self._clock.monotonic(), exactly=True)
 
@@ -145,7 +145,7 @@ class BackupAges:
         return arrivals.age(self._uploaded_end(partition), partition.log.log_end_offset, self._clock.monotonic())
 
     def _arrivals_of(self, partition: Partition) -> tuple[int, ArrivalTimes]:
-        """Returns a partition's arrival times. An unseen leader epoch must have begun after the last poll."""
+        """Returns a partition's leader epoch and arrival times. A new epoch's records count from the last poll."""
         known, log = self._arrivals.get(partition), partition.log
         if known is not None and known[0] == partition.leader_epoch:
             return known

@@ -104,7 +104,7 @@ class Backup:
 async def owner_of(store: ObjectStore) -> str:
     """Returns the ID of the cluster that uses the bucket now. Raises `NoCluster`, `StoreError`."""
     marker = await read_marker(store)
-    cluster_id = await newest_backed_cluster(store) if marker is None else marker.cluster_id
+    cluster_id = await newest_backup_owner(store) if marker is None else marker.cluster_id
     if not cluster_id:
         raise NoCluster(
             f"{store.url} has no cluster.json: it is not mounted, the location is wrong, or no cluster uses it"
@@ -173,7 +173,7 @@ async def backed_cluster(store: ObjectStore, cluster_id: str) -> ClusterBody | N
         return None
 
 
-async def newest_backed_cluster(store: ObjectStore) -> str:
+async def newest_backup_owner(store: ObjectStore) -> str:
     """Returns the ID of the cluster that owns a bucket without a marker; empty if the bucket has no backup.
 
     Producer IDs determine the order regardless of clocks, because each restore skips millions. Raises `StoreError`.

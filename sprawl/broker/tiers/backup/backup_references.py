@@ -43,7 +43,7 @@ class BackupReferences:
         self._topic = topic
         self._clock = clock
         self._cache_seconds = min(_CACHE_SECONDS, delete_grace_ms / 2000)
-        """Shorter than the grace period: a section that was read before a deletion began must not count."""
+        """The cache expires within the grace period, so that a section read before a deletion began is never used."""
         self._cache: dict[str, _CachedSection] = {}
         self._pages = CatalogReader(store)
 

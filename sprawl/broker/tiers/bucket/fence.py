@@ -41,7 +41,7 @@ from sprawl.base.runtime import Runtime
 from sprawl.base.runtime.pauses import wait_for_event
 from sprawl.base.runtime.tasks import cancel_all, until_first_ends
 from sprawl.base.wire.client import ClientError
-from sprawl.broker.tiers.backup.backup_reading import backed_cluster, newest_backed_cluster
+from sprawl.broker.tiers.backup.backup_reading import backed_cluster, newest_backup_owner
 from sprawl.broker.tiers.bucket.identity import BackupEvidence, ExpectedBucket
 from sprawl.cluster.calls.node_calls import NodeCalls
 from sprawl.cluster.metadata.buckets import BucketBinding, bucket_binding
@@ -349,7 +349,7 @@ class BucketFence:
         if expected.needs_evidence(marker):
             backed = await backed_cluster(self.store, expected.own.cluster_id)
             offset = -1 if backed is None else backed.metadata_offset or 0
-            evidence = BackupEvidence(await newest_backed_cluster(self.store), offset)
+            evidence = BackupEvidence(await newest_backup_owner(self.store), offset)
         wanted = expected.accept(self.store.url, marker, evidence)
         if marker is None and evidence.owner:
             await self._compare_backup()

@@ -41,7 +41,7 @@ _RELEASED: Final = "recoveries/{}/released"
 _POLL_SECONDS: Final = 10.0
 _POLLS_PER_LIST: Final = 360
 _OBJECTS_PER_POLL: Final = 30
-"""A large bucket is listed less often: ten requests an hour on average."""
+"""Scales the listing interval with the bucket's size, to an average of ten list requests per hour."""
 IsUsed = Callable[[SegmentName], Awaitable[bool]]
 _StoredPages = list[tuple[TopicIdPartition, list[TierSegment]]]
 
@@ -81,7 +81,7 @@ class FormerObjects:
         self._released = {""}
         """IDs of the recoveries whose objects were released."""
         self.listed: list[KeptObjects] = []
-        """The result of `watch`."""
+        """The retained objects at the last listing by `watch`."""
 
     @classmethod
     def of_owner(cls, store: ObjectStore, marker: Marker) -> FormerObjects:

@@ -50,7 +50,7 @@ class Entry:
     """Epoch of the leader that wrote the last record about it."""
     since_ms: int
     end_offset: int
-    """Exclusive; lower than the segment's own end if the log was truncated there."""
+    """The end offset (exclusive). It is below the segment's own end if the log was truncated within the segment."""
 
     def member(self, segment: TierSegment) -> Entry:
         """Returns the entry of a segment in this page."""

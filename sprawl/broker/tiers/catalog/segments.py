@@ -23,18 +23,18 @@ _PAGE: Final = ".json"
 @dataclass(frozen=True, slots=True)
 class TierSegment:
     id: str
-    """Random; the last part of its objects' names."""
+    """A random ID, which is the last part of the segment's object keys."""
     base_offset: int
     end_offset: int
-    """Exclusive."""
+    """The offset after the last record."""
     size: int
-    """Bytes of batches."""
+    """The total size of the batches in bytes."""
     max_timestamp: int
-    """Milliseconds; -1 if no record has a time."""
+    """The largest record timestamp, or -1 if no record has one."""
     epochs: tuple[tuple[int, int], ...]
     """(leader epoch, first offset in the segment), ascending."""
     manifest_crc32c: int = -1
-    """Known when the upload is finished."""
+    """The manifest's checksum, or -1 until the upload has finished."""
     paged: int = 0
     """If positive, the number of segments in this page (`pages.py`). A page has no batches or manifest of its own."""
 

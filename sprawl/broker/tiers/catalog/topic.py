@@ -333,7 +333,7 @@ def partition_of(topic: TopicImage, topic_id: UUID, partition: int) -> int:
 
 
 def catalog_partition_for(topic_id: UUID, partition: int, partitions: int = PARTITIONS) -> int:
-    """Like `partition_of`, before the topic exists."""
+    """Maps a user partition to a partition of `__sprawl_tier`, which need not exist yet."""
     return crc32c(topic_id.bytes + partition.to_bytes(4, "big")) % partitions
 
 

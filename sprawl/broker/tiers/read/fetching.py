@@ -34,7 +34,7 @@ R = TypeVar("R")
 _MAX_CONCURRENT_REQUESTS: Final = 8
 _CACHED_MANIFESTS: Final = 64
 _CACHED_PAGES: Final = 64
-"""A full page takes 0.2 MB."""
+"""Number of catalog pages in the cache. A full page takes 0.2 MB."""
 _CHECKSUM_ATTEMPTS: Final = 3
 _DAMAGE_ERRORS: Final = (Corrupt, NotFound, BadSegment)
 

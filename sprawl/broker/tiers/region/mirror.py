@@ -59,17 +59,19 @@ def _replaced_copies(referenced_by_content: Mapping[_ContentKey, Entry], entry: 
     if same is not None:
         return [same]
     start, end, epochs = _content_key(entry)
-    within = [
+    contained = [
         former
         for former in referenced_by_content.values()
         if start <= former.segment.base_offset and former.end_offset <= end
     ]
-    within.sort(key=lambda former: former.segment.base_offset)
-    bounds = [start, *(former.end_offset for former in within)]
-    are_contiguous = all(former.segment.base_offset == offset for former, offset in zip(within, bounds, strict=False))
+    contained.sort(key=lambda former: former.segment.base_offset)
+    bounds = [start, *(former.end_offset for former in contained)]
+    are_contiguous = all(
+        former.segment.base_offset == offset for former, offset in zip(contained, bounds, strict=False)
+    )
     return (
-        within
-        if are_contiguous and bounds[-1] == end and epochs_of(former.segment for former in within) == epochs
+        contained
+        if are_contiguous and bounds[-1] == end and epochs_of(former.segment for former in contained) == epochs
         else []
     )
 

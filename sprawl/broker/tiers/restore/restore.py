@@ -346,11 +346,12 @@ def _undecided_transactions(left: LeftRecords, start: int) -> Iterable[Loss]:
 
 
 def newest_section(sections: Iterable[LeftRecords], chain: Sequence[BackedSegment]) -> LeftRecords | None:
-    """Returns the section of the last leader; None if a later leader's records are in the segments.
+    """Returns the last leader's journal section, or None if the segments have a later leader's records.
 
-    The section that reaches farthest may be another. A former leader may have stored records after its successor had
-    read the section, and has not acknowledged them. With equal epochs, each section has the beginning of the same
-    records, because the last leader has copied the former section, or was about to."""
+    Another section may have a higher end offset, because a former leader can store records after its successor has read
+    the section. Those were never acknowledged. Sections of equal epoch are prefixes of the same records, because the
+    last leader has copied the former section, or was about to.
+    """
     current = (left for left in sections if not chain or not 0 <= left.leader_epoch < chain[-1].last_epoch)
     return max(current, key=lambda left: (left.leader_epoch, left.end_offset, -left.base_offset), default=None)
 

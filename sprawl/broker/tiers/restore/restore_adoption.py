@@ -133,9 +133,9 @@ async def inherit(
 
 
 async def rewind_journal_starts(store: ObjectStore, sections: Iterable[LeftRecords]) -> None:
-    """Makes the first leaders also read the objects that the former owner was about to delete.
+    """Moves each journal's start back to its oldest object, including those that were about to be deleted.
 
-    Their segments may be younger than the backup. Raises `StoreError`.
+    The restored leaders need these objects, because their segments may be newer than the backup. Raises `StoreError`.
     """
     journals = {left.section.rpartition("/")[0]: left.first for left in sections}
     for journal, first in journals.items():

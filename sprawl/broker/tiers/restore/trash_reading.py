@@ -77,7 +77,10 @@ async def trashed_batches(store: ObjectStore, markers: Iterable[TrashMarker]) ->
 
 
 def _choose_sources(spans: Iterable[tuple[range, TrashMarker]]) -> list[tuple[range, TrashMarker]]:
-    """Gives each offset to the oldest whole segment that has it, because a later one may be compacted. Pure."""
+    """Selects the segment from which to read each offset range. Pure.
+
+    It prefers the oldest segment with a manifest, because a later copy may be compacted.
+    """
     waiting = sorted(spans, key=lambda span: span[0].start, reverse=True)
     bounds = sorted({bound for offsets, _ in waiting for bound in (offsets.start, offsets.stop)})
     covering: list[tuple[range, TrashMarker]] = []

@@ -32,11 +32,11 @@ from sprawl_protocol.errors import ApiError
 log = logging.getLogger("sprawl.tiers.paging")
 
 _UNPAGED_SEGMENTS: Final = 30
-"""Segments at each end of the chain that stay in memory. Joining needs up to seven of each size."""
+"""Segments at each end of the chain that are not paged, because up to seven of each size may await a merge."""
 _MIN_PAGED_SEGMENTS: Final = 60
 """Minimum number of segments to move to a page in one step, including when the last page grows."""
 _MAX_EPOCHS: Final = 10_000
-"""Keeps the record that opens a page below the limit of a batch."""
+"""Maximum leader epochs per page, so that its `PAGE_OPENED` record fits into one batch."""
 _RETRY_SECONDS: Final = 60.0
 """Seconds until a partition is tried again after the store has failed."""
 _FEATURE: Final = Capability.CATALOG_PAGES.feature
@@ -127,7 +127,7 @@ class CatalogPaging:
         return self._page_to_open() is not None or bool(self._entries_to_page())
 
     async def step(self, leader_epoch: int) -> None:
-        """Opens or writes one page. A failure of the store holds up no upload. Raises the errors of `write`."""
+        """Opens or writes one page. Store errors cause a backoff instead of being raised, so that uploads continue."""
         page = self._page_to_open()
         try:
             if page is not None:

@@ -56,7 +56,7 @@ class Uploads:
     async def copy(
         self, partition: Partition, part: ClosedPart, leader_epoch: int, wait_for_earlier: WaitForEarlier
     ) -> bool:
-        """Publishes a part of the log on the disk. Raises the errors of `publish`."""
+        """Uploads and publishes a part of the local log. Raises the errors of `publish`."""
         segment, aborted = self._segment_of(part), AbortedBatches(part.aborted)
         return await self.publish(
             partition,
@@ -69,15 +69,16 @@ class Uploads:
         )
 
     async def store(self, partition: Partition, part: ClosedPart, leader_epoch: int) -> TierSegment:
-        """Uploads a part without any record, for a stopping broker: the tier's topic may have lost its leaders already.
+        """Uploads a part at shutdown, without catalog records, because `__sprawl_tier` may already be offline.
 
-        A restore finds the objects anyway (`backup/later_segments.py`). Without `announce`, the cluster deletes them as
-        orphans later. Raises the errors of `publish`."""
+        A restore finds the objects anyway (`backup/later_segments.py`). Without `announce`, the cluster later deletes
+        them as orphans. Raises the errors of `publish`.
+        """
         segment, aborted = self._segment_of(part), AbortedBatches(part.aborted)
         return await self._put(partition, segment, self._pieces(part), part.producers, leader_epoch, aborted)
 
     async def announce(self, partition: Partition, stored: TierSegment, leader_epoch: int) -> bool:
-        """Publishes a result of `store`. Returns and raises as `publish`."""
+        """Adds a segment that `store` has uploaded to the catalog. It has the result and the errors of `publish`."""
         key = (partition.topic_id, partition.index)
         if await self._write_is_rejected(RecordKind.COPY_STARTED, key, leader_epoch, segment=stored):
             return False

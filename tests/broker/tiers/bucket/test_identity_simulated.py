@@ -14,7 +14,7 @@ from sprawl.base.config.definitions import ConfigError
 from sprawl.base.contract.buckets import BucketOrder, Region
 from sprawl.base.objects.marker import MARKER, read_marker
 from sprawl.base.security.access import NODE, Principal
-from sprawl.broker.tiers.backup.backup_reading import newest_backed_cluster
+from sprawl.broker.tiers.backup.backup_reading import newest_backup_owner
 from sprawl.broker.tiers.catalog.segments import LOG
 from sprawl.cluster.calls.node_calls import CallUser
 from sprawl.cluster.metadata.capabilities import Capability
@@ -251,7 +251,7 @@ def test_cluster_reclaims_its_bucket_from_restores_that_never_started():
         assert (await read_marker(world.store)).cluster_id != CLUSTER_ID, "a plan changes nothing"
         await order(world, "reclaim_bucket", execute=True)
         await world.until(lambda: world.tiering(1).usable)
-        assert await newest_backed_cluster(world.store) == CLUSTER_ID
+        assert await newest_backup_owner(world.store) == CLUSTER_ID
         check(0, seen, await read_whole(world.operator.links, 0, len(seen.acknowledged)))
         await write(world, 0, 5)
 
