@@ -349,3 +349,11 @@ async def test_index_that_cannot_be_parsed_or_updated_is_discarded(disk, owner, 
 
     assert not (disk.path / INDEX_DIRECTORY).exists()
     await check_sound_without(disk, range(2))
+
+
+async def test_batch_with_an_unparsable_header_is_the_only_loss(disk):
+    await write(disk)
+    disk.flip(disk.segments[0], 23)  # makes the last offset delta negative
+    await find_damage(disk)
+    await salvage(disk)
+    await check_sound_without(disk, range(2))

@@ -315,7 +315,7 @@ def test_corrupt_length_is_not_a_torn_write_if_an_intact_batch_follows(machine):
     for directory in (INDEX_DIRECTORY, BOUNDS_DIRECTORY):
         disk.delete(f"/data/{directory}")
     disk.corrupt(path, size // 4 + 8)  # the length of the second batch
-    disk.corrupt(path, size // 2 + 57, 0x80)  # the record count of the third
+    disk.corrupt(path, size // 2 + 23, 0x80)  # the last offset delta of the third
 
     (log,) = machine.run(machine.start())
     assert log.damaged is not None
