@@ -45,6 +45,7 @@ from sprawl_protocol.messages import (
     LeaderChangeMessage,
     Voter,
     VoteResponse,
+    VotersRecord,
 )
 from sprawl_protocol.unencodable import UnencodableError
 
@@ -110,6 +111,11 @@ class Proposals:
         oldest = next(iter(self._proposed_at.values()), None)
         return 0.0 if oldest is None else self._clock.monotonic() - oldest
 
+    @property
+    def has_unwritten_voters(self) -> bool:
+        """True if a change of the voters is queued, and therefore not visible in the log yet."""
+        return any(isinstance(control, VotersRecord) for proposal in self._unwritten for control in proposal.controls)
+
     # -- leading ------------------------------------------------------------------------------------------------
 
     def open(self, epoch: int, controls: Sequence[Control]) -> asyncio.Future[MetadataImage]:
@@ -146,9 +152,8 @@ class Proposals:
         return self._enqueue(records, ()) if records else self.all_committed()
 
     def change_quorum(self, controls: Sequence[Control]) -> asyncio.Future[MetadataImage]:
-        """Proposes the quorum's control records, for a new leader or new voters. Raises like `propose`."""
-        if self.rejection is not None:
-            raise self.rejection
+        """Proposes the quorum's control records, for a new leader or new voters."""
+        assert self.rejection is None, "the caller has checked that this replica leads"
         return self._enqueue((), controls)
 
     def all_committed(self) -> asyncio.Future[MetadataImage]:

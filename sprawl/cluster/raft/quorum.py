@@ -205,8 +205,8 @@ class MetadataQuorum:
 
     @property
     def voters_settled(self) -> bool:
-        """True if no change of the voters is waiting to be committed."""
-        return self._history.voters == self._history.committed_voters
+        """True if no change of the voters is waiting to be written or committed."""
+        return self._history.voters == self._history.committed_voters and not self._proposals.has_unwritten_voters
 
     def subscribe(self, callback: Subscriber) -> None:
         """Calls back with the old and new image after each commit, in order, on the event loop."""
