@@ -46,9 +46,9 @@ from sprawl.cluster.metadata.features import INITIAL
 from sprawl.cluster.metadata.image import TopicIdPartition
 from sprawl.cluster.metadata.recoveries import (
     ClusterRecovery,
-    above_lost_producers,
-    above_lost_schemas,
     new_recovery_id,
+    producer_id_after_recovery,
+    schema_id_after_recovery,
 )
 from sprawl.storage.files.directories import partition_directories
 from sprawl_protocol.identifiers import new_uuid, text_of
@@ -144,8 +144,10 @@ async def restore(
 
 def _with_unused_ids(backup: Backup, recovery_id: str) -> Backup:
     cluster = backup.cluster
-    floor = above_lost_schemas(max(cluster.schema_id_floor, highest_schema_id(backup.schemas or b"")), recovery_id)
-    next_id = above_lost_producers(cluster.next_producer_id, recovery_id)
+    floor = schema_id_after_recovery(
+        max(cluster.schema_id_floor, highest_schema_id(backup.schemas or b"")), recovery_id
+    )
+    next_id = producer_id_after_recovery(cluster.next_producer_id, recovery_id)
     return replace(backup, cluster=replace(cluster, schema_id_floor=floor, next_producer_id=next_id))
 
 

@@ -125,8 +125,11 @@ class UsualTraffic:
         end = len(self._counts) - days_ago * _DAY_SLOTS
         return sum(self._counts[end - _WINDOW_SLOTS : end]) if end >= _WINDOW_SLOTS else nan
 
-    def _usual(self) -> float:
-        """Returns the median, or last week's records if these are fewer, as on a weekend; 0 if it is not known."""
+    def _expected_records(self) -> float:
+        """Returns the usual number of records at this time of day, or 0 if it is unknown.
+
+        That is the median of the last days, or the number one week ago if it is lower, as on a weekend.
+        """
         windows = [self._window(days_ago) for days_ago in range(1, _DAYS + 1)]
         known = [records for records in windows if not isnan(records)]
         median = median_low(known) if len(known) >= _MIN_DAYS else 0.0
@@ -139,7 +142,7 @@ class UsualTraffic:
         # The median, because one outage must not hide the next.
         earlier = [ratio for day, ratio in self._lowest_ratios.items() if day < today]
         self._threshold = _MARGIN * median_low(earlier) if len(earlier) >= _MIN_DAYS else 0.0
-        records, usual = self._window(0), self._usual()
+        records, usual = self._window(0), self._expected_records()
         if isnan(records):
             return
         if usual < _MIN_RECORDS:

@@ -11,7 +11,7 @@ import pytest
 from numpy.lib.stride_tricks import sliding_window_view
 
 from sprawl.intelligence.forecast import shipped, sums, trees
-from sprawl.intelligence.forecast.baselines import CANDIDATES, BaselineKind, Baselines, tuned
+from sprawl.intelligence.forecast.baselines import CANDIDATES, BaselineKind, Baselines, best_candidates
 from sprawl.intelligence.forecast.features import feature_names, horizon_features, recent_history, topic_context
 from sprawl.intelligence.forecast.grid import Array, Grid, Integers, SeriesRings, forward_filled
 from sprawl.intelligence.forecast.judge import (
@@ -100,7 +100,7 @@ def test_baselines_expect_nothing_of_what_was_never_counted_and_hold_the_last_va
 def test_tuning_keeps_the_best_setting_of_each_kind() -> None:
     losses = np.arange(len(CANDIDATES), 0, -1, dtype=np.float64)
     last = {candidate.kind: number for number, candidate in enumerate(CANDIDATES)}
-    assert tuned(losses) == last
+    assert best_candidates(losses) == last
 
 
 def chosen(selection: Selection, series: int = 1, *, with_shipped: bool = False) -> list[int]:
@@ -299,7 +299,7 @@ def test_a_weighted_sum_smooths_counts_better_than_a_rolling_median() -> None:
         rows.append(
             sums.SumRows(sums.horizon_features(then, learnt * 300.0, horizon, GRID), then.of(series[learnt + horizon]))
         )
-    together = sums.joined(rows)
+    together = sums.concatenate_rows(rows)
     assert together is not None
     (weights,) = sums.learn([together])
     errors = []

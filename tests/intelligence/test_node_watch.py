@@ -147,7 +147,7 @@ def test_plan_after_a_revert_is_compared_with_the_restored_latency() -> None:
     watch = after_a_plan()
     for _ in range(8):
         watch.sample([node(1.0, 70), node(0.6, 70)])
-    watch.restored()
+    watch.record_restored_placement()
     settling = []
     for latency in (300, 200, 46, 46):
         settling.append(watch.is_settling)

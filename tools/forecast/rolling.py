@@ -17,7 +17,7 @@ from sprawl.intelligence.forecast import shipped, sums, trees
 from sprawl.intelligence.forecast.baselines import BaselineKind, Tuning
 from sprawl.intelligence.forecast.grid import NEAREST_MAIN, Array, Integers
 from sprawl.intelligence.forecast.judge import ForecastSelector, SourceForecasts
-from sprawl.intelligence.forecast.learning import GAP, ReplayedTrace, TrainingTrace, joined, rows
+from sprawl.intelligence.forecast.learning import GAP, ReplayedTrace, TrainingTrace, concatenate_rows, sample_rows
 
 ORIGINS: Final = (0.5, 0.67, 0.84)
 _GROUPS: Final = 6
@@ -114,7 +114,9 @@ def roll(trace: TrainingTrace, effort: Effort, tell: Tell = lambda part: None) -
 
 def _learn(past: ReplayedTrace, tuning: Tuning, origin: int, effort: Effort) -> trees.Trees | None:
     taught = max(int(past.trace.taught.sum()), 1)
-    learnt_from = joined(rows(past, tuning, origin, effort.rows // taught, np.random.default_rng(origin)))
+    learnt_from = concatenate_rows(
+        sample_rows(past, tuning, origin, effort.rows // taught, np.random.default_rng(origin))
+    )
     return None if learnt_from is None else trees.learn(learnt_from, effort.rounds)
 
 

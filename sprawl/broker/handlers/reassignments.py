@@ -15,7 +15,13 @@ from sprawl.base.wire.dispatch import RequestContext
 from sprawl.broker.handlers.api import ApiHandlers, api
 from sprawl.broker.handlers.served_by import ActiveController
 from sprawl.cluster.controller.controller import Controller
-from sprawl.cluster.controller.elections import Election, ElectionType, Reassignment, elections, ongoing_reassignments
+from sprawl.cluster.controller.elections import (
+    Election,
+    ElectionType,
+    Reassignment,
+    all_elections,
+    ongoing_reassignments,
+)
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -98,7 +104,7 @@ class ReassignmentHandlers(ApiHandlers):
         except ValueError:
             return cast(ElectLeadersResponse, request.error_response(context.api_version, ErrorCode.INVALID_REQUEST))
         if request.topic_partitions is None:
-            requested = elections(self._image(), kind)
+            requested = all_elections(self._image(), kind)
         else:
             requested = [
                 Election(topic.topic, index, kind) for topic in request.topic_partitions for index in topic.partitions

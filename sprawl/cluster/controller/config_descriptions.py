@@ -159,7 +159,7 @@ def describe_all_brokers(settings: ClusterSettings, image: MetadataImage) -> lis
 
 
 def describe_former_replicas(image: MetadataImage, topic: str) -> list[ConfigEntry]:
-    """Returns an entry while the topic waits for replicas. It is not a real setting, so requests must name it."""
+    """Describes the replica count before a recovery, until it is restored. Requests must ask for it explicitly."""
     count = former_replicas_of(image, image.topics[topic].id)
     text = "Number of replicas before the cluster was recovered or restored."
     entry = ConfigEntry(FORMER_REPLICAS, str(count), ConfigSource.DEFAULT, ConfigType.INT, text, True, False, ())
@@ -167,7 +167,7 @@ def describe_former_replicas(image: MetadataImage, topic: str) -> list[ConfigEnt
 
 
 def describe_growth_minimum(settings: ClusterSettings, image: MetadataImage, topic: str) -> list[ConfigEntry]:
-    """Returns an entry while writes need fewer copies than `min.insync.replicas`. Requests must name it."""
+    """Describes the lower minimum ISR of a growing topic, if any. Requests must ask for it explicitly."""
     configured = settings.topic(image, topic).min_insync_replicas
     min_isr = effective_min_isr(image, topic, configured)
     text = "Number of in-sync replicas that `acks=all` requires until the topic's replicas are restored."

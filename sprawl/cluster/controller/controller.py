@@ -278,7 +278,7 @@ class Controller:
     # Features
 
     async def update_features(self, changes: Sequence[FeatureChange], *, validate_only: bool) -> None:
-        """Changes all levels or none. Raises `ApiError`."""
+        """Changes feature levels atomically. Raises `ApiError`."""
         self._quorum.check_active_controller()
         records = update_features(self._quorum.proposed, changes)
         if records and not validate_only:

@@ -88,7 +88,7 @@ def elect(image: MetadataImage, request: Election, rules_of: RulesOf) -> list[Me
     raise ApiError(ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE, f"All replicas of {name} are offline.")
 
 
-def elections(image: MetadataImage, kind: ElectionType) -> list[Election]:
+def all_elections(image: MetadataImage, kind: ElectionType) -> list[Election]:
     """Returns a request for every partition."""
     return [Election(topic.name, partition.index, kind) for topic, partition in all_partitions(image)]
 

@@ -64,7 +64,7 @@ class NetworkCutDetector:
     def report(self, broker: int, unreachable: Iterable[int], now: float) -> None:
         self._reports[broker] = now, tuple(unreachable)
 
-    def judge(self, last_heartbeats: Mapping[int, float], controller: int, now: float) -> NetworkCuts:
+    def detect(self, last_heartbeats: Mapping[int, float], controller: int, now: float) -> NetworkCuts:
         """Derives the current network partitions from the brokers' reports.
 
         `last_heartbeats` has the time of each broker's last heartbeat.
@@ -97,7 +97,7 @@ class NetworkCutDetector:
         return frozenset(cut_off)
 
 
-def work_around(image: MetadataImage, cuts: NetworkCuts, rules_of: RulesOf, maximum: int) -> list[MetadataRecord]:
+def cut_off_changes(image: MetadataImage, cuts: NetworkCuts, rules_of: RulesOf, maximum: int) -> list[MetadataRecord]:
     """Returns at most `maximum` changes of leaders and ISRs. The rest follows with the next call."""
     changes = (
         _new_leader(image, topic, partition, cuts, rules_of(topic))

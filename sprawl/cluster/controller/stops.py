@@ -74,11 +74,11 @@ class ReplicaCensus:
         """Replicas by broker."""
         self.max_replication_factor: Counter[int] = Counter()
         """By broker, the highest target replication factor among its user partitions."""
-        self.depending: Counter[frozenset[int]] = Counter()
+        self.at_risk: Counter[frozenset[int]] = Counter()
         """Partitions that the host's stop harms more than it would with all replicas in sync."""
-        self.unprotected: Counter[frozenset[int]] = Counter()
+        self.lacking_redundancy: Counter[frozenset[int]] = Counter()
         """Partitions that the host's stop harms even with all replicas in sync."""
-        self.awaiting: Counter[frozenset[int]] = Counter()
+        self.catching_up: Counter[frozenset[int]] = Counter()
         """Partitions that depend on another host until this host has caught up."""
         self.only_copies: Counter[frozenset[int]] = Counter()
         """Partitions that grow to further hosts, and are in sync on this host alone."""
@@ -139,15 +139,15 @@ class ReplicaCensus:
                 if harm > fully_replicated.harm(host):
                     needed_hosts.add(host)
                 else:
-                    self.unprotected[host] += 1
+                    self.lacking_redundancy[host] += 1
         if not needed_hosts:
             return
-        self.depending.update(needed_hosts)
+        self.at_risk.update(needed_hosts)
         # Added replicas do not count, because all survivors of a lost machine get some, and must stay available.
         lagging_hosts = {
             self.hosts[broker] for broker in move.original if broker not in in_sync and broker in self.hosts
         }
-        self.awaiting.update(host for host in lagging_hosts if needed_hosts - {host})
+        self.catching_up.update(host for host in lagging_hosts if needed_hosts - {host})
 
 
 class StopSafety:
@@ -181,7 +181,7 @@ class StopSafety:
         host = self._census.hosts[broker]
         if count := self._census.only_copies[host]:
             return f"this host has the only copy of {_partitions(count)}, until the data is replicated to other hosts"
-        if count := self._census.depending[host]:
+        if count := self._census.at_risk[host]:
             return f"{_partitions(count)} would become unavailable, because other replicas are offline or lagging"
         if self._majority_depends_on(host):
             return "the quorum would lose its majority, because other voters are offline or still joining"
@@ -189,7 +189,7 @@ class StopSafety:
 
     def unavoidable_harm(self, broker: int) -> str:
         host, effects = self._census.hosts[broker], []
-        if count := self._census.unprotected[host]:
+        if count := self._census.lacking_redundancy[host]:
             effects.append(f"{_partitions(count)} will become unavailable, because other hosts have too few replicas")
         if not keeps_majority(self._voters, host):
             effects.append("the voters on other hosts are not a majority")
@@ -229,7 +229,7 @@ class StopSafety:
 
     def _backlog(self, host: frozenset[int]) -> str:
         """Returns the work that the host must finish before other hosts may stop."""
-        if count := self._census.awaiting[host]:
+        if count := self._census.catching_up[host]:
             return f"replicas are catching up in {_partitions(count)}; other hosts must keep running"
         count = self._census.only_copies.total() - self._census.only_copies[host]
         if count and sum(min(other) > min(host) for other in self._running) < _HOSTS_TO_BLOCK_EVICTIONS:

@@ -49,8 +49,8 @@ from sprawl.cluster.metadata.recoveries import (
     QUORUM_EPOCHS_SKIPPED,
     QUORUM_OFFSETS_SKIPPED,
     ClusterRecovery,
-    above_lost_schemas,
     recoveries_of,
+    schema_id_after_recovery,
 )
 from sprawl.cluster.metadata.voters import ReplicaKey
 from sprawl.cluster.raft.history import image_after
@@ -211,7 +211,7 @@ def recovered_image(
     records += _former_replica_records(image, partitions)
     records += [_recovery_change(image, partition) for partition in partitions]
     records += recovery.records(len(recoveries_of(image)))
-    floor = above_lost_schemas(max(schema_id_floor(image), highest_schema_id), recovery.id)
+    floor = schema_id_after_recovery(max(schema_id_floor(image), highest_schema_id), recovery.id)
     records.append(schema_id_floor_record(floor))
     epoch = max(image.epoch, reached[0]) + QUORUM_EPOCHS_SKIPPED
     return apply(image, records, offset=max(image.offset, reached[1]) + QUORUM_OFFSETS_SKIPPED, epoch=epoch)

@@ -38,7 +38,7 @@ from sprawl.cluster.metadata.own_settings import (
 )
 from sprawl.cluster.metadata.pinned_topics import pin_records, prune_pins
 from sprawl.cluster.metadata.records import MetadataRecord, RemoveTopicRecord, TopicRecord
-from sprawl.cluster.metadata.recoveries import above_lost_schemas
+from sprawl.cluster.metadata.recoveries import schema_id_after_recovery
 from sprawl.cluster.metadata.snapshots import partition_record
 from sprawl_protocol.errors import ApiError, ErrorCode
 
@@ -182,7 +182,7 @@ def delete_topic(context: DecisionContext, topic_id: UUID) -> list[MetadataRecor
     admit(context.topic(topic.name), None, Actor.CLIENT)
     records: list[MetadataRecord] = [RemoveTopicRecord(topic_id=topic_id), *prune_pins(image, topic_id)]
     if topic.name == SCHEMAS_TOPIC:
-        records.append(schema_id_floor_record(above_lost_schemas(schema_id_floor(image))))
+        records.append(schema_id_floor_record(schema_id_after_recovery(schema_id_floor(image))))
     return records
 
 

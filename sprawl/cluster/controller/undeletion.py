@@ -109,7 +109,7 @@ def missing_partitions(image: MetadataImage, deleted: DeletedTopic, retained_log
     return "; ".join(described)
 
 
-def copies(deleted: DeletedTopic, retained_logs: RetainedLogs) -> list[list[int]]:
+def restorable_replica_sets(deleted: DeletedTopic, retained_logs: RetainedLogs) -> list[list[int]]:
     """Returns the sets of brokers that can restore the partitions, each distinct set once.
 
     A broker that did not respond is included, because it may come back.

@@ -141,7 +141,7 @@ class VoterChanges:
         with suppress(TimeoutError):
             async with asyncio.timeout(_HANDOVER_SECONDS):
                 while quorum.leading and any(
-                    voter.node_id == node_id for voter in stopping(quorum.voters, quorum.image.brokers.values())
+                    voter.node_id == node_id for voter in stopping_voters(quorum.voters, quorum.image.brokers.values())
                 ):
                     before = quorum.voters
                     await self.reconcile()
@@ -221,7 +221,7 @@ def next_voters(
             return voters.without(key)  # it is back, with another disk
     supported_size = wanted_size(sum(not gone(node_id) for node_id in registered), limit)
     size = max(supported_size, min(_MIN_VOTERS, wanted_size(len(registered), limit)))
-    leaving = stopping(voters, registered.values()) - frozenset(lost)
+    leaving = stopping_voters(voters, registered.values()) - frozenset(lost)
     choice = _VoterChoice(voters, registered, caught_up)
     movable = voters.keys - {me, *keep}
     addition: ReplicaKey | None = None
@@ -303,7 +303,7 @@ class _VoterChoice:
         return failure_domain_counts(self._machines_of(keys))
 
 
-def stopping(voters: Voters, brokers: Iterable[BrokerImage]) -> frozenset[ReplicaKey]:
+def stopping_voters(voters: Voters, brokers: Iterable[BrokerImage]) -> frozenset[ReplicaKey]:
     """Returns the voters that are in controlled shutdown."""
     return voters.keys & {_key_of(broker) for broker in brokers if broker.shutting_down}
 

@@ -160,7 +160,7 @@ class LinkSettings(_HasInstanceDict):
         return self.security_protocol.endswith("SSL")
 
     @property
-    def has_login(self) -> bool:
+    def uses_sasl(self) -> bool:
         return self.security_protocol.startswith("SASL")
 
     def for_client(self) -> dict[str, str]:

@@ -60,7 +60,7 @@ class MetadataMap(Generic[K, V]):
 
 
 def all_map_entries(image: MetadataImage) -> Mapping[str, StoredSettings]:
-    """Returns the stored maps by name. An identical object means identical entries.
+    """Returns the stored maps by name. If two images return the same object, their entries are equal.
 
     Entries may have been added and removed in between. To detect that, compare `image.maps_version`.
     """

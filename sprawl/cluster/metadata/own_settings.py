@@ -50,7 +50,7 @@ class OwnTopicSettings:
 
     @property
     def is_diskless(self) -> bool:
-        """True if the records are in the object store only. The topic's replicas are nodes without data."""
+        """True if the records are only in the object store, so that the topic's replicas hold no data."""
         return bool(self.values.get("diskless.enable"))
 
     @property

@@ -82,11 +82,11 @@ def new_recovery_id(token_bytes: Callable[[int], bytes]) -> str:
     return token_bytes(6).hex()
 
 
-def above_lost_producers(next_known: int, recovery_id: str) -> int:
+def producer_id_after_recovery(next_known: int, recovery_id: str) -> int:
     return next_known + _random_skip(_PRODUCER_IDS_SKIPPED, recovery_id)
 
 
-def above_lost_schemas(highest_known: int, recovery_id: str = "0") -> int:
+def schema_id_after_recovery(highest_known: int, recovery_id: str = "0") -> int:
     """Returns a floor that also skips the ids of schemas which were registered after the highest known one."""
     floor = highest_known + _random_skip(_SCHEMA_IDS_SKIPPED, recovery_id)
     return min(floor, (highest_known + _LARGEST_SCHEMA_ID) // 2)

@@ -164,7 +164,7 @@ def check_security(settings: LinkSettings) -> None:
     """Validates the security settings, which can be slow because it reads certificates. Raises `ApiError`."""
     for_client = settings.for_client()
     try:
-        if settings.has_login:
+        if settings.uses_sasl:
             login_in(for_client)
         if settings.encrypted:
             client_context(for_client)

@@ -132,7 +132,7 @@ class SourceCluster:
         self._turns: defaultdict[tuple[int, str], asyncio.Lock] = defaultdict(asyncio.Lock)
         """Keep the requests of a channel in order while its connection is opened, or its login is renewed."""
         self._for_client = settings.for_client()
-        self._login = LinkLogin(self._for_client, runtime) if settings.has_login else None
+        self._login = LinkLogin(self._for_client, runtime) if settings.uses_sasl else None
         self._context: ssl.SSLContext | None = None
         self._closed = False
         self._known_answers: dict[str, bytes] = {}

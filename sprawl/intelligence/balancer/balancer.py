@@ -21,7 +21,7 @@ from sprawl.intelligence.balancer.cluster import NOBODY
 from sprawl.intelligence.balancer.move_history import BalancerMove, MoveForecast, MoveHistory
 from sprawl.intelligence.balancer.moves import AUTOMATIC_MODES, BalancePlan, Goal, HoldReason, MoveKind, PlannedMove
 from sprawl.intelligence.balancer.policy import BalancingPolicy, PolicySettings
-from sprawl.intelligence.balancer.survey import ClusterSurvey, renumbered
+from sprawl.intelligence.balancer.survey import ClusterSurvey, previous_indexes
 from sprawl.intelligence.forecast.grid import HORIZON_MINUTES, Mask
 
 _RECENT_MOVE_MS: Final = 2 * 3_600_000
@@ -63,7 +63,7 @@ class Balancer:
     def poll(
         self, now_ms: int, survey: ClusterSurvey, mode: BalancerMode = BalancerMode.ADVISE, *, step: bool = True
     ) -> Proposal:
-        """Runs `polling` without pauses."""
+        """Runs `polling` to completion, and returns its proposal."""
         return finish(self.polling(now_ms, survey, mode, step=step))
 
     def polling(
@@ -75,7 +75,7 @@ class Balancer:
         leader election is pending, because moves would permanently compensate for a temporary imbalance.
         """
         if survey.partitions != self._partitions:
-            self._policy.renumber(renumbered(self._partitions, survey.partitions))
+            self._policy.renumber(previous_indexes(self._partitions, survey.partitions))
             self._partitions = survey.partitions
         self._policy.remember(self._recent_moves(now_ms, survey))
         barred = self._barred(now_ms, survey)

@@ -166,7 +166,7 @@ class NodeWatch:
         self._check = _PlanCheck(plan, ProducerSample.median_of(before)) if before and is_for_load else None
         self._samples_until_report = _REPORT_DELAY_SAMPLES if before else 0
 
-    def restored(self) -> None:
+    def record_restored_placement(self) -> None:
         """Records a revert or a preferred leader election, and discards the samples of the placement before it."""
         if self._samples or self.is_settling:
             self._samples_until_baseline = _SETTLING_SAMPLES + _BASELINE_SAMPLES

@@ -101,7 +101,7 @@ class BalancingPolicy:
         resources: Mapping[Goal, NodeResource],
         under_way: Collection[int] = (),
     ) -> BalancePlan:
-        """Runs a regular `planning` without pauses."""
+        """Runs `planning` to completion, and returns its plan."""
         return finish(self.planning(now, cluster, resources, under_way))
 
     def planning(

@@ -165,11 +165,11 @@ class Projection:
         return 0 if used[0] > self._limit else int(used.round(6).argmax())
 
     def used(self) -> Array:
-        """Returns `fullness` as work, which grows linearly beyond a broker's capacity."""
+        """Returns `[horizon, node]`: the p90 utilization. Unlike `fullness`, it stays linear above capacity."""
         return np.asarray(self._fixed + (self._sums.median + self._margin * self._sums.spread()) / self._capacity)
 
     def pressure(self, kind: MoveKind = MoveKind.LEADER) -> Array:
-        """Returns `[node]`: the pressure that calls for this kind of move."""
+        """Returns `[node]`: the pressure above the load limit for this kind of move."""
         return self._pressure(self._sums, np.arange(len(self._capacity)), kind)
 
     def gains(self, source: int, moves: Candidates) -> Array:

@@ -276,7 +276,7 @@ class BalancerService:
     async def _elect_preferred_leaders(self) -> None:
         if count := await self._controller.periodic_tasks.elect_preferred_leaders():
             log.info("balancer: preferred leaders elected for %d partitions to relieve an overload", count)
-            self._watch.restored()
+            self._watch.record_restored_placement()
             await self._evaluate(step=False)  # so that the status no longer reports a pending election
 
     # -- requests of operators ------------------------------------------------------------------------------------
@@ -403,7 +403,7 @@ class BalancerService:
                     break
 
         if result.executed and result.executed[0].undoes:
-            self._watch.restored()
+            self._watch.record_restored_placement()
         elif result.executed:
             self._watch.moved(
                 result.executed[0].plan, is_for_load=any(move.forecast.source is not None for move in result.executed)

@@ -204,7 +204,7 @@ def _resources(
 ) -> dict[Goal, NodeResource]:
     if outlook is None or not partitions:
         return {}
-    indexes = renumbered(outlook.partitions, partitions)
+    indexes = previous_indexes(outlook.partitions, partitions)
     batching = np.full(len(outlook.partitions), math.inf)
     batching[indexes[indexes >= 0]] = records_per_batch[indexes >= 0]
     resources: dict[Goal, NodeResource] = {}
@@ -277,7 +277,7 @@ def _select_or_median(values: Array, indexes: Integers) -> Array:
     return np.asarray(np.where(np.isfinite(known), known, np.nanmedian(known, axis=-1, keepdims=True)))
 
 
-def renumbered(before: tuple[TopicIdPartition, ...], after: tuple[TopicIdPartition, ...]) -> Integers:
+def previous_indexes(before: tuple[TopicIdPartition, ...], after: tuple[TopicIdPartition, ...]) -> Integers:
     """Returns the index that each of `after` had in `before`; -1 for a new one."""
     index_of: dict[tuple[UUID, int], int] = {key: index for index, key in enumerate(before)}
     return np.array([index_of.get(key, -1) for key in after], np.int64)

@@ -2,8 +2,8 @@
 
 Each step takes one value per series, NaN where none was counted. It returns the forecast of every candidate, for each
 series and horizon. A candidate is a kind of baseline with one of its settings; callers choose the setting per series
-(`tuned`). All series advance together, so a step costs the same few array operations for ten or for two thousand
-series.
+(`best_candidates`). All series advance together, so a step costs the same few array operations for ten or for two
+thousand series.
 """
 
 from __future__ import annotations
@@ -76,17 +76,17 @@ class Baselines:
         for row, width in enumerate(_MEDIAN_WIDTHS, first + len(_SEASONS)):
             forecasts[row] = np.median(recent[-width:], axis=0)
         for column, horizon in enumerate(self._grid.horizons):
-            day, week = (self._ago(days * self._grid.day - horizon) for days in (1, 7))
+            day, week = (self._lagged(days * self._grid.day - horizon) for days in (1, 7))
             forecasts[first : first + len(_SEASONS), column] = day, week
             forecasts[-len(_HOLT_WINTERS) :, column] = self._holt_winters.predict(horizon)
         return np.maximum(np.where(np.isnan(forecasts), last, forecasts), 0.0)
 
-    def _ago(self, steps: int) -> Array:
+    def _lagged(self, steps: int) -> Array:
         row: Array = self._past[(self._newest_row - steps) % len(self._past)]
         return row
 
 
-def tuned(losses: Array) -> dict[BaselineKind, Integers]:
+def best_candidates(losses: Array) -> dict[BaselineKind, Integers]:
     """Returns the candidate of each kind with the smallest loss. The first axis of `losses` is that of the
     candidates."""
     return {kind: indexes[losses[indexes].argmin(axis=0)] for kind, indexes in _CANDIDATES_BY_KIND.items()}
@@ -151,13 +151,13 @@ def tune(losses: Array) -> Tuning:
     losses = np.where(np.isnan(losses), np.inf, losses)
     _, horizons, series = losses.shape
     chosen = np.zeros((horizons, len(BaselineKind), series), dtype=np.int64)
-    for row, best in enumerate(tuned(losses).values()):
+    for row, best in enumerate(best_candidates(losses).values()):
         chosen[:, row] = best
     base = np.take_along_axis(losses.swapaxes(0, 1), chosen, axis=1).argmin(axis=1)
     return Tuning(chosen, base)
 
 
-def untuned(horizons: int, series: int) -> Tuning:
+def default_tuning(horizons: int, series: int) -> Tuning:
     """Returns the tuning for the first day, without past errors: the middle setting of each kind, relative to the
     EWMA."""
     kinds = [candidate.kind for candidate in CANDIDATES]

@@ -156,9 +156,9 @@ def feature_names(baseline_count: int) -> list[str]:
     return [*shared, *daily, *rest, *calendar, *(f"baseline {number}" for number in range(baseline_count))]
 
 
-def usable(window: Array) -> Mask:
-    usable: Mask = np.all(~np.isnan(window[:, -_MIN_KNOWN_STEPS:]), axis=1)
-    return usable
+def has_enough_history(window: Array) -> Mask:
+    is_complete: Mask = np.all(~np.isnan(window[:, -_MIN_KNOWN_STEPS:]), axis=1)
+    return is_complete
 
 
 def lagged(window: Array, steps: int) -> Array:

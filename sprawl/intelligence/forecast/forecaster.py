@@ -72,7 +72,7 @@ class Forecaster:
             case Begin() as begin:
                 return messages.pack(self._begin(begin))
             case Take() as take:
-                self._take(take)
+                self._add_reports(take)
                 return messages.OUTDATED if self._bytes.outdated else messages.NOTHING
             case Predict() as now:
                 return self._predict(now.now_ms // 1000 // self._grid.step_seconds - 1)
@@ -92,7 +92,7 @@ class Forecaster:
             return messages.TrainingStatus(more=False, problem=str(problem))
         return messages.TrainingStatus(more=False)
 
-    def _take(self, take: Take) -> None:
+    def _add_reports(self, take: Take) -> None:
         """Adds the reports in record batches. Skips other records, because any client may write to the topic."""
         batches = take.batches
         for position, header in headers(batches):
@@ -114,9 +114,9 @@ class Forecaster:
         batches = self._batches.predict(last, self._trees)
         if expected is None:
             return messages.NOTHING
-        return messages.pack_forecast(replace(expected, batches=batches, findings=self._findings(expected.at_ms)))
+        return messages.pack_forecast(replace(expected, batches=batches, findings=self._find_hotspots(expected.at_ms)))
 
-    def _findings(self, at_ms: int) -> HotspotFindings:
+    def _find_hotspots(self, at_ms: int) -> HotspotFindings:
         tracked = [*self._bytes.tracked, *self._batches.tracked]
         hotspots = one_rise_each(tracked)
         rises = {partition.key: partition.rise for partition in hotspots if partition.rise is not None}
@@ -202,7 +202,7 @@ class MeasureForecaster:
         return self._latest
 
     def _traffic_forecast(self, online: OnlineForecaster, forecast: LoadForecast, at_ms: int) -> TrafficForecast | None:
-        rows = np.flatnonzero(online.known()[: len(self.history.keys)])
+        rows = np.flatnonzero(online.forecastable()[: len(self.history.keys)])
         if not rows.size:
             self.tracked = []
             return None
@@ -321,7 +321,7 @@ class History:
             self._newest = step
 
     def _rows_of(self, report: LoadReport) -> Integers:
-        """Returns the row of each entry; `_UNASSIGNED` for a partition that has none, or gets one now."""
+        """Returns each entry's row. A new partition is `_UNASSIGNED` in the report that allocates its row."""
         keys = [
             (report.topics[topic], partition)
             for topic, partition in zip(report.topic.tolist(), report.partition.tolist(), strict=True)

@@ -187,7 +187,7 @@ class Calibration:
         self._typical_error = np.ones((horizons, series))
 
     def learn(self, horizon: int, predicted: Array, actual: Array, scale: Array) -> None:
-        """Compares the quantile `predicted` for now, including its offset, with the actual value; NaN: unknown."""
+        """Adjusts the offset by comparing the `predicted` upper quantile with the actual value, if both are known."""
         known = ~(np.isnan(predicted) | np.isnan(actual))
         miss = np.where(known, np.abs(actual - predicted) / scale, 0.0)
         typical = self._typical_error[horizon]

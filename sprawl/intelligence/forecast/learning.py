@@ -107,7 +107,7 @@ def topic_context_history(filled: Array, topics: Integers) -> Array:
     return np.stack([topic_context(ends[:, step], topics) for step in range(filled.shape[1])], axis=1)
 
 
-def rows(
+def sample_rows(
     past: ReplayedTrace, tuning: Tuning, origin: int, maximum: int, rng: np.random.Generator
 ) -> list[list[trees.TreeRows]]:
     """Returns at most `maximum` rows per series for each main horizon. All targets lie a gap before `origin`."""
@@ -156,7 +156,7 @@ def _linear_rows(logs: sums.LogFeatures, times: Array, horizon: int, grid: Grid,
     )
 
 
-def joined(tables: Iterable[Sequence[trees.TreeRows]]) -> list[trees.TreeRows] | None:
+def concatenate_rows(tables: Iterable[Sequence[trees.TreeRows]]) -> list[trees.TreeRows] | None:
     """Joins the rows of each horizon. Returns None if there are too few."""
     tables = list(tables)
     if sum(len(part.target) for part in tables[-1]) < MIN_ROWS:
@@ -166,7 +166,7 @@ def joined(tables: Iterable[Sequence[trees.TreeRows]]) -> list[trees.TreeRows] |
             np.vstack([part.features for part in parts]),
             np.hstack([part.target for part in parts]),
             np.hstack([part.weight for part in parts]),
-            sums.joined([part.logs for part in parts if part.logs is not None]),
+            sums.concatenate_rows([part.logs for part in parts if part.logs is not None]),
         )
         for parts in tables
     ]
@@ -213,10 +213,12 @@ class TrainingRun:
             trace = TrainingTrace(grid, np.full(len(chunk), start), values[chunk], topics[chunk], all_series)
             past = ReplayedTrace(trace, context[first : first + _SERIES_PER_CHUNK])
             chunk_tuning = Tuning(tuning.chosen[:, :, chunk], tuning.base[:, chunk])
-            for table, new_rows in zip(tables, rows(past, chunk_tuning, steps, ROWS // len(sampled), rng), strict=True):
+            for table, new_rows in zip(
+                tables, sample_rows(past, chunk_tuning, steps, ROWS // len(sampled), rng), strict=True
+            ):
                 table += new_rows
             yield "rows"
-        training_rows = joined(tables)
+        training_rows = concatenate_rows(tables)
         if training_rows is None:
             return
         trained = None

@@ -18,8 +18,14 @@ import numpy as np
 from numpy.lib.stride_tricks import sliding_window_view
 
 from sprawl.intelligence.forecast import shipped, sums
-from sprawl.intelligence.forecast.baselines import CANDIDATES, BaselineKind, Baselines, Tuning, tune, untuned
-from sprawl.intelligence.forecast.features import horizon_features, recent_history, scale_of, topic_context, usable
+from sprawl.intelligence.forecast.baselines import CANDIDATES, BaselineKind, Baselines, Tuning, default_tuning, tune
+from sprawl.intelligence.forecast.features import (
+    has_enough_history,
+    horizon_features,
+    recent_history,
+    scale_of,
+    topic_context,
+)
 from sprawl.intelligence.forecast.grid import (
     AHEAD_MINUTES,
     NEAREST_MAIN,
@@ -57,7 +63,7 @@ class OnlineForecaster:
         self._baselines = Baselines(series, grid)
         self._rings = SeriesRings(series, grid.history)
         self._selector = ForecastSelector(series, len(BaselineKind), grid)
-        self.tuning = untuned(len(grid.horizons), series)
+        self.tuning = default_tuning(len(grid.horizons), series)
         self.trees: Trees | None = None
         self._candidates: deque[Array] = deque(maxlen=max(grid.horizons))
         self._losses = np.zeros((len(CANDIDATES), len(grid.horizons), series))
@@ -128,11 +134,11 @@ class OnlineForecaster:
         self._expected[-1] = _scored_forecasts(forecasts, forecast)
         return forecast
 
-    def known(self) -> Mask:
+    def forecastable(self) -> Mask:
         """Returns the series that can be forecast: those with two steps of history, or an hour without the shipped
         model."""
         steps = self._grid.hour if self._shipped is None else shipped.MIN_STEPS
-        return usable(self._rings.window(steps)) & ~self._rings.silent(self._grid.hour * 2)
+        return has_enough_history(self._rings.window(steps)) & ~self._rings.silent(self._grid.hour * 2)
 
     def week(self) -> Array:
         """Returns `[series, step]`, with gaps filled."""
@@ -149,7 +155,7 @@ class OnlineForecaster:
     def _source_forecasts(self, baselines: Array, at: float, topics: Integers | None) -> SourceForecasts:
         model = np.full((len(self._grid.horizons), self._series), np.nan)
         spread = np.zeros(model.shape)
-        rows = np.flatnonzero(usable(self._rings.window(self._grid.hour)))
+        rows = np.flatnonzero(has_enough_history(self._rings.window(self._grid.hour)))
         if self.trees is None or topics is None or not rows.size:
             return SourceForecasts(baselines, model, spread, self._scales(rows))
         window = self._rings.window()

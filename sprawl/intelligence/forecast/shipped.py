@@ -96,7 +96,7 @@ class ShapeFeatures:
         return cls(now, floor, unit, np.asarray(table.reshape(-1, unit.size).T))
 
     def in_units(self, traffic: Array) -> Array:
-        """Converts `[horizon, row]` to one target for each line of the table."""
+        """Converts traffic, `[horizon, row]`, to scaled log ratios: the training target for each row of `table`."""
         return np.ravel(np.log((traffic + self.floor) / (self.now + self.floor)) / self.unit)
 
     def traffic(self, units: Array) -> Array:

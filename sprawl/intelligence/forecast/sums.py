@@ -99,7 +99,7 @@ def horizon_features(logs: LogFeatures, times: Array, horizon: int, grid: Grid) 
     return np.hstack([logs.recent, np.nan_to_num(np.stack([*columns, *waves, *one_hot], axis=1))])
 
 
-def joined(parts: Sequence[SumRows]) -> SumRows | None:
+def concatenate_rows(parts: Sequence[SumRows]) -> SumRows | None:
     """Concatenates training rows, or returns None if there are none."""
     if not parts:
         return None

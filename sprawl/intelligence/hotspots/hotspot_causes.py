@@ -39,13 +39,13 @@ def explain(
             return any(backlogs[client] for client in cause.client_ids)
         if cause.kind in _PRODUCER_CAUSES:
             return not writers.isdisjoint(cause.client_ids)
-        return cause.kind is not LoadCauseKind.OVERSIZED_PARTITION  # `_skew` replaces it
+        return cause.kind is not LoadCauseKind.OVERSIZED_PARTITION  # `_skew_causes` replaces it
 
     causes = list(filter(concerns_partition, leader_causes)) if hotspot.fills_leader else []
     blamed = next((cause.kind for cause in causes if cause.client_ids), None)
     is_made_by_reads = backlog_share >= 0.5 if blamed is None else blamed is LoadCauseKind.CATCH_UP_READER
     if harm(hotspot) is not Level.OK and sample.written.bytes and not is_made_by_reads:
-        causes += _skew(hotspot, keys, leader_causes, partitions)
+        causes += _skew_causes(hotspot, keys, leader_causes, partitions)
     causes.sort(key=lambda cause: (cause.kind is LoadCauseKind.CAPACITY, -(cause.share or 0.0)))
     by_bytes = hotspot.course.measure is LoadMeasure.BYTES
     written, read = (total.bytes if by_bytes else total.batches for total in (sample.written, sample.read))
@@ -70,7 +70,7 @@ def _top_clients(sample: PartitionSample, *, by_bytes: bool) -> Iterator[HotClie
             yield HotClient(*name, total.writes, round(amount / (total.bytes if by_bytes else total.batches), 2))
 
 
-def _skew(
+def _skew_causes(
     hotspot: Hotspot, keys: Sequence[HotKey], leader_causes: Sequence[LoadCause], partitions: int
 ) -> Iterator[LoadCause]:
     """Yields the reason why the partition's records are not spread. Texts omit the key, which is user data."""

@@ -88,7 +88,7 @@ def _with_leader(hotspot: Hotspot, load: NodeLoad | None, peaks: Mapping[int, No
 def steady_traffic(
     measure: LoadMeasure, rate: float, now_ms: int, course: LoadCourse | None
 ) -> tuple[LoadCourse, LoadRise]:
-    """Describes a partition that is hot now without having risen. Without a forecast, its course has one minute."""
+    """Describes a partition that is hot without having risen. Without a forecast, its chart has a single point."""
     minute_ms = (now_ms // MINUTE_MS - 1) * MINUTE_MS
     course = course or LoadCourse(measure, HotspotSource.BASELINE, [minute_ms], [rate], [None], [None], [None])
     hour = [step for step in course.actual if step is not None][-_HOUR_STEPS:] or [rate]

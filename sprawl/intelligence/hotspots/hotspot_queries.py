@@ -124,7 +124,7 @@ def _busy_brokers(loads: Mapping[int, NodeLoad]) -> list[BusyBroker]:
 
 
 def _summary(response: ClusterHotspots, *, is_measured: bool) -> str:
-    """Keeps the forecast's all-clear in `answer.summary` only if no broker is busy or silent."""
+    """Returns the summary line. It reports that no hotspot is predicted only if no broker is busy or unresponsive."""
     parts = [hotspot.text for hotspot in response.hotspots[:1]]
     if response.brokers and not (response.hotspots and response.hotspots[0].fills_leader):
         parts.append(response.brokers[0].diagnosis.cause)

@@ -120,7 +120,7 @@ def expected_peaks(
 
     full_at: dict[int, int] = {}
     if forecast is not None:
-        full_at = _saturation_times(survey(image, _grown(outlook, forecast), {}, facts), outlook.at_ms)
+        full_at = _saturation_times(survey(image, _with_steady_growth(outlook, forecast), {}, facts), outlook.at_ms)
         outlook = with_forecast(outlook, forecast.with_all_steps())
     present = survey(image, outlook, {}, facts)
     full, network = (
@@ -135,7 +135,7 @@ def expected_peaks(
     return {node: NodePeak(full.get(node), network.get(node), full_at.get(node)) for node in present.nodes}
 
 
-def _grown(outlook: Outlook, forecast: TrafficForecast) -> Outlook:
+def _with_steady_growth(outlook: Outlook, forecast: TrafficForecast) -> Outlook:
     """Returns an outlook that begins with the present traffic, and ends after one more minute of steady growth."""
 
     def grown(present: Array, measure: TrafficForecast | None) -> TrafficForecast:

@@ -169,7 +169,7 @@ class LoadCosts:
         return np.asarray(np.minimum(following / np.maximum(self.leading(byte_rate, batches), 1e-12), 0.9))
 
     def parts(self, byte_rate: Array, batches: Array) -> Array:
-        """Returns `[bytes, batches, reads; partition]`: the parts of the leader's work."""
+        """Returns `[bytes, batches, reads; partition]`: the fraction of the leader's work that each causes."""
         work = self.prices[:FOLLOWED_BYTES, None] * self.mix * np.stack([byte_rate, byte_rate, batches, batches])
         parts = np.stack([work[BYTES_IN] + work[BYTES_OUT], work[BATCHES], work[READS]])
         return np.asarray(parts / np.maximum(parts.sum(axis=0), 1e-12))
@@ -209,7 +209,7 @@ class CostFit:
         return minute.work - cost.fixed - cost.factor * float(minute.traffic @ self.prices)
 
     def matching(self, latest: Mapping[int, NodeMinute]) -> CostFit:
-        """Changes the costs of these brokers, so that they give exactly the work of their latest minute."""
+        """Returns the fit with each broker's costs calibrated to reproduce the work of its latest minute."""
         matched = {
             node: _calibrated(self.nodes[node], float(minute.traffic @ self.prices), minute.work)
             for node, minute in latest.items()
@@ -267,7 +267,7 @@ class CostModel:
         return smoothed
 
     def fit(self, latest: Mapping[int, NodeMinute]) -> CostFit:
-        """Returns the costs that fit the history best, with the latest minute of brokers as its end."""
+        """Fits the costs to the brokers' history, including their `latest` minutes."""
         known = self._history | {
             node: self._history.get(node, _NO_REPORTS).plus(minute) for node, minute in latest.items()
         }

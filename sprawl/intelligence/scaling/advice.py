@@ -165,13 +165,16 @@ def _usage_in_hours(hours: int, demand: Demand, past: UsageHistory) -> list[floa
     usage: list[float] = []
     known = False
     for name, use in demand.uses.items():
-        yesterday, later = _around(past.get(name, ()), _DAY), _around(past.get(name, ()), _DAY - hours * 3600)
+        yesterday, later = (
+            _usage_around(past.get(name, ()), _DAY),
+            _usage_around(past.get(name, ()), _DAY - hours * 3600),
+        )
         known = known or bool(yesterday and later)
         usage.append(use.now * max(later) / max(max(yesterday), 1e-3) if yesterday and later else use.now)
     return usage if known else []
 
 
-def _around(history: Sequence[tuple[float, float]], ago: float) -> list[float]:
+def _usage_around(history: Sequence[tuple[float, float]], ago: float) -> list[float]:
     """Returns the usage within half an hour of a past time."""
     return [used for when, used in history if abs(when - ago) <= 1800]
 

@@ -46,8 +46,8 @@ from sprawl.cluster.controller.undeletion import (
     Undeletion,
     admit_undeleted,
     check_can_undelete,
-    copies,
     missing_partitions,
+    restorable_replica_sets,
     topic_to_replace,
     undelete,
 )
@@ -123,7 +123,7 @@ class DeletedTopicOrders:
             left_ms=0 if deleted.obstacle else max(0, kept_until - self._runtime.clock.agreed_ms()),
             disk_bytes=sum(kept.size_bytes for logs in holdings.values() for kept in logs.values()),
             tier_bytes=sum(self._tier_bytes(deleted.id, index) for index in tiered),
-            copies=copies(deleted, holdings),
+            copies=restorable_replica_sets(deleted, holdings),
             problem=deleted.obstacle or missing_partitions(image, deleted, holdings),
         )
 

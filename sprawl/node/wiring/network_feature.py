@@ -25,7 +25,7 @@ from sprawl.cluster.controller import lifecycle
 from sprawl.cluster.controller.brokers import MAX_CHANGES_PER_BATCH
 from sprawl.cluster.controller.elections import leadership_rules
 from sprawl.cluster.controller.leadership import all_partitions
-from sprawl.cluster.controller.network_cuts import NetworkCutDetector, NetworkCuts, work_around
+from sprawl.cluster.controller.network_cuts import NetworkCutDetector, NetworkCuts, cut_off_changes
 from sprawl.cluster.metadata.image import MetadataImage, TopicIdPartition
 from sprawl.cluster.metadata.records import MetadataRecord
 from sprawl.cluster.raft import following
@@ -53,7 +53,7 @@ class NetworkFeature(NodeFeature):
         self._suspects: asyncio.Queue[int] = asyncio.Queue()
         """Has each broker at most once."""
         self._probed: set[int] = set()
-        self._judge = NetworkCutDetector(2 * metadata.controller.brokers.heartbeats.times.failover_delay)
+        self._detector = NetworkCutDetector(2 * metadata.controller.brokers.heartbeats.times.failover_delay)
         self._reported = asyncio.Event()
         self.cuts = NetworkCuts()
         """Empty on all nodes but the controller."""
@@ -174,14 +174,14 @@ class NetworkFeature(NodeFeature):
     # -- on the controller ------------------------------------------------------------------------------------------
 
     async def _take_report(self, _: Requester, report: UnreachableBrokers) -> None:
-        self._judge.report(report.broker, report.unreachable, self._node.runtime.clock.monotonic())
+        self._detector.report(report.broker, report.unreachable, self._node.runtime.clock.monotonic())
         self._reported.set()
         self._judge_now()
 
     def _judge_now(self) -> None:
         node, control, before = self._node, self._metadata.controller.brokers, self.cuts
         heard = control.heartbeats.last_heartbeat_times() if node.quorum.is_active_controller else {}
-        cuts = self.cuts = self._judge.judge(heard, node.identity.node_id, node.runtime.clock.monotonic())
+        cuts = self.cuts = self._detector.detect(heard, node.identity.node_id, node.runtime.clock.monotonic())
         control.cut_off = cuts.cut_off
         for broker in sorted(cuts.cut_off - before.cut_off):
             others = cuts.others(broker)
@@ -198,7 +198,7 @@ class NetworkFeature(NodeFeature):
             await sleep(_STEP_SECONDS)
             self._judge_now()
             image, cuts = self._node.quorum.proposed, self.cuts
-            if not self._judge.has_reports:
+            if not self._detector.has_reports:
                 self._reported.clear()
             if not cuts.pairs or (settled is not None and settled[0] is image and settled[1] == cuts):
                 continue
@@ -213,7 +213,7 @@ class NetworkFeature(NodeFeature):
                 )
 
     def _changes(self, image: MetadataImage) -> list[MetadataRecord]:
-        return work_around(image, self.cuts, leadership_rules(self._node.settings, image), MAX_CHANGES_PER_BATCH)
+        return cut_off_changes(image, self.cuts, leadership_rules(self._node.settings, image), MAX_CHANGES_PER_BATCH)
 
 
 async def _echo(_: Requester, probe: PaddedProbe) -> PaddedProbe:

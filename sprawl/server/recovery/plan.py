@@ -39,9 +39,9 @@ from sprawl.cluster.metadata.image import (
 from sprawl.cluster.metadata.kept_settings import InheritedDefaults, cluster_defaults, defaults_by_broker
 from sprawl.cluster.metadata.recoveries import (
     ClusterRecovery,
-    above_lost_producers,
-    above_lost_schemas,
     new_recovery_id,
+    producer_id_after_recovery,
+    schema_id_after_recovery,
 )
 from sprawl.cluster.metadata.snapshots import Snapshot
 from sprawl.cluster.metadata.voters import Address, ReplicaKey, Voters
@@ -173,13 +173,13 @@ def _marker_of(runtime: Runtime, plan: RecoveryPlan) -> ClusterRecovery:
     image, bucket, recovery_id = plan.image, plan.bucket, new_recovery_id(runtime.token_bytes)
     next_producer_id = max(image.next_producer_id, 0 if bucket is None else bucket.backup.cluster.next_producer_id)
     if bucket is not None and (other := bucket.other_recovery(image)):
-        next_producer_id = above_lost_producers(next_producer_id, other)
+        next_producer_id = producer_id_after_recovery(next_producer_id, other)
     directories = [*(node.key.directory_id for node in plan.nodes.values()), *map(image.only_directory, plan.kept)]
     addresses = filter(None, map(plan.address_of, sorted({*plan.kept, *(key.node_id for key in plan.lost)})))
     return ClusterRecovery(
         recovery_id,
         runtime.clock.wall_ms(),
-        above_lost_producers(next_producer_id, recovery_id),
+        producer_id_after_recovery(next_producer_id, recovery_id),
         plan.source.key.node_id,
         (image.epoch, image.offset),
         partitions_crc32c(image),
@@ -197,7 +197,7 @@ async def recover(runtime: Runtime, plan: RecoveryPlan) -> str:
         await bucket.hand_over(recovery.id, plan.image, logs.catalogs)
         schema_id, reached = max(schema_id, bucket.backup.cluster.schema_id_floor), bucket.position
         if other := bucket.other_recovery(plan.image):
-            schema_id = above_lost_schemas(schema_id, other)
+            schema_id = schema_id_after_recovery(schema_id, other)
     image = apply(plan.image, plan.defaults.records, offset=plan.image.offset, epoch=plan.image.epoch)
     image = recovered_image(image, plan.nodes.keys(), plan.lost, plan.partitions, recovery, schema_id, reached)
     for node_id, node in plan.nodes.items():

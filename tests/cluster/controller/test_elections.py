@@ -9,7 +9,7 @@ import pytest
 
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.cluster.controller import brokers
-from sprawl.cluster.controller.elections import Election, ElectionType, elect, elect_preferred_leaders, elections
+from sprawl.cluster.controller.elections import Election, ElectionType, all_elections, elect, elect_preferred_leaders
 from sprawl.cluster.controller.leadership import (
     LeadershipRules,
     handle_broker_inactive,
@@ -83,7 +83,7 @@ def test_election_for_an_unknown_partition_fails(topic: str, partition: int) -> 
 
 def test_election_without_partitions_covers_all_partitions() -> None:
     image = placed(at([1], 1, [1]), at([2], 2, [2]))
-    assert elections(image, UNCLEAN) == [Election("t", 0, UNCLEAN), Election("t", 1, UNCLEAN)]
+    assert all_elections(image, UNCLEAN) == [Election("t", 0, UNCLEAN), Election("t", 1, UNCLEAN)]
 
 
 def test_preferred_leaders_return_only_if_in_sync() -> None:

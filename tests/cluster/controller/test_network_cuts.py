@@ -2,20 +2,20 @@
 
 from __future__ import annotations
 
-from sprawl.cluster.controller.network_cuts import CUT_SECONDS, NetworkCutDetector, NetworkCuts, work_around
+from sprawl.cluster.controller.network_cuts import CUT_SECONDS, NetworkCutDetector, NetworkCuts, cut_off_changes
 from tests.cluster.controller.placed import at, placed, rules
 
 CONTROLLER = 3
 
 
-def judged(judge, reports, begin, end, silent=()):
+def judged(detector, reports, begin, end, silent=()):
     """Lets brokers 1 to 5 send heartbeats and their reports twice a second. Returns the last verdict."""
     for step in range(int(2 * begin), int(2 * end) + 1):
         now = step / 2
         for broker, unreachable in reports.items():
-            judge.report(broker, unreachable, now)
+            detector.report(broker, unreachable, now)
         heard = {broker: 0.0 if broker in silent else now for broker in range(1, 6)}
-        cuts = judge.judge(heard, CONTROLLER, now)
+        cuts = detector.detect(heard, CONTROLLER, now)
     return cuts
 
 
@@ -37,22 +37,22 @@ def test_controller_is_isolated_if_several_brokers_cannot_reach_it():
 
 
 def test_paused_broker_is_not_treated_as_a_network_partition():
-    judge = NetworkCutDetector(2.0)
-    assert judged(judge, {1: [2]}, 0, 8, silent={2}) == NetworkCuts()
-    assert judged(judge, {1: [2]}, 8.5, 10) == NetworkCuts()
+    detector = NetworkCutDetector(2.0)
+    assert judged(detector, {1: [2]}, 0, 8, silent={2}) == NetworkCuts()
+    assert judged(detector, {1: [2]}, 8.5, 10) == NetworkCuts()
 
 
 def test_network_partition_clears_when_reports_stop():
-    judge = NetworkCutDetector(2.0)
-    assert judged(judge, {1: [2], 4: [5]}, 0, 4).cut_off == {2, 5}
-    assert judged(judge, {1: []}, 4.5, 5).cut_off == {5}
-    assert judged(judge, {}, 5.5, 10) == NetworkCuts()
-    assert judged(judge, {}, 10, 11) == NetworkCuts()
-    assert not judge.has_reports
+    detector = NetworkCutDetector(2.0)
+    assert judged(detector, {1: [2], 4: [5]}, 0, 4).cut_off == {2, 5}
+    assert judged(detector, {1: []}, 4.5, 5).cut_off == {5}
+    assert judged(detector, {}, 5.5, 10) == NetworkCuts()
+    assert judged(detector, {}, 10, 11) == NetworkCuts()
+    assert not detector.has_reports
 
 
 def changes(partition, cuts):
-    return work_around(placed(partition), cuts, lambda _: rules(), 10)
+    return cut_off_changes(placed(partition), cuts, lambda _: rules(), 10)
 
 
 def test_isolated_leader_hands_over_to_a_reachable_follower():

@@ -10,7 +10,7 @@ import sprawl
 from sprawl.cluster.metadata.cluster_state import CLUSTER_STATE, STATE_TOPICS, AfterRestore
 from sprawl.cluster.metadata.image import INTERNAL_TOPICS, METADATA_TOPIC, ConfigKind
 from sprawl.cluster.metadata.records import RECORDS
-from sprawl.cluster.metadata.recoveries import above_lost_schemas
+from sprawl.cluster.metadata.recoveries import schema_id_after_recovery
 
 NAMED_TOPIC = re.compile(r'TOPIC(?:: Final)? = "(_[\w.-]+)"|(?:CommonTopic|KeyedLog)\("([^"]+)"')
 
@@ -36,4 +36,4 @@ def test_each_item_that_a_restore_may_lack_has_advice() -> None:
 
 
 def test_schema_id_floor_after_a_restore_stays_below_the_maximum_id() -> None:
-    assert 2**31 - 1000 < above_lost_schemas(2**31 - 1000) < 2**31 - 100
+    assert 2**31 - 1000 < schema_id_after_recovery(2**31 - 1000) < 2**31 - 100

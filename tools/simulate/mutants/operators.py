@@ -95,7 +95,7 @@ _OF_REPAIRS: Final = (
     ),
     Mutant(
         "schema-ids-go-on",
-        "sprawl.cluster.metadata.recoveries:above_lost_schemas",
+        "sprawl.cluster.metadata.recoveries:schema_id_after_recovery",
         "_random_skip(_SCHEMA_IDS_SKIPPED, recovery_id)",
         "0",
         world=_STALE_WITHOUT_BUCKET,
