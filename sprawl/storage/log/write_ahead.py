@@ -77,6 +77,8 @@ _WAL_SEGMENTS_TO_OVERWRITE: Final = 4
 
 Its own WAL segment must end, and then the next one in each file. One more rotation may already be in progress.
 """
+_PAGE_BYTES: Final = 4096
+_ZERO_PAGE: Final = bytes(_PAGE_BYTES)
 _ROTATION_CONCURRENCY: Final = SLICE_BYTES // REQUEST_BYTES
 """Logs that a rotation fsyncs concurrently, so that one commit of the file system's journal serves many."""
 
@@ -123,6 +125,17 @@ class _WalSegment:
     """Logs with entries in this WAL segment."""
     has_ended: bool = False
     """True if the WAL segment takes no more frames."""
+
+    def write(self, frame: bytes) -> None:
+        """Writes a frame at `size`. Raises `OSError`.
+
+        A page that the frame overwrites in part is first overwritten as a whole. If it has left the page cache, the
+        kernel would otherwise read its stale bytes from the disk, which blocks the event loop.
+        """
+        last_page = (self.size + len(frame)) // _PAGE_BYTES * _PAGE_BYTES
+        if self.size <= last_page < self.file.size:
+            self.file.write_at(last_page, _ZERO_PAGE)
+        self.file.write_at(self.size, frame)
 
     def close_receipts(self) -> None:
         if self.receipts is not None:
@@ -313,7 +326,7 @@ class WriteAheadLog:
 
         frame = pack_frame(wal_segment.name.salt, self._synced, [entry.batches for entry in entries])
         try:
-            wal_segment.file.write_at(wal_segment.size, frame)
+            wal_segment.write(frame)
         except OSError as error:
             self._on_write_error(wal_segment, _logs_of(entries), error)
             return None

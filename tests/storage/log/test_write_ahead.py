@@ -472,3 +472,26 @@ def test_failed_fsync_of_any_file_fails_the_log(machine, monkeypatch, directory)
         assert "lost write" in str(log.failed)
 
     machine.run(story())
+
+
+def test_frames_in_a_recycled_file_need_no_stale_page_from_the_disk(machine, monkeypatch):
+    write_at = SimulatedFile.write_at
+    needs_read = {}
+
+    def record_pages(file, offset, data):
+        end = offset + len(data)
+        if file.path.startswith(f"{LAPS}/"):
+            for page in range(offset - offset % 4096, min(end, file.size), 4096):
+                needs_read.setdefault(page, offset > page or end < page + 4096)
+        write_at(file, offset, data)
+
+    async def write_twice():
+        (log,) = await machine.start_warm()
+        await machine.append_one_by_one(log, 100)
+        await asyncio.sleep(70)  # two rotations
+        monkeypatch.setattr(SimulatedFile, "write_at", record_pages)
+        await machine.append_one_by_one(log, 50)
+
+    machine.run(write_twice())
+    assert len(needs_read) > 2
+    assert not any(needs_read.values())
