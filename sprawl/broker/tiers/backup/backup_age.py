@@ -42,6 +42,11 @@ class ArrivalTimes:
     def __init__(self, first_own_offset: int, since: float) -> None:
         self._samples = deque([_ArrivalSample(first_own_offset, since)])
 
+    def restart(self, log_end: int, now: float) -> None:
+        """Forgets the arrival times of all present records."""
+        self._samples.clear()
+        self._samples.append(_ArrivalSample(log_end, now))
+
     def observe(self, uploaded: int, log_end: int, now: float, *, exactly: bool = False) -> None:
         """Samples the log end offset, and drops the samples that uploads have passed.
 
@@ -103,11 +108,11 @@ class BackupAges:
             if not partition.leading or partition.topic in STATE_TOPICS:
                 continue
             end, now = partition.log.log_end_offset, self._clock.monotonic()
+            led[partition] = _, arrivals = self._arrivals_of(partition)
             if not partition.config.is_backed_up:
-                led[partition] = partition.leader_epoch, ArrivalTimes(end, now)  # in case its backup is enabled later
+                arrivals.restart(end, now)  # in case its backup is enabled later
                 left_out.add(partition.topic)
                 continue
-            led[partition] = _, arrivals = self._arrivals_of(partition)
             arrivals.observe(self._uploaded_end(partition), end, now)
             covered.add(partition.topic_id)
             if (age := self.age(partition)) is None:
