@@ -313,3 +313,19 @@ def test_scope_is_empty_until_the_acls_are_loaded(open_by_default: bool) -> None
     assert acls.authorizer.scope(Asking(), READ, ResourceType.TOPIC) == NOWHERE
     acls.loaded = True
     assert acls.authorizer.scope(Asking(), READ, ResourceType.TOPIC) != NOWHERE
+
+
+@pytest.mark.parametrize(
+    "may_read",
+    [
+        lambda acls: acls.may(READ, topic("orders")),
+        lambda acls: acls.may_any(READ),
+        lambda acls: "orders" in acls.authorizer.scope(Asking(), READ, ResourceType.TOPIC),
+    ],
+    ids=["authorize", "authorize_any", "scope"],
+)
+def test_each_kind_of_check_sees_an_acl_change_immediately(may_read):
+    acls = World()
+    for entries in ([], [entry("allow ann read orders")], []):
+        acls.change(entries)
+        assert may_read(acls) == bool(entries)

@@ -42,14 +42,15 @@ async def test_log_start_of_a_damaged_leader_is_not_guessed(tmp_path):
             await LeaderChecks(1, calls, Mock()).log_start(follower)
 
 
-async def test_only_the_intact_leader_of_the_same_epoch_describes_its_log(tmp_path):
-    async def describe(replica, leader_epoch):
-        calls = Mock()
-        LeaderChecks(1, calls, Mock(find_by_id=lambda *_: replica))
-        _, handler = calls.serve.call_args.args
-        query = LeaderLogQuery(topic_id=TOPIC_ID, partition=0, leader_epoch=leader_epoch, follower=2, missing=None)
-        return await handler(Mock(), query)
+async def describe(replica, leader_epoch, missing=None):
+    calls = Mock()
+    LeaderChecks(1, calls, Mock(find_by_id=lambda *_: replica))
+    _, handler = calls.serve.call_args.args
+    query = LeaderLogQuery(topic_id=TOPIC_ID, partition=0, leader_epoch=leader_epoch, follower=2, missing=missing)
+    return await handler(Mock(), query)
 
+
+async def test_only_the_intact_leader_of_the_same_epoch_describes_its_log(tmp_path):
     async with partition(tmp_path, sprawl_durability="fsync") as leader:
         assert await describe(leader, 3) == LeaderLog(0, permits_loss=False)
         with raises_code(ErrorCode.NOT_LEADER_OR_FOLLOWER):
@@ -64,3 +65,11 @@ async def test_only_the_intact_leader_of_the_same_epoch_describes_its_log(tmp_pa
         leader.follow(image(4, (1, 2), (1, 2), leader=2))
         with raises_code(ErrorCode.NOT_LEADER_OR_FOLLOWER):
             await describe(leader, 4)
+
+
+@pytest.mark.parametrize(("missing", "is_damaged"), [((0, 3), False), ((1, 3), True)])
+async def test_leader_accepts_a_dispute_unless_it_has_committed_those_offsets(tmp_path, missing, is_damaged):
+    async with partition(tmp_path, sprawl_durability="fsync") as leader:
+        await send(leader).wait()
+        await describe(leader, 3, missing)
+        assert (leader.log.damaged is not None) == is_damaged

@@ -498,3 +498,10 @@ async def test_proof_of_leadership_does_not_span_leader_epochs(tmp_path):
         led.lead(image(5))
         error, success = await prove_all([stale, LeaderProof(led.replica)])
         assert (error.code, success) == (ErrorCode.NOT_LEADER_OR_FOLLOWER, None)
+
+
+async def test_former_leader_rejects_a_follower_fetch(tmp_path):
+    async with partition(tmp_path, (1, 2), (1, 2)) as former:
+        former.follow(image(4, (1, 2), (1, 2), leader=2))
+        with raises_code(ErrorCode.NOT_LEADER_OR_FOLLOWER):
+            former.replica.fetched_by(2, 7, 0)

@@ -5,16 +5,18 @@ from dataclasses import replace
 from functools import partial
 from types import SimpleNamespace
 from unittest.mock import AsyncMock, Mock, patch
+from uuid import UUID
 
 import pytest
 from crc32c import crc32c
 
 from sprawl.base.contract.tiers import TrashReason
 from sprawl.base.objects.errors import AccessDenied, StoreUnavailable
+from sprawl.base.objects.probe import TRIALS
 from sprawl.broker.tiers.bucket.trash import TRASH, read_trash_markers
 from sprawl.broker.tiers.catalog.manifest import BadSegment, Manifest
 from sprawl.broker.tiers.catalog.records import RecordKind
-from sprawl.broker.tiers.catalog.segments import LOG, MANIFEST, PAGES, ROOT, object_name
+from sprawl.broker.tiers.catalog.segments import LOG, MANIFEST, PAGES, ROOT, object_name, page_name
 from sprawl.broker.tiers.cleanup.deleted_topics import DeletedTopics
 from sprawl.broker.tiers.cleanup.orphaned_objects import OrphanedObjects
 from sprawl.broker.tiers.upload import compacting, gap_repair
@@ -408,6 +410,38 @@ def test_orphans_are_deleted_only_once_the_catalog_is_current():
         assert not await stored_keys(tier)
 
     tell(story)
+
+
+def test_sweep_deletes_abandoned_probes_and_pages_but_keeps_the_catalogs_pages():
+    async def story(tier):
+        await upload_segments(tier, 4)
+        await paging_of(tier).step(EPOCH)
+        in_use = await stored_keys(tier, PAGES)
+        abandoned = page_name(*KEY, replace(tier.catalog.pages[0], id=UUID(int=9)))
+        await tier.store.put(abandoned, b"page")
+        await tier.store.put(f"{TRIALS}probe", b"probe")
+
+        await sweep_orphans(tier, is_current=False)
+        assert abandoned in await stored_keys(tier, PAGES)
+        await sweep_orphans(tier)
+        assert (await stored_keys(tier, PAGES), await stored_keys(tier, TRIALS)) == (in_use, [])
+
+    tell(story)
+
+
+def test_tier_deletes_nothing_until_the_log_start_offset_is_stored():
+    async def story(tier):
+        names = await upload_segments(tier)
+        archiver = archiver_of(tier, tier.topic, tier.in_tier.runtime, tier.in_tier.counters)
+        tier.log.start.advance(4)
+        with patch.object(type(tier.log.start), "until_stored", side_effect=UNAVAILABLE):
+            await archiver.round()
+        assert chain_names(tier) == names
+
+        await archiver.round()
+        assert chain_names(tier) == names[2:]
+
+    tell(story, retention_ms="-1")
 
 
 def test_segments_of_a_lost_page_are_not_orphans():

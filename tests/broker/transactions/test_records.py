@@ -67,3 +67,13 @@ def test_unknown_records_are_skipped_and_corrupt_ones_raise_protocol_error() -> 
     for value in (b"", b"\x00", b"\x00\x01\x00", b"\x00\x00" + bytes(14) + b"\x63" + bytes(20)):
         with pytest.raises(ProtocolError):
             decode(KEY, value)
+
+
+@pytest.mark.parametrize(
+    ("epoch", "previous_producer_id", "previous_epoch"), [(3, 7, 2), (1, 7, 0), (0, 6, 32766), (0, -1, -1)]
+)
+def test_loading_restores_the_epoch_of_a_retried_end_txn(epoch, previous_producer_id, previous_epoch):
+    completed = replace(
+        OPEN, status=TransactionStatus.COMPLETE_COMMIT, epoch=epoch, previous_producer_id=previous_producer_id
+    )
+    assert decode(*encode(TransactionRecord("id", completed))).metadata.previous_epoch == previous_epoch

@@ -426,3 +426,10 @@ def test_only_finished_transactional_ids_expire() -> None:
     driver.machine.written(None)
     assert driver.machine.is_blank
     assert code_of(lambda: driver.add(first)) is ErrorCode.INVALID_PRODUCER_ID_MAPPING
+
+
+def test_adding_the_same_partitions_again_writes_nothing():
+    driver = Driver()
+    producer = driver.started()
+    assert driver.add(producer) is not None
+    assert driver.add(producer) is None

@@ -6,6 +6,7 @@ from unittest.mock import patch
 import pytest
 
 from sprawl.cluster.metadata.records import NoOpRecord, data_batch, encoded_batch
+from sprawl.cluster.raft.raft import Role
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import (
     FetchResponse,
@@ -177,3 +178,42 @@ async def test_former_leader_truncates_its_uncommitted_voter_change(world):
     former.is_isolated = False
     await former.until_topic("orders")
     assert former.quorum.voters == voters
+
+
+@simulated
+async def test_installed_snapshot_discards_uncommitted_records(world):
+    former, *others = await world.start(voters=3)
+    former.is_isolated = True
+    with raises_code(ErrorCode.NOT_CONTROLLER):
+        await former.create("uncommitted")
+
+    (leader,) = await eventually(lambda: [host for host in others if host.quorum.is_active_controller])
+    await leader.trim_log()
+    former.is_isolated = False
+    await former.until_topic("second")
+    await leader.create("orders")
+    await former.until_topic("orders")
+    assert former.quorum.image.topics.keys() == {"first", "second", "orders"}
+
+
+@simulated
+async def test_isolated_voter_forgets_its_leader(world):
+    _, follower, _ = await world.start(voters=3)
+    follower.is_isolated = True
+    await eventually(lambda: follower.quorum._replica.raft.role is Role.PROSPECTIVE)
+    assert follower.quorum.leader_id == -1
+
+
+@pytest.mark.parametrize("index", [0, 1], ids=["leader", "follower"])
+@simulated
+async def test_image_of_an_isolated_voter_does_not_count_as_current(world, index):
+    host = (await world.start(voters=3))[index]
+
+    def age():
+        return asyncio.get_running_loop().time() - host.quorum.image_current_at
+
+    await asyncio.sleep(5)
+    assert await host.call(age) < 2
+    host.is_isolated = True
+    await asyncio.sleep(20)
+    assert await host.call(age) > 10

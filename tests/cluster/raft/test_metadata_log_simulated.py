@@ -2,7 +2,7 @@
 
 import errno
 from dataclasses import replace
-from unittest.mock import patch
+from unittest.mock import Mock, patch
 
 import pytest
 
@@ -133,3 +133,18 @@ async def test_failed_file_check_prevents_neither_commits_nor_shutdown(world, ca
         await host.stop()
     await host.start()
     assert "orders" in host.quorum.image.topics
+
+
+@simulated
+async def test_log_that_starts_at_its_snapshot_is_intact_and_can_serve_it(world):
+    (leader,) = await world.start()
+    await leader.trim_log()
+    follower = world.add_host()
+    await follower.start()
+    await follower.until_topic("second")
+    assert follower.log.latest_snapshot().end_offset == follower.log.start_offset
+
+    await follower.stop()
+    repairs = Mock()
+    drop_damaged_prefix(follower.node.runtime.files, DIRECTORY, CLUSTER_ID, repairs)
+    repairs.record.assert_not_called()

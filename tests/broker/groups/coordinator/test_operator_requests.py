@@ -3,6 +3,7 @@
 import pytest
 
 from sprawl.base.contract.pauses import PauseOptions
+from sprawl.broker.groups.offsets import CommittedOffset, TopicNamePartition
 from sprawl_protocol.errors import ApiError, ErrorCode
 from tests.api_errors import raises_code
 from tests.broker.groups.consumer.test_shell import Consumers, member_of
@@ -83,3 +84,15 @@ async def test_offset_reset_of_a_consumer_group_requires_revocation_and_rejects_
         with raises_code(ErrorCode.STALE_MEMBER_EPOCH):
             await it.commit(50, member_of("a", revoked))
         assert await it.committed() == 3
+
+
+@pytest.mark.parametrize(("by_tool", "resets"), [(False, [9]), (True, [9, 11])])
+@on_virtual_time
+async def test_repeated_commit_is_no_offset_reset(by_tool, resets):
+    def is_reset(offset):
+        offsets = {TopicNamePartition("t", 0): CommittedOffset(offset, -1, "", 0)}
+        return it.coordinator.describe_external_reset(GROUP, offsets, by_tool=by_tool)
+
+    async with Coordinating() as it:
+        await it.commit(10)
+        assert list(filter(is_reset, [9, 10, 11])) == resets
