@@ -10,7 +10,7 @@ from sprawl.base.reporting.repairs import FileRepairs
 from sprawl.cluster.metadata.records import encoded_batch
 from sprawl.cluster.metadata.snapshots import MetadataSnapshotId, Snapshot, write_snapshot
 from sprawl.cluster.raft.metadata_log import DamagedMetadataError, MetadataLogError
-from sprawl.cluster.raft.startup_repair import drop_damaged_prefix
+from sprawl.cluster.raft.startup_repair import drop_damaged_prefix, record_start
 from tests.cluster.controller.world import DIRECTORY, METADATA_DIRECTORY
 from tests.cluster.raft.quorum_world import CLUSTER_ID, simulated
 from tools.harness.waiting import eventually
@@ -145,6 +145,7 @@ async def test_log_that_starts_at_its_snapshot_is_intact_and_can_serve_it(world)
     assert follower.log.latest_snapshot().end_offset == follower.log.start_offset
 
     await follower.stop()
+    record_start(follower.node.runtime.files, METADATA_DIRECTORY, follower.log.start_offset)
     repairs = Mock()
     drop_damaged_prefix(follower.node.runtime.files, DIRECTORY, CLUSTER_ID, repairs)
     repairs.record.assert_not_called()
