@@ -423,8 +423,8 @@ BALANCER = "sprawl.intelligence.balancer.balancer:Balancer"
             Mutant(
                 "assignment-not-pinned",
                 "sprawl.cluster.controller.topic_changes:create_topic",
-                "if request.assignments:",
-                "if False:",
+                "pin_records(image, topic_id)",
+                "[]",
             ),
             test_manually_assigned_leaders_wait_for_approval_until_the_topic_is_unpinned,
             "a pinned topic has moved",
