@@ -4,9 +4,14 @@ from __future__ import annotations
 
 import json
 
+import pytest
+
+from sprawl.broker.share.record_states import AcknowledgeType
+from tools.history.ledger import HistoryError
 from tools.sharing.consumer_output import AcknowledgementKind, ConsumerOutput
 from tools.sharing.judge import Outcome, Place, ShareJudge
 from tools.sharing.work_log import WorkLog
+from tools.simulate.workloads.sharers import KeyJudge
 
 LIMIT = 5
 PATTERN = (
@@ -118,3 +123,30 @@ def test_a_worker_may_have_a_whole_key_in_batch_mode() -> None:
     output = "got 1 0:0:a 0:1:a . / end 2 0:0:1 0:1:1 . / ok 3 0"
     assert orders(output, within_a_worker=True) == []
     assert orders(output) == ["came while another one of its key was with a worker"]
+
+
+def overlap_of_two_members(*, strict):
+    """Returns a judge that saw member b get offset 1 of a key while member a had offset 2."""
+    judge = KeyJudge(strict=strict)
+    judge.delivered(Place(0, 2), b"key", "a", judge.begin())
+    judge.delivered(Place(0, 1), b"key", "b", judge.begin())
+    return judge
+
+
+def test_release_of_a_revoked_record_keeps_the_batch_order():
+    judge = overlap_of_two_members(strict=False)
+
+    judge.confirmed(Place(0, 2), "a", AcknowledgeType.RELEASE)
+
+    assert not judge.begin().finished
+
+
+@pytest.mark.parametrize(
+    ("strict", "kind"),
+    [(True, AcknowledgeType.RELEASE), (False, AcknowledgeType.ACCEPT), (False, AcknowledgeType.RENEW)],
+)
+def test_confirmed_lock_of_a_key_that_another_member_has_breaks_the_order(strict, kind):
+    judge = overlap_of_two_members(strict=strict)
+
+    with pytest.raises(HistoryError):
+        judge.confirmed(Place(0, 2), "a", kind)

@@ -117,14 +117,16 @@ class KeyJudge:
         if key is not None:
             self._out[key] = tuple(each for each in self._out[key] if each is not delivery)
 
-    def confirmed(self, place: Place, member: str, *, finishes: bool) -> None:
-        """Raises `HistoryError`."""
+    def confirmed(self, place: Place, member: str, kind: AcknowledgeType) -> None:
+        """Checks an acknowledgement that the broker has confirmed. Raises `HistoryError`."""
         key, delivery = self._deliveries.get((place, member), (None, None))
         if key is None or delivery is None:
             return
-        if delivery.problem:
+        # With `batch`, the broker also confirms the release of a record that it has already revoked.
+        proves_lock = self._strict or kind is not AcknowledgeType.RELEASE
+        if delivery.problem and proves_lock:
             raise HistoryError(delivery.problem)
-        if finishes:
+        if kind in (AcknowledgeType.ACCEPT, AcknowledgeType.REJECT):
             self._finished[key] = max(self._finished.get(key, -1), place.offset)
 
 
@@ -419,7 +421,7 @@ class Sharer:
             self._seen.acknowledged(places, kind, outcome)
         if judge is not None and outcome is Outcome.CONFIRMED:
             for place in places:
-                judge.confirmed(place, self._id, finishes=kind in (AcknowledgeType.ACCEPT, AcknowledgeType.REJECT))
+                judge.confirmed(place, self._id, kind)
 
 
 def _keys_in(answer: ShareFetchResponse) -> Iterator[tuple[Place, bytes | None]]:
