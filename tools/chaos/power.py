@@ -223,7 +223,11 @@ def main(
     if problems:
         print(f"violated: logs and disks are in {directory}")
         raise typer.Exit(1)
-    print("passed:", ", ".join(f"{count:,} {name}" for name, count in counts.items()))
+    print(", ".join(f"{count:,} {name}" for name, count in counts.items()))
+    print(
+        f"All {counts['records']:,} acknowledged records and {counts['commits']:,} commits survived "
+        f"{counts['cuts']:,} power cuts, of which {counts['in a recovery']:,} interrupted a recovery."
+    )
     shutil.rmtree(directory)
 
 

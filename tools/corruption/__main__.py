@@ -58,7 +58,8 @@ def main(
     if as_json:
         print(json.dumps(rows, indent=1))
     else:
-        print(f"{len(rows)} cases of {len({row['kind'] for row in rows})} kinds of files, {failures} failures")
+        kinds = len({row["kind"] for row in rows})
+        print(f"One of three brokers had damage in {len(rows):,} cases of {kinds} kinds of files. {failures} failed.")
     raise typer.Exit(int(failures > 0))
 
 

@@ -34,16 +34,16 @@ def main(
             counts["failed"] += len(failures)
             for point in failures[:_EXAMPLES]:
                 print(f"  {operation}, seed {seed}: {point}")
-        print(_summary(operation, counts), flush=True)
+        print(f"{operation}: {_summary(counts)}", flush=True)
         total += counts
-    print(_summary("all", total))
+    print(_summary(total))
     raise typer.Exit(1 if total["failed"] else 0)
 
 
-def _summary(name: str, counts: Counter[str]) -> str:
+def _summary(counts: Counter[str]) -> str:
     return (
-        f"{name}: {counts['in the operation']} crash points in the operation, {counts['in the recovery']} in the "
-        f"recovery, {counts['failed']} failed"
+        f"Storage crashed at {counts['in the operation']:,} steps of its operations, and again at "
+        f"{counts['in the recovery']:,} steps of their recovery. {counts['failed']:,} crashes failed the check."
     )
 
 

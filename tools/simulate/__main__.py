@@ -120,11 +120,11 @@ def report(outcomes: Sequence[WorldOutcome], stories: Collection[str]) -> Iterat
             yield f"never checked in {story}: {', '.join(unchecked)}"
     hours = sum(outcome.virtual_seconds for outcome in outcomes) / 3600
     yield (
-        f"{len(outcomes)} worlds, {hours:.1f} simulated hours, "
         f"{len(pairs)} of {len(stories) * len(WORKLOADS)} pairs of story and workload, "
-        f"{sum(outcome.cpu_seconds for outcome in outcomes):.0f} s of CPU: "
-        f"{sum(bool(outcome.problems) for outcome in outcomes)} failed"
+        f"{sum(outcome.cpu_seconds for outcome in outcomes):.0f} s of CPU"
     )
+    failures = sum(bool(outcome.problems) for outcome in outcomes)
+    yield f"{len(outcomes)} simulated clusters ran for {hours:.1f} hours of virtual time. {failures} failed a check."
 
 
 def _with_fewest_faults(failed: WorldOutcome) -> WorldPlan:
@@ -152,7 +152,7 @@ def _plant(mutants: Sequence[Mutant], seeds: range, jobs: int) -> int:
         caught += verdict.seed is not None
         by = "NOT CAUGHT" if verdict.seed is None else f"seed {verdict.seed}"
         typer.echo(f"{verdict.mutant}, {verdict.cpu_seconds:.1f} s: {by}: {verdict.problem[:200]}")
-    typer.echo(f"{caught} of {len(mutants)} planted bugs are caught within {len(seeds)} seeds")
+    typer.echo(f"The simulator detected {caught} of {len(mutants)} planted bugs, with up to {len(seeds)} seeds each.")
     return int(caught < len(mutants))
 
 
