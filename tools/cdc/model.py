@@ -44,7 +44,7 @@ def connect_decimal(scale: int) -> dict[str, Any]:
     return {"type": "bytes", "name": "org.apache.kafka.connect.data.Decimal", "parameters": parameters}
 
 
-def envelope(schema: dict[str, Any], payload: Any) -> bytes:
+def envelope(schema: dict[str, Any] | None, payload: Any) -> bytes:
     document = {"schema": schema, "payload": payload}
     return json.dumps(document, separators=(",", ":"), default=lambda data: b64encode(data).decode()).encode()
 

@@ -51,6 +51,13 @@ _CACHED_SCHEMAS: Final = 16
 _MALFORMED: Final = (ValueError, TypeError, LookupError, AttributeError, ArithmeticError, RecursionError, SchemaError)
 
 
+def _logical_type(name: str, parameters: Mapping[str, str] | None) -> dict[str, Any]:
+    if name == DECIMAL and parameters:
+        precision = int(parameters.get("connect.decimal.precision", _DEFAULT_PRECISION))
+        return {"logicalType": "decimal", "scale": int(parameters["scale"]), "precision": precision}
+    return {"logicalType": _LOGICAL_TYPES[name]} if name in _LOGICAL_TYPES else {}
+
+
 class ConnectType:
     """A type of an embedded schema."""
 
@@ -104,6 +111,10 @@ class ConnectType:
         return None
 
 
+SCHEMALESS: Final = ConnectType({"type": "string"})
+"""Stands for `"schema": null`, which the converter writes for data without a schema. The payload may be any JSON."""
+
+
 class ConnectEnvelope(NamedTuple):
     type: ConnectType
     payload: Any
@@ -120,7 +131,7 @@ _read_json: Final = json.JSONDecoder(parse_float=exact_number).decode
 
 
 def read_envelope(data: bytes) -> ConnectEnvelope | None:
-    """Returns None unless the data has exactly the envelope's two fields, and a valid schema."""
+    """Returns None unless the data has exactly the envelope's two fields, and a schema that is valid or null."""
     if b'"schema"' not in data:
         return None
     try:
@@ -137,14 +148,7 @@ def read_envelope(data: bytes) -> ConnectEnvelope | None:
 
 @lru_cache(_CACHED_SCHEMAS)
 def _parse_schema(text: bytes) -> ConnectType:
-    return ConnectType(json.loads(text))
-
-
-def _logical_type(name: str, parameters: Mapping[str, str] | None) -> dict[str, Any]:
-    if name == DECIMAL and parameters:
-        precision = int(parameters.get("connect.decimal.precision", _DEFAULT_PRECISION))
-        return {"logicalType": "decimal", "scale": int(parameters["scale"]), "precision": precision}
-    return {"logicalType": _LOGICAL_TYPES[name]} if name in _LOGICAL_TYPES else {}
+    return SCHEMALESS if text == b"null" else ConnectType(json.loads(text))
 
 
 def has_debezium_types(avro_schema: str) -> bool:

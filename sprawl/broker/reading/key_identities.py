@@ -1,23 +1,26 @@
 """Defines when two keys are the same key, for `topic get`, erasure, `latest()` and tables.
 
 A key that has a schema or is a JSON object is identified by the values of its fields. Its format, its schema version,
-the order of its fields and its null fields do not count. Any other key is identified by its bytes. Compaction always
-compares bytes, as in Kafka.
+the order of its fields, its null fields and the scale of its decimals do not count. Any other key is identified by its
+bytes. Compaction always compares bytes, as in Kafka.
 """
 
 from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterable, Mapping
+from base64 import b64encode
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
+from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from sprawl.base.schemas.avro import AvroCodec
 from sprawl.base.schemas.avro_binary import AvroInput
-from sprawl.base.schemas.avro_types import AvroField, AvroPrimitive, AvroRecord
+from sprawl.base.schemas.avro_types import AvroField, AvroPrimitive, AvroRecord, AvroType, AvroUnion
 from sprawl.base.schemas.compiled import SchemaCodec
-from sprawl.base.schemas.connect import DECIMAL, VARIABLE_DECIMAL, ConnectType, read_envelope
+from sprawl.base.schemas.connect import DECIMAL, VARIABLE_DECIMAL, ConnectType, read_envelope, with_variable_decimals
+from sprawl.base.schemas.decimal_bytes import read_decimal
 from sprawl.base.schemas.errors import SchemaError
 from sprawl.base.schemas.exact_json import COMPACT, exact_number, with_sorted_keys, write_json
 from sprawl.base.schemas.framing import Framed, SchemaId
@@ -30,6 +33,7 @@ _GENERIC_NAMES: Final = ("Key", "ConnectDefault")
 """The names that Debezium and Connect give to all keys. Other record names distinguish keys."""
 _MAX_JSON_BYTES: Final = 64 * 1024
 """Larger keys without a registered schema are compared as bytes."""
+_CACHED_TYPES: Final = 16
 _WORD: Final = re.compile(rb"[A-Za-z0-9]+")
 _RESPELLED: Final = re.compile(rb'\\|"bytes"|\.time\.|\.connect\.data\.')
 """Escapes and logical types, with which a key need not contain the text of its values."""
@@ -66,19 +70,23 @@ def read_json_key(key: bytes) -> tuple[str, list[Any]]:
     return "", []
 
 
-def _with_decimals(kind: ConnectType, value: Any) -> Any:
-    """Decodes decimals, whose bytes depend on their scale."""
-    if kind.name in (DECIMAL, VARIABLE_DECIMAL) and value is not None:
-        return exact_number(text) if (text := _shortest_decimal(kind.decode(value))) else value
+def _with_decimals(kind: ConnectType, value: Any, *, is_displayed: bool = False) -> Any:
+    """Replaces decimals by numbers, because their bytes and their text depend on their scale."""
+    if kind.name in (DECIMAL, VARIABLE_DECIMAL):
+        return _shortest_decimal(value if is_displayed else kind.decode(value))
     if not isinstance(value, dict):
         return value
-    return value | {name: _with_decimals(field, value[name]) for name, field in kind.fields.items() if name in value}
+    return value | {
+        name: _with_decimals(field, value[name], is_displayed=is_displayed)
+        for name, field in kind.fields.items()
+        if name in value
+    }
 
 
-def _shortest_decimal(number: Any) -> str:
-    """Returns a decimal without trailing zeros, or an empty string for any other value."""
-    parts = re.fullmatch(r"(-?[0-9]+)(\.[0-9]+)?", str(number))
-    return "" if parts is None else parts[1] + (parts[2] or "").rstrip("0").rstrip(".")
+def _shortest_decimal(value: Any) -> Any:
+    """Returns a decimal as a number without trailing zeros, and any other value unchanged."""
+    parts = re.fullmatch(r"(-?[0-9]+)(\.[0-9]+)?", str(value))
+    return value if parts is None else exact_number(parts[1] + (parts[2] or "").rstrip("0").rstrip("."))
 
 
 def without_nulls(value: Any) -> Any:
@@ -92,10 +100,13 @@ class JsonSpellings:
     """Recognizes the JSON keys that have one of several values, and parses only likely candidates."""
 
     def __init__(self, values: Iterable[Any]) -> None:
+        self._values: list[Any] = []
         self._identities: set[bytes] = set()
         for value in values:
             with suppress(RecursionError):  # such a key is compared as bytes
                 self._identities.add(identity_of(value))
+                self._values.append(value)
+        self._identities_as = lru_cache(_CACHED_TYPES)(self._with_displayed_decimals)
         last_words = {b"".join(_WORD.findall(identity)[-1:]) for identity in self._identities}
         self._candidate = re.compile(b"|".join([*sorted(last_words), _RESPELLED.pattern]))
 
@@ -105,8 +116,17 @@ class JsonSpellings:
         return False
 
     def has_key(self, key: bytes) -> bool:
-        is_candidate = key.startswith(b"{") and self._candidate.search(key) is not None
-        return is_candidate and any(map(self.has_value, read_json_key(key)[1]))
+        if not key.startswith(b"{") or self._candidate.search(key) is None:
+            return False
+        if any(map(self.has_value, read_json_key(key)[1])):
+            return True
+        if b'Decimal"' in key and (envelope := read_envelope(key)):
+            with suppress(RecursionError):
+                return identity_of(_with_decimals(*envelope)) in self._identities_as(envelope.type)
+        return False
+
+    def _with_displayed_decimals(self, kind: ConnectType) -> set[bytes]:
+        return {identity_of(_with_decimals(kind, value, is_displayed=True)) for value in self._values}
 
 
 class KeyIdentities:
@@ -118,6 +138,8 @@ class KeyIdentities:
         self._defaults: dict[str, dict[str, Any]] = {}
         """The newest default of each field of Avro, by the name of the record."""
         self._fields: dict[str, set[frozenset[str]]] = {}
+        self._decimals: dict[SchemaId, list[str]] = {}
+        """The names of each Avro record's decimal fields."""
         for schema in sorted(codecs, key=lambda schema: schema if isinstance(schema, int) else 0):
             codec = codecs[schema]
             if isinstance(codec, AvroCodec) and isinstance(codec.type, AvroRecord):
@@ -126,6 +148,7 @@ class KeyIdentities:
                     (field.name, _default_of(field)) for field in codec.type.fields if field.default
                 )
                 self._fields.setdefault(name, set()).add(frozenset(field.name for field in codec.type.fields))
+                self._decimals[schema] = [field.name for field in codec.type.fields if _is_decimal(field.type)]
 
     @property
     def has_unmatched_fields(self) -> bool:
@@ -156,7 +179,48 @@ class KeyIdentities:
         if isinstance(codec, AvroCodec) and isinstance(codec.type, AvroRecord):
             name = _short(codec.type.name)
             value = {**self._defaults[name], **value}
+            for field in self._decimals[key.schema]:
+                value[field] = _shortest_decimal(with_variable_decimals(value[field]))
         return identity_of(value, name)
+
+    def in_version(self, record: AvroRecord, key: Mapping[str, Any]) -> dict[str, Any] | None:
+        """Returns the fields with which one of the Avro records encodes a key, or None if it lacks a needed field."""
+        defaults = self._defaults[_short(record.name)]
+        remaining = {**defaults, **key}
+        fields = {}
+        for field in record.fields:
+            value = remaining.pop(field.name, None)
+            fields[field.name] = _variable_decimal(value) if _is_variable_decimal(field.type) else value
+        return fields if all(value == defaults.get(name) for name, value in remaining.items()) else None
+
+
+def has_variable_decimals(codec: SchemaCodec) -> bool:
+    """Returns True for an Avro record in which each value has its own scale, so that a key has many encodings."""
+    kind = codec.type if isinstance(codec, AvroCodec) else None
+    return isinstance(kind, AvroRecord) and any(_is_variable_decimal(field.type) for field in kind.fields)
+
+
+def _is_decimal(kind: AvroType) -> bool:
+    is_fixed_scale = any(isinstance(part, AvroPrimitive) and part.logical == "decimal" for part in _branches(kind))
+    return is_fixed_scale or _is_variable_decimal(kind)
+
+
+def _is_variable_decimal(kind: AvroType) -> bool:
+    return any(part.name == VARIABLE_DECIMAL for part in _branches(kind))
+
+
+def _branches(kind: AvroType) -> Sequence[AvroType]:
+    return kind.branches if isinstance(kind, AvroUnion) else [kind]
+
+
+def _variable_decimal(value: Any) -> Any:
+    """Returns Debezium's pair of scale and digits with the lowest scale. A value that is no decimal stays unchanged."""
+    try:
+        text = str(_shortest_decimal(with_variable_decimals(value)))
+        scale = len(text.partition(".")[2])
+        return {"scale": scale, "value": {"base64": b64encode(read_decimal(scale, None, None, text)).decode()}}
+    except (ValueError, SchemaError):
+        return value
 
 
 def _avro_encoding(codec: SchemaCodec) -> tuple[str, ...] | None:
@@ -181,6 +245,7 @@ def _default_of(field: AvroField) -> Any:
     written = bytearray()
     try:
         field.type.write(field.default[0], written, default=True)
-        return field.type.read(AvroInput(bytes(written)))
+        default = field.type.read(AvroInput(bytes(written)))
+        return _shortest_decimal(with_variable_decimals(default)) if _is_decimal(field.type) else default
     except SchemaError:
         return None

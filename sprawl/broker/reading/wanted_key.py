@@ -7,19 +7,27 @@ which keys are equal.
 from __future__ import annotations
 
 import json
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from functools import cached_property
 from typing import Any, Final
 
 from sprawl.base.schemas.avro import AvroCodec
+from sprawl.base.schemas.avro_types import AvroRecord
 from sprawl.base.schemas.compiled import SchemaCodec
 from sprawl.base.schemas.errors import SchemaError
 from sprawl.base.schemas.exact_json import exact_number
 from sprawl.base.schemas.framing import Framed, RecordPart, SchemaId, headers_of, unframe
 from sprawl.base.schemas.json_schema import JsonSchemaCodec
 from sprawl.broker.reading.batches import BatchPiece
-from sprawl.broker.reading.key_identities import JsonSpellings, read_json_key, schemaless_identity, without_nulls
+from sprawl.broker.reading.key_identities import (
+    JsonSpellings,
+    KeyIdentities,
+    has_variable_decimals,
+    read_json_key,
+    schemaless_identity,
+    without_nulls,
+)
 from sprawl.broker.reading.loaded_codecs import LoadedCodecs, is_undecided
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.keyed_records import keyed_records
@@ -43,6 +51,7 @@ class WantedKey:
         self._has_seen_plain_keys = False
         self._codecs = codecs
         self._meanings: list[Any] | None = None
+        self._seen: dict[SchemaId, SchemaCodec] = {}
         self._encodings: dict[SchemaId, set[bytes]] = {}
         self.problem = ""
         """Reason why some keys with a schema could not be compared."""
@@ -52,6 +61,19 @@ class WantedKey:
         """Returns True if all keys so far have a schema, and none of these schemas can encode this key."""
         has_others = self._has_seen_plain_keys or self._unknown_schemas or self.problem
         return bool(self._encodings) and not has_others and not any(self._encodings.values())
+
+    @property
+    def is_outdated(self) -> bool:
+        """Returns True if keys were compared before a later Avro schema gave a default to a field that they lack."""
+        identities = KeyIdentities(self._seen)
+        return any(
+            encodings != _encodings_of(self._values(), self._seen[schema], identities)
+            for schema, encodings in self._encodings.items()
+        )
+
+    def restart(self) -> None:
+        """Prepares for another search of the same records, with the defaults of all schemas seen so far."""
+        self._encodings.clear()
 
     def framed(self) -> Iterator[bytes]:
         """Yields the encoded key with its schema ID prefix, for each schema seen so far."""
@@ -63,6 +85,8 @@ class WantedKey:
         """Yields the reasons why keys so far may be this one, although they were not recognized."""
         if self.problem:
             yield f"keys with a schema were not compared: {self.problem}"
+        if self.is_outdated:
+            yield "some versions of the key schema lack a field that has a default: enter the key without that field"
         known = {int.from_bytes(form[:_ID_BYTES]) for form in self._forms}
         is_text = self.typed.decode(errors="surrogateescape").isprintable()
         if is_text and (unknown := self._unknown_schemas - known):
@@ -93,7 +117,7 @@ class WantedKey:
         for front in sorted(front for front in fronts if front[0] == 0 and len(front) == _ID_BYTES):
             schema = int.from_bytes(front)
             codec = self._codec(schema)
-            if isinstance(codec, JsonSchemaCodec):
+            if isinstance(codec, JsonSchemaCodec) or (codec is not None and has_variable_decimals(codec)):
                 return True
             if codec is not None and piece.may_have(front + data for data in self._encoded(schema, codec)):
                 return True
@@ -108,6 +132,10 @@ class WantedKey:
             if isinstance(codec, JsonSchemaCodec):  # JSON has many spellings
                 self._encoded(framed.schema, codec)  # for `fits_no_key` and `framed`
                 return self._spellings.has_value(codec.decode(framed)[0])
+            if codec is not None and has_variable_decimals(codec):
+                wanted = self._encoded(framed.schema, codec)
+                identities = KeyIdentities({framed.schema: codec})
+                return not wanted.isdisjoint(_encodings_of([codec.decode(framed)[0]], codec, identities))
         except SchemaError:  # the key has no schema in the registry
             self._has_seen_plain_keys = True
             return self._spellings.has_key(bytes(record.key))
@@ -130,29 +158,53 @@ class WantedKey:
     def _encoded(self, schema: SchemaId, codec: SchemaCodec) -> set[bytes]:
         """Returns the key as each message of the schema has it, without the id."""
         if schema not in self._encodings:
-            encodings = set()
-            for value in self._values():
-                for message in ("", *codec.record_names()):
-                    with suppress(SchemaError, UnicodeEncodeError):  # the key is of another type
-                        encodings.add(b"".join(codec.encode(value, message)))
-                with suppress(SchemaError, UnicodeEncodeError):
-                    if isinstance(codec, AvroCodec) and codec.with_connect_types is not None:  # dates as displayed
-                        encodings.add(codec.with_connect_types.encode(value, "")[1])
-            self._encodings[schema] = encodings
+            self._seen[schema] = codec
+            self._add_schemas_of_forms()
+            self._encodings[schema] = _encodings_of(self._values(), codec, KeyIdentities(self._seen))
         return self._encodings[schema]
+
+    def _add_schemas_of_forms(self) -> None:
+        """Adds the schemas that an earlier search has seen, because their defaults apply to all versions."""
+        assert self._codecs is not None, "a key with a schema was seen"
+        for form in self._forms:
+            with suppress(SchemaError):
+                schema = unframe(_KEY, form, ()).schema
+                self._seen[schema] = self._codecs.codec(_KEY, schema)
 
     def _values(self) -> list[Any]:
         """Returns the values that the typed bytes may stand for: text, JSON, or a key with a schema."""
         if self._meanings is None:
-            text = self.typed.decode(errors="replace")
-            values: list[Any] = [text, *read_json_key(self.typed)[1][:1]]
-            with suppress(ValueError, RecursionError):
+            values = read_json_key(self.typed)[1][:1]
+            with suppress(ValueError, RecursionError):  # invalid UTF-8 is not text
+                text = self.typed.decode()
+                values.append(text)
                 values.append(json.loads(text, parse_float=exact_number))
             if self._codecs is not None:
                 with suppress(SchemaError):
                     values.append(self._codecs.decode(Record(0, 0, self.typed, None), _KEY).value)
-            self._meanings = [*values, *map(without_nulls, values)]
+            self._meanings = [*values, *map(_without_nested_nulls, values)]
         return self._meanings
+
+
+def _without_nested_nulls(value: Any) -> Any:
+    """Keeps the key's own null fields, because an Avro schema would replace a missing one by its default."""
+    return {name: without_nulls(inner) for name, inner in value.items()} if isinstance(value, dict) else value
+
+
+def _encodings_of(values: Iterable[Any], codec: SchemaCodec, identities: KeyIdentities) -> set[bytes]:
+    if isinstance(codec, AvroCodec) and isinstance(codec.type, AvroRecord):
+        values = [identities.in_version(codec.type, value) for value in values if isinstance(value, dict)]
+    else:
+        values = [spelling for value in values for spelling in (value, without_nulls(value))]
+    encodings = set()
+    for value in values:
+        for message in ("", *codec.record_names()):
+            with suppress(SchemaError, UnicodeEncodeError):  # the key is of another type
+                encodings.add(b"".join(codec.encode(value, message)))
+        with suppress(SchemaError, UnicodeEncodeError):
+            if isinstance(codec, AvroCodec) and codec.with_connect_types is not None:  # dates as displayed
+                encodings.add(codec.with_connect_types.encode(value, "")[1])
+    return encodings
 
 
 def _encoding_of(framed: Framed) -> bytes:

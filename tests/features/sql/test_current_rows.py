@@ -119,6 +119,23 @@ async def test_condition_on_one_spelling_does_not_hide_a_tombstone_with_another(
     assert (await answer("""FROM latest(orders) WHERE kafka.key = '{"id":1}'""", topic, Author(), tmp_path))[0] == []
 
 
+async def test_upserts_read_an_envelope_without_a_schema(tmp_path):
+    topic = TimedTopic([])
+    for number, event in ((1, {"op": "c", "after": {"n": 1}}), (2, {"n": 2}), (2, {"op": "d", "after": None})):
+        topic.partitions[0].append([envelope(None, event)], key=envelope(None, {"id": number}))
+    assert (await answer(LATEST, topic, Author(sprawl_table_mode="upsert"), tmp_path))[0] == [[1]]
+
+
+async def test_invalid_record_of_an_upsert_topic_makes_latest_partial(tmp_path):
+    topic = TimedTopic([])
+    send(topic, b"ada", 1)
+    send(topic, None, 2)
+    for _ in ("before the commit", "after it"):
+        rows, report = await answer(LATEST, topic, Author(sprawl_table_mode="upsert"), tmp_path)
+        assert (rows, report.is_partial) == ([[1]], True)
+        await write(topic, tmp_path)
+
+
 async def test_upsert_topic_keeps_its_events_and_its_masks(tmp_path):
     topic = TimedTopic([])
     topic.partitions[0].append([b'{"op": "c", "after": {"n": %d, "email": "a"}}' % number for number in (1, 2)])
@@ -147,7 +164,7 @@ async def test_connect_types_are_suggested_and_then_read(tmp_path, is_avro):
 @pytest.mark.long
 async def test_view_of_the_manual_compares_keys_like_latest(tmp_path):
     topic = TimedTopic([])
-    wrapped = [envelope(connect_struct("t.Key", id=kind), {"id": 1}) for kind in ("int32", "int64")]
+    wrapped = [envelope(schema, {"id": 1}) for schema in (None, connect_struct("t.Key", id="int64"))]
     keys = [*wrapped, b'{"x": null, "id": 1}', b'{"id":"1"}', b'{"a":1,"b":2}', b'{"b":2,"a":1}', b"1", b"2", b"\xff"]
     for number, key in enumerate(keys):
         send(topic, key, number)

@@ -114,10 +114,10 @@ class KeySearch:
         return await self._search_all()
 
     async def _search_all(self) -> KeyRecords:
-        others = await leaders_of(self._cluster, [self._reader.topic])
-        usual = [(self._reader.topic, number) for number in usual_partitions(self.key.typed, len(others))]
-        await self._search({part: others.pop(part) for part in usual})
-        await self._search(others)
+        await self._search_partitions()
+        while self.key.is_outdated:
+            self._restart()
+            await self._search_partitions()
         result = self._result
         if self._throttled is not None and not result.records:
             raise self._throttled
@@ -126,6 +126,18 @@ class KeySearch:
         for partitions in (result.searched, result.unavailable, result.unfinished, result.held_back):
             partitions.sort()
         return result
+
+    def _restart(self) -> None:
+        self.key.restart()
+        self._result = KeyRecords()
+        self._matches.clear()
+        self._full.clear()
+
+    async def _search_partitions(self) -> None:
+        others = await leaders_of(self._cluster, [self._reader.topic])
+        usual = [(self._reader.topic, number) for number in usual_partitions(self.key.typed, len(others))]
+        await self._search({part: others.pop(part) for part in usual})
+        await self._search(others)
 
     async def _search(self, leaders: dict[Partition, int]) -> None:
         silent = await self._cluster.silent(sorted(set(leaders.values()) - {-1}))
@@ -256,6 +268,10 @@ class KeySurvey(KeySearch):
         self._stored: dict[tuple[int, bytes], KeyInPartition] = {}
         result = await self.history(_MAX_OFFSETS)
         return [self._stored[place] for place in sorted(self._stored)], result
+
+    def _restart(self) -> None:
+        super()._restart()
+        self._stored.clear()
 
     def _kept(self, record: Record | LeftOut, visible: Record) -> Record:
         value = None if visible.value is None and not isinstance(record, LeftOut) else b""

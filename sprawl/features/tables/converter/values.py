@@ -10,7 +10,7 @@ from typing import Any, Final
 
 import pyarrow as pa
 
-from sprawl.base.schemas.connect import read_envelope
+from sprawl.base.schemas.connect import SCHEMALESS, read_envelope
 from sprawl.base.schemas.errors import SchemaError, UnknownSchema
 from sprawl.base.schemas.exact_json import exact_number
 from sprawl.features.tables.conversion import TableMode
@@ -234,18 +234,19 @@ class ValueColumns:
         if value is None:
             return None, None, None
         framed = framed_value(records, at, self.schema) if self.has_registry else None
+        envelope = read_envelope(value) if self._reads_envelopes and framed is None else None
+        if self._upserts and envelope and envelope.payload is None:
+            return None, None, ChangeEvent(RowOperation.DELETE, None)
         try:
             if framed is not None:
                 return self.schemas.read(framed)
-            if self._reads_envelopes and (envelope := read_envelope(value)):
-                if self._upserts and envelope.payload is None:
-                    return None, None, ChangeEvent(RowOperation.DELETE, None)
+            if envelope and envelope.type is not SCHEMALESS:
                 return self.schemas.read_embedded(envelope)
         except SchemaError as problem:
             if isinstance(problem, UnknownSchema) and self._mode in _INFERRING_MODES:
                 return None, None, None
             raise SchemaError(f"schema {EMBEDDED if framed is None else framed.schema}: {problem}") from None
-        document = self._document(value)
+        document = envelope.payload if envelope else self._document(value)
         if self._upserts and isinstance(document, dict):
             return row_of(document), None, event_of(document)
         return document, None, None
