@@ -174,7 +174,7 @@ class TopicReading:
         report.left_out += unread + records.left + rows.left_out
         report.since_ms = since_ms
         report.has_deleted_records = records.has_deleted_records
-        report.missed_changes = report.missed_changes + records.missed_offsets if upserts else 0
+        report.missed_changes = report.missed_changes + records.missed_offsets if report.is_latest else 0
         report.held_back = records.held_back
         report.missing_partitions = sorted(records.missing)
         report.registry_problem = self._versions.problem

@@ -39,7 +39,7 @@ class QueriedTopic:
     has_deleted_records: bool = False
     """The log no longer has its first records."""
     missed_changes: int = 0
-    """Number of offsets that were deleted from the log before an upsert table had applied them."""
+    """Number of offsets that were deleted from the log before they reached the table. Only for `latest()`."""
     drops_invalid: bool = False
     """Its table keeps no trace of records that cannot be read."""
     registry_problem: str = ""

@@ -9,7 +9,8 @@ import pytest
 
 from sprawl.features.sql import newest_records, topic_reading
 from sprawl.features.sql.conversation import QueryError
-from sprawl.features.tables.writer import table_writer
+from sprawl.features.tables.conversion import TableMode
+from sprawl.features.tables.writer import table_files, table_writer
 from sprawl.features.tables.writer.table_writer import WriterSettings
 from tests.features.sql.test_topic_reading import Author, answer
 from tests.features.sql.topics import TimedTopic
@@ -83,6 +84,23 @@ async def test_rows_that_expired_from_the_table_are_read_from_the_log(tmp_path, 
     rows, report = await answer(LATEST, topic, Author(), tmp_path)
     assert (rows, report.is_partial) == ([[0], [1], [3], [4], [5]], False)
     assert (await answer("SELECT count(*) FROM orders", topic, Author(), tmp_path))[0] == [[7]]
+
+
+async def test_rows_that_an_earlier_release_expired_are_still_read_after_the_next_expiry(tmp_path, monkeypatch):
+    monkeypatch.setattr(table_writer, "_CLEAN_EVERY", 0)
+    topic = TimedTopic([], [])
+    settings = WriterSettings(retention_ms=60_000)
+    with monkeypatch.context() as earlier_release:
+        for module in (table_writer, table_files):
+            earlier_release.setattr(module, "EXPIRED", "unknown.property")
+        send(topic, b"1", 1, partition=1)
+        await write(topic, tmp_path, settings)
+    send(topic, b"2", 2, partition=0)
+    await write(topic, tmp_path, settings)
+    assert by_duckdb(tmp_path / "topics/orders") == []
+
+    author = Author(cleanup_policy="compact", sprawl_table_retention_ms="60000")
+    assert (await answer(LATEST, topic, author, tmp_path))[0] == [[1], [2]]
 
 
 async def test_truncated_latest_is_partial(tmp_path):
@@ -190,13 +208,14 @@ async def test_latest_downloads_files_beyond_its_memory_or_is_partial(tmp_path, 
     assert (await answer(LATEST, topic, author, tmp_path, file_bytes=0))[1].is_partial
 
 
-async def test_changes_that_never_reached_an_upsert_table_make_latest_partial(tmp_path):
+@pytest.mark.parametrize("mode", [TableMode.UPSERT, TableMode.AUTO])
+async def test_changes_that_never_reached_the_table_make_latest_partial(tmp_path, mode):
     topic = TimedTopic([1])
-    await write(topic, tmp_path)
+    await write(topic, tmp_path, WriterSettings(mode))
     for number in range(3):
         send(topic, b"%d" % number, number)
     topic.partitions[0].start = 3
     for _ in ("before the commit", "after it"):
-        _, report = await answer(LATEST, topic, Author(sprawl_table_mode="upsert"), tmp_path)
+        _, report = await answer(LATEST, topic, Author(sprawl_table_mode=mode.value), tmp_path)
         assert (report.missed_changes, report.is_partial) == (2, True)
-        await write(topic, tmp_path)
+        await write(topic, tmp_path, WriterSettings(mode))

@@ -141,6 +141,8 @@ class TableFiles:
         for entry in old:
             for partition, end in await keys.partition_ends(topic.rows, entry.file):
                 expired[partition] = max(end, expired.get(partition, 0))
+        if base.expired is None:  # an earlier release may have removed any rows of the other partitions
+            expired = {partition: position.offset for partition, position in base.positions.items()} | expired
         return await topic.change(replace(_replacement(base, [], old), properties={EXPIRED: json.dumps(expired)}))
 
     async def without_lost(self, table: LakeTable, base: TableVersion, positions: Positions) -> TableChange | None:
