@@ -152,7 +152,10 @@ class CdcTrial:
             )
 
     def _query(self, query: str) -> Sequence[Any]:
-        return list(call(self._cluster.machines[0].http_port, "POST", "/v1/sql", {"query": query})["rows"])
+        """Returns the rows. A partial result gets its warning as a further row, so that it counts as a difference."""
+        result = call(self._cluster.machines[0].http_port, "POST", "/v1/sql", {"query": query})
+        is_partial = any(topic.get("partial") for topic in result["topics"])
+        return [*result["rows"], result["notes"]] if is_partial else list(result["rows"])
 
     def _for_all(self, statements: str) -> None:
         seed = f"SELECT setseed({self._rng.random()})"
@@ -273,7 +276,14 @@ def main() -> None:
         trial = CdcTrial(directory, stack, arguments.seed)
         trial.start()
         is_equal = trial.play(arguments.rounds)
-    print(f"{'all readers equal' if is_equal else 'some readers differ from'} PostgreSQL after {dict(trial.faults)}")
+    outcome = (
+        f"latest(), DuckDB and PyIceberg equaled PostgreSQL row by row after each of {arguments.rounds} rounds"
+        if is_equal
+        else "A reader differed from PostgreSQL after a round"
+    )
+    brokers = trial.faults["killed brokers"]
+    workers = trial.faults["killed table workers"]
+    print(f"{outcome} of random changes, during which {brokers} brokers and {workers} table workers were killed.")
     raise SystemExit(0 if is_equal else 1)
 
 
