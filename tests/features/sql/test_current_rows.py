@@ -9,7 +9,8 @@ import pytest
 
 from sprawl.features.sql import newest_records, topic_reading
 from sprawl.features.sql.conversation import QueryError
-from sprawl.features.tables.writer import table_writer
+from sprawl.features.tables.conversion import TableMode
+from sprawl.features.tables.writer import table_files, table_writer
 from sprawl.features.tables.writer.table_writer import WriterSettings
 from tests.features.sql.test_topic_reading import Author, answer
 from tests.features.sql.topics import TimedTopic
@@ -85,6 +86,23 @@ async def test_rows_that_expired_from_the_table_are_read_from_the_log(tmp_path, 
     assert (await answer("SELECT count(*) FROM orders", topic, Author(), tmp_path))[0] == [[7]]
 
 
+async def test_rows_that_an_earlier_release_expired_are_still_read_after_the_next_expiry(tmp_path, monkeypatch):
+    monkeypatch.setattr(table_writer, "_CLEAN_EVERY", 0)
+    topic = TimedTopic([], [])
+    settings = WriterSettings(retention_ms=60_000)
+    with monkeypatch.context() as earlier_release:
+        for module in (table_writer, table_files):
+            earlier_release.setattr(module, "EXPIRED", "unknown.property")
+        send(topic, b"1", 1, partition=1)
+        await write(topic, tmp_path, settings)
+    send(topic, b"2", 2, partition=0)
+    await write(topic, tmp_path, settings)
+    assert by_duckdb(tmp_path / "topics/orders") == []
+
+    author = Author(cleanup_policy="compact", sprawl_table_retention_ms="60000")
+    assert (await answer(LATEST, topic, author, tmp_path))[0] == [[1], [2]]
+
+
 async def test_truncated_latest_is_partial(tmp_path):
     topic = TimedTopic(range(300))
     for records, is_partial in ((100, True), (1000, False)):
@@ -119,6 +137,23 @@ async def test_condition_on_one_spelling_does_not_hide_a_tombstone_with_another(
     assert (await answer("""FROM latest(orders) WHERE kafka.key = '{"id":1}'""", topic, Author(), tmp_path))[0] == []
 
 
+async def test_upserts_read_an_envelope_without_a_schema(tmp_path):
+    topic = TimedTopic([])
+    for number, event in ((1, {"op": "c", "after": {"n": 1}}), (2, {"n": 2}), (2, {"op": "d", "after": None})):
+        topic.partitions[0].append([envelope(None, event)], key=envelope(None, {"id": number}))
+    assert (await answer(LATEST, topic, Author(sprawl_table_mode="upsert"), tmp_path))[0] == [[1]]
+
+
+async def test_invalid_record_of_an_upsert_topic_makes_latest_partial(tmp_path):
+    topic = TimedTopic([])
+    send(topic, b"ada", 1)
+    send(topic, None, 2)
+    for _ in ("before the commit", "after it"):
+        rows, report = await answer(LATEST, topic, Author(sprawl_table_mode="upsert"), tmp_path)
+        assert (rows, report.is_partial) == ([[1]], True)
+        await write(topic, tmp_path)
+
+
 async def test_upsert_topic_keeps_its_events_and_its_masks(tmp_path):
     topic = TimedTopic([])
     topic.partitions[0].append([b'{"op": "c", "after": {"n": %d, "email": "a"}}' % number for number in (1, 2)])
@@ -147,7 +182,7 @@ async def test_connect_types_are_suggested_and_then_read(tmp_path, is_avro):
 @pytest.mark.long
 async def test_view_of_the_manual_compares_keys_like_latest(tmp_path):
     topic = TimedTopic([])
-    wrapped = [envelope(connect_struct("t.Key", id=kind), {"id": 1}) for kind in ("int32", "int64")]
+    wrapped = [envelope(schema, {"id": 1}) for schema in (None, connect_struct("t.Key", id="int64"))]
     keys = [*wrapped, b'{"x": null, "id": 1}', b'{"id":"1"}', b'{"a":1,"b":2}', b'{"b":2,"a":1}', b"1", b"2", b"\xff"]
     for number, key in enumerate(keys):
         send(topic, key, number)
@@ -173,13 +208,14 @@ async def test_latest_downloads_files_beyond_its_memory_or_is_partial(tmp_path, 
     assert (await answer(LATEST, topic, author, tmp_path, file_bytes=0))[1].is_partial
 
 
-async def test_changes_that_never_reached_an_upsert_table_make_latest_partial(tmp_path):
+@pytest.mark.parametrize("mode", [TableMode.UPSERT, TableMode.AUTO])
+async def test_changes_that_never_reached_the_table_make_latest_partial(tmp_path, mode):
     topic = TimedTopic([1])
-    await write(topic, tmp_path)
+    await write(topic, tmp_path, WriterSettings(mode))
     for number in range(3):
         send(topic, b"%d" % number, number)
     topic.partitions[0].start = 3
     for _ in ("before the commit", "after it"):
-        _, report = await answer(LATEST, topic, Author(sprawl_table_mode="upsert"), tmp_path)
+        _, report = await answer(LATEST, topic, Author(sprawl_table_mode=mode.value), tmp_path)
         assert (report.missed_changes, report.is_partial) == (2, True)
-        await write(topic, tmp_path)
+        await write(topic, tmp_path, WriterSettings(mode))
