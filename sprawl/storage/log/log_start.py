@@ -7,6 +7,7 @@ import logging
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
+from sprawl.base.config.topics import Durability
 from sprawl.base.runtime import FileSystem
 from sprawl.base.runtime.interface import is_full
 from sprawl.storage.files.log_start_file import record_start, save_tier_start
@@ -67,6 +68,7 @@ class LogStart:
         while log.stored_start_offset < log.log_start_offset:
             async with self._state.lock:
                 start = log.log_start_offset
+                await self._sync_remaining_records()
                 try:
                     await self._write(record_start, start)
                     await log.bounds.record_start(start, log.segments[0].base_offset)
@@ -83,6 +85,15 @@ class LogStart:
                 log.stored_start_offset = start
             log.owner.log_changed()
         return None
+
+    async def _sync_remaining_records(self) -> None:
+        """Fsyncs the log if commits do not, because later records may replace the deleted ones, as a snapshot does.
+
+        A power failure could otherwise lose both. A full disk is no error here, because the deletion frees space.
+        """
+        if self._log.flusher.durability in (Durability.DISK, Durability.MEMORY):
+            self._log.write_pending()
+            await self._sync.until_synced()
 
     async def _write(self, save: Callable[[FileSystem, str, int], None], start: int) -> None:
         """Writes the start offset, using the disk reserve if necessary because it frees space. Raises `OSError`."""

@@ -54,12 +54,22 @@ async def test_deleting_records_that_are_only_in_memory_does_not_damage_the_log(
     async with disk.log(sprawl_durability="memory") as log:
         append(log, 5)
         await written(log)
-        log.start.advance(3)
-        await log.start.until_stored()
+        await log.bounds.record_start(3, first_segment=0)  # as on a full disk, which cannot take the records first
         after = disk.crashed()
     async with after.log() as log:
         assert log.damaged is None
         assert log.log_start_offset == log.log_end_offset >= 3
+
+
+async def test_records_after_a_stored_log_start_survive_a_crash(disk: Disk) -> None:
+    async with disk.log(sprawl_durability="memory") as log:
+        append(log, 5)
+        await written(log)
+        log.start.advance(3)
+        await log.start.until_stored()
+        after = disk.crashed()
+    async with after.log() as log:
+        assert (log.log_start_offset, log.log_end_offset) == (3, 5)
 
 
 async def opened(node: SimulatedNode, boots: list[str], durability: str) -> Log:
