@@ -281,6 +281,25 @@ def test_batch_waits_for_a_paused_leader_unless_others_need_the_memory(monkeypat
     run(scenario, **{"broker.session.timeout.ms": "9000"})
 
 
+def test_short_timeout_of_one_producer_does_not_fail_the_batches_of_others_at_a_paused_leader():
+    async def scenario(topic):
+        impatient = await topic.connect()
+        patient = await topic.connect()
+        await topic.move(2)
+        await error_of(patient)
+
+        leader = topic.cluster.members[2].machine
+        leader.pause()
+        asyncio.get_running_loop().call_later(7, leader.resume)
+        hurried = request(acks=0)
+        hurried.timeout_ms = 500
+        await impatient.send(hurried, 7)
+        await asyncio.sleep(0.1)
+        assert await error_of(patient) == ErrorCode.NONE
+
+    run(scenario, **{"broker.session.timeout.ms": "9000"})
+
+
 def test_forwarding_ends_with_its_topic():
     async def scenario(topic):
         await topic.move(2)

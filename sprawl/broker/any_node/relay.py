@@ -97,7 +97,7 @@ class NodeRelays:
     ) -> None:
         """Creates the relays of a channel.
 
-        While `keeps_waiting` is true for a silent broker and its oldest request, that request's own timeout applies.
+        While `keeps_waiting` is true for a silent broker and its oldest request, the longest request timeout applies.
         """
         self.keeps_waiting = keeps_waiting
         self.peers = peers
@@ -327,7 +327,9 @@ class _Relay:
     def _silence_limit(self) -> float:
         oldest = next(iter(self._sent.values()))
         keeps_waiting = self._relays.keeps_waiting
-        if not self._has_receipts or (keeps_waiting is not None and keeps_waiting(self._node, oldest.request)):
+        if keeps_waiting is not None and keeps_waiting(self._node, oldest.request):
+            return max(relayed.seconds for relayed in self._sent.values())  # closing the relay fails them all
+        if not self._has_receipts:
             return oldest.seconds
         return _SILENT_SECONDS
 
