@@ -104,7 +104,7 @@ class IntelligenceFeature(OptionalFeature):
 
 
 async def _no_refresh() -> None:
-    """There is no outlook to refresh while forecasts are disabled."""
+    """Does nothing, because no load is collected while forecasts are disabled."""
 
 
 def _load_monitor(

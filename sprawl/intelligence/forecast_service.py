@@ -47,7 +47,7 @@ _WORKER_TIMEOUT: Final = 3600.0
 """Response timeout. Processing a week of thousands of partitions takes minutes, and longer on a busy machine."""
 _POLL_SECONDS: Final = 1.0
 _HAND_OVER_MS: Final = 5000
-"""Time without further old reports after which their hand-over counts as complete."""
+"""After a formerly single broker publishes its old reports, forecasting resumes once none has arrived for this long."""
 _MAX_LOCAL_BATCHES: Final = 60
 
 
@@ -64,7 +64,7 @@ class ForecastService:
         self._latest: TrafficForecast | None = None
         self.starts = 0
         self._problem = ""
-        """The last logged reason why there are no trees."""
+        """The last logged reason why a model could not be loaded or trained."""
         self._failure = ""
         """Reason why the process has ended, until the next one responds."""
         self._logged_source = ""
@@ -145,7 +145,10 @@ class ForecastService:
             self._predict_at = self._learn_at = clock.wall_ms() + _HAND_OVER_MS
 
     async def _forecast_once(self, worker: Worker) -> None:
-        """Requests a forecast or a learning step, once all reports are passed on. Raises `OSError`, `TimeoutError`."""
+        """Requests a forecast or a training stage, if one is due. Raises `OSError`, `TimeoutError`.
+
+        Call it only after the forecaster has received all available reports.
+        """
         now = self._runtime.clock.wall_ms()
         if now >= self._predict_at:
             forecast = messages.parse_forecast(await self._ask(worker, Predict(now - _REPORTS_LATE_MS)))

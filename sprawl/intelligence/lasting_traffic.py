@@ -15,7 +15,7 @@ _DAY_MINUTES: Final = 1440
 
 
 class SustainedTraffic:
-    """Detects sustained traffic: clients have used their topics in `BUSY_MINUTES` minutes of one day."""
+    """Detects sustained traffic: user topics had traffic in at least `BUSY_MINUTES` minutes of the last day."""
 
     def __init__(self) -> None:
         self._minutes: set[int] = set()

@@ -92,21 +92,21 @@ class LoadMonitor:
         self._outlook: Outlook | None = None
         self._outlook_forecast: TrafficForecast | None = None
         self._has_new_reports = False
-        """True if reports have arrived since the outlook was computed."""
+        """True if reports have arrived since `_outlook` was computed."""
         self._computing = asyncio.Lock()
         """Held while a thread uses `_cluster_load`, and while it is dropped."""
         self.traffic = SustainedTraffic()
         self.forecasting: ForecastService | None = None
 
     def outlook(self) -> Outlook | None:
-        """Returns the latest outlook, which follows new reports and forecasts within about a second.
+        """Returns the current and predicted load of all partitions. It reflects new data within about a second.
 
-        Returns None if this broker is not the controller, or has just become it.
+        Returns None if this broker is not the controller, or has only just been elected.
         """
         return self._outlook
 
     async def refresh_outlook(self) -> None:
-        """Recomputes the outlook if it is a minute old, or if there is a new report or forecast."""
+        """Recomputes the result of `outlook` if it is a minute old, or if there is a new report or forecast."""
         async with self._computing:
             forecast = self.latest()
             has_expired = self._outlook is not None and self._clock.wall_ms() - self._outlook.at_ms >= MINUTE_MS
@@ -116,7 +116,10 @@ class LoadMonitor:
                 self._has_new_reports = False
 
     async def outlook_with(self, recent: Sequence[LoadReport]) -> Outlook | None:
-        """Returns a new outlook, in which reports of the last seconds replace the last minute of their nodes."""
+        """Computes the current and predicted load of all partitions, without caching it.
+
+        The `recent` reports cover the last few seconds, and replace their brokers' latest per-minute reports.
+        """
         async with self._computing:
             return await self._compute_outlook(recent, self.latest())
 
@@ -163,7 +166,10 @@ class LoadMonitor:
     # -- every node -----------------------------------------------------------------------------------------
 
     async def _report_load(self) -> None:
-        """Measures at multiples of ten seconds, so that minutes are the same on all nodes."""
+        """Takes one traffic sample, and writes a load report if a minute has ended.
+
+        Samples are aligned to multiples of ten seconds, so that all brokers report the same minutes.
+        """
         await sleep(max(0.0, self._seconds_until_sample() - _LAGS_TIMEOUT))
         lags = await self._lags()
         await sleep(self._seconds_until_sample())
@@ -218,8 +224,8 @@ class LoadMonitor:
     async def _publish_local_reports(self) -> None:
         """Writes the stored reports of a formerly single node to the topic.
 
-        If it is interrupted, it starts again, because readers take each minute only once. Raises `ApiError`,
-        `ClientError`.
+        After an interruption it starts from the beginning, which is safe because readers use each minute only once.
+        Raises `ApiError`, `ClientError`.
         """
         key = str(self._quorum.node_id)
         async for data in self._local_reports.read(0):
@@ -280,7 +286,7 @@ class LoadMonitor:
         return self._quorum.leading and self.traffic.is_sustained
 
     async def _add_reports(self, data: bytes | bytearray) -> int:
-        """Takes record batches and returns the next offset."""
+        """Adds the load reports in these record batches, and returns the next offset to read."""
         cluster_load = self._cluster_load
         assert cluster_load is not None, "only the controller collects reports"
         now_ms, image = self._clock.wall_ms(), self._quorum.image

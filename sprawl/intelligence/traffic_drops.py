@@ -97,7 +97,8 @@ class TrafficDropWatch:
             await self._store()
 
     async def _ends(self, topics: list[TopicImage]) -> dict[UUID, int]:
-        """Returns the sum of each topic's log ends. Leaves out unused topics, and those with a silent leader."""
+        """Returns the sum of each topic's log end offsets, omitting unused topics and those with an unresponsive
+        leader."""
         ends = await self._services.groups.consumer_lag.ends(
             (topic.name, partition.index) for topic in topics for partition in topic.partitions
         )

@@ -32,7 +32,8 @@ _RECOVERY: Final = 1.2
 """Multiple of the threshold at which a drop ends."""
 _STOP_MINUTES: Final = 3
 _STOP_REPORT_FACTOR: Final = 10
-"""A stop is reported for this multiple of the traffic's duration, because a one-time import also stops."""
+"""A complete stop is reported for at most this multiple of the time for which traffic had lasted, because a one-time
+import also stops."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,12 +50,12 @@ class TrafficPast(Struct):
     """The stored part of `UsualTraffic`. Minutes, slots and days count from 1970."""
 
     slot: int = 0
-    """The slot after the last one of `counts`."""
+    """The index of the five-minute slot that follows the last one in `counts`."""
     counts: bytes = b""
     """Records in each slot, as floats of four bytes; NaN: unknown."""
     lowest_ratios: dict[int, float] = field(default_factory=dict)
     longest_pauses: dict[int, int] = field(default_factory=dict)
-    """Minutes without a record, by the day on which they ended."""
+    """The longest run of minutes without a record, by the day on which it ended."""
 
 
 class UsualTraffic:
@@ -78,7 +79,10 @@ class UsualTraffic:
         return TrafficPast(self._slot, self._counts.tobytes(), self._lowest_ratios, self._longest_pauses)
 
     def observe(self, minute: int, end: int) -> None:
-        """Takes the sum of all log ends at the start of a minute. A minute without a call is unknown, not empty."""
+        """Records the sum of the topic's log end offsets at the start of a minute.
+
+        A minute without a call counts as unknown, not as idle.
+        """
         if end < self.end or minute < self._minute:  # lost records, or a corrected clock
             self._end_at_slot = None
         elif minute == self._minute + 1:

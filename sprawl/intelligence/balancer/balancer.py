@@ -25,7 +25,7 @@ from sprawl.intelligence.balancer.survey import ClusterSurvey, previous_indexes
 from sprawl.intelligence.forecast.grid import HORIZON_MINUTES, Mask
 
 _RECENT_MOVE_MS: Final = 2 * 3_600_000
-"""Age up to which a move influences the next ones."""
+"""Moves up to this age are passed to the policy, which enforces their cooldowns."""
 _BARRED_MS: Final = 7 * 86_400_000
 """Time for which a topic's leaders may not leave a broker, after such a move has harmed clients."""
 
@@ -33,7 +33,7 @@ _BARRED_MS: Final = 7 * 86_400_000
 @dataclass(frozen=True, slots=True)
 class Proposal:
     id: str
-    """Stays the same as long as the same moves are proposed."""
+    """The plan's ID, which stays the same as long as the same moves are proposed."""
     time_ms: int
     moves: tuple[BalancerMove, ...]
     """Planned moves, leader moves first."""
@@ -109,8 +109,9 @@ class Balancer:
     def suspensions(self, now_ms: int) -> dict[int, int]:
         """Returns the brokers from which nothing moves automatically, with the remaining milliseconds.
 
-        A revert suspends the broker that it restores, because the next plan would otherwise repeat the reverted one
-        with other partitions. Suspensions are derived from the stored moves, so they survive a controller failover.
+        A revert suspends the broker to which it moves partitions back, because the next plan would otherwise repeat the
+        reverted one with other partitions. Suspensions are derived from the stored moves, so they survive a controller
+        failover.
         """
         cooldown_ms = round(self._settings.cooldown_seconds * 1000)
         return {
@@ -140,7 +141,7 @@ class Balancer:
         ]
 
     def outcomes(self, now_ms: int, survey: ClusterSurvey) -> Iterator[tuple[BalancerMove, tuple[float, float]]]:
-        """Yields the moves whose forecast is due, each with the actual load of its brokers."""
+        """Records and yields the actual source and target load of each move whose forecast horizon has passed."""
         for move in self.move_history.due(now_ms):
             used = survey.used(move.goal)
             if move.source in used and move.target in used:
@@ -177,7 +178,7 @@ class Balancer:
         return np.array([(topic, node) in barred for (topic, _), node in zip(survey.names, leaders, strict=True)], bool)
 
     def _plan_id(self, survey: ClusterSurvey, moves: list[PlannedMove]) -> str:
-        """Returns an id that changes after every move, so that no two moves share one."""
+        """Hashes the planned moves and the last executed move into an ID, so that a repeated plan gets a new one."""
         last = next((move.id for move in reversed(list(self.move_history))), "")
         summary = [(*survey.names[move.partition], move.what.value, survey.nodes[move.target]) for move in moves]
         return f"{crc32(repr((last, summary)).encode()):08x}"

@@ -19,10 +19,10 @@ from sprawl.intelligence.balancer.moves import Goal, MoveKind, PlannedMove
 from sprawl.intelligence.forecast.grid import Array, Integers, Mask
 
 DEFAULT_FOLLOWER_SHARE: Final = 0.25
-"""A follower's default load, relative to a leader that receives a byte and sends it to two followers and a consumer."""
+"""A follower's default load as a fraction of its leader's, assuming two followers and one consumer."""
 NOBODY: Final = -1
 _IMBALANCE_RATIO = 1.2
-"""A broker may have this multiple of the average, plus two, before counts alone cause a move."""
+"""Leader or replica counts are evened out only if a broker has more than this multiple of the average, plus two."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -145,7 +145,7 @@ def _colocated_replicas(replicas: Integers, source: int, labels: Integers) -> In
 
 
 def rack_move(cluster: ClusterArrays, disk_limit: float, in_cooldown: Mask) -> PlannedMove | None:
-    """Separates two replicas in one rack, if another rack has none."""
+    """Returns a move that separates two replicas in the same rack, if another rack has no replica of the partition."""
     width = cluster.replicas.shape[1]
     if len(np.unique(cluster.racks[cluster.alive])) < width:
         return None
@@ -172,7 +172,10 @@ def _shares_a_rack(cluster: ClusterArrays) -> Mask:
 
 
 def disk_move(cluster: ClusterArrays, disk_limit: float, in_cooldown: Mask) -> PlannedMove | None:
-    """Moves the largest replica that fits elsewhere away from the busiest disk, if that disk is above its limit."""
+    """Returns a replica move off the fullest disk, if that disk exceeds the limit.
+
+    It prefers large replicas, and target disks with low usage.
+    """
     usage = cluster.stored() / cluster.disk_capacity
     source = int(usage.argmax())
     if usage[source] <= disk_limit:
@@ -192,7 +195,7 @@ def disk_move(cluster: ClusterArrays, disk_limit: float, in_cooldown: Mask) -> P
 
 
 def leader_count_candidates(cluster: ClusterArrays) -> tuple[int, Candidates] | None:
-    """Returns moves of leaders from the broker with the most leaders to those with few."""
+    """Returns the broker with the most leaders and its possible moves to below-average brokers, or None if balanced."""
     counts = np.bincount(cluster.leader, minlength=len(cluster.capacity))
     return _moves_to_below_average(counts, cluster, leader_moves(cluster, int(counts.argmax())))
 

@@ -27,7 +27,10 @@ _REPORT_DELAY_MINUTES: Final = 2
 
 @dataclass(frozen=True, slots=True)
 class MoveForecast:
-    """Predicted load with 90% probability, as fractions of a broker's capacity; None without a forecast."""
+    """The load predicted for a move's brokers, as fractions of their capacity.
+
+    Values are p90 unless they are named as medians, and None for a move without a forecast.
+    """
 
     minutes: int = 0
     """Horizon of the forecast, counted from the move."""
@@ -36,7 +39,7 @@ class MoveForecast:
     source: float | None = None
     target: float | None = None
     source_median: float | None = None
-    """Missing from the events of releases before 0.7.0."""
+    """The source broker's predicted median load. Events of releases before 0.7.0 have no medians."""
     target_median: float | None = None
 
 
@@ -186,9 +189,9 @@ class MoveHistory:
 async def execute_move(controller: Controller, events: EventLog, image: MetadataImage, move: BalancerMove) -> None:
     """Has the controller execute a move of the balancer, and records it as an event. Raises `ApiError`.
 
-    To move a leader, another replica becomes the preferred one and is elected. The regular return of preferred leaders
-    therefore does not undo the move. A replica is moved by an ordinary reassignment: copied first, with the throttle
-    for rebuilt replicas.
+    To move a leader, another replica becomes the preferred one and is elected. Periodic preferred leader election
+    therefore does not undo the move. A replica is moved by an ordinary reassignment, which copies it first under the
+    throttle for rebuilt replicas.
     """
     _, partition = find_partition(image, move.topic, move.partition)
     if set(Move.of(partition).target) != set(move.before):

@@ -44,7 +44,7 @@ class PlannedMove:
     minutes: int = 0
     """The horizon at which the load is worst; 0 for the current load."""
     before: float = 0.0
-    """Predicted load of the source without the move, with 90% probability, as a fraction of its capacity."""
+    """The source broker's predicted p90 load without the move, as a fraction of its capacity."""
     after: float = 0.0
     target_after: float = 0.0
     copied: float = 0.0
@@ -81,4 +81,4 @@ class BalancePlan:
     moves: tuple[PlannedMove, ...] = ()
     held: HoldReason = HoldReason.NOT
     worst: float = 0.0
-    """Predicted load of the busiest broker without the plan at the worst horizon, with 90% probability."""
+    """The highest predicted p90 load of any broker at any horizon, without the plan."""

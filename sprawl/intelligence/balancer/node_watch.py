@@ -20,23 +20,24 @@ SAMPLE_SECONDS: Final = 10.0
 """The interval at which brokers measure their load."""
 _OVERLOADED: Final = 0.95
 _MIN_LOAD_GAP: Final = 0.1
-"""A plan must shift five points of load, so it needs a target that is at least ten points below its source."""
+"""A plan must shift 5% of a broker's capacity, so its target must be at least 10 percentage points below its source."""
 _URGENT_SAMPLES: Final = (2, 4)
-"""Samples of an overload after which the balancer plans. The first is left out, because it may be a burst."""
+"""The balancer plans after this many consecutive overloaded samples. One is not enough, because it may be a burst."""
 _REPLAN_SAMPLES: Final = 6
 _RECOVERY_SAMPLES: Final = 3
 _SETTLING_SAMPLES: Final = 2
-"""Samples after a move that do not count, because clients look for the new leaders."""
+"""Number of samples that are ignored after a move, while clients discover the new leaders."""
 _BASELINE_SAMPLES: Final = 2
-"""Minimum number of samples before a plan with which its effect is compared."""
+"""Minimum number of samples in the latency baseline, against which a plan's effect is measured."""
 _SAMPLES_PER_ROUND: Final = 3
 _HARMED_ROUNDS: Final = 2
-"""Rounds of samples in a row that must show harm, because other work on a host slows brokers for a while too."""
+"""Latency must be higher in this many consecutive rounds of samples before a plan counts as harmful, because other
+processes on a host can also slow a broker for a while."""
 _REPORT_DELAY_SAMPLES: Final = 13
 _MIN_FORWARDED_SHARE: Final = 0.1
 _TOLERANCE: Final = 1.1
 _SEVERE_LATENCY_RATIO: Final = 2.0
-"""Latency ratio above which one round proves harm, if a broker is also overloaded."""
+"""If latency grows by more than this factor and a broker is overloaded, one round of samples proves a plan harmful."""
 _MIN_LOAD_FOR_HARM: Final = 0.7
 """While all brokers are below this load, latency changes are small, and have other causes."""
 
@@ -52,7 +53,7 @@ class ProducerSample:
 
     @classmethod
     def of(cls, loads: Collection[NodeLoad]) -> ProducerSample | None:
-        """Returns None if no broker has measured a latency."""
+        """Aggregates the brokers' measurements, or returns None if no broker has measured a latency."""
         records = size = milliseconds = 0.0
         for load in loads:
             if load.records_per_second and load.wait_ms is not None and load.produce_p50_ms is not None:
@@ -123,7 +124,7 @@ class NodeWatch:
         self._since_overload: int | None = None
         """Samples since the last overload. None if there was none, or if a plan has addressed it."""
         self._samples_until_baseline = 0
-        """Samples until the latency of a restored placement is known."""
+        """Samples left until there is a new latency baseline, after a revert or a preferred leader election."""
         self._samples_until_report = 0
         """Samples until brokers have reported a whole minute after the last moves."""
         self._check: _PlanCheck | None = None
@@ -131,28 +132,31 @@ class NodeWatch:
 
     @property
     def needs_recent_load(self) -> bool:
-        """True if the reports of the last minute may be outdated, by an overload or by moves."""
+        """True if an overload or recent moves may have made the per-minute load reports stale."""
         return self._overloaded_samples > 0 or self._samples_until_report > 0 or self.has_recovered
 
     @property
     def is_urgent(self) -> bool:
-        """True if the last sample calls for a plan: soon after an overload has begun, and then once a minute."""
+        """True if the balancer should plan now: shortly after a relievable overload begins, and then once a minute."""
         samples = self._relievable_samples
         return samples in _URGENT_SAMPLES or (samples > 0 and samples % _REPLAN_SAMPLES == 0)
 
     @property
     def has_recovered(self) -> bool:
-        """True once, when an overload has ended without a plan, so that its evaluation and advice are outdated."""
+        """True for one sample, shortly after an overload has ended without any move.
+
+        It triggers a new evaluation, because the last plan and scaling advice still assume the overload.
+        """
         return self._since_overload == _RECOVERY_SAMPLES
 
     @property
     def is_surging(self) -> bool:
-        """True in the first sample of an overload, when reports still include the lower traffic before it."""
+        """True in the first sample of a relievable overload, when load reports still average in the earlier traffic."""
         return self._relievable_samples == 1
 
     @property
     def is_settling(self) -> bool:
-        """True while a new plan could not be checked, because the latency of a restored placement is not known yet."""
+        """True after a revert or a preferred leader election, until there is a latency baseline to check a new plan."""
         return self._samples_until_baseline > 0
 
     @property
@@ -182,9 +186,9 @@ class NodeWatch:
         self._active = active
 
     def sample(self, loads: Collection[NodeLoad], *, is_settled: bool = True) -> PlanEffect | None:
-        """Records the brokers' measurements, and returns a result when one is due.
+        """Records the brokers' measurements, and returns the last plan's effect on latency once it has been measured.
 
-        `is_settled` is False while replicas are copied or out of sync, or a broker has not responded.
+        `is_settled` is False while replicas are being copied or out of sync, or a broker has not responded.
         """
         self._overloaded_samples = self._overloaded_samples + 1 if _max_load(loads) >= _OVERLOADED else 0
         self._relievable_samples = self._relievable_samples + 1 if _is_relievable(loads) else 0

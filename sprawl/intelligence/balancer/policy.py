@@ -47,8 +47,8 @@ _MIN_MOVE_RELIEF: Final = 0.01
 _MIN_RELATIVE_RELIEF: Final = 0.25
 """Minimum relief of a move, relative to the plan's largest move from or to the same broker."""
 _MIN_LEADER_GAIN: Final = 0.003
-"""Minimum gain in pressure (`projection`) for which a leader moves. A broker at a tenth of its capacity above the
-limit, at one horizon, counts 0.1."""
+"""Minimum reduction of pressure, the expected squared overload (`projection.py`), that justifies a leader move. A
+broker that is 10% of its capacity above the limit at one horizon has a pressure of 0.1."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,9 +59,9 @@ class PolicySettings:
     weights: tuple[float, ...] = (1.0, 1.0, 0.5)
     """Weight of each horizon."""
     present_weight: float = 0.3
-    """Weight of the current load. In the replay, a higher weight leads to more moves and more overload."""
+    """Weight of the current load. In the replay benchmark, a higher weight leads to more moves and more overload."""
     replica_gain: float = 0.05
-    """Minimum gain in pressure for which a replica is copied."""
+    """Minimum reduction of pressure (expected squared overload) that justifies copying a replica."""
     cooldown_seconds: float = 900.0
     return_seconds: float = 5400.0
     leader_moves: int = 8
@@ -118,10 +118,10 @@ class BalancingPolicy:
     ) -> Generator[None, None, BalancePlan]:
         """Returns the moves to make now, and remembers them as made. Yields between its searches for a move.
 
-        `cluster` is the current cluster without replicas that are being copied. `under_way` are their partitions, which
-        are left alone. `learn` is True if a step has passed. `barred` are the partitions whose leader must stay.
-        `leaders_only` restricts the plan to leader moves that relieve an overload. Nothing moves away from the
-        `suspended` brokers.
+        `cluster` omits replicas that are being copied, and `under_way` lists their partitions, which are not moved.
+        `learn` calibrates the forecast margins, and must be True only once per regular evaluation. `barred` are the
+        partitions whose leader must stay. `leaders_only` restricts the plan to leader moves that relieve an overload.
+        Nothing moves away from the `suspended` brokers.
         """
         for goal, resource in resources.items():
             margin = self._margins.setdefault(goal, Margin(self._steps))
@@ -174,7 +174,7 @@ class BalancingPolicy:
         yield
 
     def _unrelieved(self, draft: _PlanDraft, measured: Mapping[Goal, Projection]) -> set[int]:
-        """Returns the sources whose load the plan would lower by only a few points."""
+        """Returns the source brokers whose load the plan would lower by less than `_MIN_PLAN_RELIEF`."""
         unrelieved = set()
         for move in draft.moves:
             if move.goal in measured:
@@ -209,7 +209,7 @@ class BalancingPolicy:
         return Projection(cluster, resource, self._margins[goal].spreads, weights, settings.limit)
 
     def _add_rack_or_disk_move(self, draft: _PlanDraft) -> bool:
-        """Makes one move for racks or disks. Returns False if none is needed."""
+        """Adds one move for rack awareness or a disk limit to the draft. Returns False if there is none."""
         in_cooldown = self._recent_moves.in_cooldown(draft.now, len(draft.cluster.leader)) | draft.busy
         for find in (rack_move, disk_move):
             move = find(draft.cluster, self._settings.disk_limit, in_cooldown)
@@ -265,7 +265,7 @@ class BalancingPolicy:
         return gains
 
     def _add_count_move(self, draft: _PlanDraft, copies: int) -> None:
-        """Makes one move towards even counts, if no broker is under pressure before or after it."""
+        """Adds one move that evens out leader or replica counts, unless it risks overloading its source or target."""
         uneven = [(Goal.LEADERS, leader_count_candidates(draft.cluster))]
         if copies > 0:
             uneven.append((Goal.REPLICAS, replica_count_candidates(draft.cluster, self._settings.disk_limit)))
@@ -305,7 +305,7 @@ class _PlanDraft:
     barred: Mask
     """[partition]: True if its leader must stay."""
     excluded: Collection[int]
-    """Brokers whose load stays, because they are suspended or an earlier draft could not relieve them enough."""
+    """Brokers from which no load is moved, because they are suspended or an earlier draft relieved them too little."""
     suspended: Collection[int]
     """Brokers from which nothing moves, whatever the goal."""
     moves: list[PlannedMove] = field(default_factory=list)
@@ -323,9 +323,9 @@ class _PlanDraft:
 
     @property
     def is_under_pressure(self) -> bool:
-        """True if a broker is under so much pressure that a move could relieve it.
+        """True if any broker's risk of overload (its pressure) is high enough to justify a leader move.
 
-        An uncertain forecast always leaves a little.
+        The threshold is above zero, because an uncertain forecast always implies some risk.
         """
         return any((projection.pressure() > _MIN_LEADER_GAIN).any() for projection in self.projections.values())
 

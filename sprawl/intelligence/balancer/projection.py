@@ -36,17 +36,17 @@ _CORRELATION: Final = 0.05
 _PRESSURE_SCALE: Final = 10.0
 """Scales pressure, so that a tenth of a broker's capacity above the limit gives 0.1."""
 _LAPLACE_P90: Final = float(np.log(5))
-"""Distance between the median and the .9 quantile of Laplace's distribution, in mean deviations."""
+"""Distance from the median to the p90 of a Laplace distribution, in units of its scale parameter."""
 _MIN_SPREADS: Final = 0.3
-"""Lower bound of the margin, because some uncertainty remains even after good forecasts."""
+"""Lower bound of the margin when computing pressure, because some uncertainty remains even after accurate forecasts."""
 _MIN_DEVIATION: Final = 0.015
-"""Error of reports and costs even for known traffic, as a fraction of a broker's capacity."""
+"""Error of load reports and the cost model even if traffic is known exactly, as a fraction of a broker's capacity."""
 _OVERLOADED: Final = 0.98
 _RELIEF_TARGET: Final = 0.7
 """Target load for leader moves at a horizon with an overloaded broker. The load that remains on such a broker can be
-about 25 points higher than predicted, so the headroom avoids a second plan."""
+about 25 percentage points higher than predicted, so the headroom avoids a second plan."""
 _SATURATION_RANGE: Final = (0.9, 1.0)
-"""Work of a broker at which it starts to run short of time for fetch rounds, and at which it is saturated."""
+"""The utilization at which a broker begins to serve fewer and larger fetches, and that at which it is saturated."""
 _MARGIN_LEARNING_RATE: Final = 0.05
 _MIN_MARGIN: Final = -1.0
 _MAX_MARGIN: Final = 4.0
@@ -89,7 +89,10 @@ class NodeResource:
         return np.asarray(self.fixed + self.load @ cluster.shares(self.follower) / self.capacity)
 
     def demand(self, cluster: ClusterArrays) -> NodeResource:
-        """Returns the usage that partitions would have if no leader were short of time for fetch rounds."""
+        """Returns the resource with the usage that its partitions would have on unsaturated leaders.
+
+        That usage is higher, because a saturated leader handles fewer and larger batches and fetches.
+        """
         usage = np.vstack([self.load, self.expected.median]) @ cluster.shares(self.follower) / self.capacity
         saturation = np.interp(self.fixed + usage, _SATURATION_RANGE, (0.0, 1.0))[:, cluster.leader]
         growth = 1 + saturation * (self.round_growth - 1)
@@ -117,7 +120,7 @@ class BrokerSums:
         return BrokerSums(self.median[:, nodes], self.uncertainty[:, nodes], self.squared_uncertainty[:, nodes])
 
     def changed(self, expected: ForecastQuantiles, before: Array, after: Array) -> BrokerSums:
-        """Returns the sums after each column's share of one partition has changed from `before` to `after`."""
+        """Returns the sums after a move changes each broker's share of a partition's load from `before` to `after`."""
         uncertainty = expected.uncertainty
         return BrokerSums(
             self.median + (after - before) * expected.median,
@@ -160,7 +163,7 @@ class Projection:
         return self._to_reported_load(self._fixed + self._sums.median / self._capacity)
 
     def worst_horizon(self, node: int) -> int:
-        """Returns the present for a broker that is above the limit already, or else the horizon of its peak."""
+        """Returns the horizon index of a broker's peak load, or 0 (the present) if it already exceeds the limit."""
         used = self.used()[:, node]
         return 0 if used[0] > self._limit else int(used.round(6).argmax())
 
@@ -169,11 +172,11 @@ class Projection:
         return np.asarray(self._fixed + (self._sums.median + self._margin * self._sums.spread()) / self._capacity)
 
     def pressure(self, kind: MoveKind = MoveKind.LEADER) -> Array:
-        """Returns `[node]`: the pressure above the load limit for this kind of move."""
+        """Returns each broker's pressure: its expected squared load above the limit for this kind of move."""
         return self._pressure(self._sums, np.arange(len(self._capacity)), kind)
 
     def gains(self, source: int, moves: Candidates) -> Array:
-        """Returns by how much pressure falls on source and target with each of the moves, taken alone."""
+        """Returns how much each candidate move alone would reduce the combined pressure on its source and target."""
         rows, pressure = moves.partitions, self.pressure(moves.what)
         expected = ForecastQuantiles(self._expected.median[:, rows], self._expected.upper[:, rows])
         gains = np.zeros(len(rows))
@@ -213,8 +216,8 @@ class Projection:
     def _pressure(self, sums: BrokerSums, nodes: Integers, kind: MoveKind) -> Array:
         """Returns the mean square of the load above the limit.
 
-        With `d` from the median up to the limit and a mean deviation `b`, it is `b² exp(-d/b)`. With a median above the
-        limit, it is `d² + 2b² - b² exp(d/b)`.
+        For a Laplace distribution with scale `b` and headroom `d = limit - median`, it is `b² exp(-d/b)`. With a median
+        above the limit, it is `d² + 2b² - b² exp(d/b)`.
         """
         capacity = self._capacity[nodes]
         limit = self._leader_limits if kind is MoveKind.LEADER else self._limit
@@ -254,9 +257,10 @@ class Margin:
             )
 
     def learn(self, load: Array, shares: Array, expected: ForecastQuantiles) -> None:
-        """Learns from one step: the current load, the brokers that carry it, and the new forecast.
+        """Adjusts the margin by scoring earlier forecasts against the current load, and stores the new forecast.
 
-        Earlier forecasts are summed up by the present placement, so that moves do not count as errors.
+        Earlier forecasts are summed per broker using the current placement, `shares`, so that moves do not count as
+        errors.
         """
         actual = load @ shares
         for index, horizon in enumerate(self._horizons):
@@ -280,12 +284,12 @@ class Outlook:
     """
 
     at_ms: int
-    """Wall-clock time of the outlook."""
+    """Wall-clock time at which the load was computed."""
     partitions: tuple[TopicIdPartition, ...]
     """The partition for each array index."""
     load: Mapping[Goal, Array]
-    """`[partition]`: current usage by its leader. `NETWORK`: bytes per second, in and out; `CPU`: part of the
-    broker."""
+    """Each partition's current usage of its leader: inbound plus outbound bytes per second for `NETWORK`, and a
+    fraction of the broker's capacity for `CPU`."""
     expected: Mapping[Goal, ForecastQuantiles]
     """The predicted `load` in 5, 15 and 30 minutes (`grid.HORIZON_MINUTES`)."""
     foreseen_by: str
@@ -295,7 +299,7 @@ class Outlook:
     lag: Array | None = None
     """`[partition]`: largest lag of any group, in records; NaN: no group, or unknown. None: not measured."""
     expected_batches: ForecastQuantiles | None = None
-    """Batches in and reads out, per second. None: not measured."""
+    """The predicted produced batches plus reads, per second. None: not measured."""
     costs: LoadCosts | None = None
     """The measured relation between traffic and `CPU`. None: not measured."""
 
@@ -309,7 +313,7 @@ class Outlook:
         )
 
     def peak_batch_growth(self) -> Array:
-        """Returns the size of each partition's batches and reads at its peak, relative to now. It is 1 if idle now."""
+        """Returns the ratio of each partition's bytes per batch at its peak to those now. It is 1 if idle or lower."""
         assert self.traffic is not None, "traffic is measured"
         peak_size, peak_batches = self.peak_traffic()
         now, peak = self.load[Goal.NETWORK] * peak_batches, peak_size * (self.traffic[2] + self.traffic[3])

@@ -1,8 +1,8 @@
 """Runs the balancer on the active controller: evaluates the cluster every few minutes, and executes the moves.
 
-Its inputs are the metadata image, the load outlook, disk usage, the `sprawl.balancer.*` settings, and operator requests
-(`orders.py`). It moves nothing until it has read the moves of earlier controllers. If a move is rejected, the cluster
-has changed, so the rest of the plan is dropped.
+Its inputs are the metadata image, the current and predicted load, disk usage, the `sprawl.balancer.*` settings, and
+operator requests (`orders.py`). It moves nothing until it has read the moves of earlier controllers. If a move is
+rejected, the cluster has changed, so the rest of the plan is dropped.
 
 Between evaluations it polls the brokers (`node_watch.py`). A new forecast, or an overload that a move could relieve,
 triggers an immediate evaluation, and automatic moves that increased client latency are reverted.
@@ -62,7 +62,7 @@ _MAX_PAUSE: Final = 0.4
 _MOVE_INTERVAL: Final = 1.0
 """Seconds between automatic moves, so that an overloaded broker redirects one partition's clients at a time."""
 _HISTORY_EVENTS: Final = 2000
-"""Number of events that are read to learn earlier moves."""
+"""Number of events that a new controller reads to rebuild the move history."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -209,7 +209,7 @@ class BalancerService:
         return self._watch.checked_plan is not None and not self._is_copying()
 
     def _is_copying(self) -> bool:
-        """Returns True if a replica of the plan that is being checked is not complete yet."""
+        """Returns True while the plan whose effect is being measured still has a reassignment in progress."""
         if self._balancer is None or self._watch.checked_plan is None:
             return False
         moves = self._balancer.move_history.last()
@@ -244,7 +244,10 @@ class BalancerService:
             await self._execute(self._unpinned(moves))
 
     def _unpinned(self, moves: Iterable[BalancerMove]) -> Iterator[BalancerMove]:
-        """In mode `leaders`, skips topics that were pinned after the plan was made, up to the moment of each move."""
+        """Yields the moves, except those of pinned topics in mode `leaders`.
+
+        Pins are checked just before each move, because a topic may be pinned after the plan was made.
+        """
         for move in moves:
             if self.mode is not BalancerMode.LEADERS or move.topic not in pinned_topics(self._quorum.proposed):
                 yield move

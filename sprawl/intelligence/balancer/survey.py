@@ -28,9 +28,9 @@ from sprawl.intelligence.forecast.grid import Array, Integers, Mask
 from sprawl.intelligence.load.costs import BYTES_IN
 
 _MIN_COVERAGE: Final = 0.5
-"""Minimum fraction of all partitions that the outlook must cover to estimate the brokers' load."""
+"""Broker loads are estimated only if the load of at least this fraction of all partitions is known."""
 _MIN_ATTRIBUTED: Final = 0.01
-"""Fraction of a broker below which a partition's share in ten seconds is mostly noise."""
+"""A partition's ten-second load attribution is mostly noise below this fraction of a broker's load."""
 _UNKNOWN_DISK_USAGE: Final = 0.849
 """Assumed usage of an unknown disk: too full for more replicas, but not full enough to be emptied."""
 
@@ -72,7 +72,7 @@ class ClusterSurvey:
     under_way: tuple[int, ...]
     """Partitions whose replicas are being moved."""
     settled: bool
-    """True if no broker is being drained or given its share."""
+    """True if no broker is being drained, or is still receiving its share of replicas."""
     max_replicas: int
     """Highest replication factor of a user's topic."""
     pinned: Mask
@@ -148,7 +148,7 @@ def survey(
     resources = _resources(outlook, partitions, nodes, capacities, batching[leader])
     if Goal.CPU in resources:
         loads = {index: facts[broker_id].load for index, broker_id in enumerate(nodes) if broker_id in facts}
-        resources[Goal.CPU] = _as_attributed(resources[Goal.CPU], names, leader, loads)
+        resources[Goal.CPU] = _with_attributed_usage(resources[Goal.CPU], names, leader, loads)
     pins = pinned_topics(image)
     pinned = np.array([topic.internal or topic.name in pins for topic, _ in assigned], np.bool_)
     max_replicas = max(
@@ -232,7 +232,7 @@ def _resources(
 def _with_measured_costs(
     resource: NodeResource, goal: Goal, outlook: Outlook, nodes: tuple[int, ...], records_per_batch: Array
 ) -> NodeResource:
-    """Adds the measured costs, and converts CPU usage from each leader's own prices to the cluster-wide ones."""
+    """Applies the cost model to a resource, and removes each leader's own cost factor from the CPU usage."""
     costs = outlook.costs
     assert costs is not None, "the caller has checked it"
     if goal is Goal.NETWORK:
@@ -243,12 +243,13 @@ def _with_measured_costs(
     return costs.resource(nodes, resource.load / costs.factor, expected, outlook.peak_traffic(), peak_records)
 
 
-def _as_attributed(
+def _with_attributed_usage(
     cpu: NodeResource, names: tuple[tuple[str, int], ...], leader: Integers, loads: Mapping[int, NodeLoad | None]
 ) -> NodeResource:
-    """Divides the work of an overloaded broker's busiest partitions by its load attribution, as `hotspots` shows it.
+    """Redistributes CPU usage among an overloaded broker's busiest partitions, as the broker itself attributes it.
 
-    Their total, and so the load of every broker, stays the same. `loads` is keyed by index.
+    `hotspots` shows the same attribution. The total, and so the load of every broker, stays the same. `loads` is keyed
+    by broker index.
     """
     rows_by_name = {name: row for row, name in enumerate(names)}
     scale = np.ones(len(names))
@@ -265,7 +266,7 @@ def _as_attributed(
         if shares and load.attribution.limit is LoadLimit.CPU:
             work, attributed = cpu.load[list(shares)], np.array(list(shares.values()))
             scale[list(shares)] = attributed / attributed.sum() * work.sum() / work
-    # A forecast of growth refers to other traffic than the attribution, so only the current work is redistributed.
+    # The attribution describes only current traffic, so predicted growth is not redistributed.
     shift = cpu.load * (scale - 1)
     median, upper = (np.maximum(values + shift, 0.0) for values in (cpu.expected.median, cpu.expected.upper))
     return replace(cpu, load=cpu.load + shift, expected=ForecastQuantiles(median, upper), follower=cpu.follower / scale)

@@ -62,7 +62,7 @@ class Baselines:
         self._holt_winters = _HoltWinters(series, grid)
 
     def observe(self, values: Array) -> Array:
-        """Takes the values of a step. Returns the forecasts: `[candidate, horizon, series]`."""
+        """Adds one step's values, and returns every candidate's forecasts: `[candidate, horizon, series]`."""
         self._newest_row = (self._newest_row + 1) % len(self._past)
         last = np.where(np.isnan(values), self._past[self._newest_row - 1], values)
         self._past[self._newest_row] = last
@@ -87,16 +87,18 @@ class Baselines:
 
 
 def best_candidates(losses: Array) -> dict[BaselineKind, Integers]:
-    """Returns the candidate of each kind with the smallest loss. The first axis of `losses` is that of the
-    candidates."""
+    """Returns the index of the candidate with the smallest loss, for each kind of baseline.
+
+    The first axis of `losses` follows `CANDIDATES`.
+    """
     return {kind: indexes[losses[indexes].argmin(axis=0)] for kind, indexes in _CANDIDATES_BY_KIND.items()}
 
 
 class _HoltWinters:
     """Additive Holt-Winters with a daily season and no trend, for all settings and series at once.
 
-    During the first day of a series, the level is the mean so far. A time of day that was seen n times learns at least
-    1/n of a new value, whatever gamma is.
+    During the first day of a series, the level is the mean so far. On the nth day, the seasonal smoothing factor is the
+    larger of gamma and 1/n.
     """
 
     def __init__(self, series: int, grid: Grid) -> None:
@@ -133,13 +135,15 @@ class Tuning:
     """The best setting of each baseline for each series, and the baseline that the model corrects."""
 
     chosen: Integers
-    """[horizon, kind, series]: the number of a candidate."""
+    """[horizon, kind, series]: an index into `CANDIDATES`."""
     base: Integers
-    """[horizon, series]: the kind of baseline from which the model predicts the deviation."""
+    """[horizon, series]: the kind of baseline whose residual the trees predict."""
 
     def baselines(self, candidates: Array) -> Array:
-        """Selects the chosen forecasts, `[horizon, kind, series]`, from those of all candidates, `[candidate, horizon,
-        series]`."""
+        """Returns the forecasts of each baseline's best setting: `[horizon, kind, series]`.
+
+        `candidates` has the forecasts of all settings: `[candidate, horizon, series]`.
+        """
         return np.take_along_axis(candidates.swapaxes(0, 1), self.chosen, axis=1)
 
 
@@ -158,8 +162,10 @@ def tune(losses: Array) -> Tuning:
 
 
 def default_tuning(horizons: int, series: int) -> Tuning:
-    """Returns the tuning for the first day, without past errors: the middle setting of each kind, relative to the
-    EWMA."""
+    """Returns the initial baseline settings, which apply until forecast errors are available for tuning.
+
+    Each kind of baseline uses the middle one of its settings, and the trees predict the residual of the EWMA.
+    """
     kinds = [candidate.kind for candidate in CANDIDATES]
     middle = np.array([kinds.index(kind) + kinds.count(kind) // 2 for kind in BaselineKind])
     chosen = np.broadcast_to(middle[None, :, None], (horizons, len(BaselineKind), series)).copy()

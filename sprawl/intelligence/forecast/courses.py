@@ -1,4 +1,4 @@
-"""Describes the partitions to show to users: current hotspots, predicted hotspots, and the busiest partitions."""
+"""Builds the traffic charts of current hotspots, predicted hotspots, and the busiest partitions."""
 
 from __future__ import annotations
 
@@ -26,9 +26,10 @@ from sprawl.intelligence.forecast.messages import TrackedPartition, TrafficForec
 
 SHOWN_STEPS: Final = 36
 _MAX_TRACKED: Final = 30
-"""Limit for each kind of tracked partition. The broker selects among them, because it has the topics and leaders."""
+"""Maximum number of partitions in each category: busiest overall, busiest of a topic, and hotspots. The broker makes
+the final selection, because it has the topic and leader metadata."""
 _CHARTED_HORIZON: Final = HORIZON_MINUTES.index(15)
-"""The main horizon whose earlier forecasts are shown."""
+"""Charts compare the actual traffic with the forecasts that were made 15 minutes earlier."""
 _ENDED_WARNING_TTL_MS: Final = 30 * 60_000
 _SOURCES: Final = {
     ForecastSource.SHIPPED: HotspotSource.SHIPPED,
@@ -40,7 +41,10 @@ _SOURCES: Final = {
 
 
 class PartitionCharts:
-    """Keeps the forecasts of one measure for three hours. Only forecasts that the node has received are shown."""
+    """Builds charts of bytes or batches, and keeps three hours of past forecasts for them.
+
+    Charts show only forecasts that were sent to the broker.
+    """
 
     def __init__(self, grid: Grid, measure: LoadMeasure) -> None:
         self._grid = grid
@@ -55,7 +59,7 @@ class PartitionCharts:
     ) -> list[TrackedPartition]:
         """Records a forecast, and returns the partitions to show, the busiest first.
 
-        `week` is `[partition, step]` with gaps filled, and `actual` has the last `SHOWN_STEPS` with gaps.
+        `week` is `[partition, step]` with gaps filled, and `actual` has the last `SHOWN_STEPS` steps with NaN in gaps.
         """
         rows = {key: row for row, key in enumerate(expected.partitions)}
         if self._earlier and self._earlier[-1][1] == rows:
@@ -129,9 +133,10 @@ class PartitionCharts:
 
 
 def one_rise_each(tracked: Sequence[TrackedPartition]) -> list[TrackedPartition]:
-    """Returns the partitions with a rise.
+    """Returns one entry for each partition that is a current or predicted hotspot.
 
-    A current rise takes precedence over a predicted one; otherwise the first wins.
+    If a partition has several entries, a current hotspot takes precedence over a predicted one, and otherwise the first
+    entry is used.
     """
     rises = [(partition.rise.chance is not None, partition) for partition in tracked if partition.rise is not None]
     by_key: dict[TopicIdPartition, TrackedPartition] = {}
@@ -148,7 +153,7 @@ class EndedWarnings:
         self._ended: list[tuple[TopicIdPartition, int, int]] = []
 
     def step(self, now_ms: int, rises: Mapping[TopicIdPartition, LoadRise]) -> list[tuple[TopicIdPartition, int, int]]:
-        """Returns `HotspotFindings.ended`."""
+        """Updates the warnings from the latest hotspots, and returns the ended ones for `HotspotFindings.ended`."""
         known = [*self._ended, *((key, due, now_ms) for key, due in self._due.items())]
         self._ended = [
             (key, due, end) for key, due, end in known if key not in rises and now_ms - end < _ENDED_WARNING_TTL_MS

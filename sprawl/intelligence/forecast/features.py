@@ -1,8 +1,9 @@
 """Computes the features of a forecast: the past of a series, time of day and week, its topic, and the baselines.
 
 Each row is a window of the past whose last column is the present. Gaps are filled with the last known value. Features
-and target are relative to the level and scale of the row, so one model serves partitions with three or three million
-records per step. Features use nothing outside the window.
+and target are normalized by the row's *level* (its mean of the last half hour) and *scale* (its typical change per
+step), so one model serves partitions with three or three million records per step. Features use nothing outside the
+window.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ _SLOPE_WIDTHS: Final = (4, 8, 16)
 _DAYS: Final = (1, 2, 3, 7)
 _MAX_SPIKE_RATIO: Final = 40.0
 _MIN_KNOWN_STEPS: Final = 12
-"""Number of latest columns that must be known."""
+"""A series needs values for this many of the latest steps."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,7 +71,7 @@ def recent_history(window: Array, grid: Grid) -> SharedFeatures:
 
 
 def scale_of(window: Array, grid: Grid) -> Array:
-    """Returns the usual change of each row from step to step. One day of the window is enough."""
+    """Returns each row's scale: its typical absolute change per step. Only the last day of `window` is used."""
     day, hours = window[:, -grid.day :], window[:, -36:]
     changes = 0.5 * _typical_size(np.diff(day, axis=1)) + 0.5 * _typical_size(np.diff(hours, axis=1))
     return changes + 0.01 * _typical_size(day) + 1e-9
@@ -81,8 +82,8 @@ def horizon_features(
 ) -> Array:
     """Returns all features for one horizon.
 
-    `times` are the present in UTC seconds. `topic` is [row, 2]: the row's share of its topic, and the deviation of the
-    topic's other partitions from their levels, in scales. `baselines` is [row, baseline]: their forecasts.
+    `times` has each row's forecast origin in UTC seconds. `topic` is the result of `topic_context`. `baselines` has the
+    baseline forecasts: `[row, baseline]`.
     """
     window, level, scale = recent.window, recent.level[:, None], recent.scale[:, None]
     columns = []
@@ -113,10 +114,12 @@ def horizon_features(
 
 
 def topic_context(last: Array, topics: Integers) -> Array:
-    """Returns `[series, 2]`: each series' share of its topic, and the deviation of the topic's other series from their
-    last hour.
+    """Returns two features that relate each series to its topic: `[series, 2]`.
 
-    `last` is `[series, >= 37]`, the end of each window. `topics` is the number of each series' topic.
+    The first is the series' share of the topic's traffic. The second is the average normalized deviation of the topic's
+    other series from their means of the last hour.
+
+    `last` has at least the latest 37 steps of each series, and `topics` has each series' topic index.
     """
     now = last[:, -1]
     unit = np.abs(np.diff(last[:, -37:], axis=1)).mean(axis=1) + 0.01 * last[:, -37:].mean(axis=1) + 1e-9
@@ -168,7 +171,7 @@ def lagged(window: Array, steps: int) -> Array:
 
 
 def lagged_mean(window: Array, steps: int) -> Array:
-    """Returns the mean of three values at about `steps` ago, without using the future."""
+    """Returns a three-step moving average centered `steps` ago. It is truncated at the present."""
     last = max(0, steps - 1)
     mean: Array = window[:, -1 - steps - 1 : window.shape[1] - last].mean(axis=1)
     return mean

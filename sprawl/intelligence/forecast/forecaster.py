@@ -44,19 +44,22 @@ log = logging.getLogger("sprawl.intelligence.forecast.forecaster")
 _MIN_ROWS: Final = 64
 _UNASSIGNED: Final = -1
 _MAX_CLOCK_SKEW_MINUTES: Final = 2
-"""Minutes that a node's clock may be ahead."""
+"""Tolerance for reports from a broker whose clock is ahead."""
 _MAX_LATE_REPORTS: Final = 10
 """Maximum number of late reports that a delay or clock skew can cause for one broker between two forecasts. Any more
 are history that a formerly single broker is handing over."""
 _BYTES: Final = LoadMeasure.BYTES
 _BATCHES: Final = LoadMeasure.BATCHES
 _LOAD_ROWS: Final = {_BYTES: slice(0, 2), _BATCHES: slice(2, 4)}
-"""The rows of `LoadReport.load` for in and out."""
+"""The inbound and outbound rows of `LoadReport.load` for each measure."""
 
 
 class Forecaster:
-    """Forecasts the bytes and the batches of each partition separately, because producers fill their batches more when
-    they have more to send. The trees learn from bytes and serve both, since their features have no unit."""
+    """Forecasts the byte rate and the batch rate of each partition.
+
+    They are forecast separately, because producers send larger batches at higher throughput. The trees are trained on
+    bytes and used for both, since their features are dimensionless.
+    """
 
     def __init__(self) -> None:
         self._grid = Grid()
@@ -125,7 +128,7 @@ class Forecaster:
         return HotspotFindings(hotspots, tracked, self._ledger.record, self._ended.step(at_ms, rises))
 
     def _learn(self) -> messages.TrainingStatus:
-        """Runs the next part of the training, without the current, incomplete time step."""
+        """Runs the next stage of training. The training data excludes the current time step, which is incomplete."""
         online, history = self._bytes.online, self._bytes.history
         span, used = history.span, len(history.keys)
         steps = range(span.start, min(span.stop, self._bytes.processed_step + 1))
@@ -152,31 +155,31 @@ class Forecaster:
 
 
 class MeasureForecaster:
-    """Forecasts one measure of all partitions from its history."""
+    """Forecasts either the byte rate or the batch rate of all partitions from their history."""
 
     def __init__(self, grid: Grid, maximum: int, measure: LoadMeasure) -> None:
         self._grid = grid
         self._charts = PartitionCharts(grid, measure)
         self.tracked: list[TrackedPartition] = []
-        """The result of `PartitionCharts.track` for the latest forecast."""
+        """The hotspots and busiest partitions of the latest forecast, with their charts."""
         self.history = History(grid, maximum, measure)
         self.shipped: Trees | None = None
         self.online: OnlineForecaster | None = None
         self.processed_step = -1
         """The last step that `online` has processed."""
         self._generation = -1
-        """Generation of the history for which `online` was created."""
+        """The value of `History.generation` when `online` was created."""
         self._latest: TrafficForecast | None = None
 
     @property
     def outdated(self) -> bool:
-        """True if history has arrived for steps that `online` has processed."""
+        """True if so many reports have arrived for already processed steps that the history must be replayed."""
         return any(reports > _MAX_LATE_REPORTS for reports in self.history.late_reports.values())
 
     def predict(self, last: int, trees: Trees | None) -> TrafficForecast | None:
-        """Returns a forecast, or None without enough history.
+        """Returns the forecast that follows step `last`, or None without enough history.
 
-        Restarts if the history has changed, or the clock went back.
+        Replays the history from scratch if its rows have changed, old reports have arrived, or the clock went back.
         """
         history = self.history
         if self.online is None or self._generation != history.generation or self.outdated or last < self.processed_step:
@@ -227,12 +230,14 @@ class MeasureForecaster:
 
 
 class History:
-    """The load of all partitions in the last week, in steps of five minutes, from the reports of all nodes.
+    """One week of traffic per partition in five-minute steps, built from the load reports of all brokers.
 
-    Reports of one node must arrive in order; repeated ones are ignored. A value is a measure per second, in and out, of
-    a partition in one step; NaN if its leader sent no report. A row begins after the partition's first minute with
-    traffic, because idle time and a part of a minute would make the traffic look like a burst. Rows stay the same until
-    `generation` changes. Then there are more rows, or the partitions with the least traffic were dropped for others.
+    Each broker's reports must arrive in order, and duplicates are ignored. A value is a partition's inbound plus
+    outbound rate in one step, or NaN if its leader sent no report. A row begins after the partition's first minute with
+    traffic, because idle time and a partial minute would make the traffic look like a burst.
+
+    Row indexes are stable until `generation` changes, which happens when the arrays grow, or when the partitions with
+    the least traffic are evicted to make room.
     """
 
     def __init__(self, grid: Grid, maximum: int, measure: LoadMeasure = _BYTES) -> None:
@@ -246,7 +251,7 @@ class History:
         self.generation = 0
         self._processed = -1
         self.late_reports: Counter[int] = Counter()
-        """Reports for processed steps since `mark_processed`, by node."""
+        """Number of reports that arrived after their step was processed, by broker. `mark_processed` resets it."""
         self._rows: dict[TopicIdPartition, int] = {}
         self._leader = np.full(_MIN_ROWS, _UNASSIGNED, dtype=np.int64)
         self._sums = np.zeros((_MIN_ROWS, grid.history), dtype=np.float32)
@@ -305,13 +310,13 @@ class History:
         return np.stack([self.at(step) for step in steps], axis=1) if steps else np.empty((self.capacity, 0))
 
     def topics(self) -> Integers:
-        """Returns `[row]`: a number per topic. Unused rows share one number."""
+        """Returns each row's topic index. Unused rows share one extra index."""
         numbers: dict[object, int] = {}
         used = [numbers.setdefault(topic, len(numbers)) for topic, _ in self.keys]
         return np.array([*used, *([len(numbers)] * (self.capacity - len(used)))], dtype=np.int64)
 
     def _advance(self, step: int) -> None:
-        """Clears the columns that held the data of a week ago."""
+        """Advances the ring buffers to `step`, clearing the week-old columns that are reused."""
         self._oldest = step if self._newest < 0 else min(self._oldest, step)
         if step > self._newest:
             first = max(self._newest + 1, step - self._grid.history + 1)
@@ -337,7 +342,7 @@ class History:
         return rows
 
     def _ensure_capacity(self, new_rows: int) -> None:
-        """Adds rows up to the limit. Beyond it, drops the half with the least recent traffic."""
+        """Makes room for new rows by growing the arrays or, at their maximum, evicting the less busy half."""
         if len(self.keys) + new_rows <= self.capacity:
             return
         if self.capacity < self._maximum:

@@ -1,6 +1,4 @@
-"""The time grid of forecasts: steps of equal length, days and weeks in steps, horizons, and the last week of each
-series.
-"""
+"""Defines the time steps and horizons of forecasts, and the ring buffers that hold the last week of each series."""
 
 from __future__ import annotations
 
@@ -20,7 +18,7 @@ HORIZON_MINUTES: Final = (5, 15, 30)
 """The main horizons: the balancer and the metrics use them, and the cluster's own models learn from them."""
 MAIN_HORIZONS: Final = [AHEAD_MINUTES.index(minutes) for minutes in HORIZON_MINUTES]
 NEAREST_MAIN: Final = (0, 1, 1, 1, 2, 2)
-"""For each horizon, the main horizon whose trees and weights forecast it."""
+"""For each horizon, the index of the main horizon whose trained models it uses."""
 DAY_SECONDS: Final = 86_400
 
 

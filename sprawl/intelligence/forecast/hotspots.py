@@ -21,7 +21,7 @@ WARNING_CHANCE: Final = 0.45
 _MAX_PROBABILITY: Final = 0.9
 """Cap on the probability. On real traces, even the clearest warnings fail at least one time in ten."""
 _LAPLACE_P90: Final = float(np.log(5))
-"""Distance between the median and the .9 quantile of Laplace's distribution, in mean deviations."""
+"""Distance from the median to the p90 of a Laplace distribution, in units of its scale parameter."""
 _RISING: Final = 1.05
 _EXPECTED_RISE: Final = 1.1
 _WARNED_RISE: Final = 1.2
@@ -47,8 +47,9 @@ def hot_now(past: Array, grid: Grid, minimum: float = 0.0) -> Mask:
 def chances(past: Array, median: Array, upper: Array, grid: Grid, minimum: float = 0.0) -> Array:
     """Returns `[horizon, row]`: the probability of a hotspot in the step at each horizon.
 
-    The mean of the hour before that step includes the expected load until then. A horizon at which the median does not
-    rise gets 0, because wide bounds alone, as in a young cluster, tell nothing about one partition.
+    Each step is compared with the mean of the hour before it, using the median forecast for the part that is still in
+    the future. The probability is 0 unless the median is 20% above that mean, because a wide prediction interval alone,
+    as in a new cluster, is no evidence of a hotspot.
     """
     hour = past[:, -grid.hour :]
     _, distinct_horizons = np.unique(grid.horizons, return_index=True)  # horizons share the steps of a coarse trace
@@ -71,26 +72,29 @@ def chance_soon(by_horizon: Array) -> Array:
 
 
 def hourly_mean(past: Array, grid: Grid) -> Array:
-    """Returns each row's mean of the last hour, as far as it is known. Each row needs one known step."""
+    """Returns each row's mean over the last hour, ignoring NaN. Each row needs at least one value."""
     return np.asarray(np.nanmean(past[:, -grid.hour :], axis=1))
 
 
 def onset(week: Array, by_horizon: Array, grid: Grid) -> tuple[int, HotspotReason]:
-    """Returns the number of steps until a partition gets hot, and the pattern in its last `week` that explains it."""
+    """Returns the number of steps until a partition's predicted hotspot, and the traffic pattern that explains it.
+
+    `week` is the partition's history, and `by_horizon` is its hotspot probability at each horizon.
+    """
     horizon = grid.horizons[int(np.argmax(by_horizon >= by_horizon.max() / 2))]
     for reason, lags in (
         (HotspotReason.HOURLY, (grid.hour, 2 * grid.hour, 3 * grid.hour)),
         (HotspotReason.YESTERDAY, (grid.day,)),
         (HotspotReason.LAST_WEEK, (grid.week,)),
     ):
-        if all(_had_risen(week, lag, horizon, grid) for lag in lags):
+        if all(_rose_one_period_ago(week, lag, horizon, grid) for lag in lags):
             return horizon, reason
     is_rising = week[-1] >= week[-2] and week[-1] >= _RISING * hourly_mean(week[None], grid)[0]
     return horizon, HotspotReason.RISING if is_rising else HotspotReason.UNSTEADY
 
 
 def steady_growth(past: Array, median: Array) -> Array:
-    """Returns each row's growth per step if it has risen three times in a row, and is expected to go on; else 0."""
+    """Returns each row's growth per step, or 0 unless it rose in the last three steps and is predicted to continue."""
     changes = np.diff(past[:, -4:], axis=1)
     expected = (median[-1] - past[:, -1]) / len(median)
     is_steady = (changes > 0).all(axis=1) & (median[-1] >= _EXPECTED_RISE * past[:, -1])
@@ -99,8 +103,12 @@ def steady_growth(past: Array, median: Array) -> Array:
     return np.where(is_steady, np.maximum(changes.mean(axis=1), expected), 0.0)
 
 
-def _had_risen(week: Array, lag: int, step: int, grid: Grid) -> bool:
-    """Returns True if the load rose `step` steps after the time `lag` steps ago; False if that is not known."""
+def _rose_one_period_ago(week: Array, lag: int, step: int, grid: Grid) -> bool:
+    """Returns True if the predicted rise also occurred one period (`lag` steps) earlier.
+
+    It compares the load `step` steps after that earlier origin with the mean of the hour before the origin. Returns
+    False if the history is too short.
+    """
     origin = len(week) - lag
     return bool(week[origin - 1 + step] > MIN_RISE_RATIO * week[origin - grid.hour : origin].mean())
 
@@ -121,7 +129,10 @@ class WarningLedger:
         self._hot_at: dict[Hashable, int] = {}
 
     def step(self, now_ms: int, hot: Set[Hashable], warned: Set[Hashable]) -> None:
-        """Takes the hotspots of the step that ended at `now_ms`, and the warnings since. A step may be repeated."""
+        """Updates the counts with the hotspots and warnings of the step that ended at `now_ms`.
+
+        It is safe to call this again for the same step.
+        """
         record = self.record
         self._hot_at = {key: at for key, at in self._hot_at.items() if now_ms - at <= _SAME_HOTSPOT_MS}
         for key in hot:

@@ -24,20 +24,21 @@ _PRIOR_DAYS: Final = 0.5
 _PRIOR_ERRORS: Final = (0.95, 1.0, 0.96, 0.95, 0.9)
 """Assumed error of each `ForecastSource` before its own errors are known, relative to the best baseline."""
 _MAX_ERROR: Final = 100.0
-"""Limit of a single error, in typical errors. With a lower limit, forecasts of periodic bursts would get no credit."""
+"""Cap on a single error, as a multiple of the typical error. With a lower cap, a source would get no credit for
+predicting periodic bursts."""
 _MIN_ERROR: Final = 0.005
-"""Errors below this part of the load count as equal, so that steady load does not choose its source by chance."""
+"""Floor for errors, as a fraction of the load, so that noise does not decide which source forecasts a steady load."""
 _MISSES_FOR_TAKEOVER: Final = 2
 _MIN_MISS: Final = 0.02
-"""Smallest error that is a miss, as a part of the traffic."""
+"""Smallest error that `ShiftDetector` counts as a miss, as a fraction of the actual traffic."""
 _MISS_ERROR_RATIO: Final = 3.0
-"""An error of this many typical ones is a miss, however wide the bounds were."""
+"""An error above this multiple of the typical error is a miss, however wide the prediction interval was."""
 _WIDENING_ERROR: Final = 0.05
-"""Smallest error that widens the bounds, as a part of the traffic."""
+"""Smallest error that widens the prediction interval, as a fraction of the actual traffic."""
 _WIDENING_DECAY: Final = 0.6
 _TAKEOVER_STEPS: Final = 4
 _TAKEOVER_ERROR: Final = 0.7
-"""Maximum recent error of a source that takes over, relative to that of the current source."""
+"""After a shift, another source is used only if its recent error is below this fraction of the selected source's."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,14 +54,14 @@ class SourceForecasts:
     scale: Array
     """[series]"""
     summed: Array | None = None
-    """[horizon, series]: forecast of the weighted sum, if there is one."""
+    """[horizon, series]: forecast of the linear model (`sums.py`), if there is one."""
     shipped: Array | None = None
-    """[horizon, series]: forecast of the shipped model, if there is one."""
+    """[horizon, series]: forecast of the pretrained model, if there is one."""
     shipped_spread: Array | None = None
-    """Replaces `spread` where the shipped model is selected, or the cluster has no trees."""
+    """Replaces `spread` where the pretrained model is selected, or the cluster has no trees."""
 
     def at(self, horizon: int) -> tuple[Array, Array, Array | None, Array | None]:
-        """Returns the forecasts of the baselines, the trees, the weighted sum and the shipped model."""
+        """Returns the forecasts of the baselines, the trees, the linear model and the pretrained model."""
         summed, shipped = (None if source is None else source[horizon] for source in (self.summed, self.shipped))
         return self.baselines[horizon], self.model[horizon], summed, shipped
 
@@ -102,7 +103,7 @@ class ForecastSelector:
         return forecast
 
     def revise(self, forecasts: SourceForecasts) -> LoadForecast:
-        """Replaces the forecasts of the last step."""
+        """Repeats the selection for the latest step with new source forecasts, without scoring anything again."""
         forecast = self._forecast(forecasts)
         self._past[-1] = forecasts, forecast
         return forecast
@@ -124,11 +125,12 @@ class ForecastSelector:
 
 
 class ShiftDetector:
-    """Detects a shift from two misses in the same direction. `Selection` and `Calibration` would take hours to adapt.
+    """Reacts to a sudden change in traffic, to which `Selection` and `Calibration` would take hours to adapt.
 
-    The source with clearly the smallest errors of the last steps takes over from the selected one. Only forecasts for
-    the next step count for that. After two values in a row above the upper quantile of a horizon, the quantile makes
-    room for such an error, and falls back within half an hour.
+    After two consecutive large errors (misses) in the same direction, it temporarily switches to the source whose
+    latest errors are clearly the smallest. Only one-step-ahead forecasts count for that. After two consecutive values
+    above a horizon's upper quantile, it raises the quantile to cover such an error, and the increase decays within half
+    an hour.
     """
 
     def __init__(self, horizons: int, series: int) -> None:
@@ -163,12 +165,18 @@ class ShiftDetector:
         self._bound_error[horizon] = error
 
     def min_spread(self) -> Array:
-        """Returns `[horizon, series]`. The error of a horizon counts for the later ones too, as in a random walk."""
+        """Returns the minimum distance from the median to the upper quantile after recent misses: `[horizon, series]`.
+
+        A miss also widens all longer horizons, by the square root of time as in a random walk.
+        """
         steps = np.sqrt(np.arange(1, len(self._widening) + 1))[:, None]
         return np.asarray(np.maximum.accumulate(self._widening / steps) * steps)
 
     def sources(self, selected: Integers, available: Mask) -> Integers:
-        """Returns the sources to follow, `[horizon, series]`, among those `available`: `[source, series]`."""
+        """Returns `selected`, `[horizon, series]`, overridden where another source is clearly better after a shift.
+
+        `available` is `[source, series]`.
+        """
         errors = np.where(available, self._errors, np.inf)
         is_better = errors.min(axis=0) < _TAKEOVER_ERROR * np.take_along_axis(errors, selected, axis=0)
         return np.where(is_better & (self._steps_left > 0), errors.argmin(axis=0), selected)
@@ -177,9 +185,9 @@ class ShiftDetector:
 class Calibration:
     """Calibrates the upper quantile, so that nine in ten values stay below it.
 
-    This is adaptive conformal inference (Gibbs and Candès, 2021), with one offset per horizon and series, in scales.
-    Each value above the quantile raises the offset, and each value below lowers it by a ninth as much. The caller
-    passes only outcomes that were known at that time.
+    This is adaptive conformal inference (Gibbs and Candès, 2021), with one offset per horizon and series, in units of
+    the series' scale. Each value above the quantile raises the offset, and each value below lowers it by a ninth as
+    much. The caller passes only outcomes that were known at that time.
     """
 
     def __init__(self, horizons: int, series: int) -> None:
@@ -203,22 +211,23 @@ class ForecastSource(IntEnum):
     BASELINE = 1
     SUM = 2
     BOTH = 3
-    """The mean of the trees and the weighted sum."""
+    """The mean of the trees' and the linear model's forecasts."""
     SHIPPED = 4
 
 
 class Selection:
-    """Follows the source with the smallest recent errors, for each series and horizon.
+    """Selects the forecast source with the smallest recent errors, for each series and horizon.
 
-    The sources are the trees, the weighted sum, the mean of both, the shipped model, and the best recent baseline.
-    Sources begin at different times, so each is compared with the baseline on the steps that it has forecast.
+    The sources are the trees, the linear model, the mean of both, the pretrained model, and the best recent baseline.
+    They become available at different times, so each is compared with the baseline only on the steps that it has
+    forecast.
 
-    Errors fade with a half-life. A model that a change has made worse than the baseline is therefore replaced within
-    hours, and can return. An unexpected burst says little about the quality of a source, but could decide for days.
-    Each error is therefore limited to `_MAX_ERROR` typical ones.
+    Errors decay exponentially, so a model that has become worse than the baseline is replaced within hours, and can be
+    selected again later. An unexpected burst says little about a source's quality, but could dominate the selection for
+    days, so each error is capped at `_MAX_ERROR` times the typical error.
 
-    If a series has only had whole numbers, its forecasts are rounded. Its median is a whole number, and other values
-    have larger errors.
+    If a series has only had integer values, its forecasts are rounded, because its median is an integer and any other
+    forecast has a larger error.
     """
 
     def __init__(self, horizons: int, baselines: int, series: int, grid: Grid) -> None:
@@ -230,7 +239,7 @@ class Selection:
         """Errors of the baseline on the steps that each source has forecast."""
         self._steps = np.zeros(self._source_errors.shape)
         self._typical_error = np.zeros((horizons, series))
-        """Square roots of the sources' mean errors, which dampen the effect of a burst."""
+        """Decayed sum of the square roots of the sources' mean error. Square roots dampen the effect of a burst."""
         self._is_integer = np.ones(series, dtype=np.bool_)
 
     def learn(
@@ -242,7 +251,7 @@ class Selection:
         summed: Array | None = None,
         shipped: Array | None = None,
     ) -> None:
-        """Learns from the actual values and the forecasts for them; NaN: unknown.
+        """Scores one horizon's forecasts against the actual values. NaN marks an unknown value.
 
         `baselines` is `[baseline, series]`. `model` (of the trees), `summed` and `shipped` are `[series]`.
         """
@@ -281,7 +290,7 @@ class Selection:
         return best
 
     def sources(self, horizon: int, available: Mask) -> Integers:
-        """Returns the `ForecastSource` to follow for each series, among those `available`: `[source, series]`."""
+        """Returns the best available `ForecastSource` for each series. `available` is `[source, series]`."""
         baseline = ForecastSource.BASELINE
         typical = self._source_errors[horizon, baseline] / np.maximum(self._steps[horizon, baseline], 1e-9)
         prior_weight = self._prior_steps * np.where(typical > 0, typical, 1.0)

@@ -1,7 +1,8 @@
 """Builds training data from the history of many series, and trains the trees.
 
 Rows are sampled evenly across series. Each has one step's features and baseline forecasts, and the value that followed.
-All targets precede the origin by a gap, so the trees are never trained on the data on which they are evaluated or used.
+All targets are at least `GAP` steps before the forecast origin, so the trees are never trained on the data on which
+they are evaluated or used.
 """
 
 from __future__ import annotations
@@ -19,9 +20,9 @@ from sprawl.intelligence.forecast.features import SharedFeatures, horizon_featur
 from sprawl.intelligence.forecast.grid import MAIN_HORIZONS, Array, Grid, Integers, Mask, forward_filled
 
 GAP: Final = 12
-"""Steps between the last target used for learning and the origin."""
+"""Steps between the last training target and the forecast origin."""
 _LINEAR_SAMPLE_STRIDE: Final = 5
-"""The weighted sum learns from one row in this many, because it has few weights."""
+"""The linear model is trained on every fifth row only, because it has few weights."""
 MIN_ROWS: Final = 500
 """Minimum number of rows. With fewer, nothing is learned and the baselines are used."""
 _MAX_SERIES: Final = 512
@@ -38,7 +39,7 @@ class TrainingTrace:
     """[series, step]"""
     topics: Integers
     taught: Mask
-    """True for the series that the model learns from."""
+    """True for the series in the training set."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,7 +82,7 @@ class ReplayedTrace:
         return np.asarray(chosen[:, steps].T, dtype=np.float64)
 
     def times(self, series: int, steps: Integers) -> Array:
-        """Returns UTC seconds."""
+        """Returns the times of a series' steps, in UTC seconds."""
         return np.asarray(self.trace.starts[series] + steps * self.trace.grid.step_seconds, dtype=np.float64)
 
     def recent_history(self, series: int, steps: Integers) -> SharedFeatures:
@@ -110,7 +111,10 @@ def topic_context_history(filled: Array, topics: Integers) -> Array:
 def sample_rows(
     past: ReplayedTrace, tuning: Tuning, origin: int, maximum: int, rng: np.random.Generator
 ) -> list[list[trees.TreeRows]]:
-    """Returns at most `maximum` rows per series for each main horizon. All targets lie a gap before `origin`."""
+    """Samples up to `maximum` training rows per series and main horizon.
+
+    All targets are more than `GAP` steps before `origin`.
+    """
     grid = past.trace.grid
     tables: list[list[trees.TreeRows]] = [[] for _ in MAIN_HORIZONS]
     last = origin - GAP - max(grid.horizons)
@@ -180,7 +184,7 @@ def _targets(trace: TrainingTrace) -> Array:
 
 
 class TrainingRun:
-    """Trains the trees on the last week in small steps, so that forecasts continue meanwhile.
+    """Trains the trees on the last week in short stages, so that forecasts continue meanwhile.
 
     Call `advance` until it returns False. `trained` then holds the trees, or None if there was too little data. With
     many partitions, the trees learn from a random sample. That is enough, because all features are relative to the
@@ -193,11 +197,11 @@ class TrainingRun:
         self.trained: trees.Trees | None = None
 
     def advance(self) -> bool:
-        """Does the next step. Returns False when everything is done. Raises `TreesUnavailableError`."""
+        """Runs the next stage of training. Returns False once training is complete. Raises `TreesUnavailableError`."""
         return next(self._parts, None) is not None
 
     def _learn(self, grid: Grid, start: int, values: Array, tuning: Tuning, topics: Integers) -> Iterator[str]:
-        """Yields the name of each completed step."""
+        """Trains the trees, yielding the name of each completed stage."""
         steps = values.shape[1]
         rng = np.random.default_rng(steps)
         busy = np.flatnonzero(np.nansum(values, axis=1) > 0)

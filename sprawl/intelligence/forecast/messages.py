@@ -24,7 +24,7 @@ from sprawl.intelligence.forecast.grid import Array
 @dataclass(frozen=True, slots=True)
 class Begin:
     maximum: int
-    """Limit of partitions."""
+    """Maximum number of partitions to forecast."""
     trees: str = ""
 
 
@@ -51,9 +51,9 @@ ForecasterRequest = Begin | Take | Predict | Learn
 class TrainingStatus:
     more: bool
     trees: str = ""
-    """Set once learning is complete."""
+    """The serialized model, once training is complete."""
     problem: str = ""
-    """Reason why learning is impossible."""
+    """The reason why a model cannot be loaded or trained, if any."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,10 +67,10 @@ class TrackedPartition:
 class HotspotFindings:
     hotspots: list[TrackedPartition]
     courses: list[TrackedPartition]
-    """Hot and busy partitions by bytes, the busiest first, and then by batches."""
+    """Charts of the hot and busy partitions: first those of bytes, starting with the busiest, then those of batches."""
     record: HotspotRecord
     ended: list[tuple[TopicIdPartition, int, int]]
-    """Warnings without a hotspot: the partition, the expected time, and the time of the warning's end."""
+    """Warnings that no hotspot followed: the partition, the predicted time, and the time at which the warning ended."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,20 +82,21 @@ class TrafficForecast:
     """[main horizon, partition]: bytes per second."""
     upper: Array
     by: str
-    """Source of most of the expected load: `model`, shipped or learned here, or `baseline`."""
+    """The source that forecast most of the load: `model` (pretrained or trained on this cluster) or `baseline`."""
     errors: dict[str, float] = field(default_factory=dict)
-    """Recent errors of the `followed` forecasts, the `model` and the best `baseline`, as parts of the actual load."""
+    """Recent errors as fractions of the actual load, for the selected forecasts (`followed`), the `model` and the best
+    `baseline`."""
     batches: TrafficForecast | None = None
     """The forecast of produced batches plus reads, per second."""
     findings: HotspotFindings | None = None
-    """Hotspots by bytes and by batches. None in `batches`."""
+    """Hotspots by bytes and by batches. It is None in the nested `batches` forecast."""
     growth: dict[int, float] = field(default_factory=dict)
-    """Growth per step of the partitions that grow steadily, by their place in `partitions`."""
+    """Growth per step of the partitions that grow steadily, by their index in `partitions`."""
     all_steps: Array | None = None
-    """[horizon, partition]: the medians of the whole half hour."""
+    """[horizon, partition]: the medians at all six horizons, instead of only the main ones."""
 
     def with_all_steps(self) -> TrafficForecast:
-        """Returns the medians of all horizons in place of the main ones, without bounds."""
+        """Returns a copy that has all six horizons instead of the main ones. Its `upper` equals its `median`."""
         if self.all_steps is None or self.batches is None or self.batches.all_steps is None:
             return self
         batches = replace(self.batches, median=self.batches.all_steps, upper=self.batches.all_steps)

@@ -1,8 +1,8 @@
 """Forecasts online, one step at a time. `tools.forecast` evaluates the same method on recorded data.
 
 Each step takes one value per series (NaN if missing), and returns a `LoadForecast`. Baselines are tuned by their past
-errors. Trees come from a `TrainingRun`, and compete with the shipped model. Forecast errors are relative to the actual
-load, and decay with a half-life of one day.
+errors. Trees come from a `TrainingRun`, and compete with the pretrained model. Forecast errors are relative to the
+actual load, and decay with a half-life of one day.
 """
 
 from __future__ import annotations
@@ -42,10 +42,10 @@ from sprawl.intelligence.forecast.trees import Trees
 _REPORTED_HORIZON: Final = AHEAD_MINUTES.index(15)
 """Index of the horizon whose errors are reported."""
 _WARM_FORECASTS: Final = 40_000
-"""Maximum number of past forecasts (series times steps) for warming up the shipped model: about 20 s of CPU time."""
+"""Maximum number of past forecasts (series times steps) for warming up the pretrained model: about 20 s of CPU time."""
 _WARM_ROWS: Final = 1000
 _Shipped = tuple[Array, Array] | None
-"""The medians and spreads of the shipped model."""
+"""The pretrained model's medians, and their distances to the p90."""
 
 
 class ScoredSource(IntEnum):
@@ -77,9 +77,10 @@ class OnlineForecaster:
         self._actual_sums = np.zeros(len(ScoredSource))
 
     def warm(self, values: Array, steps: range) -> None:
-        """Processes past values, `[series, step]`, to tune the baselines and the selector without the cluster's trees.
+        """Replays past values, `[series, step]`, to tune the baselines and the source selection.
 
-        The shipped model forecasts only the last day of them, or less of many series, because a week takes minutes.
+        The cluster's own trees are not used. The pretrained model forecasts only the last day, or less if there are
+        many series, because a whole week would take minutes.
         """
         from_shipped = self._shipped_past(values)
         for column in range(len(steps)):
@@ -90,7 +91,7 @@ class OnlineForecaster:
         self.tune()
 
     def _shipped_past(self, values: Array) -> Iterator[_Shipped]:
-        """Yields the shipped model's forecast at each step. It takes many steps at once, because a call costs 5 ms."""
+        """Yields the pretrained model's forecast for each past step. Steps are batched, because a call costs 5 ms."""
         if self._shipped is None:
             return
         first = max(0, values.shape[1] - min(self._grid.day + self._grid.hour, _WARM_FORECASTS // self._series))
@@ -104,13 +105,16 @@ class OnlineForecaster:
             yield from zip(np.hsplit(median, len(chunk)), np.hsplit(spread, len(chunk)), strict=True)
 
     def tune(self) -> None:
-        """Tunes the baselines again by all errors so far. New series keep their settings."""
+        """Selects the best baseline settings from the accumulated errors. Series without errors keep their settings."""
         tuned, has_errors = tune(self._losses), np.asarray(self._losses.any(axis=0))
         chosen = np.where(has_errors[:, None], tuned.chosen, self.tuning.chosen)
         self.tuning = Tuning(chosen, np.where(has_errors, tuned.base, self.tuning.base))
 
     def step(self, values: Array, at: float, topics: Integers | None) -> LoadForecast:
-        """Processes one step. `at` is in UTC seconds. `topics` numbers each series' topic; None skips the trees."""
+        """Adds one step's values, and returns the new forecast.
+
+        `at` is the step's time in UTC seconds. `topics` has each series' topic index, or is None to skip the trees.
+        """
         return self._step(values, at, topics, self._shipped_now)
 
     def _step(
@@ -127,7 +131,7 @@ class OnlineForecaster:
         return forecast
 
     def revise(self, at: float, topics: Integers) -> LoadForecast:
-        """Forecasts from the last step again, with the present trees and tuning."""
+        """Recomputes the latest forecast after retraining, without advancing to the next step."""
         baselines = self.tuning.baselines(self._candidates[-1].astype(np.float64))
         forecasts = _with_shipped(self._source_forecasts(baselines, at, topics), self._shipped_now())
         forecast = self._selector.revise(forecasts)
@@ -135,17 +139,19 @@ class OnlineForecaster:
         return forecast
 
     def forecastable(self) -> Mask:
-        """Returns the series that can be forecast: those with two steps of history, or an hour without the shipped
-        model."""
+        """Returns a mask of the series that have enough history, and a value within the last two hours.
+
+        The pretrained model needs two steps of history. Without it, a series needs an hour.
+        """
         steps = self._grid.hour if self._shipped is None else shipped.MIN_STEPS
         return has_enough_history(self._rings.window(steps)) & ~self._rings.silent(self._grid.hour * 2)
 
     def week(self) -> Array:
-        """Returns `[series, step]`, with gaps filled."""
+        """Returns the last week of traffic, `[series, step]`, with gaps filled."""
         return self._rings.window()
 
     def errors(self) -> dict[ScoredSource, float]:
-        """Returns recent errors 15 minutes ahead, as parts of the actual load, for the sources where they are known."""
+        """Returns each scored source's recent error of 15-minute forecasts, as a fraction of the actual load."""
         return {
             source: float(self._error_sums[source] / self._actual_sums[source])
             for source in ScoredSource
@@ -183,8 +189,10 @@ class OnlineForecaster:
         return None if self._shipped is None else shipped.forecast(self._shipped, self._rings.window(shipped.WINDOW))
 
     def _scales(self, rows: Integers) -> Array:
-        """Updates the scales without trees. Once an hour is enough, because a week must be processed within a
-        minute."""
+        """Returns each series' typical change per step, for steps in which the trees are not used.
+
+        Known values are recomputed only once an hour, because replaying a week must take less than a minute.
+        """
         self._since_scaled = (self._since_scaled + 1) % self._grid.hour
         due = rows if self._since_scaled == 0 else rows[np.isnan(self._scale[rows])]
         if due.size:
@@ -214,7 +222,10 @@ def _with_shipped(forecasts: SourceForecasts, forecast: _Shipped) -> SourceForec
 
 
 def _scored_forecasts(forecasts: SourceForecasts, forecast: LoadForecast) -> Array:
-    """Returns `[source, series]`. The model is the cluster's own where it has one, and else the shipped one."""
+    """Returns the 15-minute forecast of each `ScoredSource`: `[source, series]`.
+
+    `MODEL` is the cluster's own model where it has a forecast, and otherwise the pretrained one.
+    """
     baselines, model, _, from_shipped = forecasts.at(_REPORTED_HORIZON)
     if from_shipped is not None:
         model = np.where(np.isnan(model), from_shipped, model)

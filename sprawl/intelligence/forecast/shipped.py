@@ -21,7 +21,7 @@ from sprawl.intelligence.forecast.trees import Trees
 
 FILE: Final = "shipped.trees.gz"
 GRID: Final = Grid()
-"""The only grid that the model knows."""
+"""The time grid on which the model was trained. It supports no other."""
 WINDOW: Final = 2 * (GRID.day + GRID.hour)
 """Steps that the features use."""
 MIN_STEPS: Final = 2
@@ -32,7 +32,7 @@ _MIN_UNIT: Final = 0.003
 _MAX_LOG_RATIO: Final = 10.0
 """Maximum natural logarithm of the ratio of a forecast to the current value."""
 _MAX_UPPER_RATIO: Final = 2.5
-"""Limit of an upper quantile, as a multiple of the median or the highest past traffic: the autoscaler follows it."""
+"""Cap on the p90, as a multiple of the median or the past peak, whichever is higher, because autoscaling acts on it."""
 _FFT_LENGTH: Final = 1024
 """Length of the Fourier transform: more than the window and the longest period."""
 
@@ -96,19 +96,23 @@ class ShapeFeatures:
         return cls(now, floor, unit, np.asarray(table.reshape(-1, unit.size).T))
 
     def in_units(self, traffic: Array) -> Array:
-        """Converts traffic, `[horizon, row]`, to scaled log ratios: the training target for each row of `table`."""
+        """Converts traffic, `[horizon, row]`, to the training target for each row of `table`.
+
+        The target is the log ratio of the traffic to the current value, divided by `unit`.
+        """
         return np.ravel(np.log((traffic + self.floor) / (self.now + self.floor)) / self.unit)
 
     def traffic(self, units: Array) -> Array:
-        """The reverse of `in_units`."""
+        """Converts the model's output to traffic, `[horizon, row]`. This is the inverse of `in_units`."""
         logs = np.minimum(units.reshape(self.unit.shape) * self.unit, _MAX_LOG_RATIO)
         return np.maximum((self.now + self.floor) * np.exp(logs) - self.floor, 0.0)
 
 
 def _periods(logs: Array) -> tuple[Integers, Array, Array]:
-    """Returns each row's best period of half an hour to a day, its autocorrelation, and that of a day.
+    """Returns each row's dominant period, the autocorrelation at that lag, and the autocorrelation at one day.
 
-    The rows are detrended first. A shorter period is found as one of its multiples.
+    The rows are detrended first. Periods from half an hour to a day are considered, so a shorter period is found as one
+    of its multiples.
     """
     detrended = np.nan_to_num(logs[:, 3:] - (logs[:, 1:-2] + logs[:, :-3]) / 2)
     spectrum = np.fft.rfft(detrended, _FFT_LENGTH)
@@ -123,7 +127,11 @@ def _periods(logs: Array) -> tuple[Integers, Array, Array]:
 
 
 def _seasonal_candidates(logs: Array, period: Integers, count: int) -> list[Array]:
-    """Returns candidates from the last `count` periods, their median first, and their error in the last half hour."""
+    """Returns seasonal forecasts from the values at the same phase of the last `count` periods.
+
+    The first is the seasonal median, adjusted to the current level. The last item is not a forecast, but the seasonal
+    median's mean absolute error over the last half hour.
+    """
     steps = np.arange(1 - GRID.hour, len(_HORIZON_STEPS) + 2)[:, None, None]
     indexes = WINDOW - 1 + steps - period[:, None] * np.arange(1, count + 1)
     earlier = np.where(indexes >= 0, logs[np.arange(len(logs))[:, None], np.clip(indexes, 0, WINDOW - 1)], np.nan)
@@ -141,7 +149,7 @@ def _seasonal_candidates(logs: Array, period: Integers, count: int) -> list[Arra
 
 
 def _steadiness(changes: Array) -> list[Array]:
-    """Returns measures that tell steady growth from a jump and from noise."""
+    """Returns features that distinguish steady growth from a jump and from noise."""
     measures = [np.cumprod(changes[:, ::-1] > 0, axis=1).sum(axis=1)]
     for width in (2, 3, 6, 12):
         latest = changes[:, -width:]
@@ -169,10 +177,11 @@ def _slope(points: Array) -> Array:
 
 
 def _continued_rise(window: Array) -> Array:
-    """Returns `[horizon, row]`: a bound for rows that exceed every earlier ten-minute period; else 0.
+    """Returns a lower bound for the p90 of rows that are at a new peak, and 0 for the others: `[horizon, row]`.
 
-    The trees' quantile is too low at the start of growth, because most such rises are noise. So the bound leaves room
-    for the rise of the last quarter of an hour to continue twice as fast, and to speed up as it has.
+    A new peak exceeds every level that was sustained for ten minutes before. The trees underestimate the p90 at the
+    start of growth, because most such rises are noise. The bound therefore extrapolates the rise of the last 15 minutes
+    at twice its rate, and with its recent acceleration.
     """
     quarter = GRID.hour // 4
     now, before, first = (window[:, -1 - quarters * quarter] for quarters in range(3))

@@ -21,19 +21,19 @@ from sprawl.intelligence.forecast.grid import Array, Grid
 
 _LAGS: Final = 6
 _ALPHAS: Final = (0.12, 0.5, 0.25, 0.06, 0.02)
-"""Weights of exponential means; the first is the level to which all values are relative."""
+"""Smoothing factors of the EWMAs. The first EWMA is the level to which all values are relative."""
 _DAYS: Final = (1, 2, 3, 7)
 _HOURS: Final = (1, 2, 3)
 _HARMONICS: Final = (1, 2, 3)
 _LOG_OFFSET: Final = 0.3
 _MIN_UNIT: Final = 0.002
-_MAX_UNITS: Final = 200.0
-"""Limit of a value in units. After a day without load, a series is too far from its level to learn from."""
+_MAX_NORMALIZED_VALUE: Final = 200.0
+"""Normalized values are clipped to this magnitude, because after an idle day they are too extreme to train on."""
 _MAX_LOG_RATIO: Final = 5.0
 """Maximum natural logarithm of the ratio between forecast and level."""
 _RIDGE_PENALTY: Final = 100.0
-"""Strength of the regularization, in rows. With less, the model overfits three days of one series. With more, daily
-patterns are lost."""
+"""Strength of the regularization, as an equivalent number of training rows. With less, the model overfits three days of
+one series. With more, daily patterns are lost."""
 _HUBER_ITERATIONS: Final = 3
 _HUBER_THRESHOLD: Final = 1.5
 
@@ -51,9 +51,9 @@ class LogFeatures:
     """[row, feature]"""
 
     def of(self, values: Array) -> Array:
-        """Converts values to units relative to the level."""
+        """Normalizes traffic values: returns their logarithms minus `level`, divided by `unit`."""
         units = (np.log(values + self.offset) - self.level) / self.unit
-        return np.asarray(np.clip(units, -_MAX_UNITS, _MAX_UNITS))
+        return np.asarray(np.clip(units, -_MAX_NORMALIZED_VALUE, _MAX_NORMALIZED_VALUE))
 
     def to_values(self, units: Array) -> Array:
         log_ratio = np.clip(units * self.unit, -_MAX_LOG_RATIO, _MAX_LOG_RATIO)
@@ -84,7 +84,7 @@ def recent_history(past: SharedFeatures, grid: Grid) -> LogFeatures:
 
 
 def horizon_features(logs: LogFeatures, times: Array, horizon: int, grid: Grid) -> Array:
-    """Returns the summands for one horizon, `[row, feature]`. `times` are the present in UTC seconds."""
+    """Returns one horizon's regressors, `[row, feature]`. `times` has each row's forecast origin in UTC seconds."""
     columns = []
     for days in _DAYS:
         near = logs.of(lagged_mean(logs.window, days * grid.day - horizon))

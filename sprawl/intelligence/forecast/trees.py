@@ -1,8 +1,8 @@
 """The learned forecast: gradient-boosted trees with a median and an upper quantile per horizon, for all partitions.
 
-Features, targets and results are in scales. The model is stored as LightGBM's own text. Training uses a fixed seed and
-one thread, so the same rows give the same trees. LightGBM is imported on first use, so that other processes do not pay
-for it.
+Features, targets and results are normalized by each series' scale (`features.scale_of`). The model is stored as
+LightGBM's own text. Training uses a fixed seed and one thread, so the same rows give the same trees. LightGBM is
+imported on first use, so that other processes do not pay for it.
 """
 
 from __future__ import annotations
@@ -28,7 +28,8 @@ ROUNDS: Final = 110
 """The most boosting rounds with which 2,000 partitions can be forecast within half a second."""
 _LEAVES: Final = 47
 _ROWS_FOR_TWO_THREADS: Final = 500
-"""Two threads give the same results faster; the trees take most of a large forecast's time."""
+"""Prediction uses two threads from this many rows, because the trees take most of a large forecast's time. The results
+are the same."""
 _BOOSTER_HEADER: Final = re.compile(r"^=== horizon (\d+) quantile ([0-9.]+)\n", re.MULTILINE)
 _WEIGHTS_HEADER: Final = "=== weights of the sum\n"
 _SETTINGS: Final[dict[str, str | int | float | bool]] = {
@@ -60,17 +61,17 @@ class TreeRows:
     target: Array
     weight: Array
     logs: sums.SumRows | None = None
-    """Training data of the weighted sum, which is trained together with the trees."""
+    """Training data of the linear model (`sums.py`), which is trained together with the trees."""
 
 
 class Trees:
     def __init__(self, boosters: dict[tuple[int, float], lightgbm.Booster], weights: Array | None = None) -> None:
         self._boosters = boosters
         self.weights = weights
-        """Weights of `sums`, `[horizon, weight]`, if they were trained too."""
+        """Weights of the linear model (`sums.py`), `[horizon, weight]`, if it was trained too."""
 
     def quantiles(self, horizon: int, features: Array) -> tuple[Array, Array]:
-        """Returns the median and the upper quantile, in scales. `horizon` is the index of the horizon."""
+        """Predicts the median and the p90, in units of each row's scale. `horizon` is the index of the horizon."""
         threads = 2 if len(features) >= _ROWS_FOR_TWO_THREADS else 1
         median, upper = (
             np.asarray(self._boosters[horizon, quantile].predict(features, num_threads=threads))

@@ -1,4 +1,4 @@
-"""Explains one hotspot, by narrowing its leader's causes to the sampled clients and adding those of its keys."""
+"""Determines a hotspot's causes: those of its leader's load that involve its clients, plus hot keys and skew."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from sprawl.base.reporting.load_causes import fix_text, partitions_needed
 from sprawl.intelligence.hotspots.hotspot_loads import harm
 
 MAX_LISTED: Final = 3
-"""Keys, producers and consumers that are listed."""
+"""Maximum number of keys, of producers and of consumers that are listed for a hotspot."""
 _HOT_KEY_SHARE: Final = 0.5
 _SUBKEYS_PER_PARTITION: Final = 4
 """Subkeys are hashed, so there must be more of them than partitions to spread over."""

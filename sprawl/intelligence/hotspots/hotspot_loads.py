@@ -1,7 +1,7 @@
 """Joins hotspots with the brokers' load attribution, and decides which of them do harm.
 
-A broker without spare capacity always contributes the partitions that fill it, even if none of them stands out from its
-topic. This needs no forecast and no minute report, so it also works for a topic that is seconds old.
+The partitions that cause most of a saturated broker's load are always listed, even if none of them stands out from its
+topic. This needs no forecast and no per-minute report, so it also works for a topic that is seconds old.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ _HOUR_STEPS: Final = 12
 def with_loads(
     ranking: Sequence[Hotspot], loads: Mapping[int, NodeLoad], image: MetadataImage, courses: Courses, now_ms: int
 ) -> list[Hotspot]:
-    """Returns the ranking with the partitions that fill brokers first, and harmless hotspots last."""
+    """Adds the main contributors to busy brokers' load to the ranking, and sorts it by severity."""
     hotspots = {hotspot.name: hotspot for hotspot in ranking}
     ranks: dict[str, tuple[int, float]] = {}
     for node, load in loads.items():
@@ -88,7 +88,10 @@ def _with_leader(hotspot: Hotspot, load: NodeLoad | None, peaks: Mapping[int, No
 def steady_traffic(
     measure: LoadMeasure, rate: float, now_ms: int, course: LoadCourse | None
 ) -> tuple[LoadCourse, LoadRise]:
-    """Describes a partition that is hot without having risen. Without a forecast, its chart has a single point."""
+    """Returns the chart and `LoadRise` of a hotspot whose traffic is high but has not risen.
+
+    Without a forecast, the chart has a single point.
+    """
     minute_ms = (now_ms // MINUTE_MS - 1) * MINUTE_MS
     course = course or LoadCourse(measure, HotspotSource.BASELINE, [minute_ms], [rate], [None], [None], [None])
     hour = [step for step in course.actual if step is not None][-_HOUR_STEPS:] or [rate]
@@ -100,7 +103,11 @@ def has_spare_capacity(peak: NodePeak) -> bool:
 
 
 def harm(hotspot: Hotspot) -> Level:
-    """Returns `OK` for a harmless hotspot, and `ADVICE` if its leader is near its capacity or may get there."""
+    """Rates a hotspot's severity by its leader's current and predicted load.
+
+    The level is `WARNING` if the hotspot overloads its leader or is predicted to leave it no spare capacity, `ADVICE`
+    if it contributes to a busy leader or may do so later, and `OK` if it is harmless.
+    """
     peak, load = hotspot.leader_peak, hotspot.leader_load
     if hotspot.fills_leader:
         return Level.WARNING if (load or 0.0) >= OVERLOADED else Level.ADVICE

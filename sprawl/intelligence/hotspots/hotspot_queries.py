@@ -96,7 +96,7 @@ class HotspotQueries:
         inputs = outlook, forecast, self._image()
         if self._ranking is None or any(map(is_not, inputs, self._ranking[0])):
             await import_in_thread(self._runtime.in_thread, "sprawl.intelligence.hotspots.hotspot_ranking")
-            from sprawl.intelligence.hotspots.hotspot_ranking import ranked  # with NumPy, as an outlook
+            from sprawl.intelligence.hotspots.hotspot_ranking import ranked  # imports NumPy
 
             network_bytes = self._config().sprawl_capacity_network_bytes
             self._ranking = inputs, await self._runtime.in_thread(lambda: ranked(*inputs, network_bytes))

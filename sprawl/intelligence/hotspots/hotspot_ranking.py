@@ -108,10 +108,10 @@ def _traffic(outlook: Outlook) -> tuple[Array, Array]:
 def expected_peaks(
     outlook: Outlook, image: MetadataImage, network_bytes: int, forecast: TrafficForecast | None = None
 ) -> dict[int, NodePeak]:
-    """Returns the highest load of each live broker, at present or by the forecast's medians, as the balancer sees it.
+    """Returns each live broker's peak over its current load and the median forecasts, using the balancer's model.
 
-    `network_bytes` is the capacity of brokers without a setting in the image. The load of a broker is unknown if one
-    of its partitions will have far more traffic than any broker had.
+    `network_bytes` is the capacity of brokers without a setting in the image. A broker's peak is unknown if one of its
+    partitions is predicted to have far more traffic than any broker has handled so far.
     """
 
     def facts(broker: BrokerImage) -> NodeFacts:
@@ -136,7 +136,10 @@ def expected_peaks(
 
 
 def _with_steady_growth(outlook: Outlook, forecast: TrafficForecast) -> Outlook:
-    """Returns an outlook that begins with the present traffic, and ends after one more minute of steady growth."""
+    """Returns `outlook` with a constant forecast, except that the last horizon adds one minute of steady growth.
+
+    `_saturation_times` extrapolates that growth to find when each broker reaches its capacity.
+    """
 
     def grown(present: Array, measure: TrafficForecast | None) -> TrafficForecast:
         growth = {} if measure is None else {measure.partitions[row]: step for row, step in measure.growth.items()}

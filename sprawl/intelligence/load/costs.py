@@ -1,16 +1,17 @@
 """Learns from brokers' reports how traffic translates into utilization.
 
 A broker's work is a fixed cost, plus a price per byte, batch and read of the partitions that it leads, and per byte and
-batch of those that it follows. Prices are fitted to the history of all brokers, and stay near the proportions of
-`_PRIOR_PRICES` where that history is uninformative. Each broker then gets its own fixed cost and factor, so that the
-model matches its latest report without that report's noise.
+batch of those that it follows. Prices are regression coefficients. They are fitted to the history of all brokers, and
+stay near the proportions of `_PRIOR_PRICES` where that history is uninformative. Each broker then gets its own fixed
+cost and factor, so that the model matches its latest report without that report's noise.
 
 Much of that work is the fixed cost of a round, in which a leader accepts each producer's next request and answers each
 waiting fetch. A leader with idle time runs a round for every batch. A saturated leader runs fewer rounds with more
 records in each, so its measured work understates what its partitions would cost elsewhere (`LoadCosts.round_growth`).
 
-Work is a fraction of a broker's capacity, and equals the reported fullness up to 1. Beyond that, a broker reports its
-queue, which grows much faster than its work (`work_from`, `fullness_from`).
+*Work* is utilization as a fraction of a broker's capacity. Up to 1, it equals the load that the broker reports (its
+*fullness*). Beyond that, the reported load reflects the broker's queue, which grows much faster than its work
+(`work_from`, `fullness_from`).
 """
 
 from __future__ import annotations
@@ -41,15 +42,16 @@ _PRIOR_PRICES: Final = np.array([1.8e-9, 0.4e-9, 780e-6, 150e-6, 2.2e-9, 540e-6]
 _PRIOR_FIXED: Final = 0.02
 _FIXED_STDDEV: Final = 0.04
 _FACTOR_STDDEV: Final = 5.0
-"""Machines, CPU limits and clients change all prices by up to this multiple."""
+"""Prior standard deviation of a factor on all prices, which hardware, CPU limits and clients change this much."""
 _PRICE_STDDEV: Final = 0.3
-"""Deviation of one price from its usual proportion to the others."""
+"""Prior standard deviation of a single price, relative to its usual proportion to the others."""
 _NODE_STDDEV: Final = 0.1
-"""Deviation of one broker's prices from those of the cluster."""
+"""Prior standard deviation of one broker's prices, relative to those of the cluster."""
 _NODE_FIXED_STDDEV: Final = 0.1
-"""Deviation of one broker's fixed work. A controller with a tenth of a core had 5 to 10 points more, at any load."""
+"""Prior standard deviation of one broker's fixed cost. On a tenth of a core, the controller's utilization was 5 to 10
+percentage points higher at any load."""
 _NOISE: Final = 0.03
-"""Error of one report."""
+"""Standard deviation of the measurement error in one report's utilization."""
 _RECENT_REPORTS: Final = 8
 _MAX_SMOOTHED_DEVIATION: Final = 0.12
 """Deviation from a broker's recent reports at which a report is no longer smoothed."""
@@ -60,7 +62,7 @@ _DECAY: Final = 0.5 ** (1 / 1440)
 _MAX_REPORTS: Final = 60.0
 """Maximum weight of a broker's history. Its reports have correlated errors, so more of them add no evidence."""
 _SIGNIFICANT_WORK: Final = 0.4
-"""Below this work, a broker's deviation from the model is attributed more to fixed cost than to traffic."""
+"""Below this utilization, calibration attributes a broker's residual more to its fixed cost than to traffic."""
 _MAX_EXTRAPOLATION: Final = 4.0
 """Multiple of the peak traffic so far up to which the prices are trusted."""
 _QUEUE_GROWTH: Final = 5.0
@@ -75,7 +77,7 @@ _MAX_ROUND_GROWTH: Final = 2.0
 _LARGE_BATCH_BYTES: Final = (100_000.0, 400_000.0)
 """Batch sizes between which the saving from shared rounds fades, because requests approach their size limits."""
 _DEFAULT_MIX: Final = np.array([0.25, 0.75, 0.25, 0.75])
-"""Traffic in and out of a partition with two followers and a consumer."""
+"""`LoadCosts.mix` for an idle partition, assuming two followers and one consumer."""
 
 
 def work_from(full: float) -> float:
@@ -83,23 +85,24 @@ def work_from(full: float) -> float:
 
 
 def fullness_from(work: Array) -> Array:
-    """Returns the fullness that a broker with this work reports."""
+    """Converts utilization to the load that a broker would report, which grows faster above 1 because of queueing."""
     return np.minimum(np.maximum(work, 1 + (work - 1) * _QUEUE_GROWTH), _MAX_FULL)
 
 
 @dataclass(frozen=True, slots=True)
 class NodeCost:
     fixed: float
-    """Work without any partition."""
+    """The broker's utilization without any partition."""
     factor: float
-    """Multiple of the cluster's prices that this broker pays."""
+    """The broker's cost per unit of traffic, relative to the cluster-wide cost."""
 
 
 @dataclass(frozen=True, slots=True)
 class LoadCosts:
-    """Converts the traffic of partitions to work, at the prices of the cluster. Arrays end in `[partition]`.
+    """Converts partition traffic to broker utilization (work), using the cluster-wide cost model.
 
-    Forecasts have only bytes and batches, each in and out together. So each partition keeps its current mix.
+    The last axis of the arrays is the partition. Forecasts have only total bytes and total batches, so each partition
+    is assumed to keep its current split between inbound and outbound traffic.
     """
 
     nodes: Mapping[int, NodeCost]
@@ -107,11 +110,12 @@ class LoadCosts:
     prices: Array
     """[kind]"""
     mix: Array
-    """[bytes in, bytes out, batches, reads; partition]: parts of the partition's bytes, and of its batches."""
+    """[bytes in, bytes out, batches, reads; partition]: the inbound and outbound fractions of the partition's bytes,
+    and of its batches and reads."""
     factor: Array
     """`NodeCost.factor` of each partition's leader; NaN if unknown."""
     reach: float
-    """Work up to which the prices are trusted, because a broker has sustained a good fraction of that."""
+    """Utilization up to which the model may extrapolate: `_MAX_EXTRAPOLATION` times that of a broker's peak traffic."""
 
     @classmethod
     def of(cls, fit: CostFit, traffic: Array, leaders: list[int]) -> LoadCosts:
@@ -125,12 +129,12 @@ class LoadCosts:
         return cls(fit.nodes, fit.prices, mix, np.array([factors.get(node, np.nan) for node in leaders]), fit.reach)
 
     def leading(self, byte_rate: Array, batches: Array) -> Array:
-        """Returns the work of each partition's leader."""
+        """Returns the utilization that each partition causes on its leader."""
         price = self.prices[:FOLLOWED_BYTES, None] * self.mix
         return np.asarray(byte_rate * (price[BYTES_IN] + price[BYTES_OUT]) + batches * (price[BATCHES] + price[READS]))
 
     def expected(self, byte_rate: ForecastQuantiles, batches: ForecastQuantiles) -> ForecastQuantiles:
-        """Returns the predicted work of each partition's leader. Beyond `reach`, only the upper value grows."""
+        """Converts traffic forecasts to each partition's utilization of its leader. `reach` caps only the median."""
         median = np.minimum(self.leading(byte_rate.median, batches.median), self.reach)
         return ForecastQuantiles(median, self.leading(byte_rate.upper, batches.upper))
 
@@ -142,10 +146,10 @@ class LoadCosts:
         peak: tuple[Array, Array],
         records_per_batch: Array | float = math.inf,
     ) -> NodeResource:
-        """Returns the CPU of these brokers for the balancer. A broker that has not reported yet counts as average.
+        """Builds the balancer's CPU resource for these brokers. One that has not reported yet gets the median costs.
 
-        `load` and `expected` are the work of leaders. `peak` has the highest bytes and batches of each partition.
-        `records_per_batch` is infinite where unknown, which assumes the largest growth.
+        `load` and `expected` are each partition's current and predicted utilization of its leader. `peak` has its peak
+        byte and batch rates. `records_per_batch` is infinite where unknown, which assumes the largest `round_growth`.
         """
         costs = {node: (cost.fixed, cost.factor) for node, cost in self.nodes.items()}
         if missing := set(nodes) - costs.keys():
@@ -163,7 +167,7 @@ class LoadCosts:
         )
 
     def _follower_share(self, byte_rate: Array, batches: Array) -> Array:
-        """Returns a follower's work as a fraction of the leader's. It is below 1, because a leader also stores."""
+        """Returns a follower's work as a fraction of the leader's. It is below 1, because both store the records."""
         following = byte_rate * self.mix[BYTES_IN] * self.prices[FOLLOWED_BYTES]
         following = following + batches * self.mix[BATCHES] * self.prices[FOLLOWED_BATCHES]
         return np.asarray(np.minimum(following / np.maximum(self.leading(byte_rate, batches), 1e-12), 0.9))
@@ -175,10 +179,10 @@ class LoadCosts:
         return np.asarray(parts / np.maximum(parts.sum(axis=0), 1e-12))
 
     def round_growth(self, byte_rate: Array, batches: Array, records_per_batch: Array | float) -> Array:
-        """Returns the factor by which each partition's work grows if its saturated leader gets time for more rounds.
+        """Returns the factor by which each partition's CPU cost grows once its leader is no longer saturated.
 
-        Producers then send more batches, at most one per record. Each reader then fetches each batch separately, and
-        the ratio of bytes out to bytes in gives the number of readers.
+        The leader then responds sooner, so producers send more and smaller batches, at most one per record. Each reader
+        then fetches each batch separately, and the ratio of bytes out to bytes in gives the number of readers.
         """
         by_bytes, by_batches, by_reads = self.parts(byte_rate, batches)
         mix = np.maximum(self.mix, 1e-12)
@@ -204,12 +208,12 @@ class CostFit:
     reach: float
 
     def error(self, node: int, minute: NodeMinute) -> float:
-        """Returns the reported work that the costs do not explain."""
+        """Returns the residual of one minute: the broker's reported utilization minus the model's estimate."""
         cost = self.nodes[node]
         return minute.work - cost.fixed - cost.factor * float(minute.traffic @ self.prices)
 
     def matching(self, latest: Mapping[int, NodeMinute]) -> CostFit:
-        """Returns the fit with each broker's costs calibrated to reproduce the work of its latest minute."""
+        """Returns a copy in which each broker's costs are calibrated to reproduce its latest utilization."""
         matched = {
             node: _calibrated(self.nodes[node], float(minute.traffic @ self.prices), minute.work)
             for node, minute in latest.items()
@@ -219,11 +223,15 @@ class CostFit:
 
 @dataclass(frozen=True, slots=True)
 class _Moments:
-    """The sums of least squares over a broker's reports. A row is 1, the traffic at the prior prices, and the work."""
+    """The sufficient statistics for a least-squares fit to one broker's reports.
+
+    `sums` is the decayed sum of the outer products of rows `[1, cost of each kind of traffic, utilization]`, with costs
+    at `_PRIOR_PRICES`.
+    """
 
     sums: Array
     maximum: float
-    """Peak traffic in a minute, at the prior prices."""
+    """The slowly decaying peak of one minute's traffic, converted to utilization with `_PRIOR_PRICES`."""
 
     def plus(self, minute: NodeMinute, weight: float = 1.0) -> _Moments:
         priced = minute.traffic * _PRIOR_PRICES
@@ -254,9 +262,10 @@ class CostModel:
         self._recent.pop(node, None)
 
     def without_noise(self, fit: CostFit, latest: Mapping[int, NodeMinute]) -> dict[int, NodeMinute]:
-        """Smooths small deviations from each broker's recent reports, as far as its traffic does not explain them.
+        """Returns the `latest` minutes with less noise, by moving each residual toward the broker's recent mean.
 
-        Without smoothing, the balancer moves four times as many leaders. An overload is never smoothed.
+        Without smoothing, the balancer moves four times as many leaders. Large deviations and overloads are never
+        smoothed.
         """
         smoothed: dict[int, NodeMinute] = {}
         for node, minute in latest.items():
@@ -275,27 +284,31 @@ class CostModel:
             return CostFit({}, _PRIOR_PRICES, 0.0)
         pooled = np.sum([moments.weighted() for moments in known.values()], axis=0)
         prior = np.ones(KINDS)
-        _, factor = _fitted(_at_prices(pooled, prior), [_PRIOR_FIXED, 1.0], [_FIXED_STDDEV, _FACTOR_STDDEV])
+        _, factor = _fitted(_with_single_regressor(pooled, prior), [_PRIOR_FIXED, 1.0], [_FIXED_STDDEV, _FACTOR_STDDEV])
         fitted = _fitted(pooled, [_PRIOR_FIXED, *factor * prior], [_FIXED_STDDEV, *_PRICE_STDDEV * factor * prior])
         fixed, multiples = fitted[0], fitted[1:]
         prices = multiples * _PRIOR_PRICES
         nodes: dict[int, NodeCost] = {}
         for node, moments in known.items():
-            sums = _at_prices(moments.weighted(), multiples)
+            sums = _with_single_regressor(moments.weighted(), multiples)
             node_fit = _fitted(sums, [fixed, 1.0], [_NODE_FIXED_STDDEV, _NODE_STDDEV])
             nodes[node] = NodeCost(*node_fit.tolist())
         return CostFit(nodes, prices, _MAX_EXTRAPOLATION * factor * max(moments.maximum for moments in known.values()))
 
 
-def _at_prices(sums: Array, multiples: Array) -> Array:
-    """Returns the sums for rows of 1, the whole traffic at these multiples of the prior prices, and the work."""
+def _with_single_regressor(sums: Array, multiples: Array) -> Array:
+    """Reduces `_Moments.sums` to a regression with an intercept and one regressor, the total cost of the traffic.
+
+    The total weights each kind of traffic by its entry in `multiples`.
+    """
     projection = np.zeros((KINDS + 2, 3))
     projection[0, 0], projection[1:-1, 1], projection[-1, 2] = 1.0, multiples, 1.0
     return np.asarray(projection.T @ sums @ projection)
 
 
 def _fitted(sums: Array, prior: list[float], stddevs: list[float]) -> Array:
-    """Solves least squares with a normal prior. A value that gets too small is fixed, and the rest solved again."""
+    """Solves least squares with a normal prior. Coefficients below their lower bound are clamped, and the rest
+    refitted."""
     precision, minimum = 1 / np.array(stddevs) ** 2, _MIN_PRIOR_FRACTION * np.array(prior)
     matrix, target = sums[:-1, :-1] + np.diag(precision), sums[:-1, -1] + precision * prior
     values, free = minimum.copy(), np.ones(len(prior), np.bool_)
@@ -310,7 +323,10 @@ def _fitted(sums: Array, prior: list[float], stddevs: list[float]) -> Array:
 
 
 def _calibrated(cost: NodeCost, priced: float, work: float) -> NodeCost:
-    """Changes a broker's costs so that they give `work` for traffic that is `priced` at the cluster's prices."""
+    """Adjusts a broker's fixed cost and factor so that the model reproduces its measured utilization, `work`.
+
+    `priced` is the utilization that the broker's traffic would cause at the cluster-wide prices.
+    """
     modeled = cost.factor * priced
     factor = cost.factor * (1 + (work - cost.fixed - modeled) * modeled / (modeled**2 + _SIGNIFICANT_WORK**2))
     factor = max(min(factor, work / priced if priced else factor), _MIN_PRIOR_FRACTION)

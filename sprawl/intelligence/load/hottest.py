@@ -59,7 +59,7 @@ def hottest(outlook: Outlook, image: MetadataImage, maximum: int) -> list[Forese
 
 def _highest_work(outlook: Outlook) -> list[float]:
     from sprawl.intelligence.balancer.moves import Goal
-    from sprawl.intelligence.load.present import work_of  # needs NumPy, as an outlook does
+    from sprawl.intelligence.load.present import work_of  # imports NumPy, which is loaded by now
 
     now = outlook.load[Goal.NETWORK]
     ahead = outlook.expected[Goal.NETWORK].upper

@@ -24,7 +24,7 @@ SPAN_SECONDS: Final = 10
 
 
 class MeteredPartition(Protocol):
-    """A partition, as far as the meter uses it."""
+    """The attributes of a partition that the meter reads."""
 
     topic_id: UUID
     index: int
@@ -61,10 +61,10 @@ class PartitionTraffic(NamedTuple):
 class Span:
     seconds: float
     cpu_seconds: float | None
-    """Used capacity of the node, as `UsedCapacity` counts it; None if unknown."""
+    """The capacity that the broker used, in seconds at full load (`UsedCapacity`); None if unknown."""
     partitions: Mapping[TopicIdPartition, PartitionTraffic]
     lags: Mapping[TopicIdPartition, int | None] = field(default_factory=dict)
-    """Changed lags; None: no longer known."""
+    """The consumer lags that changed during the span. None marks a lag that is no longer known."""
 
     @property
     def used(self) -> float:
@@ -84,8 +84,7 @@ class TrafficMeter:
         """Spans of the present minute."""
         self.recent: deque[Span] = deque(maxlen=2)
         self._samples: dict[int, _CounterSample] = {}
-        """The last measurement of each partition, by the identity of its object: hashing topic ids took half the time.
-        """
+        """Each partition's last sample, keyed by `id(partition)` because hashing topic IDs took half of the time."""
         self._sampled_at: float | None = None
         self._cpu_seconds: float | None = None
         self.lags: Lags = {}

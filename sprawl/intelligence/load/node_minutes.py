@@ -18,7 +18,7 @@ from sprawl.intelligence.load.costs import BATCHES, BYTES_IN, CostFit, CostModel
 from sprawl.intelligence.load.report import LoadReport
 
 _OPEN_MINUTES: Final = 2
-"""Minutes for which further reports may still arrive."""
+"""Number of latest minutes that are not used for training yet, because more reports may arrive for them."""
 _MAX_MINUTES: Final = 250
 """Maximum number of buffered minutes. A new controller reads about this many from the last day."""
 _MAX_REPORTS_PER_FIT: Final = 100
@@ -37,7 +37,7 @@ class NodeMinutes:
             del self._pending[min(self._pending)]
 
     def fit(self, image: MetadataImage, latest: Mapping[int, LoadReport]) -> CostFit:
-        """Returns the costs of the brokers, which match their `latest` reports."""
+        """Trains the cost model on buffered reports, and returns its fit, calibrated to the `latest` reports."""
         placement = _ReplicaTable(image)
         learned = 0
         for minute in sorted(self._pending, reverse=True)[_OPEN_MINUTES:]:

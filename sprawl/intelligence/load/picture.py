@@ -28,14 +28,14 @@ STEP_MINUTES: Final = 10
 HISTORY_MINUTES: Final = 25 * 60
 
 UsageHistory = Mapping[str, Sequence[tuple[float, float]]]
-"""Seconds ago and usage, by resource. The values can only be compared with each other."""
+"""Samples of (age in seconds, usage) by resource. Usage has no fixed unit, so only its ratios are meaningful."""
 log = logging.getLogger("sprawl.intelligence.load.picture")
 HISTORY_MS: Final = HISTORY_MINUTES * MINUTE_MS
 """Age up to which reports are read."""
 _PRESENT_MINUTES: Final = HOUR + 10
-"""Age up to which reports describe the present load."""
+"""Reports up to this age contribute to the current load. Older ones serve only the usage history and the cost model."""
 _MAX_CLOCK_SKEW_MINUTES: Final = 2
-"""Minutes that a node's clock may be ahead."""
+"""Tolerance for reports from a broker whose clock is ahead."""
 
 
 class ClusterUsage:
@@ -47,7 +47,7 @@ class ClusterUsage:
 
     def __init__(self) -> None:
         self._steps: dict[int, dict[int, tuple[float, float]]] = {}
-        """Bytes per second and part of a core, by step and node."""
+        """Bytes per second and utilization, by step and broker."""
 
     def take(self, report: LoadReport) -> None:
         """Adds a report.
@@ -88,7 +88,7 @@ class ClusterLoad:
         return self._present
 
     def take(self, data: bytes | bytearray, now_ms: int) -> int:
-        """Takes record batches and returns the next offset."""
+        """Adds the load reports in these record batches, and returns the next offset to read."""
         end = 0
         for position, header in headers(data):
             end = header.next_offset
@@ -102,7 +102,10 @@ class ClusterLoad:
         return end
 
     def outlook(self, now_ms: int, image: MetadataImage, recent: Sequence[LoadReport] = ()) -> Outlook | None:
-        """Returns the outlook, or None while nothing is known. `recent` are reports of the last seconds."""
+        """Returns the current load of all partitions, or None if none is known yet.
+
+        The `recent` reports cover the last few seconds, and take precedence over their brokers' per-minute reports.
+        """
         if self._present is None:
             return None
         return (self._present.with_recent(recent, now_ms) if recent else self._present).outlook(now_ms, image)

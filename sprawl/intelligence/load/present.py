@@ -3,8 +3,8 @@
 The resulting `Outlook` assumes that load stays constant. A partition that is missing from its leader's latest report is
 idle. Partitions are omitted if they were never reported, or if their leader has not reported recently.
 
-A broker reports its fullness (`base/reporting/fullness.py`) as its CPU usage, and `costs` converts traffic to that
-usage.
+The CPU usage in a report is the broker's load estimate from `base/reporting/fullness.py`, and `costs` converts traffic
+to the same unit.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ class _LatestReport:
 class CurrentLoad:
     def __init__(self) -> None:
         self._leaders: dict[TopicIdPartition, tuple[int, int]] = {}
-        """The latest minute and node that reported to lead the partition."""
+        """The minute and broker of the latest report that claimed each partition's leadership."""
         self._handed_over: dict[TopicIdPartition, tuple[int, Array]] = {}
         """Load in the minute in which another node took over the partition, as reported by the former leader."""
         self._latest: dict[int, _LatestReport] = {}
@@ -57,7 +57,7 @@ class CurrentLoad:
         self._minutes = NodeMinutes()
 
     def take(self, report: LoadReport) -> None:
-        """Takes a report. Reports may arrive in any order, because delayed ones come later."""
+        """Adds a load report. Reports may arrive out of order, because some are delayed."""
         self._lags.take(report)
         self._minutes.take(report)
         self._observe(report)
@@ -67,7 +67,7 @@ class CurrentLoad:
         self._minutes.take(report)
 
     def with_recent(self, reports: Iterable[LoadReport], now_ms: int) -> CurrentLoad:
-        """Returns a view in which these reports of the last seconds replace the latest minute of their nodes."""
+        """Returns a copy in which `reports`, which cover the last few seconds, replace their brokers' latest ones."""
         view = copy(self)
         view._leaders = dict(self._leaders)
         view._handed_over = dict(self._handed_over)
@@ -94,7 +94,7 @@ class CurrentLoad:
             self._latest[node] = _LatestReport(minute, report, loads, not report.load.any())
 
     def outlook(self, now_ms: int, image: MetadataImage) -> Outlook | None:
-        """Returns the outlook, or None while nothing is known."""
+        """Returns the current load of all partitions with a constant forecast, or None if no load is known yet."""
         self._forget(image)
         oldest_minute = now_ms // MINUTE_MS - 1 - LATE_MINUTES
         known: list[tuple[TopicIdPartition, int, Array]] = []
@@ -141,7 +141,7 @@ class CurrentLoad:
 
 
 def constant_forecast(load: Array) -> ForecastQuantiles:
-    """Returns the forecast that the load stays as it is."""
+    """Returns a naive forecast, whose median and p90 equal the current load at every horizon."""
     same = np.broadcast_to(load, (len(HORIZON_MINUTES), len(load)))
     return ForecastQuantiles(same, same)
 
@@ -158,7 +158,7 @@ class PartitionLags:
         """Minute and lag, by partition and coordinator."""
 
     def take(self, report: LoadReport) -> None:
-        """Takes a report; reports may arrive in any order."""
+        """Records the lags in a load report. Reports may arrive in any order."""
         for topic, partition, lag in zip(
             report.lag_topic.tolist(), report.lag_partition.tolist(), report.lag.tolist(), strict=True
         ):
@@ -187,11 +187,11 @@ class PartitionLags:
 
 
 def with_forecast(now: Outlook, expected: TrafficForecast) -> Outlook:
-    """Adds the forecast to the outlook.
+    """Returns the current load, `now`, combined with the traffic forecast.
 
-    Partitions without a forecast keep their present load. The CPU follows from bytes and batches by the measured costs.
-    Far beyond the traffic that any broker has sustained, it is a range: the median stays at the reach of the costs, and
-    only the upper value keeps growing.
+    Partitions without a forecast keep their current load. The cost model converts predicted bytes and batches to CPU
+    usage. For traffic far beyond any that a broker has sustained, the median is capped at `LoadCosts.reach`, and only
+    the p90 keeps growing.
     """
     assert now.traffic is not None, "the outlook comes from reports"
     assert now.costs is not None, "the outlook comes from reports"

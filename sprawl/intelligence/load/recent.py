@@ -35,9 +35,11 @@ class RecentLoad:
         return None if self._load_monitor is None else await self._load_monitor.recent_report()
 
     async def outlook(self) -> Outlook | None:
-        """Returns an outlook of the last few seconds.
+        """Polls all brokers for their traffic of the last 20 seconds, and returns current and predicted partition
+        loads.
 
-        It uses the last minute for brokers that do not respond, such as older ones. Raises `ApiError`.
+        For brokers that do not respond, such as older versions, it uses the latest per-minute report. Raises
+        `ApiError`.
         """
         if self._load_monitor is None:
             return None

@@ -1,10 +1,10 @@
 """Encodes one minute of a node's load as a record of `__sprawl_load`.
 
-`pack` uses only the standard library, because every node sends reports. `parse` returns arrays, because the reader
-wants the last week of all nodes. Layout, little-endian: version, node, minute, CPU, and the numbers of topics, entries
-and lags. The topic ids follow. Then come the entries by column: topic, partition (doubled, plus 1 if led at the end of
-the minute), bytes in, bytes out, requests in, requests out. The lags follow by column: topic, partition, records. Rates
-are half floats, whose precision of a thousandth is enough. Invalid records of the topic are rejected.
+`pack` uses only the standard library, because every node sends reports. `parse` returns arrays, because the controller
+reads a week of reports from all nodes. Layout, little-endian: version, node, minute, CPU, and the numbers of topics,
+entries and lags. The topic ids follow. Then come the entries by column: topic, partition (doubled, plus 1 if led at the
+end of the minute), bytes in, bytes out, requests in, requests out. The lags follow by column: topic, partition,
+records. Rates are half floats, whose precision of a thousandth is enough. Invalid records of the topic are rejected.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ _REQUESTS_UNIT: Final = 16.0
 _LAG_UNIT: Final = 2.0**24
 """Unit of lags: exact up to 2,048 records, with a maximum of 10^12."""
 _MIN_FOLLOWER_LOAD: Final = 0.1
-"""Fullness from which a follower reports, even if it leads no traffic."""
+"""A broker with follower replicas keeps reporting at or above this utilization, even if its leaders have no traffic."""
 HOUR: Final = 60
 """Minutes."""
 
@@ -96,7 +96,7 @@ class LoadReport:
     """[lag]: an index of `topics`."""
     lag_partition: Integers
     lag: Array
-    """Records; NaN: no longer known. Lags missing from the report are unchanged."""
+    """Consumer lag in records, or NaN if it is no longer known. Lags missing from the report are unchanged."""
 
 
 def parse(data: bytes) -> LoadReport:
@@ -161,7 +161,7 @@ class LoadReporter:
         span = merge_spans(spans)
         if not span.seconds:
             return None
-        # A span's load was measured up to ten seconds before its traffic, so only the last one covers this period.
+        # Utilization lags traffic by up to ten seconds, so only the last span's value describes this period.
         cpu_seconds = None if span.cpu_seconds is None else spans[-1].used * span.seconds
         return pack(self._node_id, self._minute, replace(span, cpu_seconds=cpu_seconds, lags={}))
 

@@ -23,7 +23,7 @@ from sprawl.intelligence.balancer.survey import ClusterSurvey
 from sprawl.intelligence.load.picture import UsageHistory
 
 MAX_UTILIZATION: Final = 0.85
-"""Fraction of its capacity that a broker may use, with 90% probability."""
+"""Maximum predicted p90 utilization of a broker."""
 SCALE_DOWN_UTILIZATION: Final = 0.7
 """A broker is removed only if the remaining ones stay below this utilization."""
 _SCALE_UP_EVALUATIONS: Final = 2
@@ -39,12 +39,11 @@ class ResourceUsage:
 
     now: float
     soon: float
-    """Predicted peak within half an hour, with 90% probability; never below `now`."""
+    """The highest predicted p90 within half an hour; never below `now`."""
     fixed: float = 0.0
-    """Usage of each broker without traffic. It is no part of `now` and `soon`, because a new broker has it too."""
+    """Each broker's usage without traffic. `now` and `soon` exclude it, because adding brokers does not spread it."""
     by_replicas: float = 0.0
-    """Fraction of the usage that stays with a replica. The other brokers do not take it over from a broker that is
-    down."""
+    """Fraction of the usage that every replica incurs, leader or not. It does not fail over to other brokers."""
     guess: float | None = None
     """`soon` with linearly extrapolated costs, if traffic far exceeds any measured so far; otherwise None."""
 
@@ -66,13 +65,13 @@ class Demand:
     uses: Mapping[str, ResourceUsage]
     """Usage by resource; unknown resources are missing."""
     known: bool = True
-    """True if enough is known to remove a broker."""
+    """True if CPU usage is known. Otherwise no broker is removed."""
     fullest: float = 0.0
     """Current usage of the busiest broker."""
     down: int = 0
     """Number of brokers that have replicas, and are not active."""
     remedy: str = ""
-    """A change of clients that would help instead of more brokers."""
+    """A client-side fix that would avoid adding brokers, if there is one."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,7 +96,7 @@ class Advice:
     """The cause of a shortage of brokers in a few words, or empty if there is no shortage."""
 
     def is_valid_for(self, present: int) -> bool:
-        """Returns False if the broker count has left the range between the count at that time and the advised one."""
+        """Returns True if the broker count is between the count at the time of the advice and the recommended one."""
         return min(self.present, self.nodes) <= present <= max(self.present, self.nodes)
 
 
@@ -157,7 +156,7 @@ class ScalingAdvisor:
 
 
 def _usage_in_hours(hours: int, demand: Demand, past: UsageHistory) -> list[float]:
-    """Returns the predicted usage of each resource in `hours` hours, by its trend since this time yesterday.
+    """Returns the predicted usage of each resource in `hours` hours, by scaling today's usage like yesterday's.
 
     Returns nothing if yesterday is unknown. A resource without a known trend, such as disks, which fill slowly, keeps
     its current usage.
@@ -243,7 +242,8 @@ def demand_of(survey: ClusterSurvey) -> Demand:
     uses: dict[str, ResourceUsage] = {}
     if alive.any() and len(cluster.leader):
         uses = {
-            goal.name.lower(): _use_of(cluster, resource.demand(cluster)) for goal, resource in survey.resources.items()
+            goal.name.lower(): _total_usage(cluster, resource.demand(cluster))
+            for goal, resource in survey.resources.items()
         }
     known = _CPU in uses
     if alive.any():
@@ -254,7 +254,7 @@ def demand_of(survey: ClusterSurvey) -> Demand:
     return Demand(int(alive.sum()), survey.max_replicas, uses, known, fullest, down, survey.remedy)
 
 
-def _use_of(cluster: ClusterArrays, resource: NodeResource) -> ResourceUsage:
+def _total_usage(cluster: ClusterArrays, resource: NodeResource) -> ResourceUsage:
     broker_capacity = 1 / float((1 / resource.capacity[cluster.alive]).mean())
     total_shares = cluster.shares(resource.follower).sum(axis=1, keepdims=True)
     now = float(resource.load @ total_shares[:, 0])

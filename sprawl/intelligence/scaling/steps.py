@@ -53,7 +53,7 @@ class Nodes:
     registered: Collection[int]
     active: Collection[int]
     drained: Collection[int]
-    """Brokers that should hold nothing."""
+    """Brokers with weight 0, which are being drained or are already empty."""
     holding: Collection[int]
     """Brokers that hold any replica."""
 
@@ -65,7 +65,7 @@ class Nodes:
 class Steps:
     def __init__(self, leaving: int | None = None) -> None:
         self.leaving = leaving
-        """The broker that is leaving; not one that an operator drains."""
+        """The broker that autoscaling is removing. Brokers that an operator drains are not tracked here."""
         self._is_removal_canceled = False
         """True if the leaving broker should stay after all."""
         self._last_call: tuple[CallCommand, float] | None = None
