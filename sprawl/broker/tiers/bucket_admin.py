@@ -142,7 +142,7 @@ class BucketAdmin:
     async def _check_bucket_is_lost(self, fence: BucketFence) -> None:
         responses = await self._calls.ask(BUCKET_STATUS, BucketStatusQuery())
         if any(row.region is fence.region and row.usable for row in responses.rows()):
-            # The probe makes brokers detect a recent loss. Its own result would also count an outage as a loss.
+            # The probe makes brokers detect a recently lost bucket. Its result is unused, because outages also fail it.
             await self._calls.ask(BUCKET_STATUS, BucketStatusQuery(probe=True))
             responses = await self._calls.ask(BUCKET_STATUS, BucketStatusQuery())
 

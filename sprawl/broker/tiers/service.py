@@ -207,7 +207,7 @@ class TierService:
         if self.second_region is not None:
             second = await _open_store("sprawl.tier.replica.url", config.sprawl_tier_replica_url, runtime, opener)
             fence = BucketFence(second, self._quorum, self._calls, self._stamps, runtime, self.fence)
-            bucket = self._bucket(second, self.second_region.counters, fence, lambda: 0)  # the first has the trash
+            bucket = self._bucket(second, self.second_region.counters, fence, lambda: 0)  # no trash in this region
             self.buckets[config.sprawl_tier_replica_url] = bucket
             self.second_region.open(self._store, bucket, self._backups)
         fences = [self.fence] if self.second_region is None else [self.fence, self.second_region.fence]

@@ -85,7 +85,7 @@ class BucketAudit:
     runtime: Runtime
     depth: AuditDepth
     orphans_before_ms: int = 0
-    """An object without a segment is a finding if it was written before this time."""
+    """An unreferenced object is reported as an orphan only if it was written before this time."""
     seed: bytes = b""
     """The same seed selects the same sample."""
     settle_seconds: float = 0.0
@@ -145,7 +145,7 @@ class BucketAudit:
             findings += [*absent, *checks.check_holes(backup), *map(checks.orphan, orphans)]
             findings += checks.check_age(backup.completeness, now_ms)
         lacks_journals = not contents.has_journals and any(gap.diskless for gap in contents.gaps)
-        # A second region has no journals, but brokers sample only the first.
+        # A second region has no journals, but brokers run sample audits only on the first region.
         findings += checks.check_plan(contents, findings, ignore_diskless=lacks_journals and not is_sample)
         chain = await store.in_thread(
             lambda: [entry.segment for part in backup.tier.values() for entry in part.segments]

@@ -116,7 +116,7 @@ class BucketAuditor:
             next_measurement = 0.0
             failures = 0
             while self._quorum.leading:
-                if not self._risks:  # another sample could miss the damage
+                if not self._risks:  # otherwise keep the seed, because another sample could miss the damage
                     seed = self._bucket.runtime.token_bytes(8)
                 self._risks = await self._sample(seed)
                 if self._risks:
@@ -124,7 +124,7 @@ class BucketAuditor:
                     sample_log.error("a restore from %s is at risk: %s", self._bucket.store.url, causes)
                 else:
                     self.passed_at = self._clock.monotonic()
-                if self._clock.monotonic() >= next_measurement:  # it lists all versions, so not after every retry
+                if self._clock.monotonic() >= next_measurement:  # too costly for every retry: it lists all versions
                     next_measurement = self._clock.monotonic() + _SAMPLE_SECONDS
                     await self._measure_usage()
                 retry_seconds = backoff_delay(failures, _MIN_RETRY_SECONDS, _MAX_RETRY_SECONDS)
@@ -212,7 +212,7 @@ class BucketAuditor:
             since_ms = now_ms
 
     async def _verify_entry(self, key: TopicIdPartition, entry: TierSegment, only_id: str = "") -> list[TierSegment]:
-        """Reads the segments of a chain's entry in full. Returns what must be retried because the store failed."""
+        """Verifies all bytes of a segment, or of a page's segments. Returns what must be retried after store errors."""
         unread = []
         try:
             segments = await self._bucket.pages.segments(key, entry) if await self._is_readable(key, entry) else ()

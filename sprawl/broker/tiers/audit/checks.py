@@ -51,7 +51,7 @@ def check_listing(backup: Backup, objects: Mapping[str, ListedObject]) -> list[T
 
 
 def unreferenced(backup: Backup, objects: Mapping[str, ListedObject]) -> list[ListedObject]:
-    """Returns the objects without a segment. They are normal during an upload and before a deletion."""
+    """Returns the objects that the backup does not reference, which is normal during an upload or before a deletion."""
     referenced = {
         name
         for key, part in backup.tier.items()
@@ -67,7 +67,7 @@ def orphan(listed: ListedObject) -> TierFinding:
 
 
 def check_plan(contents: Restorable, known: Iterable[TierFinding], *, ignore_diskless: bool) -> list[TierFinding]:
-    """Finds unreadable journals, and the gaps of a restore in partitions without a `known` finding."""
+    """Finds unreadable journals, and offsets that a restore would lose in partitions that have no `known` finding."""
     explained = {finding.subjects for finding in known}
     holes = (
         finding_in(Trouble.HOLE, gap.name, gap.key, gap.loss.start, gap.loss.end, gap.loss.why)
@@ -116,7 +116,11 @@ def check_coverage(contents: Restorable, now_ms: int) -> tuple[list[TierFinding]
 
 
 def _reporting_delay_ms(backup: Backup) -> int:
-    """Returns the time in which a leader adds a partition to its section. A renewal spans at least two rounds."""
+    """Returns how long a new partition may be missing from the backup before the audit reports it.
+
+    Its leader adds it in the next backup round. A broker's renewal period spans at least two rounds, so half of the
+    longest period is enough.
+    """
     nodes = (body_of(section, NodeBody.from_json) for name, section in backup.sections.items() if name.startswith(NODE))
     return max([_MIN_NEW_PARTITION_MS, *((node.renewal_ms or 0) // 2 for node in nodes)])
 

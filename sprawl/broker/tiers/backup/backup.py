@@ -74,7 +74,7 @@ class Section:
     name: str
     cluster_id: str
     epoch: int
-    """Epoch of its writer. A writer never replaces a section of a later epoch."""
+    """The epoch of the broker that wrote the section. A broker never replaces a section that has a later epoch."""
     time_ms: int
     body: Mapping[str, Any]
 
@@ -84,7 +84,7 @@ class Section:
         return self.epoch == 0
 
     def is_of(self, topic_id: UUID) -> bool:
-        """Returns False if the section copies another topic. Older versions did not name the topic."""
+        """Returns True if the section backs up the topic with this ID, or has no topic ID, as in older versions."""
         return not isinstance(self.body, Mapping) or self.body.get(TOPIC_ID) in (None, str(topic_id))
 
     def pack(self) -> bytes:
@@ -241,7 +241,7 @@ class BackedSegment:
     """The end offset (exclusive). It is below the segment's own end if the log was truncated within the segment."""
 
     def member(self, segment: TierSegment) -> BackedSegment:
-        """Returns the entry of a segment in this page."""
+        """Returns the backup entry for one of the segments that this page lists."""
         return BackedSegment(segment, segment.end_offset)
 
     @property
@@ -314,7 +314,7 @@ class LogExtent:
 
 @dataclass(frozen=True, slots=True)
 class Completeness:
-    """States that the bucket has all records of some topics that their leader received before a given time."""
+    """A broker's guarantee that the bucket has every record of `topics` that it received before `until_ms`."""
 
     until_ms: int
     topics: frozenset[UUID]
@@ -335,7 +335,7 @@ class NodeBody:
     complete: Completeness | None = None
     """Covers the logs in `extents`. None if unknown, as in a second region and in backups up to version 0.3.0."""
     renewal_ms: int | None = None
-    """Time within which the broker writes the section again. 0: it has shut down. None up to version 0.6.0."""
+    """Maximum time until the broker rewrites this section. It is 0 after a shutdown, and None up to version 0.6.0."""
 
     def to_json(self) -> dict[str, Any]:
         logs = [
@@ -373,7 +373,7 @@ class GroupsBody:
 @dataclass(frozen=True, slots=True)
 class SchemasBody:
     topic: BackedTopic
-    """Stored here too, because this section may be newer than the cluster section's topic list."""
+    """The `_schemas` topic. It is stored here too, because this section may be newer than the backup's topic list."""
     batches: bytes
     """All committed batches, with their offsets."""
 

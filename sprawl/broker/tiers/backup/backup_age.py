@@ -61,7 +61,7 @@ class ArrivalTimes:
             samples.popleft()
 
     def age(self, uploaded: int, log_end: int, now: float) -> float | None:
-        """Returns the seconds since the record at `uploaded` arrived; None if a former leader got it."""
+        """Returns the seconds since the record at `uploaded` arrived; None if a former leader received it."""
         if uploaded >= log_end:
             return 0.0
         if uploaded < self._samples[0].offset:
@@ -150,7 +150,10 @@ class BackupAges:
         return arrivals.age(self._uploaded_end(partition), partition.log.log_end_offset, self._clock.monotonic())
 
     def _arrivals_of(self, partition: Partition) -> tuple[int, ArrivalTimes]:
-        """Returns a partition's leader epoch and arrival times. A new epoch's records count from the last poll."""
+        """Returns a partition's leader epoch and arrival times.
+
+        In a new epoch, this leader's own records are assumed to have arrived at the last poll.
+        """
         known, log = self._arrivals.get(partition), partition.log
         if known is not None and known[0] == partition.leader_epoch:
             return known

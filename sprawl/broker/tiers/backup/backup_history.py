@@ -64,7 +64,7 @@ class SectionHistory:
         return earlier if earlier[-1:] == [last] else [*earlier, last]
 
     def after_poll(self, time_ms: int, values: Mapping[str, str], is_needed: Callable[[str], bool]) -> SectionHistory:
-        """Returns the history with another poll added. A key without a value is kept only if `is_needed` accepts it."""
+        """Returns a copy with the `values` at `time_ms` added. Keys that they lack are kept only if `is_needed`."""
         encoded = {key: text for key, text in self.encoded.items() if key in values or is_needed(key)}
         for key in {**encoded, **values}:
             if values.get(key) != self.values.get(key):

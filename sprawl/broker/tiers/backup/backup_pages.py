@@ -41,8 +41,9 @@ async def list_backed(
 ) -> tuple[Backup, dict[str, ListedObject]]:
     """Returns the backup with its defective pages expanded, and the objects below `topics/`. Raises `StoreError`.
 
-    The name of an intact page stands for the objects of its segments. Pages with the offset of a `named` segment are
-    always expanded. A `seed` selects a sample of further pages, and the rest count as intact.
+    An intact page is listed as one object, in place of its segments' objects. A page that contains the offset of a
+    `named` segment is always expanded. With a `seed`, only a sample of the other pages is checked, and the rest are
+    assumed to be intact.
     """
     pages = await store.in_thread(lambda: {key: partition.pages for key, partition in backup.tier.items()})
     objects: dict[str, ListedObject] = {}
@@ -81,7 +82,7 @@ async def list_backed(
 
 
 def _sample(pages: Mapping[TopicIdPartition, Sequence[TierSegment]], seed: bytes) -> list[tuple[TopicIdPartition, int]]:
-    """Selects pages by their offsets, because the last page gets another ID when it grows."""
+    """Returns the base offsets of a sample of pages. IDs are not used, because the last page's changes as it grows."""
     starts = ((key, page.base_offset) for key, partition_pages in pages.items() for page in partition_pages)
     return heapq.nsmallest(_SAMPLED_PAGES, starts, key=lambda start: sha256(seed + repr(start).encode()).digest())
 
@@ -95,9 +96,10 @@ def count_objects(backup: Backup, objects: Mapping[str, ListedObject]) -> int:
 async def compare_page(
     store: ObjectStore, key: TopicIdPartition, page: TierSegment, *, must_open: bool
 ) -> tuple[Sequence[TierSegment], dict[str, ListedObject]]:
-    """Compares a page with the listing, and returns it or its segments, with objects as in `list_backed`.
+    """Checks a page's segments against the bucket, and returns its backup entries and objects, as in `list_backed`.
 
-    A lost page has no objects. Raises `StoreError`.
+    The entries are the page itself if it is intact, or its segments if it must be expanded. A lost page is returned
+    without objects. Raises `StoreError`.
     """
     try:
         segments = await read_page(store, key, page)
@@ -114,7 +116,7 @@ async def compare_page(
 def listed_defects(
     key: TopicIdPartition, segment: TierSegment, objects: Mapping[str, ListedObject]
 ) -> Iterator[tuple[Trouble, str, str]]:
-    """Yields the kind, the object and the description of each defect that a listing shows in a chain's entry."""
+    """Yields the kind, object key and description of each defect that the listing reveals in a segment or page."""
     for name in objects_of(key, segment):
         listed = objects.get(name)
         if listed is None and segment.paged:
@@ -133,7 +135,10 @@ def listed_defects(
 
 
 async def _confirm_archived(store: ObjectStore, objects: dict[str, ListedObject]) -> dict[str, ListedObject]:
-    """Corrects `is_archived`, because a restored object keeps its storage class, as do all in Intelligent-Tiering."""
+    """Checks which objects are really archived, because the storage class in a listing is not conclusive.
+
+    An object keeps its storage class when it is restored from an archive, or moves within Intelligent-Tiering.
+    """
 
     async def look_up(listed: ListedObject) -> None:
         try:

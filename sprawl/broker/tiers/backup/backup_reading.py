@@ -65,7 +65,7 @@ class Backup:
     schemas: bytes | None = None
     """The batches of the topic `_schemas` in `cluster`. None if the backup has no section for that topic."""
     complete: Mapping[TopicIdPartition, Completeness | None] = field(default_factory=dict)
-    """Each log's `Completeness`, from the same section as its extent."""
+    """For each log, the time up to which the bucket has its records, from the same section as its `extents` entry."""
     sections: Mapping[str, Section] = field(default_factory=dict)
 
     @cached_property
@@ -95,9 +95,10 @@ class Backup:
         return min(statements, key=_UNTIL, default=None)
 
     def may_lack_topic_of(self, stored_ms: int) -> bool:
-        """Returns True if an object of an unknown topic belongs to a new topic, and not to a deleted one.
+        """Returns True if an object's topic may be too new for the backup's topic list, instead of deleted.
 
-        `stored_ms` is the object's time. Equal times count, because S3 has whole seconds only."""
+        `stored_ms` is the object's modification time. Equal times count, because S3 has a resolution of one second.
+        """
         return stored_ms >= self.topics_ms
 
 
@@ -188,7 +189,10 @@ async def newest_backup_owner(store: ObjectStore) -> str:
 
 
 def _with_schemas(backup: Backup, schemas: SchemasBody, stored_ms: int) -> Backup:
-    """Leaves out the schemas of a deleted topic, and adds a topic that is newer than the list of topics."""
+    """Adds the schemas section to the backup, unless its topic was deleted.
+
+    If the topic is newer than the backup's topic list, it is added to that list.
+    """
     topics = backup.cluster.topics
     if all(topic.id != schemas.topic.id for topic in topics):
         if not backup.may_lack_topic_of(stored_ms):

@@ -71,7 +71,7 @@ class BackupReferences:
             try:
                 raw = await self._store.get(name)
             except NotFound:
-                raw = b""  # the next one will name only segments that exist then
+                raw = b""  # a section that is written later lists only segments that still exist
             pages = await self._store.in_thread(lambda: _pages_in(raw, name)) if HAS_PAGES.encode() in raw else {}
             self._cache[name] = _CachedSection(now, raw, pages)
         return self._cache[name]

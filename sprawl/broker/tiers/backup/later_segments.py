@@ -35,7 +35,7 @@ class LaterSegments:
     backup: Backup
     """The backup, with the later segments appended to their partitions."""
     origins: Sequence[Origin]
-    """Origins from the cluster's manifests that the backup does not list. They may reveal newer topics and
+    """The `Origin` of each of this cluster's manifests that the backup lacks. They may reveal newer topics and
     partitions."""
     damages: Mapping[str, str]
     """The error of each damaged manifest, by object key."""
@@ -102,11 +102,10 @@ def _starts_after_backup(backup: Backup, key: str) -> bool:
 
 
 def _extended(known: BackedPartition, manifests: Collection[Manifest], log_start: int) -> BackedPartition:
-    """Appends later segments to a partition's chain.
+    """Extends a partition's segment list with the segments that were uploaded after the backup.
 
-    It stops at a gap, because an upload between two others may not have finished.
-
-    A segment may also begin with the last ones of the chain. It has replaced them, and the later ones are gone.
+    It stops at a gap, because an upload between two others may not have finished. A new segment may also start at the
+    base offset of a listed one. It then replaces that segment and all later ones.
     """
     chain = list(known.segments)
     usable = [manifest for manifest in manifests if manifest.origin.leader_epoch >= known.leader_epoch]

@@ -122,7 +122,7 @@ class BucketFence:
         self.losses = 0
         """How often the store has turned out not to be the cluster's bucket after it was opened."""
         self.segment_tag = ""
-        """See `BucketBinding`. Changes only while the fence is closed."""
+        """The suffix of this bucket's segment IDs (see `BucketBinding`). It changes only while the fence is closed."""
         self.marker_lost_at = -math.inf
         """Monotonic time at which the broker detected that another program had deleted the marker."""
         self._quorum = quorum
@@ -168,8 +168,9 @@ class BucketFence:
     async def verify(self, *keys: str, cached: bool = False) -> None:
         """Checks that the store is still the cluster's bucket. Raises `ForeignBucket` if not, and `StoreError`.
 
-        `keys` are objects that were just put, perhaps to a store that has been replaced by the bucket again since.
-        With `cached`, a check of a remote store counts for a second, and is renewed in the background."""
+        `keys` are objects that were just written. They must exist, because another store may have been mounted during
+        the write. With `cached`, a check of a remote store is valid for a second, and is renewed in the background.
+        """
         if not self.usable:
             raise StoreUnavailable(f"{self.store.url} is not usable: {self.problem or 'it has not been checked yet'}")
         age = self._clock.monotonic() - self._verified_at
@@ -253,7 +254,7 @@ class BucketFence:
         self.opened.set()
 
     async def _claim(self) -> None:
-        await self.store.list(limit=1)  # the errors of a listing have a cause: credentials, bucket or clock
+        await self.store.list(limit=1)  # first, because its errors show the cause: credentials, bucket or clock
         await self._accept(self.expected(), await read_marker(self.store))
         if self._first is not None:
             await reject_same_place(self._first.store, self.store, self._runtime.token_bytes(8).hex())
@@ -270,7 +271,7 @@ class BucketFence:
         if self.binding is not None:
             return
         first = None if self._first is None else self._first.binding
-        if not marker.bucket_id or (first is not None and marker.bucket_id == first.id):  # as in a copy of the first
+        if not marker.bucket_id or (first is not None and marker.bucket_id == first.id):  # a copy of the first bucket
             marker = replace(marker, bucket_id=self._runtime.token_bytes(16).hex())
             try:
                 await write_marker(self.store, marker, etag)
@@ -369,7 +370,7 @@ class BucketFence:
         if self._stamps is not None:
             try:
                 await self._compare_stamp(self._stamps)
-            except PreconditionFailed:  # a copy has written, or this broker's put arrived late
+            except PreconditionFailed:  # a copy of the directory wrote a stamp, or this broker's put arrived late
                 await self._compare_stamp(self._stamps)
         self._compared_at = self._clock.monotonic()
         self._has_confirmed = True
@@ -392,14 +393,17 @@ class BucketFence:
             self._stamped_at = self._clock.monotonic()
 
     async def _compare_backup(self) -> None:
-        """Checks a directory without a stamp in the bucket: a new one, or one of a version up to 0.5.0."""
+        """Detects a stale data directory by comparing its metadata with the backup, if the bucket has no stamp for it.
+
+        That applies to a new directory, and to one from a version up to 0.5.0.
+        """
         quorum, url = self._quorum, self.store.url
         backed = await backed_cluster(self.store, quorum.image.cluster_id)
         image = quorum.image
         if backed is None or image.offset - (backed.metadata_offset or 0) > QUORUM_OFFSETS_SKIPPED // 2:
             return  # `recover-quorum` has compared them
         is_only_voter = quorum.is_active_controller and len(quorum.voters) == 1
-        # Records written at startup would hide a small gap. The backup cannot have them before a confirmation.
+        # Ignore records written since startup, which could hide a small gap. None is backed up before the first check.
         known_end = quorum.epoch_start if is_only_voter and not self._has_confirmed else image.offset + 1
         is_behind = (backed.metadata_offset or -1) >= known_end
         if is_behind and not is_only_voter:

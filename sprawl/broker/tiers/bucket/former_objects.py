@@ -81,7 +81,7 @@ class FormerObjects:
         self._released = {""}
         """IDs of the recoveries whose objects were released."""
         self.listed: list[KeptObjects] = []
-        """The retained objects at the last listing by `watch`."""
+        """The former cluster's retained objects, as last listed by `watch`."""
 
     @classmethod
     def of_owner(cls, store: ObjectStore, marker: Marker) -> FormerObjects:

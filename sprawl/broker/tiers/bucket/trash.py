@@ -1,4 +1,4 @@
-"""Retains deleted segments for as long as they or their records had existed, up to `sprawl.tier.trash.ms`.
+"""Retains a deleted segment for a time equal to its age or that of its records, up to `sprawl.tier.trash.ms`.
 
     topics/<topic id>/<partition>/<offset>-<id>.log        stays in place
     topics/<topic id>/<partition>/<offset>-<id>.manifest   is deleted first, so that no restore uses the segment
@@ -139,7 +139,7 @@ class SegmentTrash:
             del self._last_expired[marker.key]
 
     async def discard(self, name: str, reason: TrashReason, newest_record_ms: int = -1) -> None:
-        """Moves a segment to the trash. A repetition keeps the first marker. Raises `StoreError`.
+        """Moves a segment to the trash. A retry keeps the original marker. Raises `StoreError`.
 
         Pass `newest_record_ms` if the segment may have the last copy of records, so that their age counts too.
         """

@@ -53,7 +53,7 @@ class Entry:
     """The end offset (exclusive). It is below the segment's own end if the log was truncated within the segment."""
 
     def member(self, segment: TierSegment) -> Entry:
-        """Returns the entry of a segment in this page."""
+        """Returns the catalog entry for one of the segments that this page lists."""
         return Entry(segment, self.state, self.leader_epoch, self.since_ms, segment.end_offset)
 
 
@@ -103,7 +103,8 @@ class Catalog:
         self.compacted_until = 0
         """Up to this offset the tier has only the newest record of each key."""
         self.dated_until = 0
-        """Up to this offset tombstones and markers have a delete horizon, and no disk has older records."""
+        """Below this offset, tombstones and transaction markers have a delete horizon, and no replica's disk has the
+        records that they supersede."""
         self.tail = NO_JOURNAL
         self._entries: dict[str, Entry] = {}
         self._chain: list[Entry] = []
@@ -297,7 +298,7 @@ class Catalog:
         return None
 
     def _exchange(self, replaced: Sequence[Entry], segments: Sequence[TierSegment], record: TierRecord) -> None:
-        """Exchanges segments for a page or the reverse, without deleting anything."""
+        """Replaces segments with the page that lists them, or a page with its segments. No object is deleted."""
         entries = [
             Entry(segment, SegmentState.COPY_FINISHED, record.leader_epoch, record.time_ms, segment.end_offset)
             for segment in segments
@@ -324,7 +325,10 @@ class Catalog:
             )
 
     def _journal(self, record: TierRecord) -> str | None:
-        """Applies a journal record. A leader may record a section after its write of another one has timed out."""
+        """Switches the partition to a new journal section, unless the record's predecessor is not the current section.
+
+        That can happen if a leader's earlier write timed out, and it then recorded another section.
+        """
         if record.section == self.tail.section:
             return None
         if record.replaces != self.tail.section:

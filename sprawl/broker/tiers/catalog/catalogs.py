@@ -21,7 +21,7 @@ log = logging.getLogger("sprawl.tiers.catalogs")
 class Catalogs:
     def __init__(self) -> None:
         self.refused = 0
-        """Number of void records."""
+        """Number of records that a catalog has rejected."""
         self._catalogs: dict[TopicIdPartition, Catalog] = {}
         self._waiters: dict[str, asyncio.Future[str | None]] = {}
         self._listeners: list[Callable[[TopicIdPartition], None]] = []

@@ -24,8 +24,8 @@ log = logging.getLogger("sprawl.tiers.condensing")
 MIN_RECORDS: Final = 2000
 """A partition with fewer records needs no snapshot."""
 _RECORDS_PER_ENTRY: Final = 3
-"""Additional records allowed per entry, which itself needs two. A snapshot is also due once most of its entries are in
-pages."""
+"""Records allowed per catalog entry, in addition to `MIN_RECORDS`, before a snapshot is due. An upload writes two. A
+snapshot is also due once most entries of the last one have moved to pages."""
 _TIMEOUT: Final = 60.0
 
 

@@ -151,13 +151,14 @@ class Manifest:
         ]
 
     def chunk_of(self, offset: int) -> int:
-        """Returns the number of the chunk from whose first batch a forward scan finds `offset`."""
+        """Returns the index of the chunk at which a scan for `offset` must start."""
         chunks_with_batches = [number for number, chunk in enumerate(self.chunks) if chunk.position >= 0]
         index = bisect_right(chunks_with_batches, offset, key=lambda number: self.chunks[number].offset) - 1
         return chunks_with_batches[max(index, 0)]
 
     def chunk_with_time(self, timestamp: int, first_chunk: int = 0) -> int | None:
-        """Returns the first chunk from `first_chunk` on that starts a batch with a record at or after the timestamp."""
+        """Returns the first chunk, from `first_chunk` on, in which a batch with a record at or after `timestamp`
+        begins."""
         for number in range(first_chunk, len(self.chunks)):
             if self.chunks[number].max_timestamp >= timestamp:
                 return number
@@ -181,7 +182,7 @@ class ManifestBuilder:
         transaction by the time that the batch is fed.
         """
         self._next_offset = base_offset
-        """The next batch ends past this offset."""
+        """The end offset of the last batch. The next batch must end after it."""
         self._end = end_offset
         self._chunk_bytes = chunk_bytes
         self._epochs = LeaderEpochs(epochs)

@@ -202,7 +202,7 @@ class CatalogReader:
                 yield entry
 
     async def has(self, chain: Sequence[TierSegment], name: SegmentName, *, if_lost: bool) -> bool:
-        """Returns True if the chain contains the segment, and `if_lost` if a lost page leaves that open."""
+        """Returns True if the chain contains the segment, or `if_lost` if the page to check is lost."""
         entry = segment_at(chain, name.base_offset)
         if entry is None:
             return False

@@ -30,7 +30,7 @@ class RecordKind(Enum):
     DELETE_STARTED = "delete-started"
     DELETE_FINISHED = "delete-finished"
     COMPACTED = "compacted"
-    """Up to `offset` segments have only the newest record of each key; up to `dated` tombstones have a horizon, too."""
+    """The tier is compacted below `offset`, and its tombstones below `dated` have a delete horizon."""
     CUT = "cut"
     """After an unclean election, the log diverges from the tier at `offset`."""
     JOURNAL = "journal"
@@ -38,8 +38,10 @@ class RecordKind(Enum):
     JOURNAL_RESTORED = "journal-restored"
     """Like `JOURNAL`, but written by a restore. The section ends before journal object number `offset`."""
     JOURNAL_LEFT = "journal-left"
-    """A former leader writes no more to its `section`, which ends before the journal's object `offset`. This takes
-    effect after the next leader's claim, too."""
+    """A former leader has closed its journal `section`, which ends before object number `offset`.
+
+    Unlike other records, it takes effect even after the next leader's claim.
+    """
     START = "start"
     """The log begins at `offset`: DeleteRecords removed earlier records."""
     PAGE_WRITTEN = "page-written"
@@ -64,7 +66,7 @@ class TierRecord:
     offset: int = -1
     """For a finished copy: the log start offset, above which it must leave no gap. Absent up to version 0.7.0."""
     replaces: str = ""
-    """For a finished copy: the first of the segments that it replaces. For `section`: the former section."""
+    """For a finished copy, the ID of the first segment that it replaces. For a journal record, the previous section."""
     dated: int = -1
     """For a finished copy: the offset from which it may reintroduce records that compaction had removed."""
     section: str = ""

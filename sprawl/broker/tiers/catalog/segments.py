@@ -78,7 +78,10 @@ def epochs_of(segments: Iterable[TierSegment]) -> tuple[tuple[int, int], ...]:
 
 
 def is_due(segment_id: str, since_ms: int, now_ms: int, interval_ms: int) -> bool:
-    """Returns True if the segment's recurring time slot is after `since_ms`, and at or before `now_ms`."""
+    """Returns True if a periodic check of the segment became due after `since_ms`, and at or before `now_ms`.
+
+    A hash of the segment's ID determines its time within each interval.
+    """
     slot_ms = crc32c(segment_id.encode()) % interval_ms
     return (now_ms - slot_ms) // interval_ms > (since_ms - slot_ms) // interval_ms
 

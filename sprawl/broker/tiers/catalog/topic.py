@@ -38,7 +38,7 @@ PARTITIONS: Final = 8
 """Never changed once the topic exists, because a partition's records must stay in one partition of the topic."""
 _REPLICAS: Final = 3
 CONFIGS: Final = {
-    "cleanup.policy": "delete",  # `condensing.py` deletes
+    "cleanup.policy": "delete",  # only `condensing.py` deletes records
     "retention.ms": "-1",
     "retention.bytes": "-1",
     "segment.bytes": str(16 * 1024 * 1024),
@@ -65,7 +65,8 @@ class TierTopic:
         self._holds_lease = holds_lease
         self._dependencies = dependencies
         self._writer = TopicClient(NodeChannel(dependencies, "tier writing", _TIMEOUT), TIER_TOPIC)
-        """Has a connection of its own, because a write would wait for the response to a fetch."""
+        """The client for writes. It has its own connection, because writes would otherwise queue behind a pending
+        fetch."""
         self._quorum = dependencies.quorum
         self._clock = dependencies.clock
         self._catalogs = catalogs
@@ -142,7 +143,7 @@ class TierTopic:
         return topic is not None and self.read_since(partition_of(topic, topic_id, partition), since)
 
     def read_since(self, index: int, since: float) -> bool:
-        """Like `up_to_date`, for a partition of `__sprawl_tier` itself."""
+        """Returns True if this broker reached a `__sprawl_tier` partition's end after the monotonic time `since`."""
         return self._read_to_end.get(index, -1.0) > since
 
     def position(self, index: int) -> int:
@@ -158,7 +159,7 @@ class TierTopic:
         )
 
     def index_of(self, topic_id: UUID, partition: int) -> int:
-        """Returns the partition of the topic that has the records about that partition. Raises `ApiError`."""
+        """Returns the `__sprawl_tier` partition that stores a user partition's catalog. Raises `ApiError`."""
         topic = self._quorum.image.topics.get(TIER_TOPIC)
         if topic is None:
             raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"there is no {TIER_TOPIC}")
@@ -170,7 +171,7 @@ class TierTopic:
         return topic is not None and self.leads(partition_of(topic, topic_id, partition))
 
     def leads(self, index: int) -> bool:
-        """Like `owns_catalog`, for a partition of `__sprawl_tier` itself."""
+        """Returns True if this broker is the confirmed leader of a `__sprawl_tier` partition."""
         topic = self._quorum.image.topics.get(TIER_TOPIC)
         return topic is not None and topic.partitions[index].leader == self._quorum.node_id and self._holds_lease()
 
@@ -191,7 +192,7 @@ class TierTopic:
                     before, reader = readers.get(leader, ([], None))
                     if reader is None or reader.done() or before != led:
                         if reader is not None:
-                            # Its fetch lacks the new partitions, and may block its connection for seconds.
+                            # The pending fetch lacks the new partitions, and may block the connection for seconds.
                             reader.cancel()
                         channel = channels[leader] = (
                             _READ_CHANNEL
@@ -328,7 +329,7 @@ class TierTopic:
 
 
 def partition_of(topic: TopicImage, topic_id: UUID, partition: int) -> int:
-    """Returns the partition of the tier's topic that has a partition's records."""
+    """Returns the `__sprawl_tier` partition that stores a user partition's catalog."""
     return catalog_partition_for(topic_id, partition, len(topic.partitions))
 
 
@@ -369,9 +370,9 @@ class LoadedSnapshot:
 
 
 class SnapshotLoader:
-    """Begins to read a partition of `__sprawl_tier` after its first records, which are deleted.
+    """Loads the catalogs of a `__sprawl_tier` partition whose first records were deleted before this broker read them.
 
-    Waits for a snapshot that covers all missed records. Then takes its catalogs, and the records since:
+    It waits for a snapshot that covers all missed records, and returns its catalogs and the records after it:
 
         (gone)  r5  r6 | r7  part 0  r8  part 1          as of r7: catalogs, then r7, r8
                 start    as of

@@ -42,7 +42,7 @@ class DeletedTopics:
         self._grace_ms = grace_ms
         self._orphaned_objects = OrphanedObjects(bucket, grace_ms)
         self._missing_since: dict[UUID, float] = {}
-        """Topics with segments that are not in the image; monotonic times."""
+        """The monotonic time since which each topic with tiered segments has been missing from the metadata."""
 
     async def run(self) -> None:
         """Cleans up deleted topics and orphaned objects, until the broker stops."""

@@ -9,7 +9,8 @@ A former cluster's objects get no expiry (`bucket/former_objects.py`).
     unknown page      > grace > deleted, because it has no records
     missing page              > written again
 
-A page's offsets are listed while it is new, and then once per 720 grace periods, which is a month by default.
+The offset range of a catalog page is scanned for orphans while the page is new, and then once per 720 grace periods,
+which is a month by default.
 """
 
 from __future__ import annotations
@@ -100,7 +101,7 @@ class OrphanedObjects:
 
     async def _sweep_pages(self, cutoff_ms: int) -> None:
         bucket = self._bucket
-        recorded_by = self._clock.monotonic() - self._grace_ms / 2000  # all older pages had their records by then
+        recorded_by = self._clock.monotonic() - self._grace_ms / 2000  # older pages were in the catalog by then
         keys = bucket.catalogs.keys()
         owned = [key for key in keys if bucket.catalogs[key].pages and bucket.topic.owns_catalog(*key)]
         unlisted = {page.id: (key, page) for key in owned for page in bucket.catalogs[key].pages}

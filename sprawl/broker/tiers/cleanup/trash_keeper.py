@@ -31,10 +31,10 @@ _MAX_SCAN_SECONDS: Final = 10.0
 
 
 def must_be_erased(config: TopicConfig | None, catalog: Catalog, end_offset: int) -> bool:
-    """Returns True if a deadline of docs/erasure.md forbids a stay in the trash. Pure.
+    """Returns True if a deleted segment must skip the trash, to meet an erasure deadline (docs/erasure.md). Pure.
 
-    Only explicit requests count: a trim, or a compaction deadline. The log's start does not, because a bug may have
-    moved it.
+    Only explicit requests count: DeleteRecords, or `max.compaction.lag.ms`. The log start offset alone does not,
+    because a bug may have moved it.
     """
     erases_keys = config is not None and config.compacts and config.max_compaction_lag_ms != FOREVER
     return erases_keys or end_offset <= catalog.tail.log_start

@@ -26,7 +26,8 @@ ChunkKey = tuple[str, int]
 """A segment's ID, and the number of the chunk."""
 _MEMORY_BYTES: Final = 16 * 1024 * 1024
 _MAX_PENDING_WRITES: Final = 16
-"""Further chunks skip the disk, because downloads can outpace it, and each waiting chunk holds its memory."""
+"""Maximum number of chunks waiting for a disk write. Further chunks are not written, because downloads can outpace the
+disk, and each waiting chunk holds its memory."""
 _UNREAD_SECONDS: Final = 1800.0
 """Interval between scans for chunks that were not read since the previous scan."""
 
@@ -154,7 +155,7 @@ class ChunkCache:
             self._pending_writes -= 1
 
     async def _sync(self, name: ChunkKey, size: int) -> None:
-        """Writes a chunk back now, because the kernel would write hundreds at once and stall acknowledgments."""
+        """Fsyncs a chunk, because the kernel would otherwise flush hundreds at once and stall acknowledgments."""
         with contextlib.closing(self._files.open(self._path(name))) as file:
             async with self._volume.background(size, is_urgent=True):
                 await file.sync()

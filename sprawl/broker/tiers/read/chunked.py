@@ -41,7 +41,7 @@ def read_chunks(manifest: Manifest, offset: int, max_bytes: int, until: int, chu
 
 
 def batches_starting_in(manifest: Manifest, number: int, chunks: Chunks) -> list[memoryview]:
-    """Returns the batches that begin in one chunk: first those that end in it, then the one that does not.
+    """Returns the batches that begin in a chunk. A batch that continues in later chunks is a separate, last buffer.
 
     Raises the errors of `read_chunks`.
     """

@@ -119,7 +119,7 @@ class TieredRecords:
             async with asyncio.timeout(self._timeouts().read):
                 return await self._with_api_errors(self._read(entry, offset, max_bytes, until, minimum_one))
         except TimeoutError:
-            return LogRead([], 0, offset)  # the requests to the store go on
+            return LogRead([], 0, offset)  # the downloads continue in the background
 
     async def _read(self, entry: Entry, offset: int, max_bytes: int, until: int, minimum_one: bool) -> LogRead:
         entry = await self._segment(entry, offset)
@@ -273,7 +273,7 @@ class TieredRecords:
     async def _search_in(
         self, entry: Entry, manifest: Manifest, number: int, timestamp: int, from_offset: int
     ) -> TimestampMatch | None:
-        """Searches from chunk `number` on."""
+        """Searches a segment for the first record at or after `timestamp`, starting with chunk `number`."""
         for chunk_number in range(number, len(manifest.chunks)):
             for batches in await self._with_chunks(manifest, partial(batches_starting_in, manifest, chunk_number)):
                 find_batches = partial(_batches_from, batches, timestamp, from_offset)
@@ -303,7 +303,10 @@ class TieredRecords:
         return ResumePoint(last.end_offset, tuple(catalog.epochs()), producers)
 
     async def beginning(self) -> ResumePoint:
-        """Returns the end of the tiered records. The tier must not be empty. Raises `StoreError`, `ValueError`."""
+        """Returns the state from which a replica resumes at the tier's end, downloading the last manifest if necessary.
+
+        The tier must not be empty. Raises `StoreError`, `ValueError`.
+        """
         while (resume_point := self.resume_point_now()) is None:
             try:
                 last = await self._segment(self._catalogs[self._key].chain[-1], self.end_offset - 1)

@@ -42,7 +42,7 @@ class RegionLag:
     segments: int
     bytes: int
     seconds: float
-    """Since the oldest missing segment was uploaded to the first bucket."""
+    """Time since the oldest missing segment was uploaded to the first bucket."""
 
 
 _ContentKey = tuple[int, int, tuple[tuple[int, int], ...]]
@@ -77,7 +77,7 @@ def _replaced_copies(referenced_by_content: Mapping[_ContentKey, Entry], entry: 
 
 
 def _has_paging_changed(referenced: Sequence[Entry], entry: Entry) -> bool:
-    """Returns True if the backup has the entry's first offset, and a page was written or opened there since."""
+    """Returns True if the backup already covers the entry's base offset, and either its entry or this one is a page."""
     former = segment_at([backed.segment for backed in referenced], entry.segment.base_offset)
     return former is not None and bool(former.paged or entry.segment.paged)
 
@@ -89,13 +89,13 @@ class _Partition:
     """True once the bucket has been listed."""
     version: int = 0
     stale: bool = True
-    """The catalog has changed since `due` was made."""
+    """True if the catalog has changed since `due` was computed."""
     due: dict[str, PendingCopy] = field(default_factory=dict)
     """The pending copies by segment ID, in offset order."""
     due_bytes: int = 0
     due_segments: int = 0
     referenced_by_content: dict[_ContentKey, Entry] = field(default_factory=dict)
-    """The last result of `in_bucket`."""
+    """The entries that the second region's backup may reference, as last returned by `in_bucket`."""
     referenced: list[Entry] = field(default_factory=list)
     """The last result of `in_bucket` as a list, which is emptied when a segment is lost."""
 

@@ -24,7 +24,7 @@ from sprawl.broker.tiers.backup.backup_reading import body_of
 log = logging.getLogger("sprawl.tiers.bucket_writers")
 
 _DEFAULT_RENEWAL_MS: Final = 120_000
-"""For the sections of versions up to 0.6.0, which state no period."""
+"""The renewal period that is assumed for sections from versions up to 0.6.0, which state none."""
 _MARGIN_MS: Final = 3_000
 _MAX_CLOCK_SKEW_MS: Final = 15 * 60_000
 """S3 rejects the requests of hosts whose clocks differ more."""
@@ -72,7 +72,7 @@ async def _renewal_ms(store: ObjectStore, key: str, now_ms: int) -> int:
     except (NotFound, Corrupt, BadBackup):
         return _DEFAULT_RENEWAL_MS
     renewal_ms = _DEFAULT_RENEWAL_MS if stated_ms is None else stated_ms
-    is_old = now_ms - section.time_ms > renewal_ms + _MAX_CLOCK_SKEW_MS  # the objects of a copy have new times
+    is_old = now_ms - section.time_ms > renewal_ms + _MAX_CLOCK_SKEW_MS  # copying a bucket resets object times
     return 0 if is_old or section.is_from_restore else renewal_ms
 
 

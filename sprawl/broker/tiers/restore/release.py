@@ -15,7 +15,7 @@ from sprawl.broker.tiers.catalog.segments import SegmentName
 
 
 async def release_former_objects(store: ObjectStore, *, execute: bool) -> list[KeptObjects]:
-    """Lists the objects that are kept of a former cluster, and may release them. Raises `BadBackup`, `StoreError`."""
+    """Lists a former cluster's retained objects, and releases them if `execute`. Raises `BadBackup`, `StoreError`."""
     backup = await read_backup(store)
     former = await former_objects_of(store, backup)
     chains = {key: [backed.segment for backed in partition.segments] for key, partition in backup.tier.items()}

@@ -169,7 +169,7 @@ def _plan_topic(
 
 
 def _with_schemas(restored: RestoredTopic, backup: Backup) -> RestoredTopic:
-    """Takes the schemas from their section, unless segments and journal have all of them."""
+    """Restores `_schemas` from its backup section, unless its segments and journal already have all schemas."""
     topic, (partition, *others) = restored.topic, restored.partitions
     batches = without_open_transactions(backup.schemas or b"")
     batch_headers = [header for _, header in headers(batches)]
@@ -200,7 +200,10 @@ def _with_schemas(restored: RestoredTopic, backup: Backup) -> RestoredTopic:
 
 
 def without_open_transactions(batches: bytes) -> bytes:
-    """Cuts off transactions without a marker, which a mirror may have. The registry would wait for their end."""
+    """Truncates the `_schemas` batches after the last point at which no transaction was open.
+
+    A mirror topic may have open transactions, and the schema registry would wait for their markers.
+    """
     open_producers: set[int] = set()
     size = 0
     for position, header in headers(batches):
@@ -249,7 +252,7 @@ class _PartitionEvidence:
 def _plan_partition(
     evidence: _PartitionEvidence, leader_epoch: int, objects: Mapping[str, ListedObject]
 ) -> RestoredPartition:
-    """Continues the log after its journal section, or else after its segments, or else leaves it empty."""
+    """Plans one partition's restore. Its log resumes after its journal section or else its segments, or is empty."""
     kept, losses = _kept_segments(evidence, objects)
     tier_end = _tier_end(evidence, kept)
     left = evidence.left if evidence.left is not None and evidence.left.end_offset > tier_end else None
@@ -333,9 +336,10 @@ def _lost_after_end(evidence: _PartitionEvidence, end: int) -> Iterable[Loss]:
 
 
 def _undecided_transactions(left: LeftRecords, start: int) -> Iterable[Loss]:
-    """Names the transactions that the first leader will abort.
+    """Yields a `Loss` for each open transaction, which the first leader after the restore will abort.
 
-    A coordinator acknowledges a commit before it writes the markers, and the bucket does not have its decision."""
+    A coordinator acknowledges a commit before it writes the markers, and the bucket does not have its decision.
+    """
     for producer_id, offsets in left.undecided.items():
         if offsets.stop > start:
             why = (

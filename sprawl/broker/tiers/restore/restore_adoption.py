@@ -1,8 +1,8 @@
 """Hands a bucket over to the cluster that was restored from it, or back to the former cluster.
 
-A restore first writes a backup of the new cluster, so that this can be restored before it has written one itself. It
-then replaces the marker conditionally, which stops the uploads of the former cluster. The former backup stays. Until
-the restored cluster opens the bucket, the former one can reclaim it.
+A restore first writes a backup of the new cluster, so that the new cluster can be restored even before its own first
+backup. It then replaces the marker conditionally, which stops the uploads of the former cluster. The former backup
+stays. Until the restored cluster opens the bucket, the former one can reclaim it.
 """
 
 from __future__ import annotations
@@ -149,7 +149,7 @@ def _sections(
     groups: Mapping[int, Sequence[tuple[bytes, bytes]]],
     now_ms: int,
 ) -> list[Section]:
-    """Returns sections of epoch 0, which the cluster's own sections replace."""
+    """Returns the restored cluster's initial backup sections. They have epoch 0, so its brokers can replace them."""
     topics, extents = [], []
     tier: dict[int, list[BackedPartition]] = {}
     for restored in plan.topics:

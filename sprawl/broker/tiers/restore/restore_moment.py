@@ -63,7 +63,8 @@ def find_moment(plan: RestorePlan, *, has_journals: bool) -> RestoreMoment | Non
 def topics_without_backup(plan: RestorePlan) -> list[str]:
     """Returns the topics without a backup, including those whose first upload since enabling it is unfinished.
 
-    The latter were last complete when they were empty. That moment would make all groups repeat all their work.
+    Such a topic was last complete when it was empty, and restoring to that time would make all groups reprocess
+    everything.
     """
     backup = plan.backup
     names = set(backup.left_out)

@@ -129,9 +129,9 @@ class ArchiverDependencies:
     """The timeout of an upload. Older unfinished uploads may be deleted."""
     ages: BackupAges
     unwritten: Callable[[Log], int | None]
-    """See `RetentionLimits`."""
+    """Returns the first offset that is not yet in the topic's Iceberg table, if it has one (see `RetentionLimits`)."""
     page_segments: Callable[[], int]
-    """Returns 0 while the cluster writes no pages."""
+    """Returns the number of segments per catalog page, or 0 while pages are disabled."""
     joining: asyncio.Lock = field(default_factory=asyncio.Lock)
     """Lets one partition join segments at a time, so that uploads of new records have the other slots."""
     paging: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(_MAX_CONCURRENT_PAGES))
@@ -369,9 +369,10 @@ class Archiver:
         return not config.remote_storage_enable and config.remote_log_delete_on_disable
 
     def _is_deletable(self, entry: Entry) -> bool:
-        """Returns True if the segment's deletion is to begin.
+        """Returns True if the segment should be marked for deletion.
 
-        An unfinished upload is a former leader's, because this leader's own uploads end within a round.
+        That includes every unfinished upload. None of them is still in progress, because this leader's own uploads end
+        within a round.
         """
         if entry.state is SegmentState.COPY_FINISHED:
             return self._deletes_on_disable or entry.end_offset <= self.partition.log.log_start_offset
@@ -387,7 +388,10 @@ class Archiver:
 
     @property
     def _has_unrecorded_trim(self) -> bool:
-        """True if the catalog lacks a trim of uploaded records, which it needs because these skip the trash."""
+        """True if DeleteRecords has removed uploaded records, and the catalog has not recorded that yet.
+
+        The catalog needs the offset, because such records skip the trash.
+        """
         tail = self._catalog.tail
         return tail.log_start < min(self.partition.trimmed_until, tail.tiered)
 
@@ -421,7 +425,7 @@ class Archiver:
             log.warning("%s: cannot delete old segments, retrying in %.0f s: %s", self.partition, backoff, cause)
 
     async def _delete_objects(self, epoch: int) -> None:
-        """Deletes the objects of segments whose grace period has passed. Raises `StoreError`, and as `_write`."""
+        """Deletes the objects of segments whose grace period has passed. Raises `StoreError` and `_write`'s errors."""
         now_ms = self._clock.expiry_ms()
         due = [entry for entry in self._catalog.unfinished if self._is_deletion_due(entry, now_ms)]
         deleted = 0
@@ -481,7 +485,7 @@ class Archiver:
     def _uploads_active_segment(self) -> bool:
         config = self.partition.config
         is_wanted = self._dependencies.ages.target_seconds is not None and config.is_backed_up
-        is_exempt = config.diskless_enable or self.partition.topic in STATE_TOPICS  # the bucket has these in other ways
+        is_exempt = config.diskless_enable or self.partition.topic in STATE_TOPICS  # backed up by other means
         return is_wanted and not is_exempt and self.partition.log.is_steady()
 
     def _is_backup_due(self) -> bool:

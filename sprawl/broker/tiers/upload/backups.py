@@ -80,7 +80,8 @@ from sprawl_protocol.errors import ApiError
 log = logging.getLogger("sprawl.tiers.backups")
 
 GroupRecords = Callable[[], Iterable[tuple[int, int, tuple[object, ...], Callable[[], list[tuple[bytes, bytes]]]]]]
-"""For each led partition of `__consumer_offsets`: number, leader epoch, its inputs, and a getter of its records."""
+"""Yields, for each `__consumer_offsets` partition that this broker leads: its index, its leader epoch, values for
+change detection, and a function that returns its records."""
 _METADATA_DELAY_SECONDS: Final = 1.0
 """Time until new topics, added partitions and changed settings are in the backup."""
 _METADATA_COOLDOWN_SECONDS: Final = 3.0
@@ -237,7 +238,8 @@ class Backups:
         self._interval = interval
         self._holds_lease = holds_lease
         self._lease_held_ms = self._runtime.clock.agreed_ms()
-        """Time of the last round in which no successor could have committed records without this broker."""
+        """Time of the last round in which this broker held its lease, so that no new leader could have committed
+        records."""
         self._stored: dict[str, _StoredSection] = {}
         self._backed_image: MetadataImage | None = None
         """The last image that required no change to the backup."""
@@ -357,7 +359,7 @@ class Backups:
             if self._holds_lease():
                 self._lease_held_ms = self._runtime.clock.agreed_ms()
             node, last = self._node_body(), self._stored.get(self._own_section)
-            # A new `Completeness` normally comes first, but not while uploads are stuck.
+            # Normally a new `Completeness` causes a rewrite before this age, but not while uploads are stuck.
             max_age_ms = self._completeness_renewal_ms + (0 if node.complete is None else self._interval * 1000)
             is_old = last is not None and self._lease_held_ms - last.time_ms >= max_age_ms
             if is_old or self._bucket.counters.backups > written:
@@ -386,7 +388,7 @@ class Backups:
         await self.round()
 
     def _renew_own_section(self) -> None:
-        """Forces a rewrite of this broker's section, because its timestamp shows that no records have arrived."""
+        """Forces a rewrite of this broker's section, because a new timestamp shows that its offsets are current."""
         if (last := self._stored.get(self._own_section)) is not None:
             self._stored[self._own_section] = replace(last, crc32c=None)
 
@@ -413,9 +415,9 @@ class Backups:
         return BackedPartition(key, self._bucket.catalogs[key].leader_epoch, segments)
 
     def _node_body(self) -> NodeBody:
-        """Builds this broker's section.
+        """Builds this broker's backup section, with the offsets of the partitions that it leads.
 
-        An unconfirmed leader repeats its last values, because it may have no successor.
+        A partition whose leadership is unconfirmed keeps its last offsets, because it may have no other leader.
         """
         last, self._extents = self._extents, {}
         for partition in self._partitions():
@@ -428,8 +430,10 @@ class Backups:
         return NodeBody(tuple(self._extents.values()), self._completeness(), renewal_ms)
 
     def _completeness(self) -> Completeness | None:
-        """Returns the `Completeness`, reusing the last one until it is outdated, so that an idle broker
-        rarely writes."""
+        """Returns the time up to which the bucket has this broker's records, or None if it is unknown.
+
+        The last result is reused until it is outdated, so that an idle broker rarely writes.
+        """
         if self._ages is None:
             return None
         clock = self._runtime.clock
@@ -513,7 +517,7 @@ class Backups:
         return Section(pending.name, self._cluster_id, pending.epoch, time_ms, body).pack(), history
 
     async def _read_replaceable(self, key: str, pending: _PendingSection) -> _StoredSection:
-        """Reads the section of the last writer. Raises `PreconditionFailed` if it is newer, `StoreError`."""
+        """Reads the stored section before replacing it. Raises `PreconditionFailed` if it is newer, `StoreError`."""
         etag = UNREADABLE_ETAG
         try:
             etag = (await self._store.head(key)).etag
@@ -524,7 +528,7 @@ class Backups:
                 )
             return _StoredSection(etag, pending.epoch, await self._runtime.in_thread(partial(history_of, section)))
         except NotFound:
-            await self._bucket.fence.verify()  # a section in the wrong store would pass for proof of its identity
+            await self._bucket.fence.verify()  # a section would make a wrong store look like the cluster's bucket
             return _StoredSection(None, pending.epoch)
         except FutureBackup:
             raise

@@ -64,7 +64,8 @@ class _CompactionRun:
     key: TopicIdPartition
     leader_epoch: int
     start: int
-    """The first offset for the key map. Later records were never compacted, or not on all disks by the last run."""
+    """The first offset for the key map. Later records were never compacted in the tier, or were not yet compacted on
+    every replica's disk at the last run."""
     until: int
     dated_from: int
     dated_until: int
@@ -162,7 +163,7 @@ class TierCompaction:
         self._waiting_tombstones = {key: waiting for key, waiting in self._waiting_tombstones.items() if key in led}
 
     async def step(self, partition: Partition, catalog: Catalog, leader_epoch: int) -> Compacted | None:
-        """Runs one step of compaction. Returns None until the run is complete. Raises as `Uploads.publish`."""
+        """Runs one step of compaction. Returns None until the run is complete. Raises `Uploads.publish`'s errors."""
         run = self._run
         if run is not None and run.key != (partition.topic_id, partition.index):
             return None  # this partition's run was dropped while it waited for a slot
@@ -341,8 +342,10 @@ def _aborted_in(manifests: Iterable[Manifest]) -> AbortedBatches:
 
 
 def mergeable_entries(catalog: Catalog, first: Entry, until: int, segment_bytes: int) -> list[Entry]:
-    """Returns `first` and the next entries that fit into one segment with it. Each is smaller than half of one.
-    Pure."""
+    """Returns `first` and the following entries that can be merged with it into one segment. Pure.
+
+    Only entries smaller than half of `segment_bytes` are merged.
+    """
     run, size = [first], first.segment.size
     for following in (entry for entry in catalog.chain if entry.segment.base_offset > first.segment.base_offset):
         size += following.segment.size

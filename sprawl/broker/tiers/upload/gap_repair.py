@@ -1,4 +1,4 @@
-"""Fills a partition's gaps, on its leader. A gap is offsets of the log that the tier lacks, and no upload will add.
+"""Fills a partition's gaps, on its leader. A gap is an offset range that the tier lacks and no upload will add.
 
     log start                                                   the leader's local start
        |   gap   | segment |   gap   | segment |      gap       | regular uploads ...

@@ -111,7 +111,7 @@ class SegmentJoining:
         self._runtime = bucket.runtime
         self._key = (partition.topic_id, partition.index)
         self._checked_end = -1
-        """The tier's end at which nothing was left to join."""
+        """The tier's end offset at the last check that found nothing to merge."""
         self._not_before = 0.0
         self._excluded_ids: set[str] = set()
         """IDs of segments that are damaged, or whose first batch begins in their predecessor."""
@@ -125,7 +125,7 @@ class SegmentJoining:
             and config.remote_storage_enable
             and not config.remote_log_copy_disable
             and self._runtime.clock.monotonic() >= self._not_before
-            and len(catalog.unfinished) < _MAX_SOURCES  # the sources of former joins go first
+            and len(catalog.unfinished) < _MAX_SOURCES  # first delete the sources of earlier merges
         )
 
     async def join(self, catalog: Catalog, leader_epoch: int) -> None:

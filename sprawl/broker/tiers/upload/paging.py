@@ -142,7 +142,7 @@ class CatalogPaging:
             log.warning("%s: cannot update a catalog page, retrying: %s", self._partition, problem)
 
     async def open(self, page: Entry, leader_epoch: int) -> None:
-        """Puts the segments of a page back into the catalog. Raises `StoreError`, and as `write`."""
+        """Puts the segments of a page back into the catalog. Raises `StoreError`, and the errors of `write`."""
         segments = await self._bucket.pages.segments(self._key, page.segment)
         await self._write(leader_epoch, RecordKind.PAGE_OPENED, segment_id=page.segment.id, segments=segments)
 

@@ -133,7 +133,7 @@ class TierSegmentRepair:
         return False
 
     async def _producers(self, partition: Partition, entry: Entry) -> tuple[bytes | None, bool]:
-        """Producer states at the segment's end, and whether its manifest can be read."""
+        """Returns the producer snapshot at the segment's end, and whether the segment's manifest is readable."""
         recorded = partition.log.index.producers_at(entry.end_offset)
         try:
             manifest = await self._fetching.manifest((partition.topic_id, partition.index), entry.segment)
@@ -250,7 +250,7 @@ class DamagedSegment:
     reason: str
     attempts: int = 0
     not_before: float = 0.0
-    """Monotonic seconds."""
+    """Monotonic time before which the repair is not retried."""
 
 
 class DamagedSegments:

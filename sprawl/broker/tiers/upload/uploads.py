@@ -78,7 +78,10 @@ class Uploads:
         return await self._put(partition, segment, self._pieces(part), part.producers, leader_epoch, aborted)
 
     async def announce(self, partition: Partition, stored: TierSegment, leader_epoch: int) -> bool:
-        """Adds a segment that `store` has uploaded to the catalog. It has the result and the errors of `publish`."""
+        """Adds a segment that `store` has uploaded to the catalog. Returns False if the leadership has moved.
+
+        Raises `StoreError`, `ApiError`, `ClientError`, `TimeoutError`.
+        """
         key = (partition.topic_id, partition.index)
         if await self._write_is_rejected(RecordKind.COPY_STARTED, key, leader_epoch, segment=stored):
             return False
