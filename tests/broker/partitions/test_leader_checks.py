@@ -1,5 +1,6 @@
 """A follower keeps committed records until the loss is known to be permitted."""
 
+from dataclasses import replace
 from unittest.mock import AsyncMock, Mock
 
 import pytest
@@ -33,6 +34,18 @@ async def test_dispute_ends_only_if_the_leader_permits_the_loss(tmp_path, respon
 
         await LeaderChecks(1, Mock(ask_node=AsyncMock(side_effect=[response])), Mock()).dispute(follower)
         assert follower.replica.disputed == disputed
+
+
+async def test_unclean_election_permits_only_the_loss_of_records_that_precede_it(tmp_path):
+    async with partition(tmp_path, sprawl_durability="fsync") as follower:
+        await send(follower).wait()  # in leader epoch 3
+
+        follower.follow(replace(image(4, (1, 2), (1, 2), leader=2), unclean_epoch=3))
+        with raises_code(ErrorCode.KAFKA_STORAGE_ERROR):
+            follower.replica.check_truncation(0)
+
+        follower.follow(replace(image(5, (1, 2), (1, 2), leader=2), unclean_epoch=4))
+        follower.replica.check_truncation(0)
 
 
 async def test_log_start_of_a_damaged_leader_is_not_guessed(tmp_path):

@@ -44,6 +44,22 @@ async def test_the_transactional_id_and_the_timeout_are_checked() -> None:
         assert (await it.init(timeout_ms=900_000)).epoch == 0
 
 
+@pytest.mark.parametrize("invalid_id", ["", "x" * 40_000], ids=["empty", "too long"])
+@on_virtual_time
+async def test_every_request_rejects_an_invalid_transactional_id(invalid_id) -> None:
+    async with TransactionCoordinating() as it:
+        producer = await it.init()
+
+        with raises_code(ErrorCode.INVALID_REQUEST):
+            await it.add(producer, 0, transactional_id=invalid_id)
+        with raises_code(ErrorCode.INVALID_REQUEST):
+            await it.end(producer, transactional_id=invalid_id)
+        with raises_code(ErrorCode.INVALID_REQUEST):
+            it.coordinator.missing(invalid_id, producer, frozenset())
+        with raises_code(ErrorCode.INVALID_REQUEST):
+            it.coordinator.describe(invalid_id)
+
+
 @pytest.mark.parametrize("commit", [True, False])
 @pytest.mark.parametrize("protocol", [V1, V2])
 @on_virtual_time

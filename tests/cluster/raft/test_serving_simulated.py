@@ -1,15 +1,17 @@
 """A replica rejects invalid quorum requests without changing its state."""
 
 import errno
-from unittest.mock import patch
+from unittest.mock import AsyncMock, Mock, patch
 from uuid import UUID
 
 import pytest
 
+from sprawl.base.wire.client import ClientError
 from sprawl.cluster.metadata.snapshots import MetadataSnapshotId
 from sprawl.cluster.metadata.voters import ReplicaKey
 from sprawl.cluster.raft import requests
 from sprawl.cluster.raft.decisions import Announce, AskForVote
+from sprawl.cluster.raft.proposals import VoteRequests
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
     FetchResponse,
@@ -114,6 +116,19 @@ async def test_vote_is_not_granted_unless_it_is_durable(world):
         raises_code(ErrorCode.KAFKA_STORAGE_ERROR),
     ):
         await voter.serve(request_for(voter, "Vote", epoch=2))
+
+
+@pytest.mark.parametrize("pre_vote", [False, True])
+@simulated
+async def test_candidate_sends_only_pre_votes_until_its_own_vote_is_durable(world, pre_vote):
+    _, voter = await world.start(voters=2)
+    peers = Mock(request=AsyncMock(side_effect=ClientError("connection closed")))
+    votes = VoteRequests(voter.quorum._replica, peers, lambda: None)
+
+    with patch.object(type(voter.state), "until_stored", side_effect=OSError(errno.EIO, "I/O error")):
+        await votes.request_vote(AskForVote(PEER, 2, 1, 1000, pre_vote=pre_vote))
+
+    assert peers.request.called == pre_vote
 
 
 @simulated

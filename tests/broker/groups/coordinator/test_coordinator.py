@@ -267,10 +267,11 @@ async def test_stable_offset_fetch_waits_for_in_flight_commits() -> None:
         await committing
 
 
+@pytest.mark.parametrize("generation", [0, 3])
 @on_virtual_time
-async def test_member_commit_to_an_unknown_group_returns_group_id_not_found() -> None:
+async def test_member_commit_to_an_unknown_group_returns_group_id_not_found(generation) -> None:
     async with Coordinating() as it:
-        committer, offsets = Committer("m", None, 3), {T0: CommittedOffset(1, -1, "", 0)}
+        committer, offsets = Committer("m", None, generation), {T0: CommittedOffset(1, -1, "", 0)}
         work = it.coordinator.commit("nowhere", committer, offsets, ErrorCode.GROUP_ID_NOT_FOUND)
         assert await refusal_of(work) is ErrorCode.GROUP_ID_NOT_FOUND
         assert it.coordinator.list_groups()[0] == []
