@@ -76,7 +76,9 @@ class Model:
     """Offset at which the log was begun anew."""
     start: int = 0
     saved_start: int = 0
-    """The start cannot be lower, whatever happens: DeleteRecords is durable."""
+    """The start cannot be lower, whatever happens: DeleteRecords is durable once it is acknowledged."""
+    deleting: tuple[int, int] | None = None
+    """The start before and after the DeleteRecords requests that are not acknowledged yet."""
     written: int = 0
     """A kill loses nothing below."""
     confirmed: int = 0
@@ -144,6 +146,7 @@ class Model:
         self.batches = []
         self.origin = self.start = self.saved_start = self.high_watermark = offset
         self.written = self.confirmed = self.stable = offset
+        self.deleting = None
 
     def lose_from(self, offset: int) -> None:
         self.high_watermark = min(self.high_watermark, offset)
@@ -170,7 +173,8 @@ class Model:
         assert max(floor, 0) <= log.log_end_offset <= self.end, f"nothing below {floor} was lost, nothing was made up"
         start = log.log_start_offset
         assert start >= min(self.saved_start, log.log_end_offset), "what was deleted does not come back"
-        assert start >= self.start or ended is End.POWER_LOST, "nor does what retention removed, unless power failed"
+        known_start = self.start if self.deleting is None else self.deleting[0]
+        assert start >= known_start or ended is End.POWER_LOST, "nor does what retention removed, unless power failed"
         assert start <= self.start or self.retaining or self.cutting_to is not None, "no start moves by itself"
         ends = {self.origin, *(batch.next for batch in self.batches)}
         assert log.log_end_offset in ends, "it ends between two batches"
@@ -180,7 +184,7 @@ class Model:
         self.written = log.log_end_offset
         self.confirmed = self.stable = self.written
         self.saved_start = min(self.saved_start, start)
-        self.cutting_to = self.resetting_to = None
+        self.cutting_to = self.resetting_to = self.deleting = None
         self.retaining = False
 
 
@@ -218,6 +222,9 @@ class Life:
         assert (log.log_start_offset, log.log_end_offset) == (model.start, model.end)
         assert log.durable_offset <= log.log_end_offset
         model.written = max(model.written, log.written_offset)
+        if model.deleting is not None and log.stored_start_offset >= model.deleting[1]:
+            model.saved_start = model.deleting[1]
+            model.deleting = None
         if log.config.durability.value != "memory":
             model.confirmed = max(model.confirmed, log.durable_offset)
         if log.config.durability.value == "fsync":
@@ -288,7 +295,9 @@ class Life:
         if self.log.durable_offset > self.model.start:
             offset = self.rng.randint(self.model.start, self.log.durable_offset - 1)
             self.log.start.advance(offset)
-            self.model.start = self.model.saved_start = offset
+            before = self.model.start if self.model.deleting is None else self.model.deleting[0]
+            self.model.deleting = (before, offset)
+            self.model.start = offset
 
     async def retain(self) -> None:
         """Deletes by size, by time, or by both, as the manager does in the background."""
