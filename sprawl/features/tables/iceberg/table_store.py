@@ -10,7 +10,7 @@ import posixpath
 import re
 from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from typing import Final, TypeVar
 from urllib.parse import urlsplit
 
@@ -147,10 +147,11 @@ class TableDirectory:
             found = [
                 f"{prefix}{name}" for name in names if not name.startswith(".") and f"{prefix}{name}" > (after or "")
             ]
-            objects = tuple(
-                ListedObject(each, 0, self._files.modified_ms(f"{self._root}/{each}")) for each in found[:limit]
-            )
-            return Page(objects, found[limit - 1] if len(found) > limit else None)
+            objects = []
+            for key in found[:limit]:
+                with suppress(FileNotFoundError):  # a concurrent commit has renamed or removed it
+                    objects.append(ListedObject(key, 0, self._files.modified_ms(f"{self._root}/{key}")))
+            return Page(tuple(objects), found[limit - 1] if len(found) > limit else None)
 
         with translated(self.url, prefix):
             return await self._runtime.in_thread(find)
