@@ -63,4 +63,14 @@ CRASH_MUTANTS: Final = (
         "quota",
         CrashKind.KILL,
     ),
+    CrashMutant(
+        Mutant(
+            "a checkpoint outlives the aborted transactions below it",
+            "sprawl.storage.log.recovery:recover",
+            "index.invalidate_checkpoint(start.checkpoint)",
+            "pass",
+        ),
+        "restored-segment",
+        CrashKind.KILL,
+    ),
 )

@@ -14,7 +14,7 @@ from sprawl.storage.cleanup.cleaner import Cleaner, CleanerSettings, due
 from sprawl.storage.log.writing import LARGE_RUN
 from sprawl_protocol.errors import ApiError
 from tools.crash_points.model import LogModel, read_all
-from tools.crash_points.stage import ORDERS, WAL_SEGMENT_BYTES, StorageStage
+from tools.crash_points.stage import ORDERS, ROOT, WAL_SEGMENT_BYTES, StorageStage
 from tools.simulated_runtime.disk import SimulatedDisk
 
 _CLEANING: Final = CleanerSettings(enabled=True, backoff=0.0, memory_bytes=1 << 20, bytes_per_second=1e12)
@@ -200,6 +200,23 @@ async def _fetch_anew(stage: StorageStage, disk: SimulatedDisk) -> None:
     stage.model.may_be_damaged = False
 
 
+async def _restore_segment(stage: StorageStage, disk: SimulatedDisk) -> None:
+    """Runs the broker once without the newest segment, and then puts that file back, as an operator might."""
+    files, path = stage.runtime.files, stage.log.segments.active.file.path
+    await stage.stop()
+    files.rename(path, f"{ROOT}/segment")
+    await stage.start_again()
+    assert stage.log.damaged is not None, "a missing segment is not noticed"
+
+    await stage.stop()
+    files.rename(f"{ROOT}/segment", path)
+    disk.names.sync_entry(path)
+
+
+async def _start(stage: StorageStage, disk: SimulatedDisk) -> None:
+    await stage.start_again()
+
+
 OPERATIONS: Final = {
     "append": FileOperation(_append),
     "quota": FileOperation(_append_under_quota),
@@ -219,5 +236,6 @@ OPERATIONS: Final = {
     "repair": FileOperation(_patch, _damage),
     "repair-by-truncation": FileOperation(_fetch_anew, _damage),
     "wipe": FileOperation(_wipe),
+    "restored-segment": FileOperation(_start, _restore_segment),
 }
 """The replay of the write-ahead log is part of each recovery."""

@@ -89,8 +89,12 @@ class StorageStage:
         self.variant = variant
         self.models = models
         self.logs: dict[UUID, Log] = {}
-        self.manager = LogManager(runtime, ROOT, _SETTINGS, power_failed=power_failed)
-        self.manager.retention.limit(
+        self.manager = self._new_manager(power_failed=power_failed)
+        self.rng = Random(f"records {variant.seed} {models[ORDERS].end}")
+
+    def _new_manager(self, *, power_failed: bool) -> LogManager:
+        manager = LogManager(self.runtime, ROOT, _SETTINGS, power_failed=power_failed)
+        manager.retention.limit(
             RetentionLimits(
                 producer_expiration_ms=lambda: _SETTINGS.producer_expiration_ms,
                 high_watermark_of=lambda log: log.durable_offset,
@@ -98,7 +102,7 @@ class StorageStage:
                 unwritten=lambda log: None,
             )
         )
-        self.rng = Random(f"records {variant.seed} {models[ORDERS].end}")
+        return manager
 
     @property
     def log(self) -> Log:
@@ -122,6 +126,11 @@ class StorageStage:
     async def stop(self) -> None:
         await self.manager.close()
         self._note_synced()
+
+    async def start_again(self) -> None:
+        """Starts after `stop`."""
+        self.manager = self._new_manager(power_failed=False)
+        await self.start()
 
     async def checkpoint(self) -> None:
         await self.manager.checkpoint()

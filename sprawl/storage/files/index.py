@@ -27,7 +27,7 @@ import json
 import logging
 import struct
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
-from dataclasses import astuple, dataclass
+from dataclasses import astuple, dataclass, replace
 from itertools import islice
 from typing import Any, Final
 from uuid import UUID
@@ -470,6 +470,10 @@ class LogIndex:
     def forget_written(self) -> None:
         """Removes the written checkpoint after writes may have been lost, so that the next startup verifies them."""
         self._store.write([(self._id + _WRITTEN_KEY, None)])
+
+    def invalidate_checkpoint(self, checkpoint: Checkpoint) -> None:
+        """Keeps the checkpoint only as evidence of the log's end. It gets a position that matches no file."""
+        self._store.write([(self._id + b"c", msgspec.json.encode(replace(checkpoint, position=_KEY_LIMIT - 1)))])
 
     def forget_checkpoints(self) -> None:
         """Removes all checkpoints, so that the next startup reads the whole log."""

@@ -156,8 +156,12 @@ async def recover(
         index.forget()
     elif clean:
         index.confirm(start.checkpoint)
+    elif start.segment < 0:
+        # The files may match it again, for example if one is restored, but the aborted transactions below it are gone.
+        index.invalidate_checkpoint(start.checkpoint)
+        index.truncate_from(0, 0)
     else:
-        index.truncate_from(max(start.segment, 0), start.offset)
+        index.truncate_from(start.segment, start.offset)
         if page_cache_id is not None and start.stable is not None:
             index.mark_written(start.checkpoint, start.producers.dump(), page_cache_id)
 
@@ -427,7 +431,9 @@ class _Recovery:
     def _synced_bytes(self, segment: Segment) -> int:
         """Returns the bytes of a trusted segment that were on stable storage at the last checkpoint."""
         stable, position = self._start.stable or (self._start.segment, 0)
-        return segment.size if segment.base_offset < stable else position if segment.base_offset == stable else 0
+        if segment.base_offset == stable:
+            return position if position <= segment.file.size else 0
+        return segment.size if segment.base_offset < stable else 0
 
     async def _read_segment(self, segment: Segment, next_base: int | None) -> None:
         """Reads every batch from the starting point. Raises `DamagedError` if they end before the file does.

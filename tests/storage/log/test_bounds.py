@@ -3,6 +3,7 @@
 import asyncio
 import errno
 import shutil
+from pathlib import Path
 
 import pytest
 
@@ -263,3 +264,19 @@ async def test_index_that_fails_on_reading_is_rebuilt(filled, monkeypatch, momen
         await eventually(lambda: log.index.position_of(0, 2)[1] == 2)
     async with filled.log() as log:
         assert log.aborted_transactions(0, 18) == [TransactionIndexEntry(7, 16, 17, 18)]
+
+
+@pytest.mark.parametrize("damage", [Path.unlink, halve])
+async def test_log_keeps_its_aborted_transactions_when_a_damaged_segment_is_restored(filled, damage):
+    async with filled.log() as log:
+        append_aborted(log)
+    last = filled.segments[-1]
+    content = last.read_bytes()
+
+    damage(last)
+    async with filled.log() as log:
+        assert log.damaged is not None
+
+    last.write_bytes(content)
+    async with filled.log() as log:
+        assert (log.damaged, log.aborted_transactions(0, 18)) == (None, [TransactionIndexEntry(7, 16, 17, 18)])
