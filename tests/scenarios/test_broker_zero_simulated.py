@@ -3,7 +3,7 @@
 import pytest
 
 from sprawl_protocol.errors import ErrorCode
-from sprawl_protocol.messages import OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse
+from sprawl_protocol.messages import ListOffsetsRequest, OffsetForLeaderEpochRequest
 from tests.broker.handlers.access_world import codes, filled
 from tests.scenarios.test_lost_majority_simulated import commit, quorum_of
 from tests.scenarios.test_reassignment_simulated import Operator
@@ -66,12 +66,15 @@ def test_broker_zero_is_controller_leader_and_coordinator_and_leads_again_after_
     play(steps)
 
 
-def test_follower_checks_the_leader_epoch_before_it_rejects_offset_for_leader_epoch():
+@pytest.mark.parametrize(
+    ("kind", "topic_field"), [(OffsetForLeaderEpochRequest, "topic"), (ListOffsetsRequest, "name")]
+)
+def test_follower_checks_the_leader_epoch_before_it_rejects_a_request_for_the_leader(kind, topic_field):
     async def steps(operator, cluster):
         await eventually(lambda: cluster.members[1].node.services.records.partitions.find(TOPIC, 0))
         for epoch, error in [(0, ErrorCode.NOT_LEADER_OR_FOLLOWER), (1, ErrorCode.UNKNOWN_LEADER_EPOCH)]:
-            topic = {"topic": TOPIC, "partitions": [{"current_leader_epoch": epoch}]}
-            request = filled(OffsetForLeaderEpochRequest, {"topics": [topic]})
-            assert codes(await operator.ask_of("n1", request, OffsetForLeaderEpochResponse)) == {error}
+            topic = {topic_field: TOPIC, "partitions": [{"current_leader_epoch": epoch}]}
+            request = filled(kind, {"topics": [topic]})
+            assert codes(await operator.ask_of("n1", request, kind.RESPONSE)) == {error}
 
     play(steps)

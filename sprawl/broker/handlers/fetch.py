@@ -253,8 +253,8 @@ class ConsumerFetch(PendingFetch):
         entry.idle_row = None  # an error must not reveal the partition's state
         named.traffic = node.traffic.of(named.name, named.id) if context.peer is None else node.traffic.to_nodes
 
-        name = node.router.topic_name(named.name, named.id)
-        if name and not node.authorizer.authorize(context, Operation.READ, topic(name)):
+        name = node.router.name_to_authorize(named.name, named.id)
+        if name is not None and not node.authorizer.authorize(context, Operation.READ, topic(name)):
             raise ApiError(
                 ErrorCode.TOPIC_AUTHORIZATION_FAILED, f"{context.principal} is not authorized to read {name}"
             )

@@ -306,20 +306,23 @@ class ProduceHandlers(ApiHandlers):
         self._traffic.produced(context, batches, records, size)
         self._read_scheduler.produced(size)
 
-    def _check_topic(self, context: RequestContext, params: _AppendParams, name: str) -> None:
-        """Raises `ApiError` if the client may not write to the topic. `name` is empty for an unknown ID."""
+    def _check_topic(self, context: RequestContext, params: _AppendParams, name: str | None) -> None:
+        """Raises `ApiError` if the client may not write to the topic. `name` is None for an unknown ID."""
         if not -1 <= params.acks <= 1:
             raise ApiError(ErrorCode.INVALID_REQUIRED_ACKS, f"acks must be 0, 1 or -1 (all), not {params.acks}")
-        if self._checks_access and name and not self._authorizer.authorize(context, Operation.WRITE, topic(name)):
+        if name is not None and not self._may_write(context, name):
             raise ApiError(
                 ErrorCode.TOPIC_AUTHORIZATION_FAILED, f"{context.principal} is not authorized to write to {name}"
             )
-        if name in INTERNAL_TOPICS and context.peer is None:
+        if name is not None and name in INTERNAL_TOPICS and context.peer is None:
             check_client_may_write(name)
         if params.transactional_id == IMPORT and not self._authorizer.authorize(context, Operation.ALTER, CLUSTER):
             raise ApiError(
                 ErrorCode.CLUSTER_AUTHORIZATION_FAILED, f"{context.principal} is not authorized to import records"
             )
+
+    def _may_write(self, context: RequestContext, name: str) -> bool:
+        return not self._checks_access or self._authorizer.authorize(context, Operation.WRITE, topic(name))
 
     def _find(
         self,
@@ -332,7 +335,7 @@ class ProduceHandlers(ApiHandlers):
         """Waits for a partition that this broker is about to lead. Raises `ApiError`, authorization errors first."""
         name = topic_data.name
         topic_id = topic_data.topic_id
-        self._check_topic(context, params, self._router.topic_name(name, topic_id))
+        self._check_topic(context, params, self._router.name_to_authorize(name, topic_id))
         try:
             return self._router.find(name, topic_id, index)
         except (NotYetServed, PossiblyElected) as error:

@@ -141,11 +141,15 @@ class Router:
         return self._partitions.find(topic, index) if topic else self._partitions.find_by_id(topic_id, index)
 
     def topic_name(self, topic: str, topic_id: UUID) -> str:
-        """Returns the topic name to authorize against; empty if the id is unknown."""
+        """Returns the topic's name, which is empty if the ID is unknown."""
         if topic:
             return topic
         known = self._image().topics_by_id.get(topic_id)
         return known.name if known is not None else ""
+
+    def name_to_authorize(self, topic: str, topic_id: UUID) -> str | None:
+        """Returns None for an unknown topic ID. An empty name without an ID is authorized like any other name."""
+        return topic if topic_id == NO_ID else self.topic_name(topic, topic_id) or None
 
     def _unknown(self, topic: str | UUID, code: ErrorCode, message: str) -> ApiError:
         """Returns the error for an unknown partition.

@@ -57,6 +57,8 @@ def test_error_for_an_unnamed_topic_depends_on_whether_the_version_has_topic_ids
     for request in (fetch, produce):
         assert codes(broker.ask(ROOT, request, 12)) - {0} == {ErrorCode.UNKNOWN_TOPIC_OR_PARTITION}
         assert codes(broker.ask(ROOT, request, 13)) - {0} == {ErrorCode.UNKNOWN_TOPIC_ID}
+        assert codes(broker.ask("stranger", request, 12)) - {0} == {ErrorCode.TOPIC_AUTHORIZATION_FAILED}
+        assert codes(broker.ask("stranger", request, 13)) - {0} == {ErrorCode.UNKNOWN_TOPIC_ID}
 
 
 def test_offset_fetch_lists_unknown_topic_ids_last(broker):
