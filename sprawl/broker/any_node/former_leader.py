@@ -31,8 +31,6 @@ from sprawl_protocol.messages import ProduceRequest, ProduceResponse, TopicProdu
 
 _RECONNECT_PAUSE_MS: Final = 300
 """The disconnect must fall into this pause, even if the broker or the client stalls briefly."""
-_BACKLOG_SECONDS: Final = 7.0
-"""Time after a move in which a half-close waits for earlier batches, which the client's next ones could overtake."""
 _PROMPT_RESPONSE_SECONDS: Final = 0.1
 """After a slower response, too little of the client's pause is left for a disconnect."""
 
@@ -77,9 +75,10 @@ class FormerLeaderProduce(AnyNodeProduce):
         connection = context.connection
         now = asyncio.get_running_loop().time()
         move_times = self._move_times(request, now)
-        moved_at = min(move_times, default=now)
-        is_disconnect_due = self._producers.record_forwarding(context, request.acks, len(move_times), moved_at, now)
         has_backlog = connection.routed_batches is not None and connection.routed_batches.unanswered_bytes > 0
+        is_disconnect_due = self._producers.record_forwarding(
+            context, request.acks, len(move_times), min(move_times, default=now), now, has_backlog=has_backlog
+        )
 
         outcome = super()._route(context, request)
         if not isinstance(outcome, Later):
@@ -87,8 +86,7 @@ class FormerLeaderProduce(AnyNodeProduce):
         connection.waits_for_store = True  # a paused leader must not fill this broker's produce window
 
         if request.acks == 0:
-            may_reorder = has_backlog and now < moved_at + _BACKLOG_SECONDS
-            if is_disconnect_due and not may_reorder and connection.half_close is not None:
+            if is_disconnect_due and connection.half_close is not None:
                 connection.half_close()
         elif context.software_name == JAVA_SOFTWARE:
             outcome.through(partial(_pause_and_disconnect, context))

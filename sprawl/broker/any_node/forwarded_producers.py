@@ -23,6 +23,8 @@ _LIBRDKAFKA_SOFTWARE: Final = ("librdkafka", "confluent-kafka-")
 _AIOKAFKA_PRODUCE_VERSION: Final = 7
 ACTIVE_SECONDS: Final = 10.0
 """Time after its latest forwarded batch for which a client is reported."""
+_BACKLOG_SECONDS: Final = 7.0
+"""Time for which a half-close waits for earlier batches, which the client's next ones could overtake."""
 _MAX_TRACKED: Final = 10_000
 _MAX_LISTED: Final = 10
 _MAX_CLIENT_ID: Final = 200
@@ -107,8 +109,13 @@ class ForwardedProducers:
                 connection.last_short_gap_at = now
             connection.last_request_at = now
 
-    def record_forwarding(self, context: RequestContext, acks: int, batches: int, moved_at: float, now: float) -> bool:
-        """Records forwarded batches. Returns True if the client should be disconnected after this request."""
+    def record_forwarding(
+        self, context: RequestContext, acks: int, batches: int, moved_at: float, now: float, *, has_backlog: bool
+    ) -> bool:
+        """Records forwarded batches. Returns True if the client should be disconnected after this request.
+
+        `has_backlog` is True if the new leader has not yet answered all earlier batches of the connection.
+        """
         client = self._client(context, now)
         client.batches += batches
 
@@ -120,7 +127,8 @@ class ForwardedProducers:
             connection = self._connections[context.connection_id] = _ForwardedConnection(rule, now, now, now)
 
         has_returned = not rule.causes_refresh and moved_at < client.disconnected_at < connection.first_forwarded_at
-        if has_returned or now < moved_at + rule.after_move or now < connection.last_short_gap_at + rule.observation:
+        due_at = moved_at + rule.after_move + (_BACKLOG_SECONDS if acks == 0 and has_backlog else 0.0)
+        if has_returned or now < due_at or now < connection.last_short_gap_at + rule.observation:
             return False
         client.disconnected_at = now
         return True
