@@ -2,7 +2,8 @@
 
 Every intact batch keeps its offsets. An empty batch replaces the lost ones, as after compaction, so that consumers skip
 past them, and new markers end the transactions that may have ended there (`lost_markers.py`). If the oldest segments
-are lost entirely, the log starts after them, unless the cloud tier may have their records. Offsets that are known to
+are lost entirely, the log starts after them, unless the cloud tier may have their records. If the tier has damaged
+records, the local log starts at the tier's end instead, so that no empty batch hides them. Offsets that are known to
 have been used are never reused.
 
 The first pass reads the whole log and plans the changes. The second rewrites the affected segments, oldest first. The
@@ -14,6 +15,7 @@ from __future__ import annotations
 import errno
 import logging
 import posixpath
+from bisect import bisect_right
 from collections.abc import AsyncIterator, Collection, Iterator
 from contextlib import asynccontextmanager, closing
 from dataclasses import dataclass, field
@@ -186,6 +188,8 @@ class _SalvageIndex:
 
 @dataclass(frozen=True, slots=True)
 class _SegmentFindings:
+    base: int
+    """Base offset of the file. It is below `offsets` if the cloud tier ends within the segment."""
     offsets: range
     previous_epoch: int
     """Leader epoch of the last intact batch before the segment."""
@@ -229,10 +233,18 @@ class _LogSalvage:
         self._is_tiered = self._recorded is not None and self._recorded.is_tiered
         self._bases = bases if bases and bases[0] <= local_start else [local_start, *bases]
 
+        tier_end = None if self._recorded is None else self._recorded.tier_end
+        self._tier_end = tier_end if tier_end is not None and tier_end.offset >= local_start else None
+
     async def plan(self) -> LogLoss:
         transactions = LostMarkers(self._outcomes)
         epoch = 0
-        for base in self._bases:
+        bases = self._bases
+        if self._tier_end is not None:
+            epoch = self._tier_end.leader_epoch
+            bases = bases[bisect_right(bases, self._tier_end.offset) - 1 :]
+
+        for base in bases:
             scan = await self._scan(base, epoch)
             for part in scan.parts:
                 if isinstance(part, range):
@@ -277,6 +289,7 @@ class _LogSalvage:
         return _SegmentScan(
             data,
             base=base,
+            start=base if self._tier_end is None else max(base, self._tier_end.offset),
             next_base=next((later for later in self._bases if later > base), None),
             min_end=self._min_end,
             previous_epoch=previous_epoch,
@@ -294,6 +307,8 @@ class _LogSalvage:
 
     def _first_kept(self) -> int:
         """Returns the base offset of the salvaged log's first segment."""
+        if self._tier_end is not None:
+            return self._tier_end.offset
         if self._has_tiered_part and not self._is_tiered:
             return self._bases[0]  # a later log start would delete the records in the cloud tier
         with_batches = (segment.offsets.start for segment in self._segments if segment.max_timestamp is not None)
@@ -331,7 +346,7 @@ class _LogSalvage:
                 await file.sync()  # without a checkpoint, the next start would take unsynced bytes for a torn end
             return
 
-        scan = await self._scan(offsets.start, segment.previous_epoch)
+        scan = await self._scan(segment.base, segment.previous_epoch)
         if (scan.findings.offsets, scan.findings.lost) != (offsets, segment.lost):
             raise OSError(f"two reads of {path} returned different records: copy the data directory to a healthy disk")
         self._files.write_atomic(path, b"".join(self._repaired_batches(scan, end)))
@@ -370,13 +385,14 @@ class _LogSalvage:
 
 
 class _SegmentScan:
-    """Splits a segment's bytes into intact batches and lost offsets."""
+    """Splits a segment's bytes into intact batches and lost offsets, and omits those before `start`."""
 
     def __init__(
         self,
         data: bytearray,
         *,
         base: int,
+        start: int,
         next_base: int | None,
         min_end: int,
         previous_epoch: int,
@@ -391,18 +407,20 @@ class _SegmentScan:
         self.parts: list[tuple[BatchHeader, memoryview] | range] = []
 
         kept_end = self._split(data, next_base)
-        end = max(self._next_offset, min_end if next_base is None else next_base)
+        end = max(self._next_offset, start, min_end if next_base is None else next_base)
         self._lose_until(end)
+        self._omit_before(start)
 
         headers = [part[0] for part in self.parts if not isinstance(part, range)]
         has_all_bytes = is_readable and sum(header.size for header in headers) == len(data)
         has_all_offsets = sum(header.last_offset_delta + 1 for header in headers) == end - base
         self.findings = _SegmentFindings(
-            offsets=range(base, end),
+            base=base,
+            offsets=range(start, end),
             previous_epoch=previous_epoch,
             lost=[part for part in self.parts if isinstance(part, range)],
             max_timestamp=max((header.max_timestamp for header in headers), default=None),
-            is_intact=has_all_bytes and has_all_offsets,
+            is_intact=has_all_bytes and has_all_offsets and start == base,
             lacks_end=kept_end < len(data) or self._next_offset < end,
         )
 
@@ -425,6 +443,13 @@ class _SegmentScan:
     def _lose_until(self, end: int) -> None:
         if self._next_offset < end:
             self.parts.append(range(self._next_offset, end))
+
+    def _omit_before(self, start: int) -> None:
+        self.parts = [
+            range(max(part.start, start), part.stop) if isinstance(part, range) else part
+            for part in self.parts
+            if (part.stop if isinstance(part, range) else part[0].next_offset) > start
+        ]
 
     def _is_in_sequence(
         self, header: BatchHeader, next_header: BatchHeader | None, next_base: int | None, *, is_after_damage: bool

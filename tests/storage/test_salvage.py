@@ -10,7 +10,7 @@ import pytest
 from sprawl.base.runtime.real.keyvalue import RocksStore
 from sprawl.storage.cleanup.log_retention import expired
 from sprawl.storage.files.damage_markers import mark_no_other_replica
-from sprawl.storage.files.log_bounds import BoundsFile, LogBounds
+from sprawl.storage.files.log_bounds import BoundsFile, LogBounds, TierEnd
 from sprawl.storage.files.log_start_file import save_tier_start
 from sprawl.storage.files.producers import ProducerStates
 from sprawl.storage.manager import INDEX_DIRECTORY
@@ -103,9 +103,9 @@ async def test_log_with_other_replicas_is_left_to_its_repair(disk):
     assert await salvage(disk) == []
 
 
-async def record_bounds(disk, *, start=0, first_segment=0, end=2 * BATCHES):
+async def record_bounds(disk, *, start=0, first_segment=0, end=2 * BATCHES, **fields):
     bounds_file = BoundsFile(disk.runtime, str(disk.path))
-    bounds_file.put(LogBounds(TOPIC_ID, 0, "orders", start=start, first_segment=first_segment, end=end))
+    bounds_file.put(LogBounds(TOPIC_ID, 0, "orders", start=start, first_segment=first_segment, end=end, **fields))
     await bounds_file.store()
 
 
@@ -305,6 +305,34 @@ async def test_lost_segments_of_a_tiered_topic_do_not_advance_the_log_start(disk
     assert loss.new_start is None
     async with disk.log(remote_storage_enable="true") as log:
         assert (log.damaged, log.log_start_offset, log.local_start_offset) == (None, 0, 8)
+
+
+@pytest.mark.parametrize("is_interrupted", [False, True])
+@pytest.mark.parametrize(
+    ("tier_end", "lost"), [(10, [10, 11, 14, 15]), (12, [14, 15]), (14, [14, 15]), (16, []), (24, []), (30, [])]
+)
+async def test_local_log_starts_at_the_end_of_a_tier_that_has_damaged_records(disk, tier_end, lost, is_interrupted):
+    size = await write(disk)
+    for batch in (0, 1, 3):  # offsets 8 to 11, 14 and 15
+        disk.flip(disk.segments[1], batch * size + 100)
+    await find_damage(disk)
+    await record_bounds(disk, is_tiered=True, tier_end=TierEnd(tier_end, 3))
+    if is_interrupted:
+        with (
+            patch.object(_LogSalvage, "_remove_before", side_effect=OSError("cut")),
+            pytest.raises(OSError, match="cut"),
+        ):
+            await salvage(disk)
+
+    (loss,) = await salvage(disk)
+
+    assert is_interrupted or [offset for gap in loss.lost for offset in gap] == lost
+    end = max(tier_end, 2 * BATCHES)
+    async with disk.log(remote_storage_enable="true") as log:
+        assert (log.damaged, log.log_start_offset, log.local_start_offset) == (None, 0, tier_end)
+        assert append(log, epoch=3) == end
+        assert await offsets(log, tier_end) == [offset for offset in range(tier_end, end + 1) if offset not in lost]
+        assert log.epochs.entries == ((3, tier_end),)
 
 
 async def damage_first_batch(disk):

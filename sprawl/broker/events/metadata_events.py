@@ -144,7 +144,7 @@ def _of_partition(step: Step, before: PartitionImage, after: PartitionImage) -> 
     if after.directories is before.directories and after.replicas is before.replicas:
         return  # the common case, and one batch may have thousands of changes
     for replica in sorted(set(after.lost) - set(before.lost)):
-        yield "damaged", f"broker {replica} reports that its replica is missing data", replica, NO_LEADER
+        yield "damaged", f"broker {replica} reports that its replica is damaged or missing", replica, NO_LEADER
     for replica in sorted(set(after.offline) - set(before.offline)):
         yield "damaged", f"broker {replica} cannot open its replica", replica, NO_LEADER
     for replica in sorted(set(before.offline) - {*after.offline, *after.lost}):

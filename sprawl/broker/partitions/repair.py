@@ -32,6 +32,7 @@ from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.partitions.replica import NO_LEADER
 from sprawl.broker.partitions.segment_repair import SegmentRepair
 from sprawl.cluster.metadata.image import MetadataImage
+from sprawl.storage.files.log_bounds import TierEnd
 from sprawl.storage.manager import LogManager
 from sprawl_protocol.errors import ApiError
 
@@ -117,6 +118,7 @@ class Repair:
             log.damage.forbid_salvage()  # it would make that replica delete the lost records too
             command = f"sprawl-admin partition elect {partition.topic} {partition.index} --unclean"
         else:
+            await log.bounds.record_tier_end(_tier_end_after_damage(partition))
             log.damage.permit_salvage(partition.leader_epoch)
             command = f"{self._logs.accept_loss_command}, while the broker is stopped"
         if began < due:
@@ -251,6 +253,17 @@ def has_no_source(partition: Partition) -> bool:
     """Returns True for a damaged replica if no other replica is known to have all committed records."""
     replica = partition.replica
     return partition.log.damaged is not None and (replica.is_sole_replica or replica.is_awaited)
+
+
+def _tier_end_after_damage(partition: Partition) -> TierEnd | None:
+    """Returns the end of the cloud tier, if it has damaged records and can replace the local log up to there."""
+    log = partition.log
+    remote_log = partition.unified_log.remote_log
+    if remote_log is None or not log.config.remote_storage_enable or remote_log.end_offset <= log.damaged_from:
+        return None
+    if not remote_log.can_replace(log.local_start_offset, remote_log.end_offset):
+        return None
+    return TierEnd(remote_log.end_offset, max((epoch for epoch, _ in remote_log.epochs), default=0))
 
 
 def _may_truncate(partition: Partition) -> bool:

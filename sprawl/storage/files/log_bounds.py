@@ -33,6 +33,12 @@ BOUNDS_DIRECTORY: Final = "log-bounds.do-not" + DELETED
 _COPIES: Final = ("bounds.json.gz", "bounds-copy.json.gz")
 
 
+class TierEnd(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    offset: int
+    leader_epoch: int
+    """Epoch of the last record before `offset`."""
+
+
 class LogBounds(msgspec.Struct, frozen=True, array_like=True, gc=False):
     topic_id: UUID
     partition: int
@@ -50,6 +56,8 @@ class LogBounds(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """True while the segments are being replaced by an empty one at `first_segment`."""
     is_tiered: bool = False
     """True if the cloud tier may have copies of the local segments."""
+    tier_end: TierEnd | None = None
+    """For `salvage.py`: the cloud tier has all local records up to here, including some that are damaged."""
 
     @property
     def local_start(self) -> int:

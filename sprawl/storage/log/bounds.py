@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from sprawl.storage.files.log_bounds import BoundsFile, LogBounds
+from sprawl.storage.files.log_bounds import BoundsFile, LogBounds, TierEnd
 
 if TYPE_CHECKING:
     from sprawl.storage.log.log import Log
@@ -40,6 +40,10 @@ class RecordedBounds:
     async def record_truncation(self, end: int) -> None:
         first_segment = self._log.segments[0].base_offset
         await self._store(replace(self.current, first_segment=first_segment, end=min(self.current.end, end)))
+
+    async def record_tier_end(self, tier_end: TierEnd | None) -> None:
+        if tier_end != self.current.tier_end:
+            await self._store(replace(self.current, tier_end=tier_end))
 
     async def begin_reset(self, offset: int, start: int) -> None:
         await self._store(replace(self.current, start=start, first_segment=offset, end=offset, is_resetting=True))

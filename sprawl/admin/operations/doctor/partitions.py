@@ -53,7 +53,10 @@ REPAIRING: Final = ProblemKind(
     "operations.md#a-replica-is-damaged",
     "Replicas are damaged: {names}",
 )
-_ACCEPT_LOSS: Final = "to review the loss before you accept it, stop broker {}, and run this command on its host"
+_ACCEPT_LOSS: Final = (
+    "stop broker {}, and put the files back if you have a copy. Otherwise run this command on its host, to review the "
+    "loss before you accept it"
+)
 
 
 def check_leaders(facts: Facts) -> Iterator[Finding]:

@@ -98,7 +98,7 @@ class TierDiverged(Exception):
         if partition.log.damaged is not None:
             super().__init__(
                 f"the log is damaged, but the tier has intact records from offset {diverging_offset} to {end}, so "
-                f"uploads and deletions are suspended. Start a replica of {partition} that has these records"
+                "uploads and deletions are suspended until it is repaired. See `sprawl-admin cluster doctor`"
             )
             return
         super().__init__(

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
+
 from sprawl.storage.files.log_bounds import BOUNDS_DIRECTORY
 from sprawl.storage.manager import INDEX_DIRECTORY
 from sprawl.storage.salvage import salvage_logs
 from tests.broker.tiers.world import TieredWorld, tell
 from tools.simulate.clients import TOPIC
 from tools.simulate.cluster import DIRECTORY
+from tools.simulate.planting import Mutant, planted
 
 TOPIC_KIND = 2
 
@@ -59,6 +62,49 @@ def test_tier_stays_readable_after_the_loss_of_the_only_replica_is_accepted():
         assert end > 0 and world.leader.log.damaged is None
 
     tell(13, story)
+
+
+def accept_loss_of_uploaded_records(lost):
+    async def story(world):
+        await world.start(configs={"local.retention.bytes": "-2"})
+        world.produce()
+        await world.acknowledged(300)
+        await world.stop_producing()
+        await world.settled()
+        member = world.cluster.members[1]
+        segments = [segment.file.path for segment in world.leader.log.segments if segment.size]
+        await member.stop()  # uploads the active segment too
+        for path in {"folder": [f"{DIRECTORY}/{TOPIC}-0"], "newest": segments[-1:], "two newest": segments[-2:]}[lost]:
+            member.machine.disk.delete(path)
+        member.start()
+        await asyncio.sleep(10)
+        await member.stop()
+
+        (loss,) = await member.machine.run(salvage_logs(member.machine.boot(), DIRECTORY, dry_run=False))
+        assert loss.lost == [], "uploaded records count as lost"
+        member.restart()
+        await asyncio.sleep(5)
+        end = world.tier_end()
+        world.produce()
+        await world.until(lambda: world.tier_end() > end + 50)
+        await world.stop_producing()
+
+        records, _ = await world.read_from(0, end + 50)
+        assert [offset for offset, _ in records[: end + 50]] == list(range(end + 50))
+
+    tell(13, story)
+
+
+@pytest.mark.parametrize("lost", ["folder", "newest", "two newest"])
+def test_accepting_the_loss_of_local_segments_keeps_their_uploaded_records(lost):
+    accept_loss_of_uploaded_records(lost)
+
+
+def test_salvage_that_ignores_the_tier_is_detected():
+    target = "sprawl.broker.partitions.repair:Repair._restore_with_backoff"
+    bug = Mutant("salvage-hides-uploaded-records", target, "_tier_end_after_damage(partition)", "None")
+    with planted(bug), pytest.raises(AssertionError, match="count as lost"):
+        accept_loss_of_uploaded_records("newest")
 
 
 def lose_log(world: TieredWorld) -> None:
