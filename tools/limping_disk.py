@@ -144,8 +144,8 @@ def main(logs: Annotated[Path | None, typer.Option(help="Keep data and logs in t
         with _new_cluster(directory / "all", library) as cluster:
             is_still = cluster.all_disks()
     print(
-        f"one disk slow or hanging: the producer was back after {min(outages):.1f} to {max(outages):.1f} s; "
-        f"all disks slow: {'nothing moved' if is_still else 'something moved or failed'}"
+        f"With one slow or hanging disk, latency was normal again after {min(outages):.1f} to {max(outages):.1f} s. "
+        f"With all disks slow, {'no leader moved' if is_still else 'a leader or replica moved, or a send failed'}."
     )
     raise typer.Exit(0 if max(outages) <= _LIMIT and is_still else 1)
 

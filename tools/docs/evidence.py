@@ -10,9 +10,12 @@ This page lists the results of Sprawl's long-running tests, such as crash, failo
 too long for `make test`. Each result applies to the commit in its row. [Simulation](inside/simulation.md) and
 [chaos tests](inside/chaos.md) describe what the tests check.
 
-Kafka's request tests run with Sprawl in place of Kafka's test cluster, through an adapter that is not in this
-repository. Each cluster variant counts as a test. A test ends at the first
-[known difference](differences.md#differences-in-responses) that it detects, so its later assertions are not checked.
+Kafka's own tests run with Sprawl in place of Kafka's test cluster, through an adapter that is not in this repository.
+**The wording of error messages is ignored.** A failed test is *deliberately different* if it detects a
+[documented difference](differences.md), and *not applicable* if it needs a Java plug-in, a separate controller,
+or an object or metric in the broker's JVM. Any other failure is *unexplained*, and fails the row. A test ends at its
+first failure, so its later assertions are not checked. Repetitions with combined broker and controller roles are
+omitted.
 
 This page is generated. To run a test and store its result, use `python -m tools.trial "NAME" -- COMMAND`.
 

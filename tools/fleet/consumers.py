@@ -11,6 +11,7 @@ from typing import Final
 
 import psutil
 
+from sprawl.base.contract.diagnosis import counted
 from tools.bench.production.clusters import BenchmarkCluster, ClusterSecurity, sprawl_server
 from tools.bench.production.fleet import FLEET_LOADS, FLEET_TOPICS, FleetLoad, RunningFleet, running_fleet
 from tools.harness.waiting import Deadline
@@ -87,7 +88,7 @@ def restart_trial(directory: Path, consumers: int) -> bool:
 
     print(
         f"{resumed:,} of {consumers:,} consumers received records within {seconds:.0f} s after the restart, with "
-        f"{expired:,} expired sessions and {limit_warnings} warnings about connection limits."
+        f"{counted(expired, 'expired session')} and {counted(limit_warnings, 'warning')} about connection limits."
     )
     return resumed == consumers and not expired
 

@@ -495,7 +495,8 @@ def main(
             catch = first_catch(mutant, range(first, first + seeds))
             failures += catch is None
             print(f"{mutant.name}: " + ("NOT CAUGHT" if catch is None else f"seed {catch[0]}: {catch[1]}"))
-        print(f"{len(MUTANTS) - failures} of {len(MUTANTS)} planted bugs are caught within {seeds} seeds")
+        caught = len(MUTANTS) - failures
+        print(f"The simulator detected {caught} of {len(MUTANTS)} planted bugs, with up to {seeds} seeds each.")
         raise typer.Exit(1 if failures else 0)
     counts: Counter[str] = Counter()
     for seed in range(first, first + seeds):
