@@ -6,7 +6,7 @@
     python -m tools.screens -b HOST:PORT --review build/screens      # every screen at three sizes, dark and light
 
 For the README, the tool starts three brokers with a bucket and default capacities, and runs librdkafka clients against
-them. Use an idle host, because the picture shows measured loads and latencies.
+them. The picture shows measured loads and latencies, so use an idle host and `PYTHONPATH=$(make -s compiled)`.
 
 For the manual, the tool adds a healthy and a slow consumer group to the demo. With `--review` it only reads, and writes
 one contact sheet per screen.

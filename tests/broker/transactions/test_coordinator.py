@@ -91,7 +91,8 @@ async def test_the_next_transaction_begins_as_soon_as_the_markers_are_written() 
         await asyncio.sleep(0.01)
         assert not any(each.done() for each in adding)
         it.leaders.silent.pop(1).set()
-        await asyncio.gather(*adding)
+        async with asyncio.timeout(0.01):
+            await asyncio.gather(*adding)
         assert it.now.status.label == "Ongoing"
 
 

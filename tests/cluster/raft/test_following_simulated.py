@@ -112,7 +112,8 @@ async def test_follower_acknowledges_a_rejected_append_only_after_its_retry(worl
     disk_full = ApiError(ErrorCode.KAFKA_STORAGE_ERROR, "disk full")
     with patch.object(follower.log, "append_replicated", side_effect=disk_full) as append:
         proposal = asyncio.create_task(leader.create("orders"))
-        await eventually(lambda: append.call_count > 2)
+        await asyncio.sleep(0.5)
+        assert 2 < append.call_count < 30, "the follower pauses between its retries"
         assert not proposal.done()
 
     await proposal

@@ -208,6 +208,20 @@ def test_a_record_with_fewer_offsets_than_partitions_is_rejected():
 
 
 @on_virtual_time
+async def test_partitions_added_during_a_pause_start_at_offset_zero():
+    async with StartsCoordinator(partitions=2) as it:
+        await it.stable(session_timeout_ms=600_000)
+        pauses = it.shard.pauses
+        await pauses.pause(GROUP, "User:ada", PauseOptions())
+        await settle()
+
+        it.image = StartsCoordinator(partitions=4).image
+        partitions = [(TOPIC_ID, index) for index in range(4)]
+        await pauses.hold_starts(GROUP, partitions)
+        assert [pauses.starts(GROUP).held(partition).offset for partition in partitions] == [None, None, 0, 0]
+
+
+@on_virtual_time
 async def test_release_of_a_held_start_offset_is_retried_after_a_failed_write():
     async with StartsCoordinator() as it:
         member = await it.stable(session_timeout_ms=600_000)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from unittest.mock import AsyncMock, patch
 from uuid import UUID
 
 import pytest
@@ -12,6 +13,7 @@ from sprawl.broker.tiers.audit.audit import verify
 from sprawl.broker.tiers.bucket.trash import TRASH, SegmentTrash, TrashMarker
 from sprawl.broker.tiers.catalog.segments import LOG, ROOT
 from sprawl.broker.tiers.restore.trash_reading import read_trash, trash_rows, trashed_batches
+from sprawl.broker.tiers.service import TierService
 from sprawl.cluster.metadata.image import ConfigKind
 from sprawl_protocol.records import Record, build_batch, read_header, records_of
 from tests.broker.tiers.restore.test_restore_simulated import lose_disk_and_restore
@@ -181,6 +183,20 @@ def test_trimmed_records_skip_the_trash_although_their_leader_dies_with_its_answ
         assert not await in_trash(world)
 
     tell(3, story, nodes=3, settings=WITH_TRASH)
+
+
+def test_trimmed_records_skip_the_trash_although_delete_records_did_not_reach_the_catalog():
+    async def story(world):
+        await world.start()
+        await write(world, 0, 60)
+        await asyncio.sleep(10)
+        assert len(world.catalog())
+        await world.delete_records(-1)
+        await world.until(lambda: not len(world.catalog()))
+        assert not await in_trash(world)
+
+    with patch.object(TierService, "record_trim", AsyncMock()):
+        tell(3, story, settings=WITH_TRASH)
 
 
 def test_records_of_a_mistaken_compaction_come_back():

@@ -21,10 +21,13 @@ from sprawl.cluster.metadata.capabilities import Capability
 from sprawl.cluster.metadata.features import REGISTERED
 from sprawl.cluster.metadata.image import TIER_TOPIC
 from sprawl.node.wiring.stops_feature import StopsFeature
+from sprawl.storage.files.log_bounds import BOUNDS_DIRECTORY
+from sprawl.storage.manager import INDEX_DIRECTORY
 from tests.broker.tiers.region.test_second_region_simulated import restored, until_equal
 from tests.broker.tiers.restore.test_restore_simulated import backup_stands_still, lose_disk_and_restore
 from tests.broker.tiers.world import SECOND, TieredWorld, tell
 from tests.scenarios.test_stops_simulated import ask, until
+from tools.simulate.cluster import DIRECTORY
 
 SETTINGS = {"sprawl.tier.page.segments": "4", "sprawl.tier.backup.interval.ms": "2000"}
 SMALL_SEGMENTS = {"internal.segment.bytes": "400", "local.retention.bytes": "400"}
@@ -117,6 +120,23 @@ def test_a_trim_waits_for_the_backup_and_reaches_the_second_region() -> None:
         assert any(backed.segment.paged for backed in there.segments)
 
     play(story, {"sprawl.tier.replica.url": SECOND})
+
+
+def test_unclean_leader_truncates_the_tier_within_a_page() -> None:
+    async def story(world: TieredWorld) -> None:
+        page, segments = world.catalog().pages[1], world.leader.log.segments
+        end = next(each.base_offset for each in segments if page.base_offset < each.base_offset < page.end_offset)
+        newer = [each.file.path for each in segments if each.base_offset >= end]
+        member = world.cluster.members[1]
+        await member.stop()
+        for path in (*newer, f"{DIRECTORY}/{BOUNDS_DIRECTORY}", f"{DIRECTORY}/{INDEX_DIRECTORY}"):
+            member.machine.disk.delete(path)  # with all evidence of the loss
+        member.start()
+
+        await asyncio.sleep(20)
+        assert world.tier_end() == end
+
+    play(story, local_retention_bytes="-2", unclean_leader_election_enable="true")
 
 
 def test_retention_ends_within_a_page() -> None:
