@@ -14,8 +14,8 @@ Kafka's own tests run with Sprawl in place of Kafka's test cluster, through an a
 **The wording of error messages is ignored.** A failed test is *deliberately different* if it detects a
 [documented difference](differences.md), and *not applicable* if it needs a Java plug-in, a separate controller,
 or an object or metric in the broker's JVM. Any other failure is *unexplained*, and fails the row. A test ends at its
-first failure, so its later assertions are not checked. The adapter runs 52 of Kafka's test classes, without the
-tests of log levels, several data directories, remote dead letters, unclean elections and epoch overflow.
+first failure, so its later assertions are not checked. The adapter runs 51 of Kafka's test classes. It omits
+some of their tests, such as those of log levels, several data directories, unclean elections and epoch overflow.
 
 This page is generated. To run a test and store its result, use `python -m tools.trial "NAME" -- COMMAND`.
 
