@@ -143,7 +143,11 @@ class BenchmarkCluster:
         topics = [NewTopic(name, count, self._brokers, config=config) for name, count in partitions.items()]
         for creation in self.admin.create_topics(topics, request_timeout=_TIMEOUT_SECONDS).values():
             creation.result()
-        until("the leaders of the new topics", lambda: self._serves(partitions), _TIMEOUT_SECONDS)
+        try:
+            until("the leaders of the new topics", lambda: not self._offset_errors(partitions), _TIMEOUT_SECONDS)
+        except TimeoutError as error:
+            error.add_note(f"{type(self.server).__name__} responds with {self._offset_errors(partitions)}")
+            raise
 
     def switch_to_scram(self) -> None:
         """Makes later clients authenticate with SCRAM-SHA-256, which the brokers must have enabled."""
@@ -152,10 +156,11 @@ class BenchmarkCluster:
         self.admin.alter_user_scram_credentials([upsertion])[USER].result()
         self.uses_scram = True
 
-    def _serves(self, partitions: Mapping[str, int]) -> bool:
+    def _offset_errors(self, partitions: Mapping[str, int]) -> set[str]:
+        self.admin.list_topics(timeout=30)  # librdkafka remembers if a lagging broker did not know a topic yet
         wanted = [TopicPartition(name, index) for name, count in partitions.items() for index in range(count)]
         offsets = self.admin.list_offsets(dict.fromkeys(wanted, OffsetSpec.latest()), request_timeout=30)
-        return not any(offset.exception() for offset in offsets.values())
+        return {str(error) for offset in offsets.values() if (error := offset.exception())}
 
     def _wait_for_brokers(self) -> None:
         def have_registered() -> bool:
