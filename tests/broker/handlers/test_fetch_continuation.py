@@ -22,7 +22,7 @@ class Router:
     def __init__(self, partitions):
         self._partitions = partitions
 
-    def topic_name(self, name, topic_id):
+    def name_to_authorize(self, name, topic_id):
         return name
 
     def replica(self, name, topic_id, index, **_):

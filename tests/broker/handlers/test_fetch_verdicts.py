@@ -23,7 +23,7 @@ class Refusing:
     def __init__(self, code: ErrorCode) -> None:
         self.code = code
 
-    def topic_name(self, name: str, topic_id: UUID) -> str:
+    def name_to_authorize(self, name: str, topic_id: UUID) -> str:
         return name
 
     def find(self, *_: Any, **__: Any) -> Any:

@@ -33,7 +33,7 @@ class Router:
         for led in partitions:
             self.open_partitions.add(led)
 
-    def topic_name(self, name: str, topic_id: UUID) -> str:
+    def name_to_authorize(self, name: str, topic_id: UUID) -> str:
         return name
 
     def find(self, name: str, topic_id: UUID, index: int, **_: Any) -> Partition:

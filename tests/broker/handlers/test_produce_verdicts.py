@@ -37,6 +37,8 @@ class Refusing:
     def topic_name(self, name: str, topic_id: UUID) -> str:
         return name
 
+    name_to_authorize = topic_name
+
     def find(self, name: str, topic_id: UUID, index: int) -> Refusing:
         return self
 

@@ -39,6 +39,8 @@ class Node:
     def topic_name(self, name: str, topic_id: UUID) -> str:
         return name
 
+    name_to_authorize = topic_name
+
     def find(self, name: str, topic_id: UUID, index: int) -> Partition:
         return self._led
 
