@@ -530,3 +530,20 @@ async def test_snapshots_bound_the_log_size_and_preserve_group_state() -> None:
         assert [await it.committed(partition=each) for each in range(3)] == [498, 499, 497]
         assert await it.committed(group_id="simple", topic="quiet") == 7
         assert (await it.sync(joined)).assignment == b"mine"
+
+
+@on_virtual_time
+async def test_first_member_hook_runs_only_while_a_classic_group_is_empty() -> None:
+    async with Coordinating() as it:
+        calls = []
+
+        async def hook(group_id):
+            calls.append(group_id)
+
+        it.coordinator.before_first_member = hook
+        member = await it.stable()
+        assert set(calls) == {GROUP}
+
+        calls.clear()
+        await it.stable(member_id=member.member_id)
+        assert calls == []
