@@ -15,6 +15,7 @@ from tools.simulate.cluster import DIRECTORY
 from tools.simulate.planting import Mutant, planted
 
 TOPIC_KIND = 2
+LOG_DIRECTORY = f"{DIRECTORY}/{TOPIC}-0"
 
 
 def test_a_leader_that_lost_its_log_does_not_empty_the_tier() -> None:
@@ -46,16 +47,9 @@ def test_tier_stays_readable_after_the_loss_of_the_only_replica_is_accepted():
         await world.stop_producing()
         await world.settled()
         end = world.tier_end()
-        member = world.cluster.members[1]
-        await member.stop()
-        member.machine.disk.delete(f"{DIRECTORY}/{TOPIC}-0")
-        member.start()
-        await asyncio.sleep(10)
-        await member.stop()
 
-        assert await member.machine.run(salvage_logs(member.machine.boot(), DIRECTORY, dry_run=False))
-        member.restart()
-        await asyncio.sleep(20)
+        assert await delete_and_accept_loss(world, [LOG_DIRECTORY])
+        await asyncio.sleep(20)  # the tier must not be truncated later
 
         records, _ = await world.read_from(0, end)
         assert [offset for offset, _ in records[:end]] == list(range(end))
@@ -71,19 +65,12 @@ def accept_loss_of_uploaded_records(lost):
         await world.acknowledged(300)
         await world.stop_producing()
         await world.settled()
-        member = world.cluster.members[1]
         segments = [segment.file.path for segment in world.leader.log.segments if segment.size]
-        await member.stop()  # uploads the active segment too
-        for path in {"folder": [f"{DIRECTORY}/{TOPIC}-0"], "newest": segments[-1:], "two newest": segments[-2:]}[lost]:
-            member.machine.disk.delete(path)
-        member.start()
-        await asyncio.sleep(10)
-        await member.stop()
+        paths = {"folder": [LOG_DIRECTORY], "newest": segments[-1:], "two newest": segments[-2:]}[lost]
 
-        (loss,) = await member.machine.run(salvage_logs(member.machine.boot(), DIRECTORY, dry_run=False))
+        (loss,) = await delete_and_accept_loss(world, paths)
         assert loss.lost == [], "uploaded records count as lost"
-        member.restart()
-        await asyncio.sleep(5)
+        await world.until(lambda: world.tier_end() > 0)
         end = world.tier_end()
         world.produce()
         await world.until(lambda: world.tier_end() > end + 50)
@@ -105,6 +92,22 @@ def test_salvage_that_ignores_the_tier_is_detected():
     bug = Mutant("salvage-hides-uploaded-records", target, "_tier_end_after_damage(partition)", "None")
     with planted(bug), pytest.raises(AssertionError, match="count as lost"):
         accept_loss_of_uploaded_records("newest")
+
+
+async def delete_and_accept_loss(world, paths):
+    """Runs the only broker without these files, salvages its logs, and starts it again. Returns the losses."""
+    member = world.cluster.members[1]
+    await member.stop()  # uploads the active segment too
+    for path in paths:
+        member.machine.disk.delete(path)
+    member.start()
+    await world.until(lambda: world.tier_end() > 0 and world.leader.log.damaged is not None)
+    await asyncio.sleep(2)  # the next attempt at a repair; the planted bug leaves no event to wait for
+    await member.stop()
+
+    losses = await member.machine.run(salvage_logs(member.machine.boot(), DIRECTORY, dry_run=False))
+    member.restart()
+    return losses
 
 
 def lose_log(world: TieredWorld) -> None:

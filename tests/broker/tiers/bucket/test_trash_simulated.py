@@ -189,7 +189,7 @@ def test_trimmed_records_skip_the_trash_although_delete_records_did_not_reach_th
     async def story(world):
         await world.start()
         await write(world, 0, 60)
-        await asyncio.sleep(10)
+        await world.settled()
         assert len(world.catalog())
         await world.delete_records(-1)
         await world.until(lambda: not len(world.catalog()))

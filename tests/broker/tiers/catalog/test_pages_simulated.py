@@ -133,7 +133,8 @@ def test_unclean_leader_truncates_the_tier_within_a_page() -> None:
             member.machine.disk.delete(path)  # with all evidence of the loss
         member.start()
 
-        await asyncio.sleep(20)
+        await world.until(lambda: world.tier_end() == end)
+        await world.settled()
         assert world.tier_end() == end
 
     play(story, local_retention_bytes="-2", unclean_leader_election_enable="true")
