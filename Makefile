@@ -17,6 +17,8 @@ COMPILED_BUILD := build=$$($(BIN)/python -m tools.compiled)
 WITH_BUILD := PYTHONPATH="$$build$${build:+$${PYTHONPATH:+:}}$$PYTHONPATH"
 CORES = $(shell nproc 2>/dev/null || getconf _NPROCESSORS_ONLN)
 PYTEST_ARGS ?=
+# Arguments may select tests, and a partial run must not replace docs/compatibility.md.
+MATRIX_ARGS = $(if $(PYTEST_ARGS),,--write-matrix)
 # `make test` collects only these paths, and `make test-all` adds all other tests except those marked `release`.
 QUICK_PATHS = $(shell grep '^[a-z]' tests/quick.txt)
 UNIT := $(BIN)/pytest -n auto --dist worksteal --timeout-method=thread
@@ -83,7 +85,8 @@ test-all: ## run all CI checks; continues after a failure, and lists all failure
 test-release: export SPRAWL_COMPILE := trained
 test-release: ## before a release: all rolling upgrades, Ceph, newest libraries, new examples, and a shuffled order
 	.ci/install --release
-	seed=$$(date +%s); echo "--shuffle $$seed"; PATH="$$PATH:$(CURDIR)/.cache/programs/bin" $(MAKE) --keep-going newest search unit compat PYTEST_ARGS="--shuffle $$seed"
+	seed=$$(date +%s); echo "--shuffle $$seed"; PATH="$$PATH:$(CURDIR)/.cache/programs/bin" $(MAKE) --keep-going newest search unit compat \
+		PYTEST_ARGS="--shuffle $$seed" MATRIX_ARGS=--write-matrix
 
 lint: export MYPY_NUM_WORKERS = $(CORES)
 lint: $(TOOLS) ## check style, types and imports
@@ -152,7 +155,7 @@ compiled: $(if $(filter trained,$(SPRAWL_COMPILE)),$(TOOLS),$(BROKER)) ## wait f
 	@$(BIN)/python -m tools.compiled
 
 compat: $(TOOLS) minio emulators ## run all of compat_tests/ with a compiled broker, and write the matrix
-	$(COMPILED_BUILD) && $(WITH_BUILD) $(COMPAT) $(or $(PYTEST_ARGS),--write-matrix)
+	$(COMPILED_BUILD) && $(WITH_BUILD) $(COMPAT) $(MATRIX_ARGS) $(PYTEST_ARGS)
 
 # The clients' quick tests run again, because the broker of `make test` is not compiled.
 compat-rest: $(TOOLS)
