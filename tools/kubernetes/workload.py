@@ -36,8 +36,8 @@ class WorkloadResult:
 
     def __str__(self) -> str:
         return (
-            f"{self.lost:,} of {self.acknowledged:,} acknowledged records lost, {self.unacknowledged:,} rejected; "
-            f"the producer waited at most {self.longest_wait:.1f} s"
+            f"{self.lost:,} of {self.acknowledged:,} acknowledged records were lost, and {self.unacknowledged:,} sends "
+            f"failed. The producer waited at most {self.longest_wait:.1f} s."
         )
 
 
