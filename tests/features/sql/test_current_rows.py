@@ -1,8 +1,6 @@
 """`latest()` returns exactly the current records, or reports that it does not."""
 
 import json
-import re
-from pathlib import Path
 from random import Random
 
 import pytest
@@ -14,7 +12,7 @@ from sprawl.features.tables.writer import table_files, table_writer
 from sprawl.features.tables.writer.table_writer import WriterSettings
 from tests.features.sql.test_topic_reading import Author, answer
 from tests.features.sql.topics import TimedTopic
-from tests.features.tables.readers import by_duckdb, duck
+from tests.features.tables.readers import by_pyiceberg
 from tests.features.tables.test_upserts import write
 from tools.cdc.model import AvroSerializer, avro_schema, connect_decimal, connect_struct, envelope
 
@@ -64,7 +62,7 @@ async def test_erasure_does_not_revive_rows_after_the_key_was_widened(tmp_path, 
         send(topic, key("int32", number), number)
     send(topic, key("int64", 1), None, partition=1, timestamp=2000)
     await write(topic, tmp_path, WriterSettings(erase_lag_seconds=60), avro.schemas)
-    assert [row["n"] for row in by_duckdb(tmp_path / "topics/orders")] == [0, 2]
+    assert [row["n"] for row in by_pyiceberg(tmp_path / "topics/orders")[0]] == [0, 2]
     assert (await answer(LATEST, topic, Author(), tmp_path, avro.schemas))[0] == [[0], [2]]
 
 
@@ -79,7 +77,7 @@ async def test_rows_that_expired_from_the_table_are_read_from_the_log(tmp_path, 
         await write(topic, tmp_path, settings)
     send(topic, b"2", None, timestamp=FUTURE_MS)
     await write(topic, tmp_path, settings)
-    assert {row["n"] for row in by_duckdb(tmp_path / "topics/orders")} - {None} == {0, 1, 4, 5}
+    assert {row["n"] for row in by_pyiceberg(tmp_path / "topics/orders")[0]} - {None} == {0, 1, 4, 5}
 
     rows, report = await answer(LATEST, topic, Author(), tmp_path)
     assert (rows, report.is_partial) == ([[0], [1], [3], [4], [5]], False)
@@ -97,7 +95,7 @@ async def test_rows_that_an_earlier_release_expired_are_still_read_after_the_nex
         await write(topic, tmp_path, settings)
     send(topic, b"2", 2, partition=0)
     await write(topic, tmp_path, settings)
-    assert by_duckdb(tmp_path / "topics/orders") == []
+    assert by_pyiceberg(tmp_path / "topics/orders")[0] == []
 
     author = Author(cleanup_policy="compact", sprawl_table_retention_ms="60000")
     assert (await answer(LATEST, topic, author, tmp_path))[0] == [[1], [2]]
@@ -177,22 +175,6 @@ async def test_connect_types_are_suggested_and_then_read(tmp_path, is_avro):
     [row], report = await answer(query, topic, Author(sprawl_table_connect_types="true"), tmp_path, avro.schemas)
     assert row == [list(case[2:]) for case in LOGICAL_TYPES.values()]
     assert not report.rows.has_connect_types
-
-
-@pytest.mark.long
-async def test_view_of_the_manual_compares_keys_like_latest(tmp_path):
-    topic = TimedTopic([])
-    wrapped = [envelope(schema, {"id": 1}) for schema in (None, connect_struct("t.Key", id="int64"))]
-    keys = [*wrapped, b'{"x": null, "id": 1}', b'{"id":"1"}', b'{"a":1,"b":2}', b'{"b":2,"a":1}', b"1", b"2", b"\xff"]
-    for number, key in enumerate(keys):
-        send(topic, key, number)
-    await write(topic, tmp_path, WriterSettings())
-    page = (Path(__file__).parents[3] / "docs/how-to/tables.md").read_text()
-    view = re.search("CREATE VIEW[^;]*;", page)[0].replace("data/tables/topics/customers", f"{tmp_path}/topics/orders")
-    rows = duck().execute(f"{view} SELECT n FROM customers ORDER BY n").fetchall()
-    assert (
-        list(map(list, rows)) == (await answer(LATEST, topic, Author(), tmp_path))[0] == [[2], [3], [5], [6], [7], [8]]
-    )
 
 
 async def test_latest_downloads_files_beyond_its_memory_or_is_partial(tmp_path, monkeypatch):

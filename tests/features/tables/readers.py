@@ -11,7 +11,10 @@ from pyiceberg.table import StaticTable
 
 
 def duck() -> duckdb.DuckDBPyConnection:
-    """Returns DuckDB with its Iceberg extension, which comes from wheels because tests reach no other server."""
+    """Returns DuckDB with its Iceberg extension, which comes from wheels because tests reach no other server.
+
+    The wheels match only the locked DuckDB, so tests that `make newest` runs must use `by_pyiceberg`.
+    """
     connection = duckdb.connect(config={"allow_unsigned_extensions": True, "autoinstall_known_extensions": False})
     for name in ("avro", "httpfs", "iceberg"):
         spec = find_spec(f"duckdb_extension_{name}")

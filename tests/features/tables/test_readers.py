@@ -14,11 +14,17 @@ import pytest
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.features.tables.conversion import TableMode
 from sprawl.features.tables.iceberg.table_metadata import Position
+from sprawl.features.tables.writer.table_writer import WriterSettings
 from sprawl.features.tables.writer.topic_reader import LostRecords, TopicReader
 from sprawl_protocol.errors import ErrorCode
 from tests.api_errors import raises_code
+from tests.features.sql.test_current_rows import LATEST, send
+from tests.features.sql.test_topic_reading import Author, answer
+from tests.features.sql.topics import TimedTopic
 from tests.features.tables.readers import by_duckdb, by_pyiceberg, duck
+from tests.features.tables.test_upserts import write
 from tests.features.tables.writing import written
+from tools.cdc.model import connect_struct, envelope
 from tools.simulate.tables import SimulatedTopic
 
 
@@ -242,3 +248,19 @@ async def test_a_gap_is_recorded_without_later_records(tmp_path: Path) -> None:
     assert [row["id"] for row in by_duckdb(table)] == [0]
     newest = json.loads((table / "metadata" / "v3.metadata.json").read_text())["snapshots"][-1]
     assert newest["summary"]["sprawl.gaps"] == "[[0, 1, 2]]"
+
+
+@pytest.mark.long
+async def test_view_of_the_manual_compares_keys_like_latest(tmp_path):
+    topic = TimedTopic([])
+    wrapped = [envelope(schema, {"id": 1}) for schema in (None, connect_struct("t.Key", id="int64"))]
+    keys = [*wrapped, b'{"x": null, "id": 1}', b'{"id":"1"}', b'{"a":1,"b":2}', b'{"b":2,"a":1}', b"1", b"2", b"\xff"]
+    for number, key in enumerate(keys):
+        send(topic, key, number)
+    await write(topic, tmp_path, WriterSettings())
+    page = (Path(__file__).parents[3] / "docs/how-to/tables.md").read_text()
+    view = re.search("CREATE VIEW[^;]*;", page)[0].replace("data/tables/topics/customers", f"{tmp_path}/topics/orders")
+    rows = duck().execute(f"{view} SELECT n FROM customers ORDER BY n").fetchall()
+    assert (
+        list(map(list, rows)) == (await answer(LATEST, topic, Author(), tmp_path))[0] == [[2], [3], [5], [6], [7], [8]]
+    )
