@@ -32,6 +32,7 @@ class KeyInFiles(Struct):
     values: list[StoredValues]
     unsearched: Annotated[list[str], "Locations that could not be searched completely, each with the reason."]
     removed_versions: Annotated[int, "Old versions of segments that the search has permanently deleted."] = 0
+    compares_json_keys: Annotated[bool, "The responding broker recognizes other spellings of a JSON key."] = False
 
 
 class StoredKeyQuery(Struct):
@@ -42,6 +43,10 @@ class StoredKeyQuery(Struct):
     """Other encodings of the same key. The caller may use a schema registry that the brokers do not."""
     seconds: float
     only_table: bool = False
+
+    @property
+    def has_json_key(self) -> bool:
+        return self.key.startswith(b"{")
 
 
 class KeySearchStep(StrEnum):

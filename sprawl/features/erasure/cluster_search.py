@@ -77,10 +77,10 @@ class ClusterKeySearch:
                         tasks.create_task(self._ask(node, KeySearchOrder(query, topic.id, step, partitions)))
         if self._layout(topic) != before and not self._query.only_table:
             result.unsearched.append("brokers or leaders changed during the search: repeat it")
-        if self._query.key.startswith(b"{") and (advice := upgrade_advice(self._image(), Capability.JSON_KEYS)):
+        if self._query.has_json_key and (advice := upgrade_advice(self._image(), Capability.JSON_KEYS)):
             result.unsearched.append(advice.rstrip("."))
         result.values.sort(key=lambda values: (values.place, values.partition, values.node or 0, values.key))
-        return KeyInFiles(result.values, list(dict.fromkeys(result.unsearched)), result.removed_versions)
+        return with_fields(result, unsearched=list(dict.fromkeys(result.unsearched)), compares_json_keys=True)
 
     def _layout(self, topic: TopicImage) -> tuple[set[int], list[int]]:
         image = self._image()

@@ -27,11 +27,16 @@ from sprawl.base.contract.stored_keys import (
 )
 from sprawl.base.schemas.framing import RecordPart
 from sprawl.broker.reading.reader import RecordReader
+from sprawl.cluster.metadata.capabilities import Capability
 from sprawl.cluster.metadata.own_settings import OwnTopicSettings
 from sprawl_protocol.compression import Codec
 
 _ROUNDS_MS: Final = 300_000
 """Covers the default intervals of compaction, uploads and backups, and the grace period before a deletion."""
+_OLDER_BROKER_GAP: Final = (
+    f"a broker runs an older version, which {Capability.JSON_KEYS.older_behavior}: upgrade all brokers to "
+    f"{Capability.JSON_KEYS.release} or newer first"
+)
 
 FileSearch = Callable[[StoredKeyQuery], Awaitable[KeyInFiles | None]]
 """Searches the files and objects of a topic. Returns None if the cluster cannot. Raises `ClusterRefusedError`."""
@@ -123,6 +128,8 @@ async def _search_batch(search: FileSearch, query: StoredKeyQuery) -> KeyInFiles
     reason = "this requires Sprawl 0.6 or later, and a broker with --http"
     try:
         if (in_files := await search(query)) is not None:
+            if query.has_json_key and not in_files.compares_json_keys:
+                in_files.unsearched.append(_OLDER_BROKER_GAP)
             return in_files
     except ClusterRefusedError as refusal:
         reason = str(refusal).rstrip(".")

@@ -7,9 +7,12 @@ from base64 import b64encode
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 
 from sprawl.admin.operations.records import key_search
+from sprawl.base.contract.stored_keys import KeyInFiles, StoredKeyQuery
+from sprawl.features.erasure.operations import _search_files
 from sprawl.server.api import record_search
 from sprawl_protocol.keys import partition_of
 from tests.server.api.asked import RESTRICTED, Asked, asked
@@ -99,3 +102,23 @@ async def test_erasure_search_does_not_confirm_the_masked_key_of_a_dead_letter(t
         await api.allow("User:ANONYMOUS", "patients", "alter")
         unmasked = await search(b"ada")
         assert (len(unmasked["values"]), unmasked["unsearched"]) == (1, [])
+
+
+@pytest.mark.parametrize(("key", "is_complete"), [(b'{"id":31}', False), (b"c77", True)])
+async def test_erasure_check_of_a_json_key_is_incomplete_if_an_older_broker_responds(key, is_complete):
+    async def search_on_0_8_0(query):
+        return msgspec.json.decode(b'{"values": [], "unsearched": [], "removed_versions": 0}', type=KeyInFiles)
+
+    result = await _search_files(search_on_0_8_0, StoredKeyQuery("t", key, [], 1))
+    assert (not result.unsearched) is is_complete
+
+
+async def test_erasure_check_of_a_json_key_is_complete_on_a_current_broker(tmp_path):
+    async with asked(tmp_path) as api:
+        await api.world.create("t")
+
+        async def search(query):
+            response = await api.get(f"/v1/topics/t/stored-key?keys={b64encode(query.key).decode()}")
+            return msgspec.convert(response, KeyInFiles)
+
+        assert (await _search_files(search, StoredKeyQuery("t", b'{"id":31}', [], 1))).unsearched == []
