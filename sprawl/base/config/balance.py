@@ -32,7 +32,7 @@ class BalanceConfig:
         STRING,
         BalancerMode.ADVISE,
         "Which moves the balancer makes without approval: none with `advise`, leader moves that relieve an overload "
-        "with `leaders`, and all moves, including replica copies, with `auto`. `off` disables the balancer. "
+        "with `leaders`, and all moves, including replica copies, with `auto`. `off` plans only on request. "
         "A new cluster uses `leaders`, so the default shown here applies only to restored and older clusters.",
         enum=BalancerMode,
         dynamic=True,

@@ -81,7 +81,7 @@ class TierConfig:
         INT,
         480,
         "Number of old segments per page of the cloud tier's catalog. Pages are stored in the bucket, which saves "
-        "broker memory. Versions before 0.6.0 cannot run a cluster that has ever had pages. 0 creates no new pages.",
+        "broker memory. 0 creates no new pages.",
         between(0, 1000),
     )
     sprawl_tier_orphan_grace_ms: int = setting(
