@@ -263,7 +263,8 @@ def _tier_end_after_damage(partition: Partition) -> TierEnd | None:
         return None
     if not remote_log.can_replace(log.local_start_offset, remote_log.end_offset):
         return None
-    return TierEnd(remote_log.end_offset, max((epoch for epoch, _ in remote_log.epochs), default=0))
+    end = remote_log.end_offset
+    return TierEnd(end, max((epoch for epoch, _ in remote_log.epochs_before(end)), default=0))
 
 
 def _may_truncate(partition: Partition) -> bool:

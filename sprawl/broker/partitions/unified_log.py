@@ -136,22 +136,23 @@ class UnifiedLog:
 
     def epoch_end(self, epoch: int) -> tuple[int, int]:
         """Returns the largest epoch not above `epoch` and its end offset, or (-1, -1) if there is none (KIP-101)."""
-        self._load_tiered_epochs()
+        self.load_tiered_epochs()
         return self._log.epochs.end_offset_for(epoch, self._log.log_end_offset)
 
     def epoch_of(self, offset: int) -> int:
         """The leader epoch that wrote the record at `offset`."""
-        self._load_tiered_epochs()
+        self.load_tiered_epochs()
         return self._log.epochs.epoch_of(offset)
 
-    def _load_tiered_epochs(self) -> None:
+    def load_tiered_epochs(self) -> None:
         """Loads from the tier the epochs that a replica did not write itself, or lost with its index."""
         log = self._log
         remote_log = self.remote_log
         if remote_log is not None and log.log_start_offset < log.local_start_offset:
             known = log.epochs.entries
-            if not known or known[0][1] > log.log_start_offset:
-                log.epochs.precede(entry for entry in remote_log.epochs if entry[1] < log.local_start_offset)
+            known_from = min(known[0][1], log.local_start_offset) if known else log.local_start_offset
+            if known_from > log.log_start_offset:
+                log.epochs.precede(remote_log.epochs_before(known_from))
                 log.epochs.truncate_start(log.log_start_offset)
 
 
@@ -174,9 +175,8 @@ class RemoteLog(Protocol):
     def end_offset(self) -> int:
         """The exclusive end offset of the tiered records, or -1 if there are none."""
 
-    @property
-    def epochs(self) -> tuple[tuple[int, int], ...]:
-        """The (leader epoch, start offset) pairs of the tiered records, in ascending order."""
+    def epochs_before(self, offset: int) -> tuple[tuple[int, int], ...]:
+        """Returns the (leader epoch, start offset) pairs of the tiered records that precede `offset` without a gap."""
 
     def covers(self, offset: int) -> bool:
         """Returns True if a tiered segment contains the offset."""

@@ -32,6 +32,7 @@ from typing import Final, Self
 
 from sprawl.broker.tiers.catalog.records import RecordKind, TierRecord
 from sprawl.broker.tiers.catalog.segments import TierSegment
+from sprawl.storage.files.epochs import LeaderEpochs
 
 
 class SegmentState(Enum):
@@ -230,6 +231,16 @@ class Catalog:
                 if start < entry.end_offset and (not epochs or epoch > epochs[-1][0]):
                     epochs.append((epoch, start))
         return epochs
+
+    def epochs_before(self, offset: int) -> tuple[tuple[int, int], ...]:
+        """Returns the epochs of the records that precede `offset` without a gap.
+
+        Earlier epochs are omitted, because an epoch ends where the next one starts, which may be within the gap.
+        """
+        for run in self.runs:
+            if offset - 1 in run:
+                return LeaderEpochs(self.epochs()).within(run.start, offset)
+        return ()
 
     def in_state(self, state: SegmentState) -> list[Entry]:
         return [entry for entry in self._entries.values() if entry.state is state]

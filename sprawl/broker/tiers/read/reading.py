@@ -91,9 +91,8 @@ class TieredRecords:
     def end_offset(self) -> int:
         return self._catalogs[self._key].end_offset
 
-    @property
-    def epochs(self) -> tuple[tuple[int, int], ...]:
-        return tuple(self._catalogs[self._key].epochs())
+    def epochs_before(self, offset: int) -> tuple[tuple[int, int], ...]:
+        return self._catalogs[self._key].epochs_before(offset)
 
     def covers(self, offset: int) -> bool:
         return not self._catalogs[self._key].missing(offset, offset + 1)
@@ -300,7 +299,7 @@ class TieredRecords:
                 return None
             with suppress(ValueError):
                 producers = ProducerStates.load(manifest.producers or b"")
-        return ResumePoint(last.end_offset, tuple(catalog.epochs()), producers)
+        return ResumePoint(last.end_offset, catalog.epochs_before(last.end_offset), producers)
 
     async def beginning(self) -> ResumePoint:
         """Returns the state from which a replica resumes at the tier's end, downloading the last manifest if necessary.

@@ -286,7 +286,7 @@ class Archiver:
             if (page := catalog.page_at(diverging_offset)) is not None:
                 await self._paging.open(page, epoch)
             await self._write(epoch, RecordKind.CUT, offset=diverging_offset)
-        local_log.epochs.precede(catalog.epochs())
+        self.partition.unified_log.load_tiered_epochs()
 
     async def _fill_gaps(self, epoch: int) -> None:
         dependencies = self._dependencies
