@@ -103,6 +103,7 @@ class SimulatedMove:
     async def run(self, strike: Callable[[], Awaitable[None]]) -> None:
         """`strike` lets faults happen, and returns when they are healed. Raises `AssertionError`."""
         await order_until_done(self._copy, "alter", settings={"writes": "forward"})
+        await self._until_metadata_is_applied()
         async with asyncio.TaskGroup() as tasks:
             for producer in self._producers:
                 producer.move(self._rng.choice((self._source, self._copy)))
@@ -117,6 +118,13 @@ class SimulatedMove:
             await self._until_acknowledged()
             for task in producing:
                 task.cancel()
+
+    async def _until_metadata_is_applied(self) -> None:
+        """Waits for the copy's brokers, because each rejects writes until it has applied the link's new setting."""
+        nodes = [member.node for member in self._copy.up if member.ready]
+        offset = max(node.image.offset for node in nodes)
+        while any(node.image.offset < offset for node in nodes):
+            await asyncio.sleep(PAUSE)
 
     async def _until_acknowledged(self) -> None:
         """Waits until each producer has written ten more records."""
