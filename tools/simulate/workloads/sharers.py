@@ -15,6 +15,7 @@ from typing import Any, Final, NamedTuple
 from uuid import UUID
 
 from sprawl.base.wire.client import ClientError, TimedOutError
+from sprawl.broker.share.partition_state import PartitionState
 from sprawl.broker.share.record_states import AcknowledgeType
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
@@ -240,8 +241,10 @@ class SimulatedShareGroup(Workload):
         for index in range(self._stage.partitions):
             new = await write_one(self._stage, RECORDS, index)
             passed = [place.offset for place in earlier if place.partition == index]
-            while losses.may_skip(GROUP) and new <= max(passed, default=-1):
-                new = await write_one(self._stage, RECORDS, index)
+            if losses.may_skip(GROUP):
+                position = max(passed) + 1 if passed else await self._stored_start(index)
+                while new < position:
+                    new = await write_one(self._stage, RECORDS, index)
             first = min(passed, default=new)
             stored = {Place(index, offset) for offset in await read_log(self._links, RECORDS, index) if offset >= first}
             owed |= (stored - earlier) | {Place(index, new)}
@@ -249,6 +252,16 @@ class SimulatedShareGroup(Workload):
         for member in self._members:
             member.hurries = True
         await self._run_until(f"{GROUP} gets {sorted(owed)}", lambda: owed <= self._seen.finished)
+
+    async def _stored_start(self, index: int) -> int:
+        """Returns the start offset, or -1. DescribeShareGroupOffsets omits it until a member has completed a record."""
+        while True:
+            for member in filter(lambda member: member.ready, self._stage.cluster.up):
+                key = (member.node.image.topics[RECORDS].id, index)
+                states = await member.machine.run(member.node.services.shares.states.summaries(GROUP, [key]))
+                if isinstance(state := states[key], PartitionState):
+                    return state.start_offset
+            await asyncio.sleep(_PAUSE)
 
     async def _finish(self) -> None:
         """Finishes all records, while no others are written. Raises `HistoryError` if one is stuck."""
