@@ -14,7 +14,7 @@ from functools import partial
 from itertools import product
 from typing import Final
 
-from sprawl.base.wire.client import ClientError
+from sprawl.base.wire.client import ClientError, KafkaClient
 from sprawl_protocol.messages import InitProducerIdRequest, InitProducerIdResponse
 from sprawl_protocol.records import read_header, records_of
 from tools.simulate.clients import PAUSE, TOPIC, ClientLinks, Seen, check
@@ -47,17 +47,26 @@ class MovingProducer(EagerProducer):
     def __init__(self, runtime: SimulatedRuntime, partition: int, pause: float) -> None:
         self.seen = Seen()
         self.partition = partition
+        self._moved_during_step = False
         super().__init__(runtime, [], partition, self.seen, pause=pause)
 
     def move(self, cluster: SimulatedCluster) -> None:
         self._links = clients_of(cluster)
         self._leader, self._epoch = "", -1
+        self._moved_during_step = True
 
     async def _step(self) -> None:
-        links = self._links
-        await super()._step()
-        if links is not self._links:  # it has moved while it asked the other cluster for the leader
-            self._leader, self._epoch = "", -1
+        self._moved_during_step = False
+        try:
+            await super()._step()
+        finally:
+            if self._moved_during_step:  # the leader may be that of the other cluster
+                self._leader, self._epoch = "", -1
+
+    async def _send(self, client: KafkaClient) -> None:
+        """Skips a connection from before the move, because a promotion requires that no client writes to the source."""
+        if not self._moved_during_step:
+            await super()._send(client)
 
     async def check(self, clients: ClientLinks) -> None:
         """Raises `AssertionError` unless a cluster has this producer's acknowledged records."""
