@@ -281,6 +281,6 @@ class OperatorWorld(Story):
     async def _disturb(self, rng: random.Random) -> None:
         while True:
             await asyncio.sleep(rng.expovariate(1 / self.story.fault_pause))
-            kind = rng.choice(_FAULTS + _FAULTS_OF_SEVERAL * (len(self.cluster.members) > 1))
             async with self.calm:
+                kind = rng.choice(_FAULTS + _FAULTS_OF_SEVERAL * (len(self.cluster.members) > 1))
                 await self.nemesis.run([SimulatedFault(0, rng.uniform(0.3, _LONGEST_FAULT), kind, rng.getrandbits(32))])
