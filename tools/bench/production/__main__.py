@@ -23,7 +23,8 @@ from tools.harness.server import Server
 
 R = TypeVar("R")
 
-_DEFAULT_LOADS: Final = ("keyed:100", "keyed:150:30", "keyed:1000", "keyed:10000", "bulk:8", "bulk:10", "bulk:40")
+_DEFAULT_LOADS: Final = ("keyed:1000", "keyed:10000", "bulk:40", "bulk:10", "bulk:8", "keyed:150:30", "keyed:100")
+"""Light loads come last, because a cold Kafka would need much longer to warm up under them."""
 _LOAD_SYNTAX: Final = (
     "keyed:RECORDS_PER_SECOND[:PARTITIONS], bulk:MB_PER_SECOND, SCENARIO[:CLIENTS[:RATE]], or `fleet` for all "
     f"scenarios: {', '.join(FLEET_LOADS)}"
