@@ -60,7 +60,8 @@ def memory_trial(directory: Path, consumers: int, replacements: int) -> bool:
 
     print(
         f"With {consumers:,} consumers, the broker used {sizes[1]:.0f} MB after their first replacement, and "
-        f"{sizes[-1]:.0f} MB after {replacements} replacements."
+        f"{sizes[-1]:.0f} MB after {replacements} replacements with new group IDs. The target is at most "
+        f"{_MAX_GROWTH - 1:.0%} more. Each empty group uses memory until it expires."
     )
     return sizes[-1] <= _MAX_GROWTH * sizes[1]
 

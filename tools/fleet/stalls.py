@@ -81,10 +81,12 @@ class StallReport:
         limit = f"more than {_MAX_SECONDS * 1000:.0f} ms"
         if not self.too_long:
             return f"No event loop iteration took {limit}."
+
+        longest = max(stall.seconds for stall in self.too_long)
         return (
-            f"{len(self.too_long)} event loop iterations took {limit}, and "
-            f"{sum(stall.cpu_seconds > _MAX_SECONDS for stall in self.too_long)} of them used that much CPU time. The "
-            f"longest took {max(stall.seconds for stall in self.too_long) * 1000:.0f} ms."
+            f"{len(self.too_long):,} event loop iterations took {limit}, and "
+            f"{sum(stall.cpu_seconds > _MAX_SECONDS for stall in self.too_long):,} of them used that much CPU time. "
+            f"The target is none. The longest delayed all clients of its broker by {longest * 1000:.0f} ms."
         )
 
 
