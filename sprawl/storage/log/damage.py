@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 from typing import TYPE_CHECKING, Final
 
+from sprawl.base.contract.replica_loss import ReplicaLoss
 from sprawl.storage.files.damage_markers import (
     forget_damage,
     forget_no_other_replica,
@@ -30,7 +31,7 @@ _MAX_LISTED_RANGES: Final = 5
 class LogDamage:
     """The only writer of `Log.damaged` and its related fields."""
 
-    __slots__ = ("_log", "_state", "_sync", "has_copy")
+    __slots__ = ("_log", "_state", "_sync", "has_copy", "loss", "repair_error")
 
     def __init__(self, log: Log, state: LogState, sync: LogSync) -> None:
         self._log = log
@@ -38,6 +39,10 @@ class LogDamage:
         self._sync = sync
         self.has_copy = state.files.exists(self.copy_path)
         """True while the segments from before a refetch are kept in `copy_path`."""
+        self.loss: ReplicaLoss | None = None
+        """What `sprawl accept-loss` would give up. None until a repair has collected all surviving copies."""
+        self.repair_error = ""
+        """Why the latest attempt to collect those copies failed, or an empty string."""
 
     @property
     def copy_path(self) -> str:

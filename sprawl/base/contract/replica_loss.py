@@ -1,0 +1,14 @@
+"""The records that a damaged replica still lacks after it has collected all surviving copies."""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+
+class ReplicaLoss(Struct, frozen=True):
+    lost: tuple[tuple[int, int], ...]
+    """Start and exclusive end of each range of offsets that no copy has, apart from those of `unasked` replicas."""
+    uncertain_from: int | None = None
+    """Offset from which further records may be lost, or None if the log's end is known."""
+    unasked: tuple[int, ...] = ()
+    """The brokers whose replicas could not be read, and may have lost records."""
