@@ -10,9 +10,10 @@ from __future__ import annotations
 import enum
 import os  # noqa: TID251 - a temporary cluster takes the place of this process
 import sys
+from collections.abc import Iterator
 from pathlib import Path
 from shutil import which  # noqa: TID251 - only for the summary
-from typing import Annotated, Final, NoReturn
+from typing import TYPE_CHECKING, Annotated, Final, NoReturn
 
 import click
 
@@ -50,6 +51,9 @@ from sprawl.server.options import (
     read,
 )
 from sprawl.server.start_summary import start_summary
+
+if TYPE_CHECKING:
+    from sprawl.storage.salvage import LogLoss
 
 FAILED: Final = 1
 _BUILD: Final = "compiled" if IS_COMPILED else "not compiled"
@@ -315,7 +319,7 @@ def accept_loss(
     config: ConfigFile = None,
     set_: SetOption = None,
 ) -> None:
-    """Discard the damaged records of partitions with no complete replica, so that they accept writes again.
+    """Give up the records that no replica has any longer, so that their partitions accept writes again.
 
     Stop the broker first. Intact records keep their offsets. A transaction whose outcome was lost is aborted.
 
@@ -327,29 +331,45 @@ def accept_loss(
     except (ConfigError, OSError) as problem:
         fail(str(problem), FAILED)
     for loss in losses:
-        parts = [f"offsets {offsets[0]} to {offsets[-1]} are lost" for offsets in loss.lost]
-        if loss.new_start is not None:
-            parts.append(f"the log start offset advances to {loss.new_start}")
-        if loss.may_lack_end:
-            parts.append(
-                f"records from offset {loss.end_offset} onward may be lost, and new records will reuse their offsets"
-            )
-        click.echo(f"{loss.directory.topic}-{loss.directory.partition}: {'; '.join(parts) or 'no record is lost'}")
-        if loss.directory.topic in INTERNAL_TOPICS:
-            click.echo("  this internal topic has state such as committed offsets: prefer to restore its files")
-        for span in loss.in_doubt:
-            click.echo(
-                f"  the records of producer {span.producer_id} at offsets {span.offsets[0]} to {span.offsets[-1]} are "
-                "aborted, because the outcome of their transaction is unknown"
-            )
+        click.echo("\n  ".join(_describe_loss(loss)))
     if not losses:
-        click.echo("The broker has reported no damaged partition without an intact replica: no loss to accept.")
-    else:
         click.echo(
-            "The loss was accepted. You can now start the broker."
-            if yes
-            else "Nothing was changed. Add --yes to discard these records."
+            "The broker has reported no loss to accept. If a partition is damaged, start the broker, and wait until "
+            "`sprawl-admin cluster doctor` shows this command: the broker first collects the surviving records."
         )
+    elif yes:
+        click.echo("The loss was accepted. You can now start the broker.")
+    else:
+        click.echo("Nothing was changed. Add --yes to discard these records.")
+
+
+def _describe_loss(loss: LogLoss) -> Iterator[str]:
+    parts = [f"offsets {offsets[0]} to {offsets[-1]} are lost" for offsets in loss.lost]
+    if loss.new_start is not None:
+        parts.append(f"the log start offset advances to {loss.new_start}")
+    if loss.may_lack_end:
+        parts.append(
+            f"records from offset {loss.end_offset} onward may be lost, and new records will reuse their offsets"
+        )
+    yield f"{loss.directory.topic}-{loss.directory.partition}: {'; '.join(parts) or 'no record is lost'}"
+
+    if loss.unasked is None:
+        yield "other replicas, if there are any, were not asked for these records: start this broker once to ask them"
+    for broker in loss.unasked or ():
+        yield f"broker {broker} could not be asked, and may have these records: start it, and then this broker"
+    if loss.is_bucket_unread:
+        yield "the cloud tier could not be read, and may have these records: restore it, and then start this broker"
+    if loss.is_skipped:
+        yield "skipped for that reason. To accept this loss too, repeat the command after the other losses are accepted"
+    if loss.directory.topic in INTERNAL_TOPICS:
+        yield "this internal topic has state such as committed offsets: prefer to restore its files"
+    for span in loss.in_doubt:
+        yield (
+            f"the records of producer {span.producer_id} at offsets {span.offsets[0]} to {span.offsets[-1]} are "
+            "aborted, because the outcome of their transaction is unknown"
+        )
+    for path in loss.set_aside:
+        yield f"the removed files are in {path}"
 
 
 @commands.command("recover-quorum")

@@ -55,10 +55,12 @@ from sprawl.storage.files.kept_logs import KEPT, find_kept_logs, is_complete, re
 from sprawl.storage.files.log_bounds import BOUNDS_DIRECTORY, BoundsFile, LogBounds
 from sprawl.storage.files.reserve import DiskReserve
 from sprawl.storage.files.segments import Segments
+from sprawl.storage.files.stray_copies import StrayCopies
 from sprawl.storage.files.volume import Volume
 from sprawl.storage.log.log import Log
 from sprawl.storage.log.log_state import LogState
 from sprawl.storage.log.opening import LogOpening, has_recorded_bounds
+from sprawl.storage.log.rebuild import RebuildPlan, commit_rebuild
 from sprawl.storage.log.recovery import Recovered
 from sprawl.storage.log.tail import MemoryBudget
 from sprawl.storage.log.write_ahead import GUARD_FILE, SYNCS_AT_STOP, WriteAheadLog
@@ -162,6 +164,8 @@ class LogManager:
         self._boot_id = runtime.boot_id
         self._clean_ends: dict[str, int] = {}
         """End offsets of the cleanly closed logs that have not been reopened, by directory name."""
+        self._sealed: set[tuple[UUID, int]] = set()
+        """The logs whose bounds were sealed at startup, and that have not been reopened."""
         self._disk = DiskWork(runtime)
 
         self.failed: asyncio.Future[str] = asyncio.get_running_loop().create_future()
@@ -206,17 +210,22 @@ class LogManager:
         self._clean_ends = consume_clean_shutdown(self._files, self.directory)
         self._files.sync_dir(self.directory)  # earlier releases claimed a directory before it was durable
 
-        await self._load_bounds()
-        await self._write_ahead.start()
+        closed_logs = await self._load_bounds()
+        await self._write_ahead.start(self._bounds, closed_logs)
         if not await self._hold_reserve() and self._reserve.is_released:
             self._reject_records()
         self._store = IndexStore(self._open_index, self._runtime.in_disk_thread)
         self._background = restarting(self._run_maintenance, "storage ticks")
 
-    async def _load_bounds(self) -> None:
-        """Reads the log bounds, and corrects the topic IDs by which a WAL replay finds its logs. Raises `OSError`."""
+    async def _load_bounds(self) -> set[tuple[UUID, int]]:
+        """Reads and unseals the log bounds, and returns the logs that were closed cleanly. Raises `OSError`.
+
+        It also corrects the topic IDs by which a WAL replay finds its logs.
+        """
         if not self._bounds.load() and self._clean_ends:  # a crash may have interrupted a write
             self._record_repair(BOUNDS_DIRECTORY, "a copy of the log bounds is damaged; writing it again")
+        closed_logs = self._bounds.closed_logs(self._clean_ends)
+        self._sealed = self._bounds.unseal_all()
         await self._bounds.store()
 
         for bounds in self._bounds:
@@ -224,6 +233,7 @@ class LogManager:
                 name = directory_name(bounds.topic, bounds.partition)
                 if repair_metadata(self._files, f"{self.directory}/{name}", bounds.topic_id):
                     self._record_repair(f"{name}/{METADATA_FILE}", "the topic ID was damaged or missing; restored it")
+        return closed_logs
 
     def _record_repair(self, name: str, reason: str) -> None:
         log_.warning("%s/%s: %s", self.directory, name, reason)
@@ -387,6 +397,9 @@ class LogManager:
         store = self._store
         assert store is not None, "started"
         clean_end = self._clean_ends.pop(posixpath.basename(directory.path), None)
+        key = (directory.topic_id, directory.partition)
+        was_sealed = key in self._sealed
+        self._sealed.discard(key)
         for _ in range(_RECOVERY_ATTEMPTS):
             if store.damaged:
                 await store.try_flush()  # waits for a flush that is running
@@ -404,6 +417,8 @@ class LogManager:
                 power_failed=self._power_failed,
                 clean_end=clean_end,
                 page_cache_id=page_cache_id,
+                strays=StrayCopies(self._files, self._disk, directory, self._runtime.clock.wall_ms()),
+                was_sealed=was_sealed,
             ).run()
             if not store.damaged and store.open_count == open_count:
                 return recovered, bounds
@@ -421,6 +436,13 @@ class LogManager:
             if not is_assigned(bounds.topic_id, bounds.partition):
                 self._bounds.remove(bounds.topic_id, bounds.partition)
         await self._bounds.store()
+
+    async def rebuild(self, log: Log, plan: RebuildPlan, bounds: LogBounds) -> Log:
+        """Closes a damaged log, and opens it with the segments of `plan`. Raises `OSError`."""
+        await self._close_log(log)
+        if log.bounds.current.local_start <= bounds.local_start:  # or else retention has deleted segments meanwhile
+            await commit_rebuild(self._files, self._disk, self._bounds, log.directory, plan, bounds)
+        return await self.open(log.topic_id, log.topic, log.partition, log.config, log.may_use_reserve)
 
     def apply_config(self, log: Log, config: TopicConfig) -> None:
         """Changes a log's settings. Segment age limits take effect within a second."""
@@ -522,6 +544,13 @@ class LogManager:
         if paths:
             await self._store.flush()  # the partition may return from other replicas, and must not find a checkpoint
 
+    def has_room_for(self, size: int) -> bool:
+        """Returns True if a further file of this size leaves other logs room to write."""
+        return self._files.free_bytes(self.directory) - size > 2 * self._settings.disk_reserve_bytes
+
+    def is_recorded_as_kept(self, topic_id: UUID, partition: int) -> bool:
+        return (bounds := self._bounds.get(topic_id, partition)) is not None and bounds.topic is None
+
     def is_low_on_space(self) -> bool:
         """Returns True if the disk is so full that retained logs must be deleted."""
         minimum = max(_LOW_SPACE_RATIO * self._files.total_bytes(self.directory), 2 * self._settings.disk_reserve_bytes)
@@ -563,8 +592,10 @@ class LogManager:
 
     async def _forget(self, directory: PartitionDirectory) -> None:
         assert self._store is not None, "started"
-        LogIndex(self._store, log_id(directory.topic_id, directory.partition)).forget()
         self._write_ahead.replay.forget(directory.path)
+        if directory.partition in self.kept(directory.topic_id):
+            return  # the index and the bounds are those of the retained log
+        LogIndex(self._store, log_id(directory.topic_id, directory.partition)).forget()
         bounds = self._bounds.get(directory.topic_id, directory.partition)
         if bounds is not None and bounds.topic in (None, directory.topic):
             await self._forget_bounds(directory.topic_id, directory.partition)
@@ -812,6 +843,8 @@ class LogManager:
 
         logs = self.logs
         for log in logs:
+            if (end := ends[posixpath.basename(log.directory)]) is not None:
+                log.bounds.seal(end)
             log.close()
         self._logs.clear()
         for log in logs:

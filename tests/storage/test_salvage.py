@@ -11,10 +11,12 @@ from sprawl.base.runtime.real.keyvalue import RocksStore
 from sprawl.storage.cleanup.log_retention import expired
 from sprawl.storage.files.damage_markers import mark_no_other_replica
 from sprawl.storage.files.log_bounds import BoundsFile, LogBounds, TierEnd
+from sprawl.storage.files.log_copies import CopySources, store_sources
 from sprawl.storage.files.log_start_file import save_tier_start
 from sprawl.storage.files.producers import ProducerStates
 from sprawl.storage.manager import INDEX_DIRECTORY
-from sprawl.storage.salvage import _LogSalvage, salvage_logs
+from sprawl.storage.rebuilder import LogRebuilder
+from sprawl.storage.salvage import salvage_logs
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.records import Record, build_batch, headers
 from sprawl_protocol.transaction_markers import ReadCommitted, TransactionMarker, build_marker
@@ -74,16 +76,19 @@ async def test_only_the_damaged_batch_is_lost(disk, batch, position):
     await check_sound_without(disk, lost)
 
 
+@pytest.mark.parametrize("has_crashed", [False, True])
 @pytest.mark.parametrize(("segment", "lost"), [(1, range(8, 16)), (2, range(16, 24))])
-async def test_offsets_of_a_missing_segment_are_not_used_again(disk, segment, lost):
+async def test_offsets_of_a_missing_segment_are_not_used_again(disk, segment, lost, has_crashed):
     await write(disk)
+    if has_crashed:
+        await record_bounds(disk)
     disk.segments[segment].unlink()
     await find_damage(disk)
     before = [path.read_bytes() for path in disk.segments]
     preview = await salvage(disk, dry_run=True)
     assert [path.read_bytes() for path in disk.segments] == before
     assert await salvage(disk) == preview
-    assert (preview[0].lost, preview[0].may_lack_end) == ([lost], lost.stop == 2 * BATCHES)
+    assert (preview[0].lost, preview[0].may_lack_end) == ([lost], has_crashed and lost.stop == 2 * BATCHES)
     await check_sound_without(disk, lost)
 
 
@@ -253,6 +258,7 @@ async def salvage_transactions(disk):
 )
 async def test_lost_markers_are_replaced(disk, script, has_index, visible, in_doubt, running):
     await write_transactions(disk, script.split())
+    await record_bounds(disk, end=len(script.split()))  # as after a crash, when the log's end is not known
     if not has_index:
         disk.forget_index()
     seen, spans, still_open = await salvage_transactions(disk)
@@ -317,16 +323,17 @@ async def test_local_log_starts_at_the_end_of_a_tier_that_has_damaged_records(di
         disk.flip(disk.segments[1], batch * size + 100)
     await find_damage(disk)
     await record_bounds(disk, is_tiered=True, tier_end=TierEnd(tier_end, 3))
+    store_sources(disk.runtime.files, str(disk.path / "orders-0"), CopySources(is_bucket_read=True))
     if is_interrupted:
         with (
-            patch.object(_LogSalvage, "_remove_before", side_effect=OSError("cut")),
+            patch("sprawl.storage.log.rebuild._install", side_effect=OSError("cut")),
             pytest.raises(OSError, match="cut"),
         ):
             await salvage(disk)
 
-    (loss,) = await salvage(disk)
+    losses = await salvage(disk)
 
-    assert is_interrupted or [offset for gap in loss.lost for offset in gap] == lost
+    assert [[offset for gap in loss.lost for offset in gap] for loss in losses] == ([] if is_interrupted else [lost])
     end = max(tier_end, 2 * BATCHES)
     async with disk.log(remote_storage_enable="true") as log:
         assert (log.damaged, log.log_start_offset, log.local_start_offset) == (None, 0, tier_end)
@@ -344,16 +351,16 @@ async def damage_first_batch(disk):
 async def test_segment_that_reads_differently_twice_is_not_rewritten(disk):
     await damage_first_batch(disk)
     before = disk.segments[0].read_bytes()
-    rewrite = _LogSalvage._rewrite
+    rewrite = LogRebuilder.write
 
-    async def rewrite_with_a_flipped_byte(log_salvage, segment):
+    async def rewrite_with_a_flipped_byte(rebuilder):
         disk.flip(disk.segments[0], -1)
         try:
-            await rewrite(log_salvage, segment)
+            await rewrite(rebuilder)
         finally:
             disk.flip(disk.segments[0], -1)
 
-    with patch.object(_LogSalvage, "_rewrite", rewrite_with_a_flipped_byte), pytest.raises(OSError, match="two reads"):
+    with patch.object(LogRebuilder, "write", rewrite_with_a_flipped_byte), pytest.raises(OSError, match="two reads"):
         await salvage(disk)
     assert disk.segments[0].read_bytes() == before
 

@@ -12,3 +12,5 @@ class ReplicaLoss(Struct, frozen=True):
     """Offset from which further records may be lost, or None if the log's end is known."""
     unasked: tuple[int, ...] = ()
     """The brokers whose replicas could not be read, and may have lost records."""
+    is_bucket_unread: bool = False
+    """True if the cloud tier lists lost records, but they could not be downloaded."""

@@ -345,18 +345,23 @@ class ReplicaFetcher:
             target,
         )
 
-        if target < partition.high_watermark:
+        # The high watermark may be outdated, so that an unclean leader can also lack committed records above it.
+        is_committed = target < partition.high_watermark
+        if is_committed or (lost and partition.log.last_epoch < partition.replica.unclean_epoch):
             leader_epoch = partition.leader_epoch
-            is_damaged = partition.log.damaged is not None
-            copy = "none, the log is damaged" if is_damaged else await partition.log.truncation.export_from(target)
+            if partition.log.damaged is not None:
+                return  # `Repair` comes first, and keeps a copy
+            copy = await partition.log.truncation.export_from(target)
             if partition.leader_epoch != leader_epoch:
                 return  # the next leader may have the records
-            log.error(
-                "%s: committed records from offset %d to %d are lost, because the new leader lacks them after an "
-                "unclean election, a recovery or a power failure. A copy for `sprawl-admin topic import` is in: %s",
+            log.log(
+                logging.ERROR if is_committed else logging.WARNING,
+                "%s: %s from offset %d to %d are lost, because the new leader lacks them after an unclean election, a "
+                "recovery or a power failure. A copy for `sprawl-admin topic import` is in: %s",
                 partition,
+                "committed records" if is_committed else "records that may have been committed",
                 target,
-                partition.high_watermark,
+                partition.high_watermark if is_committed else target + lost,
                 copy,
             )
 

@@ -35,8 +35,10 @@ from sprawl.cluster.metadata.deleted_topics import find_kept
 from sprawl.cluster.metadata.growth_minimum import changed_minima
 from sprawl.cluster.metadata.image import ConfigKind, MetadataImage, PartitionImage, TopicIdPartition, TopicImage
 from sprawl.cluster.metadata.own_settings import OwnTopicSettings, topic_settings
-from sprawl.storage.files.directories import PartitionDirectory
+from sprawl.storage.files.directories import PartitionDirectory, directory_name
+from sprawl.storage.files.log_bounds import LogBounds
 from sprawl.storage.log.log import Log
+from sprawl.storage.log.rebuild import RebuildPlan
 from sprawl.storage.manager import LogManager
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import BatchHeader
@@ -121,6 +123,10 @@ class PartitionManager:
         """Replicas with requests that are waiting for the leader lease."""
         self.open_partitions = OpenPartitions()
         self._unopenable: dict[tuple[UUID, int], ApiError] = {}
+        self._rebuilding: dict[TopicIdPartition, asyncio.Event] = {}
+        """Replicas whose logs are being reopened, each with an event for the end of that."""
+        self._without_role: set[TopicIdPartition] = set()
+        """Reopened replicas, which get their role with the next application of an image."""
         self._awaited: dict[TopicIdPartition, asyncio.Future[None]] = {}
         """Partitions that requests are waiting for, which are opened first."""
         self._rejected_early: dict[TopicIdPartition, RejectedBatches] = {}
@@ -151,6 +157,15 @@ class PartitionManager:
     def open_error(self, topic_id: UUID, index: int) -> ApiError | None:
         """Returns the client error for a partition that failed to open, or None if it did not fail."""
         return self._unopenable.get((topic_id, index))
+
+    def directory_of(self, topic_id: UUID, index: int) -> str | None:
+        """Returns the directory of a replica that is open or has failed to open, and otherwise None."""
+        topic = None if self._applied is None else self._applied.topics_by_id.get(topic_id)
+        if (partition := self.find_by_id(topic_id, index)) is not None:
+            return partition.log.directory
+        if topic is None or (topic_id, index) not in self._unopenable:
+            return None
+        return f"{self._logs.directory}/{directory_name(topic.name, index)}"
 
     @property
     def unopenable(self) -> Collection[tuple[UUID, int]]:
@@ -191,6 +206,24 @@ class PartitionManager:
 
     def closed(self, partition: Partition) -> None:
         self.open_partitions.remove(partition)
+
+    async def rebuild(self, partition: Partition, plan: RebuildPlan, bounds: LogBounds) -> None:
+        """Reopens a damaged replica with the segments of `plan`. Raises `OSError`, and then keeps trying to open it.
+
+        Opening reads the whole log, so it runs beside the metadata changes of other partitions.
+        """
+        key = (partition.topic_id, partition.index)
+        reason = ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{partition} is being repaired: retry")
+        ended = self._rebuilding[key] = asyncio.Event()
+        try:
+            self._stop_serving(partition, reason)
+            async with partition.replica.lock:
+                self._add(await self._logs.rebuild(partition.log, plan, bounds))
+        finally:
+            del self._rebuilding[key]
+            self._without_role.add(key)
+            ended.set()
+            self._changed.set()
 
     def high_watermark_of(self, log: Log) -> int:
         """Returns the high watermark of the log's partition, or 0 if there is none yet."""
@@ -380,14 +413,17 @@ class PartitionManager:
                 assigned.append((topic, partition))
             else:
                 reason = f"{topic.name}-{partition.index} has moved to other brokers"
-                closed = self._close(topic, partition.index, ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, reason))
+                closed = await self._close(topic, partition.index, ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, reason))
                 if closed is not None:
                     moved_away.append(closed)
 
-        named = {(topic.id, partition.index) for topic, partition in assigned} if self._unopenable else ()
-        for topic_id, index in self._unopenable:
+        retried = dict.fromkeys([*self._unopenable, *sorted(self._without_role)])
+        self._without_role.clear()
+        named = {(topic.id, partition.index) for topic, partition in assigned} if retried else ()
+        for topic_id, index in retried:
             current = image.topics_by_id.get(topic_id)
-            if current is not None and (topic_id, index) not in named:
+            is_here = current is not None and self._node_id in current.partitions[index].replicas
+            if current is not None and is_here and (topic_id, index) not in named:
                 assigned.append((current, current.partitions[index]))
 
         # Roles change before any disk I/O, because a handover holds producers until then.
@@ -434,6 +470,8 @@ class PartitionManager:
         if partition is not None:
             await self._apply_role(partition, assignment, config)
             return
+        if key in self._rebuilding:
+            return
 
         try:
             opened = await self._logs.open(topic.id, topic.name, assignment.index, config)
@@ -455,20 +493,25 @@ class PartitionManager:
 
         self._unopenable.pop(key, None)
         opened.damage.check_epochs(assignment.leader_epoch)
+        await self._apply_role(self._add(opened), assignment, config)
+
+    def _add(self, log: Log) -> Partition:
         replica = Replica(
-            opened,
+            log,
             node_id=self._node_id,
             clock=self._clock,
             holds_lease=self._holds_lease,
             events=self._events,
         )
-        partition = Partition(replica, self._clock, self._remote_log(topic.id, assignment.index))
+        partition = Partition(replica, self._clock, self._remote_log(log.topic_id, log.partition))
         self.opened(partition)
-        await self._apply_role(partition, assignment, config)
+        return partition
 
     async def _apply_role(self, partition: Partition, assignment: PartitionImage, config: TopicConfig) -> None:
         """Applies settings and role atomically, because min.insync.replicas and the ISR must be consistent."""
         async with partition.replica.lock:
+            if partition.log.closed:
+                return  # it has been rebuilt meanwhile
             if partition.log.config != config:
                 self._logs.apply_config(partition.log, config)
             if assignment.leader_epoch < partition.leader_epoch:
@@ -497,7 +540,7 @@ class PartitionManager:
         async for index in cooperatively(range(len(topic.partitions)), _ROLES_PER_ITERATION):
             if (leaders := self._diskless()) is not None:
                 leaders.remove(topic.id, index, gone)
-            partition = self._close(topic, index, gone)
+            partition = await self._close(topic, index, gone)
             if partition is None:
                 continue
             if self._may_return_here(image, topic.id, index):
@@ -523,17 +566,22 @@ class PartitionManager:
         async with partition.replica.lock:
             await self._logs.delete(partition.log, may_return=may_return)
 
-    def _close(self, topic: TopicImage, index: int, reason: ApiError) -> Partition | None:
+    async def _close(self, topic: TopicImage, index: int, reason: ApiError) -> Partition | None:
         """Stops serving a partition, and returns it if it was open. Its log stays open."""
+        if (rebuilt := self._rebuilding.get((topic.id, index))) is not None:
+            await rebuilt.wait()
         partition = self.find_by_id(topic.id, index)
         self._unopenable.pop((topic.id, index), None)
         self._rejected_early.pop((topic.id, index), None)
         if partition is not None:
-            self.closed(partition)
-            if self._fetchers is not None:
-                self._fetchers.remove(partition)
-            partition.close(reason)
+            self._stop_serving(partition, reason)
         return partition
+
+    def _stop_serving(self, partition: Partition, reason: ApiError) -> None:
+        self.closed(partition)
+        if self._fetchers is not None:
+            self._fetchers.remove(partition)
+        partition.close(reason)
 
     async def _set_stray_logs_aside(self, image: MetadataImage) -> None:
         """Sets aside the logs of topics that were deleted, or replicas that were moved, while this broker was offline.
@@ -547,6 +595,9 @@ class PartitionManager:
             topic_id = directory.topic_id
             index = directory.partition
             if index in self._logs.kept(topic_id):
+                if self._logs.is_recorded_as_kept(topic_id, index):
+                    await self._logs.set_aside(directory)  # left over from an earlier copy of the data directory
+                    continue
                 await self._logs.free_kept(topic_id, [index])  # the replica has been recreated since
 
             known = image.topics_by_id.get(topic_id)

@@ -7,13 +7,15 @@ its own log is intact, the repair takes the first step that works:
 1. Delete the damaged segments, if they are below the leader's log start or in the cloud tier.
 2. Fetch only the damaged batches (`segment_repair.py`).
 3. Truncate the log at the damage, unless that leaves a transaction open. The fetcher replicates the rest.
-4. Fetch the whole log again, and keep the old segments until the replica is in sync.
+4. Fetch the whole log again.
 
 Each replica compacts its log independently, so a log that was ever compacted skips steps 2 and 3, which mix replicas.
+Steps 3 and 4 keep the removed records until the replica is in sync, and then set them aside if a leader may lack them.
 
-If no other replica is known to be complete, only the first two steps are tried, because they discard no records.
-Otherwise the log rejects writes until an operator accepts the loss: with an unclean election if an intact replica
-exists, and with `storage/salvage.py` if not.
+If no other replica is known to be complete, only the first two steps are tried, because they discard no records. If
+they fail, the broker collects the surviving records of all copies (`copy_collector.py`), and rebuilds the log from
+them. Only if some records exist nowhere does the log reject writes until an operator accepts the loss
+(`storage/salvage.py`).
 """
 
 from __future__ import annotations
@@ -21,18 +23,22 @@ from __future__ import annotations
 import asyncio
 import logging
 from asyncio.tasks import sleep
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
 from typing import Final
 
+from sprawl.base.contract.replica_loss import ReplicaLoss
 from sprawl.base.runtime.pauses import wait_for_event
 from sprawl.base.wire.client import ClientError
+from sprawl.broker.partitions.copy_collector import CopyCollector
 from sprawl.broker.partitions.directory_reports import is_unreported_damage
 from sprawl.broker.partitions.leader_checks import LeaderChecks
+from sprawl.broker.partitions.manager import PartitionManager
 from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.partitions.replica import NO_LEADER
 from sprawl.broker.partitions.segment_repair import SegmentRepair
 from sprawl.cluster.metadata.image import MetadataImage
-from sprawl.storage.files.log_bounds import TierEnd
+from sprawl.storage.log.opening import has_recorded_bounds
 from sprawl.storage.manager import LogManager
 from sprawl_protocol.errors import ApiError
 
@@ -41,19 +47,32 @@ log_ = logging.getLogger("sprawl.partitions.repair")
 _RETRY_SECONDS: Final = 1.0
 """Seconds until a failed report or repair is tried again."""
 _MAX_BACKOFF_SECONDS: Final = 30.0
+_MAX_WAIT_SECONDS: Final = 300.0
 _BACKOFF_PER_SECOND_OF_WORK: Final = 10
 """Limits the disk time of attempts that keep failing, because each may copy most of a segment."""
+
+
+@dataclass(slots=True)
+class _Attempts:
+    """The attempts to repair a replica that has no leader to repair it."""
+
+    collector: CopyCollector
+    first_at: float
+    next_at: float
+    online: frozenset[int] = frozenset()
+    """The brokers that were online at the last attempt. One that rejoins may have the missing records."""
 
 
 class Repair:
     def __init__(
         self,
-        partitions: Callable[[], Iterable[Partition]],
+        partitions: PartitionManager,
         logs: LogManager,
         image: Callable[[], MetadataImage],
         report: Callable[[], Awaitable[bool]],
         patching: SegmentRepair,
         leaders: LeaderChecks,
+        new_collector: Callable[[Partition], CopyCollector],
     ) -> None:
         """Creates the repair service.
 
@@ -65,10 +84,10 @@ class Repair:
         self._report = report
         self._patching = patching
         self._leaders = leaders
+        self._new_collector = new_collector
         self._report_due = asyncio.Event()
         self._repair_due = asyncio.Event()
-        self._attempts: dict[Partition, tuple[float, float]] = {}
-        """Times of the first and the next attempt, for damaged replicas that have no leader to repair them."""
+        self._attempts: dict[Partition, _Attempts] = {}
 
     def due(self) -> None:
         """Schedules a repair, because damage was found or the controller's view of a replica has changed."""
@@ -82,18 +101,18 @@ class Repair:
             group.create_task(_repeat(self._repair_all, self._repair_due), name="repair damage")
 
     async def _report_all(self) -> bool:
-        for partition in list(filter(_is_last_in_sync, self._partitions())):
+        for partition in list(filter(_is_last_in_sync, self._partitions)):
             await self._restore(partition)  # first, because the partition would otherwise go offline
         is_reported = await self._report()
 
-        disputed = [partition for partition in self._partitions() if partition.replica.disputed is not None]
+        disputed = [partition for partition in self._partitions if partition.replica.disputed is not None]
         for partition in disputed:
             await self._leaders.dispute(partition)
         return is_reported and not disputed
 
     async def _repair_all(self) -> bool:
         """Returns False if any replica needs another attempt."""
-        pending = list(filter(_needs_repair, self._partitions()))
+        pending = list(filter(_needs_repair, self._partitions))
         self._attempts = {partition: self._attempts[partition] for partition in pending if partition in self._attempts}
         for partition in pending:
             try:
@@ -112,42 +131,64 @@ class Repair:
     async def _restore_with_backoff(self, partition: Partition) -> None:
         loop = asyncio.get_running_loop()
         began = loop.time()
-        first, due = self._attempts.get(partition, (began, began))
-        log = partition.log
-        if self._has_intact_replica(partition):
-            log.damage.forbid_salvage()  # it would make that replica delete the lost records too
-            command = f"sprawl-admin partition elect {partition.topic} {partition.index} --unclean"
-        else:
-            await log.bounds.record_tier_end(_tier_end_after_damage(partition))
-            log.damage.permit_salvage(partition.leader_epoch)
-            command = f"{self._logs.accept_loss_command}, while the broker is stopped"
-        if began < due:
-            return
-
-        if await self._restore(partition):
-            self._attempts.pop(partition, None)
-            self._report_due.set()
-            return
-
         if partition not in self._attempts:
-            log_.error(
-                "%s: %s are damaged or missing, and no other replica is known to be complete; retrying. If this "
-                "persists, check `sprawl-admin cluster doctor`, and accept the loss with: %s",
-                partition,
-                log.damage.describe_offsets(),
-                command,
-            )
-        now = loop.time()
-        backoff = max(min((now - first) / 4, _MAX_BACKOFF_SECONDS), _BACKOFF_PER_SECOND_OF_WORK * (now - began))
-        self._attempts[partition] = first, now + backoff
+            self._attempts[partition] = _Attempts(self._new_collector(partition), first_at=began, next_at=began)
+        attempts = self._attempts[partition]
+        online = frozenset(broker.id for broker in self._image().brokers.values() if not broker.fenced)
+        if began < attempts.next_at and online <= attempts.online:
+            return
 
-    def _has_intact_replica(self, partition: Partition) -> bool:
-        """Returns True if another registered broker has a replica without known damage, although it may be lagging."""
-        image = self._image()
-        state = image.partition(partition.topic_id, partition.index)
-        if state is None or partition.replica.is_sole_replica:
+        attempts.online = online
+        try:
+            if await self._restore(partition) or await self._rebuild(attempts.collector):
+                self._report_due.set()
+        except (ApiError, ClientError, OSError, ValueError) as problem:
+            partition.log.damage.repair_error = str(problem)
+            raise
+        finally:
+            now = loop.time()
+            backoff = min((now - attempts.first_at) / 4, _MAX_BACKOFF_SECONDS)
+            attempts.next_at = now + max(backoff, min(_BACKOFF_PER_SECOND_OF_WORK * (now - began), _MAX_WAIT_SECONDS))
+
+    async def _rebuild(self, collector: CopyCollector) -> bool:
+        """Rebuilds the log if every record has survived somewhere, and otherwise lets an operator accept the loss."""
+        partition = collector.partition
+        log = partition.log
+        leader_epoch = partition.leader_epoch
+        survey = await collector.collect(self._image())
+        log.damage.repair_error = ""
+        if not (survey.is_complete and _may_reopen(partition)):
+            self._offer_loss(partition, survey.loss)
             return False
-        return any(broker in image.brokers and broker not in (*state.lost, *state.offline) for broker in state.replicas)
+
+        log.damage.loss = None
+        rebuilder = collector.rebuilder(survey)
+        plan = await rebuilder.write()
+        is_current = self._partitions.find_by_id(partition.topic_id, partition.index) is partition
+        if not (is_current and has_no_source(partition) and partition.leader_epoch == leader_epoch):
+            return False
+
+        damage = log.damaged
+        await self._partitions.rebuild(partition, plan, rebuilder.bounds)
+        log_.warning("%s: rebuilt from all surviving copies, without loss. The damage was: %s", partition, damage)
+        if not partition.replica.lost:  # otherwise the controller writes the event
+            self._logs.repairs.record(str(log), f"rebuilt the damaged log: {damage}")
+        return True
+
+    def _offer_loss(self, partition: Partition, loss: ReplicaLoss) -> None:
+        damage = partition.log.damage
+        if not has_no_source(partition) or partition.log.closed:
+            return
+        damage.permit_salvage(partition.leader_epoch)
+        if loss != damage.loss:
+            damage.loss = loss
+            log_.error(
+                "%s: %s are damaged or missing, and no copy that the broker could read has them; retrying. Check "
+                "`sprawl-admin cluster doctor` before you accept the loss with: %s, while the broker is stopped",
+                partition,
+                damage.describe_offsets(),
+                self._logs.accept_loss_command,
+            )
 
     async def _restore(self, partition: Partition) -> bool:
         """Tries the repairs that discard no records. Returns True if the log is now intact."""
@@ -198,17 +239,13 @@ class Repair:
             start,
             partition.replica.leader,
         )
+        await partition.log.damage.keep_from(start)
         await partition.replica.truncate_to(start)
 
     async def _refetch(self, partition: Partition) -> None:
         log = partition.log
         start = max(log.log_start_offset, log.bounds.current.start)
-        if _follows_unclean_leader(partition):  # the leader may lack records that only this copy has
-            copy = log.truncation.stray_path(start)
-        else:
-            copy = log.damage.copy_path
-            log.damage.has_copy = True
-
+        copy = await log.damage.begin_copy()
         log_.warning(
             "%s: fetching the whole log from broker %d because of damage; the old segments are in %s",
             partition,
@@ -218,13 +255,15 @@ class Repair:
         await partition.replica.reset_to(start, keep_in=copy)
 
     async def _remove_copy_if_due(self, partition: Partition) -> None:
-        """Removes the segments from before a refetch once it is complete, or would otherwise fill the disk."""
+        """Disposes of a repair's copies once the replica is in sync, or before they fill the disk."""
         log = partition.log
         replica = partition.replica
         if not log.damage.has_copy or log.closed or log.damaged is not None:
             return
 
-        if replica.in_isr:
+        if replica.in_isr and _may_lack_former_records(partition):
+            await log.damage.set_copy_aside()
+        elif replica.in_isr:
             await log.damage.remove_copy()
         elif replica.leader != NO_LEADER and self._logs.is_low_on_space():
             log_.warning("%s: the disk is nearly full, so the old segments are removed before the refetch ends", log)
@@ -255,16 +294,18 @@ def has_no_source(partition: Partition) -> bool:
     return partition.log.damaged is not None and (replica.is_sole_replica or replica.is_awaited)
 
 
-def _tier_end_after_damage(partition: Partition) -> TierEnd | None:
-    """Returns the end of the cloud tier, if it has damaged records and can replace the local log up to there."""
+def _may_reopen(partition: Partition) -> bool:
+    """Returns False for the logs that a link or the object store writes, because those keep their first replica."""
     log = partition.log
-    remote_log = partition.unified_log.remote_log
-    if remote_log is None or not log.config.remote_storage_enable or remote_log.end_offset <= log.damaged_from:
-        return None
-    if not remote_log.can_replace(log.local_start_offset, remote_log.end_offset):
-        return None
-    end = remote_log.end_offset
-    return TierEnd(end, max((epoch for epoch, _ in remote_log.epochs_before(end)), default=0))
+    is_leading_mirror = partition.leading and bool(log.config.sprawl_link)
+    return has_recorded_bounds(log.topic, log.config) and not is_leading_mirror
+
+
+def _may_lack_former_records(partition: Partition) -> bool:
+    """Returns True if a leader was allowed to lack committed records, since the log's oldest record was written."""
+    entries = partition.log.epochs.entries
+    has_records = partition.log.log_start_offset < partition.log.log_end_offset
+    return (entries[0][0] if entries and has_records else 0) < partition.replica.unclean_epoch
 
 
 def _may_truncate(partition: Partition) -> bool:

@@ -175,6 +175,13 @@ class RemoteLog(Protocol):
     def end_offset(self) -> int:
         """The exclusive end offset of the tiered records, or -1 if there are none."""
 
+    @property
+    def is_loaded(self) -> bool:
+        """True once the broker has read the catalog, so that an offset that it does not list is not in the tier."""
+
+    def stored_within(self, offsets: range) -> list[range]:
+        """Returns the parts of a range that the tier has."""
+
     def epochs_before(self, offset: int) -> tuple[tuple[int, int], ...]:
         """Returns the (leader epoch, start offset) pairs of the tiered records that precede `offset` without a gap."""
 

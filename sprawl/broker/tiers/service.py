@@ -271,7 +271,13 @@ class TierService:
     def remote_log(self, topic_id: UUID, partition: int) -> TieredRecords:
         assert self._fetching is not None, "started"
         return TieredRecords(
-            (topic_id, partition), self.catalogs, self._fetching, self._readers, self._timeouts, self._is_in_bucket
+            (topic_id, partition),
+            self.catalogs,
+            self._fetching,
+            self._readers,
+            self._timeouts,
+            self._is_in_bucket,
+            lambda: self._topic.has_loaded(topic_id, partition),
         )
 
     def _timeouts(self) -> ReadTimeouts:

@@ -63,7 +63,10 @@ def _segment_files(files: FileSystem, root: str, topic: TopicImage, partitions: 
         match = pattern.fullmatch(name)
         if match is not None and (partition := int(match[1] or match[2] or match[3])) in partitions:
             with suppress(FileNotFoundError):  # the next listing has its new name
-                nested = (inner for inner in files.list(f"{root}/{name}") if match[3] or inner == DAMAGED_COPY)
+                nested = [inner for inner in files.list(f"{root}/{name}") if match[3] or inner == DAMAGED_COPY]
+                if DAMAGED_COPY in nested:
+                    copies = files.list(f"{root}/{name}/{DAMAGED_COPY}")
+                    nested += [f"{DAMAGED_COPY}/{copy}" for copy in copies if "." not in copy]
                 for directory in [name, *(f"{name}/{inner}" for inner in nested)]:
                     names = filter(_SEGMENT.search, files.list(f"{root}/{directory}"))
                     segments.update((f"{directory}/{segment}", partition) for segment in names)

@@ -29,6 +29,8 @@ from sprawl.broker.handlers.forwarder import Forwarder
 from sprawl.broker.handlers.log_dirs import LogDirHandlers
 from sprawl.broker.handlers.log_offsets import LogOffsetHandlers
 from sprawl.broker.handlers.produce import ProduceHandlers
+from sprawl.broker.partitions.copy_collector import CopyCollector
+from sprawl.broker.partitions.copy_server import CopyServer
 from sprawl.broker.partitions.directory_reports import DirectoryReports
 from sprawl.broker.partitions.fetch_requests import ReplicaFetchSettings
 from sprawl.broker.partitions.fetch_sessions import FetchSessions
@@ -181,13 +183,15 @@ class RecordsFeature(NodeFeature):
             self._metadata.controller_client.assign_directories,
             lambda: self.lifecycle.epoch,
         )
+        CopyServer(node.runtime, self._metadata.calls, partitions)
         self._repair = Repair(
-            lambda: partitions,
+            partitions,
             logs,
             node.image,
             reports.send,
             SegmentRepair(ReplicaReader(node.identity.node_id, node.peers, node.image)),
             LeaderChecks(node.identity.node_id, self._metadata.calls, partitions),
+            partial(CopyCollector, node.identity.node_id, node.runtime, self._metadata.calls, logs),
         )
         logs.retention.limit(
             RetentionLimits(

@@ -1,7 +1,7 @@
 """Stores the end offsets of cleanly closed logs, by directory name.
 
 The file is written once everything is on stable storage, and durably removed before any log is opened. Recovery neither
-reads nor fsyncs a log whose checkpoint confirms its entry. Both functions block on the disk.
+reads nor fsyncs a log whose checkpoint confirms its entry. The functions block on the disk.
 """
 
 from __future__ import annotations
@@ -30,16 +30,17 @@ def consume_clean_shutdown(files: FileSystem, root: str) -> dict[str, int]:
 
     Raises `OSError`.
     """
-    path = f"{root}/{_FILE}"
-    if not files.exists(path):
-        return {}
+    ends = read_clean_shutdown(files, root)
+    if files.exists(f"{root}/{_FILE}"):
+        files.remove(f"{root}/{_FILE}")
+        files.sync_dir(root)
+    return ends
 
-    recorded = read_if_readable(files, path)
-    files.remove(path)
-    files.sync_dir(root)
 
+def read_clean_shutdown(files: FileSystem, root: str) -> dict[str, int]:
+    """Returns the log ends that the last shutdown stored. Raises `OSError`."""
     try:
-        found = json.loads(recorded)
+        found = json.loads(read_if_readable(files, f"{root}/{_FILE}"))
     except ValueError:
         return {}
     return {name: end for name, end in found.items() if type(end) is int} if isinstance(found, dict) else {}

@@ -14,7 +14,7 @@ import asyncio
 import gzip
 import logging
 import zlib
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing
 from functools import partial
 from typing import Final
@@ -24,7 +24,7 @@ import msgspec
 
 from sprawl.base.runtime import File, Runtime
 from sprawl.base.runtime.interface import is_damage, is_full
-from sprawl.storage.files.directories import DELETED
+from sprawl.storage.files.directories import DELETED, directory_name
 
 log = logging.getLogger("sprawl.storage.log_bounds")
 
@@ -57,7 +57,15 @@ class LogBounds(msgspec.Struct, frozen=True, array_like=True, gc=False):
     is_tiered: bool = False
     """True if the cloud tier may have copies of the local segments."""
     tier_end: TierEnd | None = None
-    """For `salvage.py`: the cloud tier has all local records up to here, including some that are damaged."""
+    """For `survey.py`: the cloud tier has all local records up to here, including some that are damaged."""
+    is_sealed: bool = False
+    """True if the log was closed cleanly at `end`, and has accepted no record since."""
+    in_segments: int = 0
+    """The records below this offset were in fsynced segments, so the write-ahead log is not needed for them."""
+    is_rebuilding: bool = False
+    """True while the segments are being replaced by those of a `RebuildPlan`."""
+    lost_from: int | None = None
+    """The log start offset before an accepted loss advanced it. The records in between have not expired."""
 
     @property
     def local_start(self) -> int:
@@ -89,6 +97,25 @@ class BoundsFile:
 
     def get(self, topic_id: UUID, partition: int) -> LogBounds | None:
         return self._bounds.get((topic_id, partition))
+
+    def closed_logs(self, clean_ends: Mapping[str, int]) -> set[tuple[UUID, int]]:
+        """Returns the logs that the last process closed cleanly, given the contents of `clean-shutdown`.
+
+        That file alone may be left over from an earlier copy of the directory, and releases up to 0.9.0 append to a
+        log without unsealing it.
+        """
+        return {
+            key
+            for key, bounds in self._bounds.items()
+            if bounds.is_sealed and clean_ends.get(directory_name(bounds.topic or "", bounds.partition)) == bounds.end
+        }
+
+    def unseal_all(self) -> set[tuple[UUID, int]]:
+        """Returns the logs that were sealed. None of them may accept a record before the next `store`."""
+        sealed = {key for key, bounds in self._bounds.items() if bounds.is_sealed}
+        for key in sealed:
+            self.put(msgspec.structs.replace(self._bounds[key], is_sealed=False))
+        return sealed
 
     def put(self, bounds: LogBounds) -> None:
         key = (bounds.topic_id, bounds.partition)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import posixpath
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence
 from operator import attrgetter
@@ -113,15 +112,12 @@ class Segments:
         if later_bases:
             self._files.sync_dir(self._directory)
 
-    def move_files_to(self, directory: str) -> None:
-        """Durably moves the segment files, except those that `directory` has already. Blocks, and raises `OSError`."""
-        self._files.make_dirs(directory)
-        for name in map(file_name, base_offsets_in(self._files, self._directory)):
-            if not self._files.exists(f"{directory}/{name}"):
-                self._files.rename(f"{self._directory}/{name}", f"{directory}/{name}")
-
-        parent = posixpath.dirname(directory)
-        for changed in (directory, parent, posixpath.dirname(parent)):
+    def move_files_to(self, directory: str, first_base: int = 0) -> None:
+        """Durably moves the segment files from `first_base` onward, newest first. Blocks, and raises `OSError`."""
+        for base in reversed(base_offsets_in(self._files, self._directory)):
+            if base >= first_base:
+                self._files.rename(f"{self._directory}/{file_name(base)}", f"{directory}/{file_name(base)}")
+        for changed in (directory, self._directory):
             self._files.sync_dir(changed)
 
     def end_with(self, segment: Segment) -> None:

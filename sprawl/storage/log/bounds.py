@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from sprawl.storage.files.log_bounds import BoundsFile, LogBounds, TierEnd
+from sprawl.storage.log.syncing import LogSync
 
 if TYPE_CHECKING:
     from sprawl.storage.log.log import Log
@@ -15,11 +16,12 @@ if TYPE_CHECKING:
 class RecordedBounds:
     """The methods that wait return once the change is durable, and raise `OSError`."""
 
-    __slots__ = ("_file", "_log", "current")
+    __slots__ = ("_file", "_log", "_sync", "current")
 
-    def __init__(self, log: Log, bounds: LogBounds, file: BoundsFile | None) -> None:
+    def __init__(self, log: Log, sync: LogSync, bounds: LogBounds, file: BoundsFile | None) -> None:
         """Adds the log to `file`, which is None for a log whose completeness is verified elsewhere."""
         self._log = log
+        self._sync = sync
         self._file = file
         self._put(bounds)
 
@@ -29,27 +31,45 @@ class RecordedBounds:
         end = log.flusher.synced_offset
         if end > self.current.end and log.is_steady():
             self._put(replace(self.current, end=end))
+        in_segments = self._sync.stable_offset
+        if in_segments > self.current.in_segments and log.is_steady():
+            self._put(replace(self.current, in_segments=in_segments))
         if not self.current.was_compacted and log.config.compacts:
             self._put(replace(self.current, was_compacted=True))
         if self.current.is_tiered != log.config.remote_storage_enable:
             self._put(replace(self.current, is_tiered=log.config.remote_storage_enable))
 
+    def seal(self, end: int) -> None:
+        """Records, with the next write of the bounds, that the log is being closed cleanly."""
+        self._put(replace(self.current, end=end, in_segments=end, is_sealed=True))
+
     async def record_start(self, start: int, first_segment: int) -> None:
-        await self._store(replace(self.current, start=start, first_segment=first_segment))
+        lost_from = self.current.lost_from if start == self.current.start else None
+        await self._store(replace(self.current, start=start, first_segment=first_segment, lost_from=lost_from))
 
     async def record_truncation(self, end: int) -> None:
         first_segment = self._log.segments[0].base_offset
-        await self._store(replace(self.current, first_segment=first_segment, end=min(self.current.end, end)))
+        await self._store(self._ending_by(end, first_segment))
 
     async def record_tier_end(self, tier_end: TierEnd | None) -> None:
         if tier_end != self.current.tier_end:
             await self._store(replace(self.current, tier_end=tier_end))
 
     async def begin_reset(self, offset: int, start: int) -> None:
-        await self._store(replace(self.current, start=start, first_segment=offset, end=offset, is_resetting=True))
+        await self._store(replace(self._ending_by(offset, offset), start=start, end=offset, is_resetting=True))
 
     async def finish_reset(self) -> None:
         await self._store(replace(self.current, is_resetting=False))
+
+    def _ending_by(self, end: int, first_segment: int) -> LogBounds:
+        bounds = self.current
+        return replace(
+            bounds,
+            first_segment=first_segment,
+            end=min(bounds.end, end),
+            in_segments=min(bounds.in_segments, end),
+            is_sealed=False,
+        )
 
     def _put(self, bounds: LogBounds) -> None:
         self.current = bounds

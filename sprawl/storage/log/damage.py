@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 from typing import TYPE_CHECKING, Final
 
+from sprawl.base.contract.replica_copies import CopyListing
 from sprawl.base.contract.replica_loss import ReplicaLoss
 from sprawl.storage.files.damage_markers import (
     forget_damage,
@@ -15,8 +16,13 @@ from sprawl.storage.files.damage_markers import (
     sole_replica_epoch,
 )
 from sprawl.storage.files.directories import DAMAGED_COPY, claim
-from sprawl.storage.files.segment import DamagedError, Segment
+from sprawl.storage.files.epochs import LeaderEpochs
+from sprawl.storage.files.intact_runs import copy_run, scan_segment
+from sprawl.storage.files.log_copies import create_former_copy, former_copies
+from sprawl.storage.files.segment import DamagedError, Segment, base_offsets_in, file_name
+from sprawl.storage.files.stray_copies import StrayCopies, unless_disk_is_full
 from sprawl.storage.log.log_state import LogState
+from sprawl.storage.log.missing_segments import discard_segment
 from sprawl.storage.log.syncing import LogSync
 from sprawl_protocol.errors import ApiError, ErrorCode
 
@@ -38,7 +44,7 @@ class LogDamage:
         self._state = state
         self._sync = sync
         self.has_copy = state.files.exists(self.copy_path)
-        """True while the segments from before a refetch are kept in `copy_path`."""
+        """True while a repair keeps copies of segments in `copy_path` (`files/log_copies.py`)."""
         self.loss: ReplicaLoss | None = None
         """What `sprawl accept-loss` would give up. None until a repair has collected all surviving copies."""
         self.repair_error = ""
@@ -48,15 +54,68 @@ class LogDamage:
     def copy_path(self) -> str:
         return f"{self._state.directory}/{DAMAGED_COPY}"
 
+    async def begin_copy(self) -> str:
+        """Returns a directory for segments that a repair is about to remove. Raises `OSError`."""
+        self.has_copy = True
+        return await self._state.disk.run(create_former_copy, self._state.files, self._state.directory)
+
+    async def keep_from(self, offset: int) -> None:
+        """Keeps the intact batches from `offset` onward in a copy, before a repair truncates them. Raises `OSError`."""
+        files = self._state.files
+        directory = self._state.directory
+        self._log.write_pending()
+        with unless_disk_is_full(directory):
+            copy = await self.begin_copy()
+            bases = base_offsets_in(files, directory)
+            for base in [base for base in bases if base <= offset][-1:]:
+                for run in (await scan_segment(files, f"{directory}/{file_name(base)}", None, self._log.volume)).runs:
+                    if run.end > offset:
+                        await copy_run(files, run, f"{copy}/{file_name(max(run.start, offset))}", offset)
+            await self._log.generation.void()
+            await self._state.disk.run(self._log.segments.move_files_to, copy, offset + 1)
+
+    async def set_copy_aside(self) -> None:
+        """Sets this replica's former segments aside, and removes the other copies. Raises `OSError`."""
+        state = self._state
+        for name in await state.disk.run(former_copies, state.files, state.directory):
+            strays = StrayCopies(state.files, state.disk, self._log.location, state.clock.wall_ms())
+            for base in base_offsets_in(state.files, f"{state.directory}/{name}"):
+                await discard_segment(state.files, f"{state.directory}/{name}/{file_name(base)}", strays)
+        await self.remove_copy()
+
     async def remove_copy(self) -> None:
-        """Removes the segments that were kept during a refetch. Raises `OSError`."""
+        """Removes all copies. Raises `OSError`."""
         if self._state.files.exists(self.copy_path):
             await self._state.disk.run(self._state.files.remove_tree, self.copy_path)
         self.has_copy = False
 
+    def listing(self) -> CopyListing:
+        """Returns what is known about the log's history, which may extend past the damage at which it was opened."""
+        log = self._log
+        epochs = log.epochs
+        end = log.log_end_offset
+        if log.was_opened_damaged and (stored := log.index.last_checkpoint()) is not None and stored[0].offset > end:
+            epochs = LeaderEpochs(stored[0].epochs)
+            end = stored[0].offset
+
+        stored_end, stored_epoch = log.index.high_watermark()
+        committed = min(stored_end, end) if epochs.epoch_of(min(stored_end, end) - 1) == stored_epoch else 0
+        return CopyListing(
+            epochs=epochs.entries,
+            high_watermark=max(log.high_watermark, committed),
+            end=end,
+            is_end_known=not log.was_opened_damaged,
+            was_compacted=log.bounds.current.was_compacted,
+        )
+
     def describe_offsets(self) -> str:
         """Lists the offset ranges in which records are damaged or missing."""
         log = self._log
+        if self.loss is not None and self.loss.lost:
+            return _described([f"{start} to {end - 1}" for start, end in self.loss.lost])
+        if self.loss is not None and self.loss.uncertain_from is not None:
+            return _described([f"{self.loss.uncertain_from} and later"])
+
         ranges: list[range] = []
         for segment in log.segments:
             if segment.base_offset in log.damaged_segments:
@@ -69,7 +128,7 @@ class LogDamage:
         if log.was_opened_damaged or not parts:
             end = log.bounds.current.end
             parts = [f"{log.damaged_from} to {end - 1}" if log.damaged_from < end else f"{log.damaged_from} and later"]
-        return "offsets " + ", ".join(parts[:_MAX_LISTED_RANGES]) + " and others" * (len(parts) > _MAX_LISTED_RANGES)
+        return _described(parts)
 
     def check_sizes(self) -> None:
         """Marks the segments whose files were shorter than indexed when the log was opened."""
@@ -82,17 +141,17 @@ class LogDamage:
         """Marks the segments that another program has deleted, although they are still open. Raises `OSError`."""
         log = self._log
         state = self._state
-        if not self._without_files():
+        if not self.unlinked_segments():
             return
 
         async with state.lock:  # a truncation may be removing them
             if not log.closed and not state.files.exists(state.directory):
                 await state.disk.run(claim, state.files, state.directory, log.topic_id)
-            for segment in self._without_files():
+            for segment in self.unlinked_segments():
                 if segment.next_offset > log.log_start_offset or segment is log.segments.active:
                     self._observe_missing(segment, 0, "is missing")
 
-    def _without_files(self) -> list[Segment]:
+    def unlinked_segments(self) -> list[Segment]:
         """Returns the segments whose files are deleted. It does not block, because open files' names are cached."""
         segments = () if self._log.closed else self._log.segments
         return [segment for segment in segments if not self._state.files.exists(segment.file.path)]
@@ -104,7 +163,7 @@ class LogDamage:
     @property
     def lacks_files(self) -> bool:
         """True if a damaged segment has no file, so that truncating it would not repair the log."""
-        return any(segment.base_offset in self._log.damaged_segments for segment in self._without_files())
+        return any(segment.base_offset in self._log.damaged_segments for segment in self.unlinked_segments())
 
     def observe(self, error: DamagedError) -> ApiError:
         """Marks the log as damaged, which stops appends. Returns the error for the reader that found the damage."""
@@ -198,17 +257,20 @@ class LogDamage:
         log.damaged_from = -1
         log.was_opened_damaged = False
         log.damaged_segments.clear()
+        self.loss = None
+        self.repair_error = ""
         self.update_markers()
         log.owner.log_changed()
 
     def permit_salvage(self, leader_epoch: int) -> None:
-        """Lets `sprawl accept-loss` discard the damaged records, because no replica is intact. Raises `OSError`."""
+        """Lets `sprawl accept-loss` discard the damaged records, because no copy has them. Raises `OSError`."""
         if sole_replica_epoch(self._state.files, self._state.directory) != leader_epoch:
             mark_no_other_replica(self._state.files, self._state.directory, leader_epoch)
             self._sync.directory_changed()
 
     def forbid_salvage(self) -> None:
         """Reverts `permit_salvage`. Raises `OSError`."""
+        self.loss = None
         forget_no_other_replica(self._state.files, self._state.directory)
 
     def update_markers(self) -> None:
@@ -226,3 +288,7 @@ class LogDamage:
         except OSError as error:
             log_.error("%s: cannot record the damage state of the log for the next start: %s", log, error)
         self._sync.directory_changed()
+
+
+def _described(parts: list[str]) -> str:
+    return "offsets " + ", ".join(parts[:_MAX_LISTED_RANGES]) + " and others" * (len(parts) > _MAX_LISTED_RANGES)

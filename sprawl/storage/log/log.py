@@ -252,10 +252,14 @@ class Log:
         self.replacement = SegmentReplacement(self, state, log_files, self.tail, sync)
         self.checkpoints: LogCheckpoints = LogCheckpoints(self, sync, writer, page_cache_id)
         self.damage = LogDamage(self, state, sync)
-        self.bounds: RecordedBounds = RecordedBounds(self, bounds, bounds_file)
+        self.bounds: RecordedBounds = RecordedBounds(self, sync, bounds, bounds_file)
 
     def __str__(self) -> str:
         return f"{self.topic}-{self.partition}"
+
+    @property
+    def location(self) -> PartitionDirectory:
+        return PartitionDirectory(self.topic_id, self.topic, self.partition, self.directory)
 
     @property
     def size_bytes(self) -> int:

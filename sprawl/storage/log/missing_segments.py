@@ -1,24 +1,72 @@
 """Compares a log's segment files with its recorded bounds and its index, before recovery reads them.
 
 An empty file replaces each missing segment, so that the rest of the broker sees only one kind of damage: a segment
-that is shorter than it should be. The functions raise `OSError`.
+that is shorter than it should be. Extra files are as ordinary as missing ones, because an operator may have put them
+back, or copied the directory over an earlier copy. The functions raise `OSError`.
 """
 
 from __future__ import annotations
 
+from contextlib import closing
 from itertools import pairwise
 
 from sprawl.base.runtime import FileSystem
 from sprawl.storage.files.index import LogIndex
-from sprawl.storage.files.segment import file_name
+from sprawl.storage.files.intact_runs import end_of_intact_batches
+from sprawl.storage.files.log_bounds import LogBounds
+from sprawl.storage.files.segment import base_offsets_in, file_name
+from sprawl.storage.files.stray_copies import StrayCopies, unless_disk_is_full
 
 
-def finish_deletions(files: FileSystem, directory: str, bases: list[int], local_start: int) -> list[int]:
-    """Removes the segments whose deletion is recorded, and returns the base offsets of the others."""
-    deleted = [base for base, next_base in pairwise(bases) if next_base <= local_start]
-    for base in deleted:
-        files.remove(f"{directory}/{file_name(base)}")
-    return bases[len(deleted) :]
+async def finish_deletions(
+    files: FileSystem, directory: str, bases: list[int], bounds: LogBounds, strays: StrayCopies | None
+) -> list[int]:
+    """Removes the segments whose records are all below the recorded start, and returns the other base offsets.
+
+    The name of the next file is no proof of that, because it may be the placeholder for a segment that is back.
+    """
+    candidates = [base for base, next_base in pairwise(bases) if next_base <= bounds.local_start]
+    kept = []
+    for base in candidates:
+        path = f"{directory}/{file_name(base)}"
+        end = await end_of_intact_batches(files, path)
+        if end <= bounds.local_start:
+            was_lost = bounds.lost_from is not None and bounds.lost_from < end and base < bounds.start
+            await discard_segment(files, path, strays if was_lost else None)
+        elif base < bounds.first_segment and _is_in_place(files, directory, bounds):
+            await discard_segment(files, path, strays)
+        else:
+            kept.append(base)
+    return kept + bases[len(candidates) :]
+
+
+def _is_in_place(files: FileSystem, directory: str, bounds: LogBounds) -> bool:
+    """Returns True if the recorded first segment exists, and is not a placeholder."""
+    path = f"{directory}/{file_name(bounds.first_segment)}"
+    if not files.exists(path):
+        return False
+    with closing(files.open(path)) as file:
+        return file.size > 0 or bounds.end <= bounds.first_segment
+
+
+async def discard_after_end(
+    files: FileSystem, directory: str, bases: list[int], end: int, strays: StrayCopies | None
+) -> list[int]:
+    """Discards the files with records after the `end` of a cleanly closed log, and returns the other base offsets."""
+    for base in bases:
+        path = f"{directory}/{file_name(base)}"
+        if base > end or (base == end and await end_of_intact_batches(files, path) > end):
+            await discard_segment(files, path, strays)
+    return base_offsets_in(files, directory) if bases[-1] >= end else bases
+
+
+async def discard_segment(files: FileSystem, path: str, strays: StrayCopies | None) -> None:
+    """Sets a file aside, or removes it without `strays` or if the disk is full."""
+    if strays is not None:
+        with unless_disk_is_full(path):
+            await strays.move(path)
+    if files.exists(path):
+        files.remove(path)
 
 
 def replace_missing(

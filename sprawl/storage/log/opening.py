@@ -6,6 +6,7 @@ for a log without recorded bounds, and are otherwise corrected.
 
 from __future__ import annotations
 
+import errno
 import logging
 import posixpath
 from dataclasses import dataclass
@@ -23,6 +24,8 @@ from sprawl.storage.files.disk_work import DiskWork
 from sprawl.storage.files.index import LogIndex
 from sprawl.storage.files.log_bounds import BoundsFile, LogBounds
 from sprawl.storage.files.log_start_file import DamagedStartError, reset_files, rewrite_start, start_in_files
+from sprawl.storage.files.stray_copies import StrayCopies
+from sprawl.storage.log.rebuild import finish_rebuild
 from sprawl.storage.log.recovery import Recovered, recover
 
 log = logging.getLogger("sprawl.storage.manager")
@@ -49,17 +52,28 @@ class LogOpening:
     power_failed: bool | None
     clean_end: int | None
     page_cache_id: str | None
+    strays: StrayCopies
+    was_sealed: bool
+    """True if the log's bounds were sealed at startup. A damaged log gets that seal back."""
 
     async def run(self) -> tuple[Recovered, LogBounds]:
         """Returns the recovered state, and the bounds that the log must have."""
         recorded = self.bounds_file.get(self.directory.topic_id, self.directory.partition)
+        if recorded is not None and self.was_sealed:
+            recorded = replace(recorded, is_sealed=True)
         if recorded is not None and recorded.is_resetting:
             recorded = await self._reset(recorded)
+        if recorded is not None and recorded.is_rebuilding:
+            recorded = await self._finish_rebuild(recorded)
 
         was_compacted = recorded is None and self.index.compacted_until() > 0
         recovered = await self._recover(recorded)
         bounds = await self._check_start(recovered, recorded, was_compacted=was_compacted)
-        if not recovered.segments or recovered.damaged is not None:
+        if recovered.damaged is not None:
+            return recovered, bounds
+
+        bounds = replace(bounds, is_sealed=False)
+        if not recovered.segments:
             return recovered, bounds
 
         end = recovered.segments[-1].next_offset
@@ -73,6 +87,13 @@ class LogOpening:
         recovered.close()
         bounds = await self._reset(replace(bounds, first_segment=bounds.start, end=bounds.start))
         return await self._recover(bounds), bounds
+
+    async def _finish_rebuild(self, bounds: LogBounds) -> LogBounds:
+        self.index.forget()
+        await self.index.flush()
+        if self.index.broken:
+            raise OSError(errno.EIO, "a repair cannot be completed, because writing the log index failed")
+        return await finish_rebuild(self.files, self.disk, self.bounds_file, self.directory.path, bounds, self.strays)
 
     async def _reset(self, bounds: LogBounds) -> LogBounds:
         """Replaces the segments with an empty one, in the steps of `Truncation.reset_to`."""
@@ -103,6 +124,7 @@ class LogOpening:
             power_failed=False if is_damaged else self.power_failed,  # damage must not be cut off as a torn end
             clean_end=self.clean_end,
             page_cache_id=self.page_cache_id if trusts_page_cache else None,
+            strays=self.strays if has_recorded_bounds(self.directory.topic, self.config) else None,
         )
 
         if recorded is not None and not recovered.segments and lost is None:

@@ -19,8 +19,9 @@ Recovery trusts only data that was fsynced before the last checkpoint, and verif
   that is short or missing, the log opens in full, and only that segment needs a repair.
 - A missing or incorrect index is rebuilt from the files. Index entries after the checkpoint are never used, because
   that part of the log may have been truncated and rewritten.
-- An unfinished reset (`files/log_start_file.py`) or segment replacement is completed first. A segment whose offsets are
-  within its predecessor's is left over from a replacement.
+- An unfinished reset (`files/log_start_file.py`) or segment replacement is completed first.
+- A segment that overlaps its predecessor, or follows the end of a cleanly closed log, is not part of the log. It stays
+  while the log is damaged. Whatever recovery removes is set aside, unless retention or compaction has expired it.
 """
 
 from __future__ import annotations
@@ -37,6 +38,7 @@ from sprawl.base.runtime import FileSystem
 from sprawl.storage.files.disk_work import DiskWork
 from sprawl.storage.files.epochs import LeaderEpochs
 from sprawl.storage.files.index import Change, Checkpoint, LogIndex, SegmentSummary
+from sprawl.storage.files.intact_runs import end_of_intact_batches, scan_segment
 from sprawl.storage.files.log_bounds import LogBounds
 from sprawl.storage.files.log_start_file import finish_reset, has_reset
 from sprawl.storage.files.producers import ProducerStates
@@ -51,8 +53,9 @@ from sprawl.storage.files.segment import (
     checked,
     size_at,
 )
+from sprawl.storage.files.stray_copies import StrayCopies, unless_disk_is_full
 from sprawl.storage.files.transactions import AbortedTransactions
-from sprawl.storage.log.missing_segments import finish_deletions, replace_missing
+from sprawl.storage.log.missing_segments import discard_after_end, discard_segment, finish_deletions, replace_missing
 from sprawl.storage.log.reading import read_segment
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.records import HEADER_SIZE, MAGIC, BatchHeader, check_crc, newest_timestamp, read_header
@@ -118,11 +121,13 @@ async def recover(
     bounds: LogBounds | None,
     clean_end: int | None,
     page_cache_id: str | None,
+    strays: StrayCopies | None,
 ) -> Recovered:
     """Recovers a log. An empty directory is an empty log without segments. Raises `OSError`.
 
     `power_failed` is None if unknown. `clean_end` is the log's end at a clean shutdown, if there was one. See
-    `LogIndex.mark_written` for `page_cache_id`, which is None if a written checkpoint must not be used.
+    `LogIndex.mark_written` for `page_cache_id`, which is None if a written checkpoint must not be used. `strays` is
+    None for a log whose records are never set aside.
     """
     for name in files.list(directory):
         if name.endswith((DELETED, CLEANED)):
@@ -131,8 +136,10 @@ async def recover(
         await disk.run(finish_reset, files, directory)
 
     bases = base_offsets_in(files, directory)
+    if bases and bounds is not None and bounds.is_sealed and clean_end == bounds.end:
+        bases = await discard_after_end(files, directory, bases, bounds.end, strays)
     if bases and bounds is not None:
-        bases = finish_deletions(files, directory, bases, bounds.local_start)
+        bases = await finish_deletions(files, directory, bases, bounds, strays)
         bases = replace_missing(files, directory, index, bases, bounds.local_start)
 
     segments: list[Segment] = []
@@ -165,8 +172,10 @@ async def recover(
         if page_cache_id is not None and start.stable is not None:
             index.mark_written(start.checkpoint, start.producers.dump(), page_cache_id)
 
-    recovery = _Recovery(files, index, index_interval, start, aborted, power_failed, clean=clean)
+    recovery = _Recovery(files, index, index_interval, start, aborted, power_failed, strays, clean=clean)
     recovered = await recovery.run(segments)
+    if recovered.damaged is None:
+        await _discard_overlapping(files, recovery.overlapping, recovered, bounds, strays)
 
     stable_segment, _ = start.stable or (start.segment, 0)
     if segments and segments[-1].base_offset > stable_segment:
@@ -176,6 +185,16 @@ async def recover(
     if recovered.truncated_bytes:
         log.warning("%s: removed an incomplete write of %d bytes at the end", directory, recovered.truncated_bytes)
     return recovered
+
+
+async def _discard_overlapping(
+    files: FileSystem, paths: list[str], recovered: Recovered, bounds: LogBounds | None, strays: StrayCopies | None
+) -> None:
+    """Discards the files that overlap an intact log. Compaction leaves some, if the index has lost its swap."""
+    is_compacted = bounds is None or bounds.was_compacted
+    for path in paths:
+        is_replaced = is_compacted and await end_of_intact_batches(files, path) <= recovered.segments[-1].next_offset
+        await discard_segment(files, path, None if is_replaced else strays)
 
 
 def _unindex_deleted_segments(directory: str, index: LogIndex, first: int, *, is_recorded: bool) -> None:
@@ -296,10 +315,14 @@ class _Recovery:
         start: _RecoveryPoint,
         aborted: AbortedTransactions,
         power_failed: bool | None,
+        strays: StrayCopies | None,
         *,
         clean: bool,
     ) -> None:
+        self.overlapping: list[str] = []
+        """The files that start within an earlier segment."""
         self._files = files
+        self._strays = strays
         self._clean = clean
         self._power_failed = power_failed
         self._index = index
@@ -319,10 +342,11 @@ class _Recovery:
         for index, segment in enumerate(segments):
             expected_offset = kept[-1].next_offset if kept else segment.base_offset
             if segment.base_offset < expected_offset:
-                self._remove([segment])  # left over from a swap that the index no longer lists
+                segment.file.close()
+                self.overlapping.append(segment.file.path)
                 continue
             if segment.base_offset > expected_offset:
-                damaged, truncated_bytes = self._end_before(segments[index:], expected_offset)
+                damaged, truncated_bytes = await self._end_before(segments[index:], expected_offset)
                 break
 
             kept.append(segment)
@@ -358,17 +382,18 @@ class _Recovery:
             stable_end=self._start.stable_end,
         )
 
-    def _end_before(self, segments: list[Segment], expected_offset: int) -> tuple[str | None, int]:
+    async def _end_before(self, segments: list[Segment], expected_offset: int) -> tuple[str | None, int]:
         """Ends the log at `expected_offset`, where a gap starts. Returns any damage and the bytes truncated."""
         if self._may_truncate(expected_offset):
-            return None, self._remove(segments)
+            return None, await self._remove(segments)
         _close(segments)
         return f"offsets {expected_offset} to {segments[0].base_offset - 1} are missing", 0
 
     async def _end_within(self, segment: Segment, error: DamagedError, later: list[Segment]) -> tuple[str | None, int]:
         """Ends the log at the error. Returns any damage and the bytes truncated."""
         if self._may_truncate(segment.next_offset):
-            return None, self._truncate(segment, error.position) + self._remove(later)
+            await self._copy_aside(segment, error.position)
+            return None, self._truncate(segment, error.position) + await self._remove(later)
         if not later and await self._is_torn_tail(segment, error):
             return None, self._truncate(segment, error.position)
         _close(later)
@@ -402,11 +427,19 @@ class _Recovery:
         segment.synced = -1
         return size
 
-    def _remove(self, segments: list[Segment]) -> int:
-        """Removes the segments after a gap, which contain no acknowledged records."""
+    async def _copy_aside(self, segment: Segment, position: int) -> None:
+        """Copies the intact batches after a torn write, which only `fsync` durability has never acknowledged."""
+        if self._strays is not None and await _has_batch_from(segment, position + 1):
+            with unless_disk_is_full(segment.file.path):
+                scanned = await scan_segment(self._files, segment.file.path)
+                await self._strays.copy(run for run in scanned.runs if run.position > position)
+
+    async def _remove(self, segments: list[Segment]) -> int:
+        """Discards the segments after a gap that a power failure has left."""
         for segment in segments:
+            has_records = await _has_batch_from(segment, 0)
             segment.file.close()
-            self._files.remove(segment.file.path)
+            await discard_segment(self._files, segment.file.path, self._strays if has_records else None)
         return sum(segment.size for segment in segments)
 
     def _describe_missing(self, kept: list[Segment]) -> str | None:

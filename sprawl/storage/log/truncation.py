@@ -30,11 +30,11 @@ from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from sprawl.storage.files.directories import STRAY
 from sprawl.storage.files.index import Checkpoint
 from sprawl.storage.files.log_start_file import reset_files, save_tier_start
 from sprawl.storage.files.producers import ProducerStates
 from sprawl.storage.files.segment import DamagedError, Segment, file_name
+from sprawl.storage.files.stray_copies import stray_path
 from sprawl.storage.log.log_state import LogState
 from sprawl.storage.log.reading import LogFiles
 from sprawl.storage.log.syncing import LogSync
@@ -94,7 +94,7 @@ class Truncation:
         disk = self._state.disk
         offset = max(offset, log.local_start_offset)
         end = log.log_end_offset
-        path = self.stray_path(offset)
+        path = stray_path(log.location, offset, self._state.clock.wall_ms())
         stray_directory = posixpath.dirname(path)
         root = posixpath.dirname(stray_directory)
 
@@ -113,12 +113,6 @@ class Truncation:
             raise
         return path
 
-    def stray_path(self, offset: int) -> str:
-        """Returns a new directory for records from `offset` onward, which only an operator removes."""
-        log = self._log
-        root, name = posixpath.split(self._state.directory)
-        return f"{root}/cut.{log.topic_id.hex}.{log.partition}.{offset}.{self._state.clock.wall_ms()}{STRAY}/{name}"
-
     async def splits_transaction(self, offset: int) -> bool:
         """Returns True if truncating the damage at `offset` would leave a transaction open. Raises `OSError`."""
         self._log.write_pending()
@@ -129,7 +123,7 @@ class Truncation:
     async def reset_to(self, offset: int, *, keep_in: str | None = None) -> None:
         """Drops everything, leaving an intact, empty log at `offset`. Raises like `truncate_to`.
 
-        With `keep_in`, the segment files move to that directory.
+        With `keep_in`, the segment files move to that existing directory.
         """
         await self._prepare()
         self._log.drop_unwritten(-1)

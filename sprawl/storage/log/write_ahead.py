@@ -18,10 +18,11 @@ from __future__ import annotations
 import asyncio
 import logging
 from asyncio.tasks import sleep
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Collection
 from dataclasses import dataclass, field
 from math import inf
 from typing import Final
+from uuid import UUID
 
 from sprawl.base.config.topics import Durability
 from sprawl.base.reporting.repairs import FileRepairs
@@ -33,6 +34,7 @@ from sprawl.base.runtime.tasks import cancel_all, for_each_concurrently, restart
 from sprawl.storage.files.directories import DELETED, PartitionDirectory
 from sprawl.storage.files.disk_work import DiskWork
 from sprawl.storage.files.index import log_id
+from sprawl.storage.files.log_bounds import BoundsFile
 from sprawl.storage.files.volume import REQUEST_BYTES, SLICE_BYTES, Volume
 from sprawl.storage.log.flusher import LogFlusher
 from sprawl.storage.log.gathering import MEDIUM_BATCH, Gathering
@@ -208,9 +210,9 @@ class WriteAheadLog:
         self._task: asyncio.Task[None] | None = None
         self._disk = DiskWork(runtime)
 
-    async def start(self) -> None:
-        """Opens the WAL. Raises `OSError` if the previous process's files cannot be read."""
-        await self.replay.run()
+    async def start(self, bounds: BoundsFile, closed_logs: Collection[tuple[UUID, int]]) -> None:
+        """Opens the WAL after `Replay.run`. Raises `OSError` if the previous process's files cannot be read."""
+        await self.replay.run(bounds, closed_logs)
         self._has_replayed = True
         if self._wal_segment_bytes:
             self._task = restarting(self._run, "write-ahead log")

@@ -3,17 +3,21 @@
 The files are then as if each log had fsynced its own writes, and `log/recovery.py` derives all state from them as
 usual. An entry always writes the same bytes to the same position, so an interrupted replay can be repeated.
 
+The files may be left over from an earlier copy of the data directory, and the segments may have been compacted since.
+A replay therefore never writes to a log that was closed cleanly, or below the records that a log had fsynced itself.
+
 A log with corrupt entries gets a marker file in its directory, and counts as damaged until a repair truncates it.
 """
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Sequence
+from collections.abc import Collection, Iterable, Sequence
 from contextlib import closing
 from functools import partial
 from itertools import groupby
 from typing import Final
+from uuid import UUID
 
 from crc32c import crc32c
 
@@ -23,10 +27,12 @@ from sprawl.base.runtime.tasks import for_each_concurrently
 from sprawl.storage.files.damage_markers import mark_lost_records
 from sprawl.storage.files.directories import DELETED, PartitionDirectory, partition_directories
 from sprawl.storage.files.index import log_id
+from sprawl.storage.files.log_bounds import BoundsFile
+from sprawl.storage.files.log_copies import create_former_copy
 from sprawl.storage.files.segment import base_offsets_in, file_name
 from sprawl.storage.wal.generation import GENERATION_BYTES, remove_generations, stored_generations
 from sprawl.storage.wal.write_ahead_frames import StoredEntry, WalSegmentContents, WalSegmentName, read_wal_segments
-from sprawl_protocol.records import read_header
+from sprawl_protocol.records import headers, read_header
 
 log_ = logging.getLogger("sprawl.storage.write_ahead_replay")
 
@@ -55,13 +61,15 @@ class Replay:
         self._contents = WalSegmentContents()
         self._pending: dict[str, PartitionDirectory] = {}
         """Logs that are not replayed yet, by path."""
+        self._in_segments: dict[tuple[UUID, int], int] = {}
+        self._closed_logs: Collection[tuple[UUID, int]] = ()
 
     @property
     def is_complete(self) -> bool:
         """Returns True if the previous process's files are no longer needed."""
         return not self._pending
 
-    async def run(self) -> None:
+    async def run(self, bounds: BoundsFile, closed_logs: Collection[tuple[UUID, int]]) -> None:
         """Replays all writable logs; `finish` retries the others. Raises `OSError`."""
         contents = await self._read()
         self._contents = contents
@@ -70,6 +78,8 @@ class Replay:
         if not contents.entries and contents.unreadable is None:
             return
 
+        self._in_segments = {(log.topic_id, log.partition): log.in_segments for log in bounds}
+        self._closed_logs = closed_logs
         log_ids = {key[:-GENERATION_BYTES] for key in contents.entries}
         directories = await self._runtime.in_disk_thread(lambda: partition_directories(self._files, self._directory))
         self._pending = {
@@ -123,9 +133,12 @@ class Replay:
         if directory is None:
             return
 
-        for generation in stored_generations(self._files, path):
+        key = (directory.topic_id, directory.partition)
+        for generation in () if key in self._closed_logs else stored_generations(self._files, path):
             entries = self._contents.entries.get(log_id(directory.topic_id, directory.partition) + generation, [])
-            damage = await self._write(path, entries) or self._contents.unreadable
+            synced = _count_below(entries, self._in_segments.get(key, 0))
+            await self._save_differences(path, entries[:synced])
+            damage = await self._write(path, entries[synced:]) or self._contents.unreadable
             if damage is not None:
                 reason = (
                     f"acknowledged records may be missing, because the write-ahead log cannot be replayed: {damage}"
@@ -141,6 +154,26 @@ class Replay:
         self._pending.pop(path, None)
         if not self._pending:
             self._contents = WalSegmentContents()
+
+    async def _save_differences(self, path: str, entries: Sequence[StoredEntry]) -> None:
+        """Keeps the entries that their segments lack as a copy, which a repair uses if the log turns out damaged."""
+        oldest = min(base_offsets_in(self._files, path), default=0)
+        copy = ""
+        for segment, segment_entries in groupby(entries, key=lambda entry: entry.segment):
+            for position, run in _intact_runs(segment_entries) if segment >= oldest else ():
+                if not await self._segment_has(f"{path}/{file_name(segment)}", position, run):
+                    copy = copy or await self._runtime.in_disk_thread(partial(create_former_copy, self._files, path))
+                    await self._save(copy, run)
+
+    async def _segment_has(self, path: str, position: int, run: bytearray) -> bool:
+        if not self._files.exists(path):
+            return False
+        with closing(self._files.open(path)) as file:
+            return await _read_or_zeros(file, position, len(run)) == run
+
+    async def _save(self, directory: str, run: bytearray) -> None:
+        name = f"{directory}/{file_name(read_header(run).base_offset)}"
+        await self._runtime.in_disk_thread(partial(self._files.write_atomic, name, run))
 
     async def _write(self, path: str, entries: Sequence[StoredEntry]) -> str | None:
         """Writes a log's WAL entries to its segments. Returns a description of any unrecoverable damage."""
@@ -162,7 +195,8 @@ class Replay:
                     # After a power failure: earlier batches were not synced, so these were never acknowledged.
                     if self._contents.has_all_writes:
                         damage = f"{file_name(segment)} has {file.size} of {entry.position} bytes"
-                        await self._save_after_gap(path, entries[number:])
+                        for _, run in _intact_runs(entries[number:]):  # as segments of their own, for a repair
+                            await self._save(path, run)
                     break
 
                 data = await _intact_data(file, entry)
@@ -172,20 +206,27 @@ class Replay:
             await file.sync()
         return damage
 
-    async def _save_after_gap(self, path: str, entries: list[StoredEntry]) -> None:
-        """Writes each run of intact entries to its own segment, so that an operator can salvage it (`salvage.py`)."""
-        runs: list[bytearray] = []
-        expected_position = -1
-        for entry in entries:
-            if not entry.damaged:
-                if entry.position != expected_position:
-                    runs.append(bytearray())
-                runs[-1] += entry.data
-                expected_position = entry.position + entry.size
 
-        for run in runs:
-            name = f"{path}/{file_name(read_header(run).base_offset)}"
-            await self._runtime.in_disk_thread(partial(self._files.write_atomic, name, run))
+def _count_below(entries: Sequence[StoredEntry], offset: int) -> int:
+    """Returns the number of leading entries whose records are all below `offset`."""
+    for number in reversed(range(len(entries))):
+        entry = entries[number]
+        if not entry.damaged and headers(entry.data)[-1][1].next_offset <= offset:
+            return number + 1
+    return 0
+
+
+def _intact_runs(entries: Iterable[StoredEntry]) -> list[tuple[int, bytearray]]:
+    """Joins the adjacent intact entries of one segment, and returns each result with its position."""
+    runs: list[tuple[int, bytearray]] = []
+    expected_position = -1
+    for entry in entries:
+        if not entry.damaged:
+            if entry.position != expected_position:
+                runs.append((entry.position, bytearray()))
+            runs[-1][1].extend(entry.data)
+            expected_position = entry.position + entry.size
+    return runs
 
 
 async def _intact_data(file: File, entry: StoredEntry) -> Buffer | None:

@@ -36,7 +36,7 @@ def test_lookup_while_the_catalog_loads_reports_no_divergence_then_or_later():
         leader = world.leader
         loading = Catalog()
         key = (leader.topic_id, 0)
-        leader.unified_log.remote_log = TieredRecords(key, {key: loading}, None, None, None, None)
+        leader.unified_log.remote_log = TieredRecords(key, {key: loading}, None, None, None, None, None)
         lose_tiered_epochs(leader.log)
 
         for entry in world.catalog().chain:

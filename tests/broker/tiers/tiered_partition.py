@@ -85,7 +85,7 @@ class TieredPartition:
         self._runtime = runtime
         timeouts = ReadTimeouts(5.0, 5.0)
         partition.unified_log.remote_log = TieredRecords(
-            (TOPIC, 0), self.catalogs, self.fetching, SequentialReads(), lambda: timeouts, lambda _: True
+            (TOPIC, 0), self.catalogs, self.fetching, SequentialReads(), lambda: timeouts, lambda _: True, lambda: True
         )
 
     @property

@@ -142,6 +142,10 @@ class TierTopic:
         topic = self._quorum.image.topics.get(TIER_TOPIC)
         return topic is not None and self.read_since(partition_of(topic, topic_id, partition), since)
 
+    def has_loaded(self, topic_id: UUID, partition: int) -> bool:
+        """Returns True if this broker has read the partition's catalog since its start, or there is none to read."""
+        return TIER_TOPIC not in self._quorum.image.topics or self.up_to_date(topic_id, partition, 0.0)
+
     def read_since(self, index: int, since: float) -> bool:
         """Returns True if this broker reached a `__sprawl_tier` partition's end after the monotonic time `since`."""
         return self._read_to_end.get(index, -1.0) > since

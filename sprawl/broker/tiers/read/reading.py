@@ -21,7 +21,7 @@ from sprawl.base.objects.errors import StoreError
 from sprawl.base.runtime import FilePart
 from sprawl.base.runtime.tasks import for_each_concurrently
 from sprawl.broker.partitions.unified_log import ResumePoint
-from sprawl.broker.tiers.catalog.catalog import Catalog, Entry
+from sprawl.broker.tiers.catalog.catalog import Catalog, Entry, uncovered
 from sprawl.broker.tiers.catalog.catalogs import Catalogs
 from sprawl.broker.tiers.catalog.manifest import BadSegment, Manifest
 from sprawl.broker.tiers.catalog.pages import segment_at
@@ -79,7 +79,9 @@ class TieredRecords:
         readers: SequentialReads,
         timeouts: Callable[[], ReadTimeouts],
         is_in_bucket: Callable[[Catalog], bool],
+        is_loaded: Callable[[], bool],
     ) -> None:
+        self._is_loaded = is_loaded
         self._is_in_bucket = is_in_bucket
         self._key = key
         self._catalogs = catalogs
@@ -90,6 +92,13 @@ class TieredRecords:
     @property
     def end_offset(self) -> int:
         return self._catalogs[self._key].end_offset
+
+    @property
+    def is_loaded(self) -> bool:
+        return self._is_loaded()
+
+    def stored_within(self, offsets: range) -> list[range]:
+        return uncovered(self._catalogs[self._key].missing(offsets.start, offsets.stop), offsets.start, offsets.stop)
 
     def epochs_before(self, offset: int) -> tuple[tuple[int, int], ...]:
         return self._catalogs[self._key].epochs_before(offset)

@@ -64,7 +64,13 @@ class Tier:
 
     def records(self, timeout: float = 5.0) -> RemoteLog:
         return TieredRecords(
-            KEY, self.catalogs, self.fetching, SequentialReads(), lambda: ReadTimeouts(timeout, 5.0), lambda _: True
+            KEY,
+            self.catalogs,
+            self.fetching,
+            SequentialReads(),
+            lambda: ReadTimeouts(timeout, 5.0),
+            lambda _: True,
+            lambda: True,
         )
 
 

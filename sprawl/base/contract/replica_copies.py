@@ -1,0 +1,52 @@
+"""The calls by which a damaged replica reads the segment files of other replicas, whatever their state."""
+
+from __future__ import annotations
+
+from typing import Final
+from uuid import UUID
+
+from msgspec import Struct
+
+from sprawl.base.contract.calls import NodeCall
+
+
+class SegmentVersion(Struct, frozen=True):
+    base: int
+    size: int
+    identity: str
+    """Changes when the file does."""
+
+
+class CopyListing(Struct, frozen=True):
+    """One directory of segments on a broker. Only the replica's own directory has more than `segments`."""
+
+    name: str = ""
+    """Its path within the partition's directory; empty for that directory itself."""
+    segments: tuple[SegmentVersion, ...] = ()
+    epochs: tuple[tuple[int, int], ...] = ()
+    """Each leader epoch with its start offset, also for damaged records if the index has survived."""
+    high_watermark: int = 0
+    end: int = 0
+    """The offset up to which `epochs` is complete."""
+    is_end_known: bool = False
+    """True if the log has no records after `end`."""
+    was_compacted: bool = False
+
+
+class CopiesQuery(Struct):
+    topic_id: UUID
+    partition: int
+
+
+class SegmentQuery(Struct):
+    topic_id: UUID
+    partition: int
+    name: str
+    """The `CopyListing` that has the segment."""
+    segment: SegmentVersion
+    position: int
+
+
+LIST_COPIES: Final = NodeCall[CopiesQuery, list[CopyListing]]("list-copies", seconds=5.0, channel="mending")
+READ_COPY: Final = NodeCall[SegmentQuery, bytes]("read-copy", seconds=30.0, channel="collecting")
+"""Returns the next bytes of a segment file, with zeros for unreadable pages. Fails if the file has changed."""

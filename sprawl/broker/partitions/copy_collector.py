@@ -1,0 +1,223 @@
+"""Collects the surviving records of a partition whose only complete replica is damaged on this broker.
+
+It downloads the segments that may have missing records from every other replica, whether that one is lagging or
+damaged, and then asks the cloud tier for the rest. They go to the log's directory (`storage/files/log_copies.py`), and
+the log itself does not change. An attempt repeats only the work that has become necessary since the last one.
+"""
+
+from __future__ import annotations
+
+import errno
+import logging
+from contextlib import closing
+from functools import partial
+from typing import Final
+
+from msgspec.structs import replace
+
+from sprawl.base.contract.replica_copies import (
+    LIST_COPIES,
+    READ_COPY,
+    CopiesQuery,
+    CopyListing,
+    SegmentQuery,
+    SegmentVersion,
+)
+from sprawl.base.runtime import Runtime
+from sprawl.base.wire.client import ClientError
+from sprawl.broker.partitions.copy_server import UNLINKED
+from sprawl.broker.partitions.partition import Partition
+from sprawl.broker.partitions.unified_log import RemoteLog
+from sprawl.cluster.calls.node_calls import NodeCalls
+from sprawl.cluster.metadata.image import MetadataImage
+from sprawl.storage.files.disk_work import DiskWork
+from sprawl.storage.files.intact_runs import SegmentDraft
+from sprawl.storage.files.log_bounds import TierEnd
+from sprawl.storage.files.log_copies import (
+    BUCKET_COPY,
+    CopySources,
+    broker_copy,
+    create_copy,
+    create_former_copy,
+    load_sources,
+    store_sources,
+)
+from sprawl.storage.files.segment import file_name
+from sprawl.storage.files.volume import SLICE_BYTES
+from sprawl.storage.lost_markers import MarkerPlan
+from sprawl.storage.manager import LogManager
+from sprawl.storage.rebuilder import LogRebuilder
+from sprawl.storage.survey import LogSurvey, LogSurveyor
+from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.records import read_header
+
+log_ = logging.getLogger("sprawl.partitions.repair")
+
+_BUCKET_READS: Final = 60
+"""Reads that may return no records before the cloud tier counts as unreadable. Each waits for half a second."""
+
+
+class CopyCollector:
+    """Collects the copies of one replica. The methods raise `ApiError` and `OSError`."""
+
+    def __init__(
+        self, node_id: int, runtime: Runtime, calls: NodeCalls, logs: LogManager, partition: Partition
+    ) -> None:
+        self.partition = partition
+        self._node_id = node_id
+        self._runtime = runtime
+        self._files = runtime.files
+        self._calls = calls
+        self._logs = logs
+        self._log = partition.log
+        self._surveyor = LogSurveyor(runtime, self._log.directory, logs.volume)
+        self._has_saved_unlinked = False
+
+    async def collect(self, image: MetadataImage) -> LogSurvey:
+        """Returns a survey after all copies that are available now have been collected."""
+        partition = self.partition
+        remote_log = partition.unified_log.remote_log if self._log.config.remote_storage_enable else None
+        if remote_log is not None and not remote_log.is_loaded:
+            raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, "the catalog of the cloud tier is not available yet")
+
+        await self._log.generation.void()
+        self._log.write_pending()
+        await self._log.damage.check_files()
+        await self._save_unlinked()
+
+        stored = await self._runtime.in_disk_thread(partial(load_sources, self._files, self._log.directory))
+        sources, listings = await self._list_replicas(image, stored or CopySources())
+        await self._record(sources, stored)
+        if not sources.replicas and remote_log is None:
+            self._log.damage.permit_salvage(partition.leader_epoch)  # before the survey, which reads the whole log
+
+        survey = await self._survey(sources)
+        for broker, listing in listings:
+            if wanted := survey.wanted_from(broker, listing):
+                await self._download_all(broker, listing, wanted)
+                survey = await self._survey(sources)
+        if remote_log is not None and survey.missing:
+            with_bucket = replace(sources, is_bucket_read=await self._read_bucket(remote_log, survey))
+            await self._record(with_bucket, sources)
+            survey = await self._survey(with_bucket)
+        return survey
+
+    def rebuilder(self, survey: LogSurvey) -> LogRebuilder:
+        assert survey.is_complete, "no marker is lost"
+        return LogRebuilder(self._files, DiskWork(self._runtime), survey, MarkerPlan())
+
+    async def _survey(self, sources: CopySources) -> LogSurvey:
+        return await self._surveyor.survey(self._log.bounds.current, sources, self.partition.leader_epoch)
+
+    async def _record(self, sources: CopySources, stored: CopySources | None) -> None:
+        if sources != stored:
+            self._log.damage.has_copy = True
+            await self._runtime.in_disk_thread(partial(store_sources, self._files, self._log.directory, sources))
+
+    # -- replicas -------------------------------------------------------------------------------------------
+
+    async def _save_unlinked(self) -> None:
+        """Copies the segments that were deleted while they are open, because the broker's stop would lose them."""
+        unlinked = self._log.damage.unlinked_segments()
+        if not unlinked or self._has_saved_unlinked:
+            return
+        path = await self._runtime.in_disk_thread(partial(create_former_copy, self._files, self._log.directory))
+        for segment in unlinked:
+            await self._download(
+                self._node_id, "", SegmentVersion(segment.base_offset, segment.file.size, UNLINKED), path
+            )
+        self._has_saved_unlinked = True
+
+    async def _list_replicas(
+        self, image: MetadataImage, earlier: CopySources
+    ) -> tuple[CopySources, list[tuple[int, CopyListing]]]:
+        """Returns the updated sources, and the copies that can be read now, the longest log first."""
+        partition = self.partition
+        state = image.partition(partition.topic_id, partition.index)
+        registered = [broker for broker in (state.replicas if state else ()) if broker in image.brokers]
+        others = [broker for broker in registered if broker != self._node_id]
+        online = [broker for broker in others if not image.brokers[broker].fenced]
+        query = CopiesQuery(partition.topic_id, partition.index)
+        responses = (await self._calls.ask(LIST_COPIES, query, nodes=online)).by_node
+
+        sources = replace(
+            earlier,
+            own=self._log.damage.listing(),
+            replicas={broker: responses.get(broker, earlier.replicas.get(broker)) for broker in others},
+            unclean_epoch=partition.replica.unclean_epoch,
+        )
+        listings = [(broker, listing) for broker, listed in responses.items() for listing in listed]
+        return sources, sorted(listings, key=lambda item: item[1].end, reverse=True)
+
+    async def _download_all(self, broker: int, listing: CopyListing, segments: list[SegmentVersion]) -> None:
+        """Downloads segments until the broker fails. The survey then lists it as a replica that was not read."""
+        self._log.damage.loss = None
+        create = partial(create_copy, self._files, self._log.directory, broker_copy(broker, listing))
+        path = await self._runtime.in_disk_thread(create)
+        log_.info("%s: collecting %d segments from broker %d", self.partition, len(segments), broker)
+        try:
+            for segment in segments:
+                await self._download(broker, listing.name, segment, path)
+        except (ApiError, ClientError) as problem:
+            log_.warning("%s: cannot read the replica on broker %d, retrying: %s", self.partition, broker, problem)
+
+    async def _download(self, broker: int, name: str, segment: SegmentVersion, directory: str) -> None:
+        self._check_room(segment.size)
+        with closing(SegmentDraft(self._files, f"{directory}/{file_name(segment.base)}")) as draft:
+            position = 0
+            while position < segment.size:
+                query = SegmentQuery(self.partition.topic_id, self.partition.index, name, segment, position)
+                data = await self._calls.ask_node(broker, READ_COPY, query)
+                await draft.write([data])
+                position += len(data)
+            await draft.finish()
+        await self._runtime.in_disk_thread(partial(self._files.sync_dir, directory))
+
+    def _check_room(self, size: int) -> None:
+        if not self._logs.has_room_for(size):
+            raise OSError(errno.ENOSPC, f"the disk has no room for a copy of {size:,} bytes: free up space")
+
+    # -- the cloud tier -------------------------------------------------------------------------------------
+
+    async def _read_bucket(self, remote_log: RemoteLog, survey: LogSurvey) -> bool:
+        """Gets the missing records that the cloud tier has. Returns False if some of them cannot be read."""
+        if survey.is_compacted and (tier_end := _tier_end(remote_log, survey)) is not None:
+            await self._log.bounds.record_tier_end(tier_end)  # its batches cannot be mixed with local ones
+            return True
+
+        is_read = True
+        for gap in survey.missing:
+            for offsets in remote_log.stored_within(gap):
+                try:
+                    await self._download_tiered(remote_log, offsets)
+                except ApiError as problem:
+                    log_.warning("%s: cannot read missing records from the cloud tier: %s", self.partition, problem)
+                    is_read = False
+        return is_read
+
+    async def _download_tiered(self, remote_log: RemoteLog, offsets: range) -> None:
+        """Stores each read as a file, so that an interrupted download keeps its progress."""
+        path = await self._runtime.in_disk_thread(partial(create_copy, self._files, self._log.directory, BUCKET_COPY))
+        offset = offsets.start
+        empty_reads = 0
+        while offset < offsets.stop:
+            read = await remote_log.read(offset, 16 * SLICE_BYTES, offsets.stop, True)
+            empty_reads = 0 if read.next_offset > offset else empty_reads + 1
+            if empty_reads > _BUCKET_READS:
+                raise ApiError(ErrorCode.REQUEST_TIMED_OUT, f"offset {offset} was not downloaded in time")
+            if read.size:
+                self._check_room(read.size)
+                name = file_name(read_header(read.buffers[0]).base_offset)
+                with closing(SegmentDraft(self._files, f"{path}/{name}")) as draft:
+                    await draft.write(read.buffers)
+                    await draft.finish()
+                await self._runtime.in_disk_thread(partial(self._files.sync_dir, path))
+            offset = max(offset, read.next_offset)
+
+
+def _tier_end(remote_log: RemoteLog, survey: LogSurvey) -> TierEnd | None:
+    """Returns the end of the cloud tier, if it has missing records and can replace the local log up to there."""
+    end = remote_log.end_offset
+    if end <= survey.missing[0].start or not remote_log.can_replace(survey.offsets.start, end):
+        return None
+    return TierEnd(end, max((epoch for epoch, _ in remote_log.epochs_before(end)), default=0))

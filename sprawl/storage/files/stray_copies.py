@@ -1,0 +1,107 @@
+"""Sets aside the records that leave a log although no retention rule has expired them.
+
+They go to `cut.<topic ID>.<partition>.<offset>.<time>-stray/<topic>-<partition>`, in files that `sprawl-admin topic
+import` can read. Only an operator, an erasure or a full disk removes such a directory.
+"""
+
+from __future__ import annotations
+
+import itertools
+import logging
+import posixpath
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from typing import Final
+
+from sprawl.base.runtime import FileSystem
+from sprawl.base.runtime.interface import is_full
+from sprawl.storage.files.directories import STRAY, PartitionDirectory
+from sprawl.storage.files.disk_work import DiskWork
+from sprawl.storage.files.intact_runs import IntactRun, copy_run, scan_segment
+from sprawl.storage.files.segment import file_name
+
+log = logging.getLogger("sprawl.storage.directories")
+
+_DAMAGED: Final = ".damaged"
+"""Suffix of a damaged segment, which `topic import` ignores. Its intact batches are in files of their own."""
+
+
+def stray_path(directory: PartitionDirectory, offset: int, now_ms: int) -> str:
+    """Returns the directory for a log's records from `offset` onward."""
+    root, name = posixpath.split(directory.path)
+    return f"{root}/cut.{directory.topic_id.hex}.{directory.partition}.{offset}.{now_ms}{STRAY}/{name}"
+
+
+@contextmanager
+def unless_disk_is_full(path: str) -> Iterator[None]:
+    """Abandons a copy of the records in `path` if the disk has no room for it, because the log must keep working."""
+    try:
+        yield
+    except OSError as error:
+        if not is_full(error):
+            raise
+        log.warning("%s: its removed records are not kept, because the disk is full", path)
+
+
+class StrayCopies:
+    """Sets aside files of one log, in the order of their offsets. The methods are durable, and raise `OSError`.
+
+    It starts another directory where files overlap, and where a gap may hide the marker of a transaction, because the
+    import would otherwise give those records the outcome of their producer's next transaction.
+    """
+
+    def __init__(self, files: FileSystem, disk: DiskWork, directory: PartitionDirectory, now_ms: int) -> None:
+        self._files = files
+        self._disk = disk
+        self._directory = directory
+        self._now_ms = now_ms
+        self.paths: list[str] = []
+        """The directories that it has created."""
+        self._end = 0
+        self._has_transactions = False
+
+    async def move(self, path: str) -> None:
+        """Sets a segment file aside, or removes it if it is empty."""
+        segment = await scan_segment(self._files, path)
+        if not segment.size:
+            self._files.remove(path)
+        elif segment.is_intact:
+            self._files.rename(path, f"{await self._directory_for(segment.runs)}/{file_name(segment.base)}")
+        else:
+            await self.copy(segment.runs)
+            directory = self.paths[-1] if self.paths else await self._create(segment.base)
+            self._files.rename(path, f"{directory}/{file_name(segment.base)}{_DAMAGED}")
+        for changed in (*self.paths[-1:], posixpath.dirname(path)):
+            await self._disk.run(self._files.sync_dir, changed)
+
+    async def copy(self, runs: Iterable[IntactRun]) -> None:
+        for run in runs:
+            directory = await self._directory_for([run])
+            await copy_run(self._files, run, f"{directory}/{file_name(run.start)}")
+            await self._disk.run(self._files.sync_dir, directory)
+
+    async def _directory_for(self, runs: list[IntactRun]) -> str:
+        start = runs[0].start
+        if not self.paths or start < self._end or (start > self._end and self._has_transactions):
+            await self._create(start)
+        self._end = runs[-1].end
+        self._has_transactions |= any(run.has_transactions for run in runs)
+        return self.paths[-1]
+
+    async def _create(self, offset: int) -> str:
+        names = (stray_path(self._directory, offset, time) for time in itertools.count(self._now_ms))
+        path = next(name for name in names if not self._files.exists(name))
+        await self._disk.run(self._files.make_dirs, path)
+        for parent in (posixpath.dirname(path), posixpath.dirname(self._directory.path)):
+            await self._disk.run(self._files.sync_dir, parent)
+
+        log.warning(
+            "%s: records from offset %d onward are set aside for `sprawl-admin topic import` in %s",
+            posixpath.basename(path),
+            offset,
+            path,
+        )
+        self.paths.append(path)
+        self._end = offset
+        self._has_transactions = False
+        return path
