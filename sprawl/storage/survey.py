@@ -126,6 +126,7 @@ class LogSurveyor:
 
         known_end = self._known_end(bounds, sources, scanned[""], min_end, newest_epoch)
         committed = max(committed_end(listing, sources.unclean_epoch) for listing in listings.values())
+        committed = max(committed, sources.tier_end)
         stop = INT64_MAX if known_end is None or known_end < committed else known_end
         merge = partial(merge_copies, copies, unclean_epoch=sources.unclean_epoch, is_compacted=is_compacted)
 

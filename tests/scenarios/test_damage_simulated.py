@@ -1,18 +1,11 @@
 """Damage that needs an operator, and losses that the settings permit. The story `damage` covers automatic repairs."""
 
 import asyncio
-from types import SimpleNamespace
 
 import pytest
 
-from sprawl.base.reporting.metrics import Registry
-from sprawl.base.runtime.cooperative import finish_cooperatively
-from sprawl.base.runtime.tasks import cancel_all
-from sprawl.node.alerts.partitions import records_missing
-from sprawl.node.collectors.partitions import PartitionMetrics
 from sprawl.storage.files.log_bounds import BOUNDS_DIRECTORY
 from sprawl.storage.manager import INDEX_DIRECTORY
-from sprawl.storage.salvage import salvage_logs
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
     ElectLeadersRequest,
@@ -22,107 +15,13 @@ from sprawl_protocol.messages import (
     OffsetFetchRequest,
     OffsetFetchResponse,
 )
+from tests.scenarios.damage_scene import FOLDER, play, until
 from tests.scenarios.test_healing_simulated import events
 from tests.scenarios.test_reassignment_simulated import Operator
-from tools.simulate.clients import TOPIC, Seen, SimulatedProducer, check, read_whole
 from tools.simulate.cluster import DIRECTORY, SimulatedCluster
-from tools.simulate.invariants import Invariants
 from tools.simulated_runtime import Simulation
 
 pytestmark = pytest.mark.long
-
-FOLDER = f"{DIRECTORY}/{TOPIC}-0"
-
-
-class DamageScene:
-    """Three brokers and one partition with several segments, whose preferred leader is broker 1."""
-
-    def __init__(self, world):
-        self.world = world
-        self.cluster = SimulatedCluster(world, 3, {"sprawl.scrub.interval.ms": "2000"})
-        self.members = self.cluster.members
-        self.operator = Operator(world, self.cluster)
-        self.invariants = Invariants(self.cluster)
-
-    async def begin(self, replicas, settings):
-        self.cluster.start()
-        await self.until_healthy()
-        await self.operator.make_topic(*replicas)
-        for name, value in {"internal.segment.bytes": "1024", "min.insync.replicas": "1", **settings}.items():
-            await self.set(name, value)
-        self.seen = await self.produce(60)
-        await self.until_healthy()
-
-    async def set(self, name, value):
-        await self.operator.set(2, TOPIC, name, value)
-
-    async def produce(self, count):
-        seen = Seen()
-        producer = SimulatedProducer(self.world.driver.runtime, self.operator.names, 0, seen, pause=0.01, keys=1000)
-        producing = asyncio.create_task(producer.run())
-        await until(lambda: len(seen.acknowledged) >= count)
-        await cancel_all([producing])
-        await asyncio.sleep(1)
-        return seen
-
-    async def until_healthy(self):
-        await until(lambda: not self.invariants.ailing())
-
-    async def check_complete(self):
-        await self.until_healthy()
-        check(0, self.seen, await read_whole(self.operator.links, 0, max(self.seen.acknowledged.values()) + 1))
-        assert await self.invariants.compare(lambda _: False)
-
-    async def stop_in_turn(self):
-        """Leaves broker 1 as the only in-sync replica."""
-        for node in (3, 2, 1):
-            await self.members[node].stop()
-
-    async def start(self, *nodes):
-        for node in nodes:
-            self.members[node].restart()
-        await until(lambda: all(self.members[node].ready for node in nodes))
-        self.operator = Operator(self.world, self.cluster)  # without the connections to former processes
-
-    async def accept_loss(self, node):
-        await self.members[node].stop()
-        machine = self.members[node].machine
-        losses = await machine.run(salvage_logs(machine.boot(), DIRECTORY, dry_run=False))
-        await self.start(node)
-        return losses
-
-    def disk(self, node):
-        return self.members[node].machine.disk
-
-    def segments(self, node):
-        return [f"{FOLDER}/{name}" for name in self.disk(node).names.entries(FOLDER) if name.endswith(".log")]
-
-    def partition(self, node):
-        return self.members[node].node.services.records.partitions.find(TOPIC, 0)
-
-    async def alert(self, node):
-        services = self.members[node].node.services
-        metrics = PartitionMetrics(Registry(), lambda: services.records.partitions, tuple, services.image)
-        while True:
-            ailments = await finish_cooperatively(metrics.counting_ailments())
-            for condition in records_missing.new_condition()(SimpleNamespace(ailments=ailments)):
-                return condition
-            await asyncio.sleep(1)
-
-
-async def until(condition):
-    while not condition():
-        await asyncio.sleep(0.05)
-
-
-def play(steps, replicas=(1, 2, 3), **settings):
-    async def run(scene):
-        await scene.begin(replicas, {name.replace("_", "."): value for name, value in settings.items()})
-        await steps(scene)
-        scene.cluster.stop()
-
-    with Simulation(1, strict=False) as world:
-        world.run(run(DamageScene(world)), limit=200)
 
 
 def test_last_in_sync_replica_repairs_itself_from_the_others():
@@ -137,12 +36,13 @@ def test_last_in_sync_replica_repairs_itself_from_the_others():
 
 def test_unclean_election_replaces_a_last_in_sync_replica_without_files():
     async def steps(scene):
-        await scene.stop_in_turn()
+        await scene.members[3].stop()
+        await scene.members[2].stop()
+        scene.members[1].kill()  # so that its log's end is unknown
         scene.disk(1).delete(FOLDER)
         await scene.start(1, 2, 3)
         await scene.operator.until(lambda now: now.last_known_elr == [1])
-        assert "offsets 0 to" in (await scene.alert(1)).cause
-        assert not await scene.accept_loss(1), "the other replicas would delete their records"
+        assert (await scene.loss(1)).lost == ()
 
         await scene.operator.ask(ElectLeadersRequest(election_type=1, topic_partitions=None), ElectLeadersResponse)
         await scene.check_complete()

@@ -232,6 +232,10 @@ async def salvage_transactions(disk):
     """Returns the offsets that are not aborted, the spans in doubt, and the producers with an open transaction."""
     async with disk.log():
         pass  # recovery changes the index before the operator runs the command
+    bounds_file = BoundsFile(disk.runtime, str(disk.path))
+    bounds_file.load()
+    bounds_file.unseal_all()  # as after a crash, when the log's end is not known
+    await bounds_file.store()
     mark_alone(disk)
     (loss,) = await salvage(disk)
 
@@ -258,7 +262,6 @@ async def salvage_transactions(disk):
 )
 async def test_lost_markers_are_replaced(disk, script, has_index, visible, in_doubt, running):
     await write_transactions(disk, script.split())
-    await record_bounds(disk, end=len(script.split()))  # as after a crash, when the log's end is not known
     if not has_index:
         disk.forget_index()
     seen, spans, still_open = await salvage_transactions(disk)

@@ -51,6 +51,8 @@ class LogModel:
     may_be_cut_at: int | None = None
     """Offset of an unfinished truncation."""
     may_be_damaged: bool = False
+    has_copies: bool = False
+    """True while the log is damaged, but every record is in one of the copies in its directory."""
     is_kept: bool = False
     """True while the log belongs to a deleted topic, and the storage has promised that it can come back."""
 

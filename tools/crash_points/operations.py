@@ -11,8 +11,11 @@ from uuid import UUID
 
 from sprawl.broker.partitions.segment_repair import SegmentRepair
 from sprawl.storage.cleanup.cleaner import Cleaner, CleanerSettings, due
+from sprawl.storage.files.log_copies import create_former_copy
+from sprawl.storage.files.segment import file_name
 from sprawl.storage.log.writing import LARGE_RUN
 from sprawl_protocol.errors import ApiError
+from sprawl_protocol.records import HEADER_SIZE, headers
 from tools.crash_points.model import LogModel, read_all
 from tools.crash_points.stage import ORDERS, ROOT, WAL_SEGMENT_BYTES, StorageStage
 from tools.simulated_runtime.disk import SimulatedDisk
@@ -213,6 +216,39 @@ async def _restore_segment(stage: StorageStage, disk: SimulatedDisk) -> None:
     disk.names.sync_entry(path)
 
 
+async def _scatter(stage: StorageStage, disk: SimulatedDisk) -> None:
+    """Leaves the first segment only in a copy, and damages the last one differently in the log and the copy."""
+    await _close_segment(stage, disk)
+    files, directory = stage.runtime.files, stage.log.directory
+    first, *_, last, active = (segment.file.path for segment in stage.log.segments)
+    await stage.stop()
+    copy = create_former_copy(files, directory)
+    for path in (first, last):
+        files.write_atomic(path.replace(directory, copy), files.read_bytes(path))
+    if len(headers(data := files.read_bytes(last))) > 1:
+        disk.corrupt(last.replace(directory, copy), len(data) - 1)
+    disk.corrupt(last, HEADER_SIZE)
+    disk.delete(first)
+    disk.delete(active)
+
+    stage.model.has_copies = True
+    await stage.start_again()
+    assert stage.log.damaged is not None, "a missing segment is not noticed"
+
+
+async def _rebuild(stage: StorageStage, disk: SimulatedDisk) -> None:
+    await stage.rebuild()
+
+
+async def _leave_files(stage: StorageStage, disk: SimulatedDisk) -> None:
+    """Adds files as from an earlier copy of the directory: one overlaps the first segment, and one follows the end."""
+    files, directory = stage.runtime.files, stage.log.directory
+    await stage.stop()
+    batch = stage.model.batches[1]
+    for base in (batch.header.base_offset, stage.model.end + 5):
+        files.write_atomic(f"{directory}/{file_name(base)}", base.to_bytes(8, "big") + batch.data[8:])
+
+
 async def _start(stage: StorageStage, disk: SimulatedDisk) -> None:
     await stage.start_again()
 
@@ -237,5 +273,7 @@ OPERATIONS: Final = {
     "repair-by-truncation": FileOperation(_fetch_anew, _damage),
     "wipe": FileOperation(_wipe),
     "restored-segment": FileOperation(_start, _restore_segment),
+    "rebuild": FileOperation(_rebuild, _scatter),
+    "leftover-files": FileOperation(_start, _leave_files),
 }
 """The replay of the write-ahead log is part of each recovery."""

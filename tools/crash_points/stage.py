@@ -14,10 +14,16 @@ from typing import Final
 from uuid import UUID
 
 from sprawl.base.config.topics import Durability, TopicConfig
+from sprawl.base.contract.replica_copies import CopyListing
 from sprawl.base.runtime import Runtime
 from sprawl.storage.cleanup.log_retention import RetentionLimits
+from sprawl.storage.files.disk_work import DiskWork
+from sprawl.storage.files.log_copies import CopySources
 from sprawl.storage.log.log import Log, LogCallbacks
+from sprawl.storage.lost_markers import MarkerPlan
 from sprawl.storage.manager import LogManager, StorageSettings
+from sprawl.storage.rebuilder import LogRebuilder
+from sprawl.storage.survey import LogSurveyor
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.records import Record, build_batch, headers
 from sprawl_protocol.transaction_markers import TransactionMarker, build_marker
@@ -29,6 +35,7 @@ ORDERS: Final = UUID(int=1)
 PAYMENTS: Final = UUID(int=2)
 _IDEMPOTENT_PRODUCER: Final = 7
 _TRANSACTIONAL_PRODUCER: Final = 8
+_NEWEST_EPOCH: Final = 1_000
 _NEVER_MS: Final = 1 << 50
 _SETTINGS: Final = StorageSettings(
     memory_bytes=4_000,
@@ -120,7 +127,10 @@ class StorageStage:
                 await self.open(model)
 
     async def open(self, model: LogModel) -> None:
-        log = self.logs[model.topic_id] = await self.manager.open(model.topic_id, model.topic, 0, model.config)
+        self._adopt(await self.manager.open(model.topic_id, model.topic, 0, model.config), model)
+
+    def _adopt(self, log: Log, model: LogModel) -> None:
+        self.logs[model.topic_id] = log
         log.owner = LogCallbacks(advanced=partial(_acknowledge, log, model), rejected=lambda at, _: model.cut(at))
 
     async def stop(self) -> None:
@@ -199,6 +209,8 @@ class StorageStage:
             if model.is_kept:
                 assert self.manager.kept(model.topic_id), f"the deleted topic {model.topic} is not kept"
                 await self.undelete(model)
+            if model.has_copies and self.log.damaged is not None:
+                await self.rebuild()
             log = self.logs[model.topic_id]
             if model.may_be_damaged:
                 await self.fetch_anew(log, model)
@@ -213,6 +225,16 @@ class StorageStage:
         model.is_kept = False
         await self.open(model)
 
+    async def rebuild(self) -> None:
+        """Rebuilds `orders` from its copies, as the last in-sync replica does."""
+        log = self.log
+        sources = CopySources(own=CopyListing(end=self.model.end, is_end_known=True))
+        survey = await LogSurveyor(self.runtime, log.directory).survey(log.bounds.current, sources, _NEWEST_EPOCH)
+        assert survey.is_complete, f"no copy of {log} has the offsets {survey.missing}"
+        rebuilder = LogRebuilder(self.runtime.files, DiskWork(self.runtime), survey, MarkerPlan())
+        self._adopt(await self.manager.rebuild(log, await rebuilder.write(), rebuilder.bounds), self.model)
+        self.model.has_copies = False
+
     async def fetch_anew(self, log: Log, model: LogModel) -> None:
         """Truncates a log at its damage, if it has any, and appends the later batches again, as a follower does."""
         try:
@@ -222,6 +244,7 @@ class StorageStage:
         if log.damaged is None:
             return
         model.may_end_at(max(batch.header.base_offset for batch in model.batches if _starts_by(batch, log)))
+        await log.damage.keep_from(log.damaged_from)
         await log.truncation.truncate_to(log.damaged_from)
         model.may_be_cut_at = None
         for batch in model.batches:

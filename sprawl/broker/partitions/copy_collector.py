@@ -87,6 +87,7 @@ class CopyCollector:
 
         stored = await self._runtime.in_disk_thread(partial(load_sources, self._files, self._log.directory))
         sources, listings = await self._list_replicas(image, stored or CopySources())
+        sources = replace(sources, tier_end=0 if remote_log is None else remote_log.end_offset)
         await self._record(sources, stored)
         if not sources.replicas and remote_log is None:
             self._log.damage.permit_salvage(partition.leader_epoch)  # before the survey, which reads the whole log

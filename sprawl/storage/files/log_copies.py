@@ -38,6 +38,8 @@ class CopySources(msgspec.Struct, frozen=True):
     """The latest listings of each other registered replica, or None if its broker has never responded."""
     unclean_epoch: int = 0
     """The latest leader epoch whose leader was allowed to lack committed records."""
+    tier_end: int = 0
+    """The end of the records in the cloud tier, all of which were committed."""
     is_bucket_read: bool = False
     """True if the cloud tier has no further lost records."""
 

@@ -1,0 +1,226 @@
+"""A record is lost only if no copy has it. Each scenario also runs with the planted bugs that it must detect."""
+
+import asyncio
+
+import pytest
+
+from sprawl.base.contract.replica_loss import ReplicaLoss
+from sprawl.storage.manager import INDEX_DIRECTORY
+from sprawl_protocol.messages import DeleteTopicsRequest, DeleteTopicsResponse
+from tests.scenarios.damage_scene import FOLDER, play, until
+from tools.simulate.clients import TOPIC
+from tools.simulate.cluster import DIRECTORY
+from tools.simulate.planting import Mutant, planted
+
+pytestmark = pytest.mark.long
+
+
+async def stop_and_delete(scene, segments_by_node):
+    """Deletes segments by their positions after a full stop. Returns all base offsets, followed by the log end."""
+    log = scene.partition(1).log
+    offsets = [*(segment.base_offset for segment in log.segments), log.log_end_offset]
+    await scene.stop_in_turn()
+    for node, numbers in segments_by_node.items():
+        paths = scene.segments(node)
+        for number in numbers:
+            scene.disk(node).delete(paths[number])
+    return offsets
+
+
+def test_replicas_that_lack_different_segments_repair_each_other():
+    async def steps(scene):
+        await stop_and_delete(scene, {1: (0, 1, -1), 2: (0, 2), 3: (1, 2, -1)})
+        scene.disk(2).delete(f"{DIRECTORY}/{INDEX_DIRECTORY}")
+        await scene.start(1, 2, 3)
+        await scene.check_complete()
+
+    play(steps)
+
+
+def test_accepted_loss_is_exactly_what_no_replica_has():
+    async def steps(scene):
+        bases = await stop_and_delete(scene, {2: (1, 2), 3: (1, 3)})
+        scene.disk(1).delete(FOLDER)
+        await scene.start(1, 2, 3)
+        assert await scene.loss(1) == ReplicaLoss(lost=((bases[1], bases[2]),))
+
+        (loss,) = await scene.accept_loss(1)
+        await scene.until_healthy()
+
+        assert (loss.lost, loss.may_lack_end, loss.unasked) == ([range(bases[1], bases[2])], False, ())
+        for node in (1, 2, 3):
+            assert await scene.readable_offsets(node) == [*range(bases[1]), *range(bases[2], bases[-1])]
+
+    play(steps)
+
+
+def test_replica_that_rejoins_late_supplies_the_missing_records():
+    async def steps(scene):
+        await stop_and_delete(scene, {1: (0,), 2: (0,)})
+        await scene.start(1, 2)
+        assert (await scene.loss(1)).unasked == (3,)
+
+        await scene.start(3)
+        await scene.check_complete()
+
+    play(steps)
+
+
+def test_collected_records_survive_the_replica_that_supplied_them():
+    async def steps(scene):
+        bases = await stop_and_delete(scene, {1: (0, 1), 2: (0, 1), 3: (1,)})
+        await scene.start(1, 2, 3)
+        await scene.loss(1)
+        await scene.members[3].stop()
+        await scene.members[1].stop()
+        await scene.start(1)
+
+        assert await scene.loss(1) == ReplicaLoss(lost=((bases[1], bases[2]),))
+
+    play(steps)
+
+
+def test_replica_that_was_not_asked_is_named_and_its_records_are_set_aside():
+    async def steps(scene):
+        bases = await stop_and_delete(scene, {1: (0,), 2: (0,), 3: (-1, -2)})
+        await scene.start(1, 2)
+        await scene.loss(1)
+        (loss,) = await scene.accept_loss(1)
+        assert (loss.lost, loss.unasked) == ([range(bases[1])], (3,))
+
+        await scene.start(3)
+        await scene.until_healthy()
+        await until(lambda: not scene.partition(3).log.damage.has_copy)
+
+        assert scene.set_aside_offsets(3) >= set(range(bases[1]))
+        assert loss.new_start is None, "an intact replica would delete its records below the new start"
+
+    play(steps)
+
+
+def test_records_that_a_repair_has_truncated_replace_those_that_the_leader_loses():
+    async def steps(scene):
+        await scene.members[3].stop()
+        await scene.members[2].stop()
+        scene.disk(2).truncate(scene.segments(2)[-2], 10)
+        scene.disk(2).delete(f"{DIRECTORY}/{INDEX_DIRECTORY}")
+        last = scene.segments(2)[-1]
+        await scene.start(2)
+        while scene.partition(2).log.damaged is not None:
+            await asyncio.sleep(0.0001)
+
+        for node in (1, 2):
+            scene.members[node].kill()
+        assert last not in scene.segments(2), "the truncated records are not fetched again yet"
+        scene.disk(1).delete(last)
+        await scene.start(1, 2)
+
+        assert (await scene.loss(1)).lost == ()
+
+    play(steps)
+
+
+@pytest.mark.parametrize("policy", ["delete", "compact"])
+def test_only_replica_takes_its_missing_segments_from_the_bucket(policy):
+    async def steps(scene):
+        partition = scene.partition(1)
+        await until(lambda: partition.unified_log.remote_log.end_offset == partition.log.log_end_offset)
+        await scene.stop_in_turn()
+        scene.disk(1).delete(FOLDER)
+        await scene.start(1, 2, 3)
+
+        await until(lambda: (reopened := scene.partition(1)) and reopened.leading and reopened.log.damaged is None)
+        await scene.check_complete()
+        await scene.produce(1)
+
+    play(steps, (1,), remote_storage_enable="true", cleanup_policy=policy, min_compaction_lag_ms="3600000")
+
+
+def test_folder_that_is_deleted_on_all_running_brokers_loses_nothing():
+    async def steps(scene):
+        for node in (1, 2, 3):
+            scene.disk(node).delete(FOLDER)
+        await asyncio.sleep(10)
+        await scene.check_complete()
+
+    play(steps)
+
+
+def test_topic_can_be_deleted_while_its_log_is_rebuilt():
+    async def steps(scene):
+        await scene.stop_in_turn()
+        scene.disk(1).delete(FOLDER)
+        await scene.start(1)
+        scene.members[2].restart()
+        while scene.partition(1) is not None:
+            await asyncio.sleep(0.0001)
+
+        await scene.operator.ask(DeleteTopicsRequest(topic_names=[TOPIC], timeout_ms=5000), DeleteTopicsResponse, 5)
+        await until(lambda: not scene.disk(1).names.exists(FOLDER))
+        assert TOPIC not in {log.topic for log in scene.members[1].node.services.records.partitions._logs.logs}
+
+    play(steps)
+
+
+COLLECTOR = "sprawl.broker.partitions.copy_collector:CopyCollector"
+PLANTED_BUGS = [
+    (
+        Mutant("only one replica is asked", f"{COLLECTOR}.collect", "in listings:", "in listings[:1]:"),
+        test_replicas_that_lack_different_segments_repair_each_other,
+    ),
+    (
+        Mutant(
+            "a repair ends at the first range that no replica has",
+            "sprawl.storage.survey:LogSurvey.wanted_from",
+            "missing = self.missing",
+            "missing = [range(gap.start, gap.start + 1) for gap in self.missing[:1]]",
+        ),
+        test_accepted_loss_is_exactly_what_no_replica_has,
+    ),
+    (
+        Mutant("the bucket is not asked", f"{COLLECTOR}._read_bucket", "in survey.missing:", "in ():"),
+        lambda: test_only_replica_takes_its_missing_segments_from_the_bucket("delete"),
+    ),
+    (
+        Mutant(
+            "a replica that is down counts as asked",
+            "sprawl.storage.survey:LogSurvey.loss",
+            "listings is None or any",
+            "listings is not None and any",
+        ),
+        test_replica_that_rejoins_late_supplies_the_missing_records,
+    ),
+    (
+        Mutant(
+            "the log start passes records that a replica may have",
+            "sprawl.storage.rebuilder:LogRebuilder._may_skip_lost_start",
+            " or loss.unasked:",
+            ":",
+        ),
+        test_replica_that_was_not_asked_is_named_and_its_records_are_set_aside,
+    ),
+    (
+        Mutant(
+            "a refetch deletes the records that the leader has given up",
+            "sprawl.broker.partitions.repair:Repair._remove_copy_if_due",
+            "await log.damage.set_copy_aside()",
+            "await log.damage.remove_copy()",
+        ),
+        test_replica_that_was_not_asked_is_named_and_its_records_are_set_aside,
+    ),
+    (
+        Mutant(
+            "a repair truncates without a copy",
+            "sprawl.broker.partitions.repair:Repair._truncate",
+            "await partition.log.damage.keep_from(start)",
+            "pass",
+        ),
+        test_records_that_a_repair_has_truncated_replace_those_that_the_leader_loses,
+    ),
+]
+
+
+@pytest.mark.parametrize(("bug", "scenario"), PLANTED_BUGS, ids=[bug.name for bug, _ in PLANTED_BUGS])
+def test_planted_bug_is_detected(bug, scenario):
+    with planted(bug), pytest.raises((AssertionError, TimeoutError)):
+        scenario()
