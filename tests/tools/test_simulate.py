@@ -178,6 +178,9 @@ def test_mutant_that_fails_by_a_missing_name_is_stale_and_not_caught(words):
         "upload-leaves-a-gap",
         "missing-oldest-segments-count-as-deleted",
         "follower-truncates-committed-records",
+        "unclean-election-ignores-the-log-end",
+        "empty-leader-hides-the-tier",
+        "lagging-leader-hides-the-end-of-the-tier",
     ],
 )
 def test_a_planted_bug_is_caught(name):

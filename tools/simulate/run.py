@@ -27,6 +27,7 @@ from tools.simulate.stories.faults import DisklessStory, FaultsStory, FirewallsS
 from tools.simulate.stories.flow import FlowStory
 from tools.simulate.stories.handovers import HandoverStory
 from tools.simulate.stories.links import LinkStory, MoveStory
+from tools.simulate.stories.lost_disk import LostDiskStory
 from tools.simulate.stories.restore import RestoreStory
 from tools.simulate.stories.rotations import AddressesStory, SecretStory
 from tools.simulate.stories.routing import RoutingStory
@@ -80,6 +81,7 @@ STORIES: Final[dict[str, type[Story]]] = {
         HandoverStory,
         AfterMoveStory,
         DamageStory,
+        LostDiskStory,
     )
 }
 WORKLOADS: Final[dict[str, type[Workload]]] = {

@@ -14,6 +14,8 @@ from sprawl.base.security.access import Authorizer, Operation
 from sprawl.base.wire.dispatch import RequestContext
 from sprawl.broker.handlers.api import ApiHandlers, api
 from sprawl.broker.handlers.served_by import ActiveController
+from sprawl.cluster.calls.node_calls import NodeCalls
+from sprawl.cluster.calls.replica_reports import prepare_unclean_elections
 from sprawl.cluster.controller.controller import Controller
 from sprawl.cluster.controller.elections import (
     Election,
@@ -42,10 +44,13 @@ from sprawl_protocol.messages import (
 
 
 class ReassignmentHandlers(ApiHandlers):
-    def __init__(self, controller: Controller, image: Callable[[], MetadataImage], authorizer: Authorizer) -> None:
+    def __init__(
+        self, controller: Controller, image: Callable[[], MetadataImage], authorizer: Authorizer, calls: NodeCalls
+    ) -> None:
         self._controller = controller
         self._image = image
         self._authorizer = authorizer
+        self._calls = calls
 
     @api(ApiKey.ALTER_PARTITION_REASSIGNMENTS, served_by=ActiveController(), access=Operation.ALTER)
     async def alter(
@@ -109,6 +114,9 @@ class ReassignmentHandlers(ApiHandlers):
             requested = [
                 Election(topic.topic, index, kind) for topic in request.topic_partitions for index in topic.partitions
             ]
+        if kind is ElectionType.UNCLEAN:
+            requested = await prepare_unclean_elections(self._calls, self._image(), requested)
+
         results: dict[str, ReplicaElectionResult] = {}
         for election, outcome in zip(requested, await self._controller.elect_leaders(requested), strict=True):
             code, message = _said(outcome)

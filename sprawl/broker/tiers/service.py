@@ -57,6 +57,7 @@ from sprawl.broker.tiers.read.fetching import TierFetching
 from sprawl.broker.tiers.read.hot_segments import HotSegmentCache, HotSegments
 from sprawl.broker.tiers.read.reading import ReadTimeouts, SequentialReads, TieredRecords
 from sprawl.broker.tiers.region.second_region import SecondRegion
+from sprawl.broker.tiers.resumption import TierResumer
 from sprawl.broker.tiers.upload.archiver import ArchiverDependencies, Archivers, uploaded_until
 from sprawl.broker.tiers.upload.backups import Backups, BucketContents, FirstRegionContents, GroupRecords
 from sprawl.broker.tiers.upload.compacted_replicas import CompactedReplicas
@@ -166,6 +167,9 @@ class TierService:
         self._unwritten = unwritten
         self.compacted_replicas = CompactedReplicas(calls, lambda: quorum.image, partitions)
         self.replica_ranges = ReplicaRanges(calls, lambda: quorum.image, partitions)
+        self.resumer = TierResumer(
+            identity.node_id, runtime, partitions, self._topic, self.catalogs, self.fence, self.remote_log
+        )
         self._gap_repair: GapRepair | None = None
         self.damages = DamagedSegments()
         self._replica_reader = ReplicaReader(identity.node_id, dependencies.peers, lambda: quorum.image)

@@ -98,6 +98,7 @@ def register(image: MetadataImage, request: BrokerRegistration, rules_of: RulesO
     ):
         records += mark_all_unrecoverable(image, request.id)
     if existing is None:
+        records += leadership.handle_broker_returned(image, request.id, request.directories, rules_of)
         return records + _start_weight_ramp(image, request.id)
     if _has_same_directories(existing, request):
         return records + leadership.handle_broker_inactive(image, request.id, rules_of, MAX_CHANGES_PER_BATCH)

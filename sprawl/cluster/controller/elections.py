@@ -2,7 +2,7 @@
 (`auto.leader.rebalance.enable`).
 
 A partition's preferred leader is its first replica, and is only elected if it is in sync. An unclean election may lose
-records, so it only happens on request, and only for offline partitions.
+records, so it only happens on request, and only for offline partitions. `unclean_choice.py` chooses its leader.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from typing import Final
 from sprawl.cluster.controller.isr_changes import readmit
 from sprawl.cluster.controller.leadership import LeadershipRules, RulesOf, all_partitions, is_active, partition_change
 from sprawl.cluster.controller.slow_disks import demoted_brokers
+from sprawl.cluster.controller.unclean_choice import UncleanChoice, no_unclean_leader
 from sprawl.cluster.controller.wanted_replicas import wanted_of
 from sprawl.cluster.metadata.capabilities import Capability, supports
 from sprawl.cluster.metadata.delta import apply
@@ -47,6 +48,8 @@ class Election:
     topic: str
     partition: int
     type: ElectionType
+    choice: UncleanChoice | ApiError | None = None
+    """The replica for an unclean election, or why there is none. None if the replicas were not asked."""
 
 
 def elect(image: MetadataImage, request: Election, rules_of: RulesOf) -> list[MetadataRecord]:
@@ -65,9 +68,7 @@ def elect(image: MetadataImage, request: Election, rules_of: RulesOf) -> list[Me
     if preferred and partition.leader != NO_LEADER and not _can_elect_preferred(image, partition):
         record = None
     else:
-        record = partition_change(
-            topic, partition, rules_of(topic), active, prefer_first=preferred, unclean=not preferred
-        )
+        record = partition_change(topic, partition, rules_of(topic), active, prefer_first=preferred, unclean=False)
     if record is not None and record.leader >= 0:
         return [record]
     if preferred:
@@ -75,17 +76,33 @@ def elect(image: MetadataImage, request: Election, rules_of: RulesOf) -> list[Me
             ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE,
             f"Broker {partition.replicas[0]}, the preferred leader of {name}, is offline or not in the ISR.",
         )
-    if last_known := list(filter(active, partition.last_known_elr)):
-        raise ApiError(
-            ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE,
-            f"All replicas of {name} are damaged or offline. Start the offline brokers, or unregister them. To accept "
-            f"the loss, then stop broker {last_known[0]}, and run `sprawl accept-loss` on its data directory.",
+    if rules_of(topic).diskless_hosts is not None:
+        raise no_unclean_leader(f"{name} is diskless, and no active broker has diskless.storage.system.enable=true.")
+    return [_unclean_election(image, topic, partition, request.choice, rules_of)]
+
+
+def _unclean_election(
+    image: MetadataImage,
+    topic: TopicImage,
+    partition: PartitionImage,
+    choice: UncleanChoice | ApiError | None,
+    rules_of: RulesOf,
+) -> PartitionChangeRecord:
+    if isinstance(choice, ApiError):
+        raise choice
+    if choice is None or not choice.is_current(image, partition):
+        raise no_unclean_leader(
+            f"The brokers of {topic.name}-{partition.index} changed while its replicas were being compared. Retry."
         )
-    if incomplete := list(filter(active, partition.lost)):
-        record = readmit(image, topic, partition, incomplete[0], rules_of)
+
+    if choice.leader in partition.lost:
+        record = readmit(image, topic, partition, choice.leader, rules_of)
         record.leader_recovery_state = 1
-        return [record]
-    raise ApiError(ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE, f"All replicas of {name} are offline.")
+        return record
+    change = partition_change(topic, partition, rules_of(topic), {choice.leader}.__contains__, unclean=True)
+    if change is None or change.leader != choice.leader:
+        raise no_unclean_leader(f"Broker {choice.leader} cannot open {topic.name}-{partition.index}. Retry.")
+    return change
 
 
 def all_elections(image: MetadataImage, kind: ElectionType) -> list[Election]:
@@ -245,6 +262,7 @@ def leadership_rules(settings: ClusterSettings, image: MetadataImage) -> RulesOf
                 hosts if config.diskless_enable else None,
                 slow,
                 partial(held_replicas, image, topic.id),
+                image.has_new_disk,
             )
         return rules
 

@@ -181,8 +181,11 @@ def _directory_change(
 
 
 def restore_directories(image: MetadataImage, partition: PartitionImage, record: PartitionChangeRecord) -> None:
-    """Adds the actual directories of lost or offline replicas to the record that returns them to the ISR."""
-    recovered = {*partition.lost, *partition.offline}.intersection(record.isr or ())
+    """Adds the actual directories of lost, offline or replaced replicas to the record that has them in the ISR."""
+    unusable = (*partition.lost, *partition.offline)
+    recovered = {
+        replica for replica in record.isr or () if replica in unusable or image.has_new_disk(partition, replica)
+    }
     if not recovered:
         return
     replicas = record.replicas or list(partition.replicas)

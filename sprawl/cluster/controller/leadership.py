@@ -3,6 +3,7 @@
 - A leader is elected from the ISR, or else from the eligible leader replicas (ELR, KIP-966). Otherwise the partition is
   offline. Only `unclean.leader.election.enable` allows another replica, which is then marked as recovering. The event
   and load topics also elect such a leader once no replica is eligible, because waiting would recover nothing.
+  These automatic elections take the first usable replica, but one on a new disk last.
 - The ISR contains the replicas that have all committed records, and shrinks when a member is fenced. A member that
   leaves an ISR below min.insync.replicas stays eligible, because the high watermark then stops advancing (strict min
   ISR). Once the ISR is large enough again, the ELR is cleared.
@@ -26,6 +27,7 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, field
 from itertools import islice
 from typing import Final
+from uuid import UUID
 
 from sprawl.cluster.metadata.image import (
     EVENTS_TOPIC,
@@ -61,6 +63,8 @@ class LeadershipRules:
     """Brokers that were demoted for a slow disk (`slow_disks.py`). They lead last, and no move waits for them."""
     held: Callable[[int], Sequence[int]] | None = field(default=None, compare=False)
     """Returns the replicas of a partition that a move must not remove yet (`metadata/replica_holds.py`)."""
+    has_new_disk: Callable[[PartitionImage, int], bool] = field(default=lambda *_: False, compare=False)
+    """Returns True for a replica that has not been in sync since its disk was replaced."""
 
     def min_isr(self, replicas: Sequence[int]) -> int:
         """Returns min.insync.replicas, but at most the number of replicas."""
@@ -125,7 +129,7 @@ def partition_change(
     if leader != NO_LEADER:
         election = _clean_election(leader, in_sync, eligible, min_isr)
     elif unclean and any(map(usable, move.replicas)):
-        leader = next(filter(usable, move.replicas))
+        leader = min(filter(usable, move.replicas), key=lambda replica: rules.has_new_disk(partition, replica))
         election = _LeaderChoice(leader, (leader,), (), recovering=True)
     else:
         election = _LeaderChoice(NO_LEADER, in_sync, eligible)
@@ -306,6 +310,19 @@ def handle_disk_replaced(image: MetadataImage, broker_id: int, rules_of: RulesOf
         partition_change(topic, partition, rules_of(topic), active, without=(broker_id,))
         for topic, partition in all_partitions(image)
         if broker_id in partition.replicas
+    )
+    return list(filter(None, changes))
+
+
+def handle_broker_returned(
+    image: MetadataImage, broker_id: int, directories: Collection[UUID], rules_of: RulesOf
+) -> list[MetadataRecord]:
+    """Treats the disk of a broker that was unregistered as new, except for replicas recorded in its `directories`."""
+    active = is_active(image, broker_id)
+    changes = (
+        partition_change(topic, partition, rules_of(topic), active, without=(broker_id,))
+        for topic, partition in all_partitions(image)
+        if broker_id in partition.replicas and partition.directory_of(broker_id) not in (NO_ID, *directories)
     )
     return list(filter(None, changes))
 

@@ -116,6 +116,10 @@ class PartitionImage:
         has_candidates = self.isr or self.eligible_leader_replicas
         return not has_candidates and broker_id in self.last_known_elr and broker_id in self.lost
 
+    def directory_of(self, broker_id: int) -> UUID:
+        """Returns the directory ID that is recorded for a replica, or `NO_ID` if there is none."""
+        return dict(zip(self.replicas, self.directories, strict=False)).get(broker_id, NO_ID)
+
     def _replicas_in(self, directory: UUID) -> tuple[int, ...]:
         if directory not in self.directories:
             return ()
@@ -251,6 +255,12 @@ class MetadataImage:
         """Returns the id of the broker's only log directory; `NO_ID` if it has none or several."""
         broker = self.brokers.get(broker_id)
         return broker.directories[0] if broker is not None and len(broker.directories) == 1 else NO_ID
+
+    def has_new_disk(self, partition: PartitionImage, broker_id: int) -> bool:
+        """Returns True if a replica's broker has another data directory than when the replica was last in sync."""
+        recorded = partition.directory_of(broker_id)
+        current = self.only_directory(broker_id)
+        return recorded not in (NO_ID, LOST, OFFLINE) and current not in (NO_ID, recorded)
 
     def partition(self, topic_id: UUID, index: int) -> PartitionImage | None:
         topic = self.topics_by_id.get(topic_id)

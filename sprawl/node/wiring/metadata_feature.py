@@ -91,7 +91,7 @@ class MetadataFeature(NodeFeature):
             ConfigHandlers(controller, image, node.settings, access),
             MetadataHandlers(self.any_controller, quorum, node.config, self.endpoints, access, settled, mutations),
             QuorumHandlers(quorum.service),
-            ReassignmentHandlers(controller, image, access),
+            ReassignmentHandlers(controller, image, access, self.calls),
             TopicHandlers(controller, image, node.settings, access, settled, mutations, check_may_grow),
         )
 

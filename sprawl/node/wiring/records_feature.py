@@ -40,6 +40,7 @@ from sprawl.broker.partitions.leader_checks import LeaderChecks
 from sprawl.broker.partitions.manager import PartitionManager
 from sprawl.broker.partitions.repair import Repair
 from sprawl.broker.partitions.replica_reader import ReplicaReader
+from sprawl.broker.partitions.replica_status import ReplicaStatusReporter
 from sprawl.broker.partitions.segment_repair import SegmentRepair
 from sprawl.broker.partitions.throttle import LeaderThrottle, ReplicationThrottle
 from sprawl.broker.partitions.topic_traffic import TrafficByTopic
@@ -114,6 +115,7 @@ class RecordsFeature(NodeFeature):
         self.forwarded_producers = ForwardedProducers()
         self.former_leader: FormerLeaderProduce | None = None
         """None if no listener routes directly."""
+        ReplicaStatusReporter(metadata.calls, partitions, metadata.authorizer)
         metadata.calls.serve(HANDOVER, self._hand_over)
         metadata.calls.serve(RELAY, partial(open_relay, False))
         metadata.calls.serve(RELAY_WITH_WINDOWS, partial(open_relay, True))

@@ -23,6 +23,7 @@ from sprawl.base.contract.buckets import (
 )
 from sprawl.base.contract.calls import NoQuery
 from sprawl.base.contract.loads import BACKUP, NodeBackup
+from sprawl.base.contract.replica_status import RESUME_AT_TIER_END, TierResumption
 from sprawl.base.contract.tiers import (
     AUDIT_SEGMENTS,
     COMPACTED_UNTIL,
@@ -108,6 +109,7 @@ class TiersFeature(NodeFeature):
         metadata.calls.serve(COMPACTED_UNTIL, self._compacted_until)
         metadata.calls.serve(AUDIT_SEGMENTS, self._audit_segments)
         metadata.calls.serve(LOCAL_RANGES, self._local_ranges)
+        metadata.calls.serve(RESUME_AT_TIER_END, self._resume_at_tier_end)
         self._hold_keeper = HoldKeeper(
             node.quorum,
             metadata.controller.handovers,
@@ -120,6 +122,11 @@ class TiersFeature(NodeFeature):
         check_access(self._authorizer, requester, Operation.CLUSTER_ACTION, CLUSTER)
         assert self.service is not None, "only a node with a tier serves the call"
         return await self.service.replica_ranges.answer(query)
+
+    async def _resume_at_tier_end(self, requester: Requester, query: TierResumption) -> list[str]:
+        check_access(self._authorizer, requester, Operation.CLUSTER_ACTION, CLUSTER)
+        assert self.service is not None, "only a node with a tier serves the call"
+        return await self.service.resumer.answer(query)
 
     async def _enable_gap_repair(self, requester: Requester, _: NoQuery) -> None:
         check_access(self._authorizer, requester, Operation.CLUSTER_ACTION, CLUSTER)

@@ -17,6 +17,7 @@ from sprawl.broker.handlers.reassignments import ReassignmentHandlers
 from sprawl.broker.quotas.client_quotas import ClientQuotas, MutationQuota
 from sprawl.broker.quotas.rates import Windows
 from sprawl.broker.routing.endpoints import Endpoints
+from sprawl.cluster.calls.node_calls import NodeCalls
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.message import Request
 from tests import unguarded
@@ -71,7 +72,7 @@ def serve(
             MetadataHandlers(member.controller, quorum, config, told, access, settled, mutations),
             ClusterHandlers(quorum, member.controller, told, access),
             LogDirHandlers(member.manager, lambda: quorum.image, node.runtime.files, access),
-            ReassignmentHandlers(member.controller, lambda: quorum.image, access),
+            ReassignmentHandlers(member.controller, lambda: quorum.image, access, NodeCalls(quorum, None, None)),
             ApiVersionsHandlers(lambda _: served.routes, lambda: quorum.image, quorum.node_id),
         )
         for family in families:

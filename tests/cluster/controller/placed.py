@@ -5,11 +5,15 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from uuid import UUID
 
+from sprawl.base.contract.replica_status import ReplicaExtent, ReplicaReport, ReplicaStatus, ReportOutcome
+from sprawl.cluster.controller.elections import Election, ElectionType
 from sprawl.cluster.controller.isr_changes import ANY_EPOCH, IsrChange
 from sprawl.cluster.controller.leadership import LeadershipRules
+from sprawl.cluster.controller.unclean_choice import ReplicaSurvey, choose_unclean_leader
 from sprawl.cluster.metadata.delta import apply
 from sprawl.cluster.metadata.image import BrokerImage, MetadataImage, PartitionImage, TopicImage
 from sprawl.cluster.metadata.records import MetadataRecord
+from sprawl_protocol.errors import ApiError
 
 TOPIC = UUID(int=7)
 
@@ -53,3 +57,28 @@ def isr_change(image: MetadataImage, isr: Sequence[int]) -> IsrChange:
 
 def rules(min_isr: int = 1, *, unclean: bool = False) -> LeadershipRules:
     return LeadershipRules(min_isr, unclean_elections=unclean)
+
+
+def report(
+    broker: int, end: int = 10, last_epoch: int = 1, *, start: int = 0, leader_epoch: int = 4, **fields
+) -> ReplicaReport:
+    """Returns a broker's report of its open replica of the first partition."""
+    extent = ReplicaExtent(start=start, end=end, last_epoch=last_epoch if end else -1, leader_epoch=leader_epoch)
+    status = ReplicaStatus(topic_id=TOPIC, partition=0, extent=extent, **fields)
+    return ReplicaReport(broker, ReportOutcome.REPORTED, (status,))
+
+
+def unclean_request(image: MetadataImage, reports: Sequence[ReplicaReport] | None = None) -> Election:
+    """Returns a prepared unclean election of the first partition. By default, all replicas have the same offsets."""
+    topic = image.topics_by_id[TOPIC]
+    partition = topic.partitions[0]
+    if reports is None:
+        epoch = partition.leader_epoch
+        reports = [
+            report(broker, leader_epoch=epoch, is_damaged=broker in partition.lost) for broker in partition.replicas
+        ]
+    try:
+        choice = choose_unclean_leader(image, topic, partition, ReplicaSurvey(reports))
+    except ApiError as error:
+        return Election(topic.name, 0, ElectionType.UNCLEAN, error)
+    return Election(topic.name, 0, ElectionType.UNCLEAN, choice)

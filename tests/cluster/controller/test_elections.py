@@ -25,7 +25,7 @@ from sprawl.cluster.controller.topic_changes import (
 )
 from sprawl.cluster.metadata.image import PartitionImage, TopicImage
 from sprawl_protocol.errors import ApiError, ErrorCode
-from tests.cluster.controller.placed import at, first, placed, rules, then
+from tests.cluster.controller.placed import at, first, placed, rules, then, unclean_request
 from tests.cluster.controller.world import Spread
 
 PREFERRED, UNCLEAN = ElectionType.PREFERRED, ElectionType.UNCLEAN
@@ -47,7 +47,7 @@ def test_preferred_election_restores_the_preferred_leader() -> None:
 
 def test_unclean_election_elects_an_out_of_sync_replica() -> None:
     image = placed(at([1, 2, 3], -1, []), fenced=[1])
-    now = first(then(image, elect(image, Election("t", 0, UNCLEAN), one)))
+    now = first(then(image, elect(image, unclean_request(image), one)))
     assert (now.leader, now.leader_epoch, now.isr, now.recovering) == (2, 5, (2,), True)
 
 

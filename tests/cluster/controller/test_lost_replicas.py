@@ -9,7 +9,7 @@ import pytest
 
 from sprawl.cluster.controller import isr_changes
 from sprawl.cluster.controller.brokers import fence
-from sprawl.cluster.controller.elections import Election, ElectionType, elect
+from sprawl.cluster.controller.elections import elect
 from sprawl.cluster.controller.isr_changes import IsrChange, alter_partition
 from sprawl.cluster.controller.leadership import LeadershipRules, handle_disk_replaced, partition_change
 from sprawl.cluster.metadata.image import LOST, OFFLINE, MetadataImage, PartitionImage
@@ -17,6 +17,7 @@ from sprawl.cluster.metadata.records import PartitionRecord, TopicRecord, decode
 from sprawl.cluster.metadata.snapshots import partition_record
 from sprawl_protocol.errors import ApiError, ErrorCode
 from tests.api_errors import raises_code
+from tests.cluster.controller.placed import unclean_request
 from tests.cluster.controller.test_decisions import FIRST, IMAGE, alive, then
 
 TOPIC = UUID(int=7)
@@ -133,7 +134,7 @@ def all_damaged() -> MetadataImage:
 
 
 def elect_unclean(image):
-    return then(image, elect(image, Election("orders", 0, ElectionType.UNCLEAN), rules))
+    return then(image, elect(image, unclean_request(image), rules))
 
 
 def test_only_the_last_complete_replica_leads_again_after_its_repair():
