@@ -212,7 +212,7 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} partitions are offline, so clients cannot produce to or consume from them. Start the brokers that are offline."
+          summary: "{{ $value }} partitions are offline, so clients cannot produce to or consume from them. Start the brokers that are offline, and run sprawl-admin cluster doctor."
       - alert: SprawlPartitionsUnderMinIsr
         expr: >-
           kafka_server_replicamanager_underminisrpartitioncount > 0

@@ -27,6 +27,7 @@ from sprawl.admin.target import bootstrap_address
 from sprawl.base.config import listeners
 from sprawl.base.contract.alerts import Alert
 from sprawl.base.contract.loads import ClusterBackup, LoadRow
+from sprawl.base.contract.replica_status import ReplicaReport
 from sprawl.base.contract.secret_rotation import SecretRotation
 from sprawl.base.contract.traffic_drops import TrafficDrop
 from sprawl.base.contract.verdicts import Verdict
@@ -256,6 +257,9 @@ class Session:
 
     async def secret_rotation(self) -> SecretRotation | None:
         return await self.get_if_served("/v1/secret", SecretRotation)
+
+    async def replica_reports(self) -> list[ReplicaReport] | None:
+        return await self.get_if_served("/v1/replica-reports", list[ReplicaReport])
 
     async def traffic_drops(self) -> list[TrafficDrop]:
         return await self.get_if_served("/v1/traffic-drops", list[TrafficDrop]) or []

@@ -184,8 +184,8 @@ HELD = (Held("orders", 0, 7_000_000, 0), Held("__consumer_offsets", 0, 9_000_000
     [
         (replace(WELL, fenced=(3,)), "3", "start broker 3 with its data directory"),
         (replace(WELL, fenced=(3,), starts={3: "sprawl start"}), "3", "On its host, run: sprawl start"),
-        (replace(WELL, fenced=(3,), placed=(placed(leader=-1),)), "t-0", "start broker 3"),
-        (replace(WELL, placed=(placed(leader=-1),)), "t-0", "check the log of brokers 1, 2, 3"),
+        (replace(WELL, fenced=(3,), placed=(placed(leader=-1, replicas=(3,)),)), "t-0", "start broker 3"),
+        (replace(WELL, placed=(placed(leader=-1),)), "t-0", "logs of the controller and of brokers 1, 2, 3"),
         (replace(WELL, active=(1,), controller=-1, voters=(VoterLag(1, 0),)), "1", "start broker 1. If it is running"),
         (replace(WELL, fenced=(3,), placed=(placed(away=1),)), "t-0", "start broker 3"),
         (replace(WELL, placed=(placed(away=1),)), "t-0", "check the disk and network of broker 3"),
@@ -275,17 +275,6 @@ def test_damaged_follower_is_reported_until_it_is_repaired():
     place = Placed("t", UUID(int=1), 0, 1, 1, (1, 2, 3), (1, 2), unusable=(3,))
     (finding,) = (finding for finding in found(replace(WELL, placed=(place,))) if finding.check == "damage")
     assert (finding.level, finding.subject) == (Level.WARNING, "t-0")
-
-
-@pytest.mark.parametrize(
-    ("unusable", "command"),
-    [((1,), "sprawl-admin partition elect t 0 --unclean"), ((1, 2, 3), "sprawl accept-loss --data-dir /data")],
-)
-def test_partition_without_a_complete_replica_gets_the_command_that_accepts_the_loss(unusable, command):
-    held = {1: (Disk("/data", 100 * GIB, 50 * GIB, False, (Held("t", 0, 1, 0),)),)}
-    place = Placed("t", UUID(int=1), 0, -1, 1, (1, 2, 3), (), unusable=unusable, last_known_elr=(1,))
-    (finding, *_) = found(replace(WELL, placed=(place,), disks=held))
-    assert (finding.check, finding.command) == ("offline", command)
 
 
 def test_the_worst_comes_first_and_long_lists_are_cut() -> None:

@@ -80,7 +80,7 @@ def elected(*codes: ErrorCode) -> ElectLeadersResponse:
 
 async def test_an_election_that_is_not_needed_is_no_failure() -> None:
     session = Session(elected(ErrorCode.NONE, ErrorCode.ELECTION_NOT_NEEDED))
-    found = await elect(session, None, None, unclean=False)  # type: ignore[arg-type]
+    found = await elect(session, None, [], unclean=False)  # type: ignore[arg-type]
     assert [(each.partition, each.elected) for each in found] == [(0, True), (1, False)]
     (asked,) = session.asked
     assert isinstance(asked, ElectLeadersRequest)
@@ -90,7 +90,7 @@ async def test_an_election_that_is_not_needed_is_no_failure() -> None:
 async def test_an_election_that_cannot_be_held_is_one() -> None:
     session = Session(elected(ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE))
     with pytest.raises(ClusterRefusedError, match="ELIGIBLE_LEADERS_NOT_AVAILABLE"):
-        await elect(session, "t", 0, unclean=True)  # type: ignore[arg-type]
+        await elect(session, "t", [0], unclean=True)  # type: ignore[arg-type]
     (asked,) = session.asked
     assert isinstance(asked, ElectLeadersRequest)
     assert asked.topic_partitions is not None

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import re
 from functools import partial
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, Final
 from urllib.parse import quote
 
 import click
@@ -37,11 +38,15 @@ from sprawl.admin.plan_output import print_dry_run, print_plan
 from sprawl.admin.session import ask, run
 from sprawl.admin.target import Target
 from sprawl.admin.times import utc
+from sprawl.base.contract.fields import INT32
 from sprawl.base.contract.partitions import NamedPartition, ReplicaPlan
 from sprawl.base.contract.topics import LocatedSegment
 
 if TYPE_CHECKING:
     from sprawl.admin.session import Session
+
+_PARTITION_RANGE: Final = re.compile(r"([0-9]{1,10})(?:-([0-9]{1,10}))?")
+_MAX_RANGE: Final = 1_000_000
 
 app = CommandSet()
 
@@ -157,12 +162,12 @@ def partition_elect(
         str | None,
         Argument(help="Default: all partitions of all topics.", complete=completion.topics),
     ] = None,
-    partition: Annotated[int | None, Argument(min=0)] = None,
+    partition: Annotated[str | None, Argument(help="A partition, or a list such as 0-3,7.")] = None,
     unclean: Annotated[
         bool,
         Option(
             "--unclean",
-            help="Unclean election: allow an out-of-sync replica to lead an offline partition. This may lose records.",
+            help="Unclean election: let the most complete replica lead an offline partition. This may lose records.",
         ),
     ] = False,
     yes: Confirmed = False,
@@ -175,13 +180,27 @@ def partition_elect(
     """
     if (topic is None) != (partition is None):
         fail("Specify both a topic and a partition, or neither.", USAGE)
+    indexes = [] if partition is None else _partition_indexes(partition)
     if dry_run:
-        if topic is None or partition is None or unclean:
-            fail("--dry-run requires a topic and a partition, and cannot be combined with --unclean.", USAGE)
-        print_dry_run(run(where, lambda session: election_plan(session, topic, partition)))
+        if topic is None or len(indexes) != 1 or unclean:
+            fail("--dry-run requires a topic and one partition, and cannot be combined with --unclean.", USAGE)
+        print_dry_run(run(where, lambda session: election_plan(session, topic, indexes[0])))
         return
 
     if unclean and not yes:
-        which = "every offline partition" if topic is None else f"{topic}-{partition}"
+        which = f"{topic}-{partition}" if len(indexes) == 1 else f"partitions {partition} of {topic}"
+        which = "every offline partition" if topic is None else which
         click.confirm(f"Run an unclean leader election for {which}? Records may be lost.", abort=True)
-    show_rows(run(where, lambda session: elect(session, topic, partition, unclean=unclean)), output)
+    show_rows(run(where, lambda session: elect(session, topic, indexes, unclean=unclean)), output)
+
+
+def _partition_indexes(text: str) -> list[int]:
+    """Parses a list such as `0-3,7`, or ends the command."""
+    indexes: set[int] = set()
+    for part in text.split(","):
+        match = _PARTITION_RANGE.fullmatch(part)
+        span = range(0) if match is None else range(int(match[1]), int(match[2] or match[1]) + 1)
+        if not span or span[-1] > INT32 or len(span) > _MAX_RANGE:
+            fail(f"{text}: expected a partition, or a list such as 0-3,7.", USAGE)
+        indexes.update(span)
+    return sorted(indexes)

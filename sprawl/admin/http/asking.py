@@ -32,6 +32,7 @@ from sprawl.base.contract.client_facts import HTTP_CLIENT_ID
 from sprawl.base.contract.fields import with_fields
 from sprawl.base.contract.groups import OneGroup
 from sprawl.base.contract.loads import BACKUP, LOAD, TRAFFIC, ClusterBackup, LoadRow, TrafficQuery
+from sprawl.base.contract.replica_status import ReplicaReport
 from sprawl.base.contract.secret_rotation import SecretRotation
 from sprawl.base.contract.topics import SEGMENTS, LocatedSegment, SegmentsQuery
 from sprawl.base.contract.traffic_drops import TRAFFIC_DROPS, TrafficDrop
@@ -47,6 +48,7 @@ from sprawl.broker.groups.records import TOPIC as OFFSETS_TOPIC
 from sprawl.broker.handlers.encoded_metadata import plain
 from sprawl.broker.handlers.forwarder import NOBODY
 from sprawl.broker.handlers.served_by import ActiveController
+from sprawl.cluster.calls.replica_reports import collect_reports
 from sprawl.cluster.metadata.cluster_state import STATE_TOPICS
 from sprawl.node.alerts.brokers import unwatched_alert
 from sprawl.node.services import APIS, Services
@@ -356,6 +358,21 @@ class CallerQueries:
 
     async def secret_rotation(self) -> SecretRotation:
         return await self._cluster.services.secret.rotation(self._caller)
+
+    async def replica_reports(self) -> list[ReplicaReport]:
+        """Returns the offline and damaged replicas of the topics that the caller may describe. Raises `Problem`."""
+        cluster = self._cluster
+        cluster.require(self._caller, Operation.DESCRIBE)
+        visible = await cluster.visible.all(self._caller)
+        topics = (health.topic for health in visible if health.leaderless)
+        offline = [(topic, partition) for topic in topics for partition in topic.partitions if partition.leader < 0]
+        reports = await collect_reports(cluster.calls, cluster.services.image(), offline, with_damaged=True)
+
+        topic_ids = {health.topic.id for health in visible}
+        return [
+            with_fields(report, replicas=tuple(status for status in report.replicas if status.topic_id in topic_ids))
+            for report in reports
+        ]
 
     async def traffic_drops(self) -> list[TrafficDrop]:
         answers = await self._cluster.calls.ask(TRAFFIC_DROPS, NoQuery(), self._caller)

@@ -11,6 +11,7 @@ from typing import Protocol, TypeVar
 
 from sprawl.base.contract.alerts import Alert
 from sprawl.base.contract.loads import ClusterBackup, LoadRow
+from sprawl.base.contract.replica_status import ReplicaReport
 from sprawl.base.contract.secret_rotation import SecretRotation
 from sprawl.base.contract.traffic_drops import TrafficDrop
 from sprawl.base.contract.verdicts import Verdict
@@ -101,6 +102,13 @@ class ClusterQueries(Protocol):
 
     async def secret_rotation(self) -> SecretRotation | None:
         """Returns the nodes' secrets, as `GET /v1/secret` does; None if not supported.
+
+        Raises `ClusterRefusedError`.
+        """
+        ...
+
+    async def replica_reports(self) -> list[ReplicaReport] | None:
+        """Returns the replicas of offline partitions and all damaged ones; None if not supported.
 
         Raises `ClusterRefusedError`.
         """

@@ -47,6 +47,8 @@ class Placed:
     """Replicas that are damaged, cannot be opened, or whose brokers are offline."""
     last_known_elr: tuple[int, ...] = ()
     """The last complete replica, if the partition is offline because that one is damaged."""
+    eligible: tuple[int, ...] = ()
+    """Replicas outside of the ISR that have all committed records (KIP-966)."""
 
     @property
     def name(self) -> str:
@@ -98,6 +100,9 @@ def _partitions_of(topic: DescribeTopicPartitionsResponseTopic | MetadataRespons
             last_known_elr=()
             if isinstance(partition, MetadataResponsePartition)
             else tuple(partition.last_known_elr or ()),
+            eligible=()
+            if isinstance(partition, MetadataResponsePartition)
+            else tuple(partition.eligible_leader_replicas or ()),
         )
         for partition in topic.partitions
     ]

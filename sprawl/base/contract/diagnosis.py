@@ -11,7 +11,9 @@ from collections.abc import Iterable, Sequence
 from enum import StrEnum
 from typing import Annotated, Final
 
-from msgspec import Struct, field
+from msgspec import UNSET, Struct, field
+
+from sprawl.base.contract.fields import Omittable
 
 
 class Level(StrEnum):
@@ -154,6 +156,9 @@ class Finding(Diagnosis, frozen=True, kw_only=True):
     title: Annotated[str, "The subject's display name, such as `broker 3`."]
     remedy: Annotated[str | None, "The next step with its command; null if there is nothing to do."]
     docs: Annotated[str | None, "Page with an explanation, relative to the repository."]
+    reason: Annotated[
+        Omittable[str], "Machine-readable cause of an offline or damaged partition. Later releases may add causes."
+    ] = UNSET
 
 
 class Incident(Finding, frozen=True, kw_only=True):

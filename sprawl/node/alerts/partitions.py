@@ -20,36 +20,32 @@ _LIST_UNDER_REPLICATED: Final = "sprawl-admin partition list --under-replicated"
     after=30,
     expr="sum(kafka_controller_kafkacontroller_offlinepartitionscount) > 0",
     summary="$value partitions are offline, so clients cannot produce to or consume from them. Start the brokers "
-    "that are offline.",
+    "that are offline, and run sprawl-admin cluster doctor.",
     check=DoctorCheck.OFFLINE,
 )
 def leaderless(watch: WatchedNode) -> Conditions:
     """Clients cannot produce to or consume from these partitions, because every replica that is known to have all
-    records is offline or damaged.
+    records is offline, damaged or lost.
 
     ```sh
     sprawl-admin partition list --offline
     ```
 
-    The `replicas` column shows the brokers of each partition. **Start one of these brokers**, preferably the one
-    that stopped last. The partitions then get a leader within seconds. If a broker is running but cannot open its
-    replica, its log shows the reason ([damage](operations.md#a-replica-is-damaged)).
-
-    If these brokers are lost permanently, you can elect another replica. **This loses all records that the replica
-    does not have**, so the command asks for confirmation.
-
-    ```text
-    sprawl-admin partition elect orders 0 --unclean
-    ```
+    The `replicas` column shows the brokers of each partition. **Start those that are offline.** If the partitions do
+    not get a leader within seconds, `sprawl-admin cluster doctor` reports
+    [the cause and the safest command](operations.md#under-replicated-or-offline-partitions) for each.
     """
     if not (partitions := watch.cluster.leaderless()):
         return
     homes = [broker for broker in watch.cluster.lost() if any(broker in part.replicas for part in partitions)]
-    step = "check the logs of the brokers that host these partitions: they cannot open the replicas"
-    if homes:
-        step = f"start {one_of(homes)}, or restart it if it hangs"
     cause = f"clients cannot produce to or consume from {counted(len(partitions), 'partition')} without a leader"
-    yield ActiveCondition(WHOLE_CLUSTER, len(partitions), cause, step)
+    if homes:
+        yield ActiveCondition(
+            WHOLE_CLUSTER, len(partitions), cause, f"start {one_of(homes)}, or restart it if it hangs"
+        )
+    else:
+        step = "get the cause and the safest step for each partition"
+        yield ActiveCondition(WHOLE_CLUSTER, len(partitions), cause, step, "sprawl-admin cluster doctor")
 
 
 @AlertKind(

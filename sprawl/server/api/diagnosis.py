@@ -25,6 +25,7 @@ from sprawl.base.contract.calls import NoQuery
 from sprawl.base.contract.diagnosis import Finding, Incident
 from sprawl.base.contract.events import ClusterEvent
 from sprawl.base.contract.fields import Spec
+from sprawl.base.contract.replica_status import ReplicaReport
 from sprawl.base.contract.traffic_drops import TrafficDrop
 from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.access import CLUSTER, Operation, topic
@@ -84,6 +85,9 @@ class DiagnosisRoutes(HttpRoutes):
                 partition.replicas,
                 partition.isr,
                 of.is_own,
+                unusable=(*partition.lost, *partition.offline),
+                last_known_elr=partition.last_known_elr,
+                eligible=partition.eligible_leader_replicas,
             )
             async for of, partition in cooperatively((of, partition) for of in topics for partition in of.partitions)
         ]
@@ -112,6 +116,11 @@ class DiagnosisRoutes(HttpRoutes):
         except ClusterRefusedError:
             records = []  # only the time is missing: the caller may not read events, or their leader is offline
         return incidents_of(findings, (record.event for record in records))
+
+    @route("GET", "/v1/replica-reports")
+    async def list_replica_reports(self, call: ApiCall) -> list[ReplicaReport]:
+        """Offsets and repair state of damaged replicas, and of the replicas of offline partitions, by broker."""
+        return await self._cluster.of(call.caller).replica_reports()
 
     @route("GET", "/v1/traffic-drops")
     async def list_traffic_drops(self, call: ApiCall) -> list[TrafficDrop]:

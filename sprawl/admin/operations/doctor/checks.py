@@ -18,7 +18,8 @@ from sprawl.admin.operations.doctor.kinds import (
 from sprawl.admin.operations.doctor.lag import check_lags, check_verdicts
 from sprawl.admin.operations.doctor.load import check_loads, check_traffic
 from sprawl.admin.operations.doctor.machines import check_machines
-from sprawl.admin.operations.doctor.partitions import check_damage, check_leaders, check_replicas
+from sprawl.admin.operations.doctor.offline import check_leaders
+from sprawl.admin.operations.doctor.partitions import check_damage, check_replicas
 from sprawl.admin.operations.doctor.secret import check_secret
 from sprawl.admin.operations.doctor.settings import check_settings
 from sprawl.base.contract.diagnosis import (

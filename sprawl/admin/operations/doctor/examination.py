@@ -21,7 +21,7 @@ from sprawl.admin.operations.doctor.checks import CHECKS, NOT_QUICK, diagnose, i
 from sprawl.admin.operations.doctor.facts import NO_CONTROLLER, Facts, VoterLag
 from sprawl.admin.operations.doctor.host_rules import blind_host_rules
 from sprawl.admin.operations.doctor.machines import judge_forwarding, judge_stop
-from sprawl.admin.operations.doctor.outages import DISKLESS
+from sprawl.admin.operations.doctor.outages import DISKLESS, TIERED
 from sprawl.admin.operations.errors import DENIED, UNREACHABLE, ClusterRefusedError
 from sprawl.admin.operations.groups.group_lags import GroupLagSummary, group_lags
 from sprawl.admin.operations.groups.groups import DEAD, EMPTY, marker_ends
@@ -33,7 +33,9 @@ from sprawl.base.config.delays import DELIVER_TO
 from sprawl.base.contract.brokers import BrokerRow
 from sprawl.base.contract.diagnosis import DoctorCheck, Finding, Level, Subject, SubjectType
 from sprawl.base.contract.fields import with_fields
+from sprawl.base.contract.replica_status import ReplicaReport, ReportOutcome
 from sprawl.base.security.acl import AclEntry
+from sprawl.cluster.controller.unclean_choice import ReplicaSurvey
 from sprawl.cluster.metadata.growth_minimum import GROWTH_MINIMUM
 from sprawl.cluster.metadata.image import FORMER_REPLICAS, TIER_TOPIC
 from sprawl_protocol.errors import ErrorCode
@@ -41,7 +43,7 @@ from sprawl_protocol.errors import ErrorCode
 T = TypeVar("T")
 
 _AGAIN_SECONDS: Final = 1.0
-BEARING: Final = ("min.insync.replicas", "unclean.leader.election.enable", DISKLESS, DELIVER_TO)
+BEARING: Final = ("min.insync.replicas", "unclean.leader.election.enable", DISKLESS, TIERED, DELIVER_TO)
 """Settings of topics that the checks need."""
 _NOWHERE: Final = 2**62
 _AT_ONCE: Final = 100
@@ -197,8 +199,15 @@ async def facts_of(
     if silent:
         why = f"{'broker' if len(silent) == 1 else 'brokers'} {', '.join(map(str, silent))}: no response"
         unknown.update(dict.fromkeys((DoctorCheck.ALERTS,) if quick else (*NOT_QUICK, DoctorCheck.ALERTS), why))
+
+    async def with_reports(known: Facts) -> Facts:
+        is_needed = known.damaged or any(place.leader < 0 for place in known.placed)
+        if not is_needed or alerts is None:
+            return known
+        return replace(known, replicas=await attempt(DoctorCheck.OFFLINE, _survey(cluster, active), known.replicas))
+
     if quick:
-        return facts
+        return await with_reports(facts)
     answering = [broker for broker in active if broker not in silent]
     disks = {broker: tuple(await attempt(DoctorCheck.DISK, disks_of(cluster, broker), [])) for broker in answering}
     damaged = await attempt(
@@ -213,7 +222,7 @@ async def facts_of(
         blind = await attempt(DoctorCheck.SETTINGS, rules, None)
     has_http = alerts is not None and DoctorCheck.ALERTS not in unknown
     rotation = await attempt(DoctorCheck.SETTINGS, cluster.secret_rotation(), None) if has_http else None
-    return replace(
+    facts = replace(
         facts,
         disks=disks,
         blind_host_rules=blind,
@@ -225,6 +234,15 @@ async def facts_of(
         lags={group.name: group.minimum for group in behind},
         deserted={group.name for group in behind if group.state in (EMPTY, DEAD)},
     )
+    return await with_reports(facts)
+
+
+async def _survey(cluster: ClusterQueries, active: Iterable[int]) -> ReplicaSurvey:
+    """Collects the reports of replicas from a cluster that serves HTTP."""
+    reports = await cluster.replica_reports()
+    if reports is None:
+        return ReplicaSurvey(ReplicaReport(broker, ReportOutcome.OLDER_RELEASE) for broker in active)
+    return ReplicaSurvey(reports)
 
 
 def _missing_for_outages(placed: Sequence[Placed], settings: Collection[str], voters: Sequence[VoterLag]) -> str:

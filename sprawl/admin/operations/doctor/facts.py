@@ -21,6 +21,7 @@ from sprawl.base.contract.secret_rotation import SecretRotation
 from sprawl.base.contract.traffic_drops import TrafficDrop
 from sprawl.base.contract.verdicts import Verdict
 from sprawl.base.security.acl import AclEntry
+from sprawl.cluster.controller.unclean_choice import ReplicaSurvey
 
 NO_CONTROLLER: Final = -1
 _CURRENT_MS: Final = 10_000
@@ -61,6 +62,8 @@ class Facts:
     alerts: Sequence[Alert] = ()
     damaged: tuple[Placed, ...] = ()
     """Partitions whose leader has a damaged log."""
+    replicas: ReplicaSurvey = field(default_factory=ReplicaSurvey)
+    """What the brokers report about damaged replicas and offline partitions. It is empty without HTTP."""
     starts: Mapping[int, str] = field(default_factory=dict)
     """Commands that start the fenced brokers; empty for those that report none."""
     silent: tuple[int, ...] = ()

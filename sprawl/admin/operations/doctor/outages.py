@@ -13,6 +13,7 @@ from sprawl.cluster.metadata.growth_minimum import GROWTH_MINIMUM
 
 MIN_IN_SYNC: Final = "min.insync.replicas"
 DISKLESS: Final = "diskless.enable"
+TIERED: Final = "remote.storage.enable"
 
 
 def needed_in_sync(partition: Placed, settings: Mapping[str, str]) -> int:

@@ -67,12 +67,10 @@ async def moves(cluster: ClusterQueries) -> list[RunningMove]:
 
 
 async def elect(
-    cluster: ClusterQueries, topic: str | None, partition: int | None, *, unclean: bool
+    cluster: ClusterQueries, topic: str | None, partitions: Sequence[int], *, unclean: bool
 ) -> list[ElectionOutcome]:
-    """Elects the leader of a partition, or of all that need one. Returns the elections."""
-    requested = None
-    if topic is not None and partition is not None:
-        requested = [TopicPartition(topic=topic, partitions=[partition])]
+    """Elects the leaders of a topic's partitions or, without a topic, of all that need one. Returns the elections."""
+    requested = None if topic is None else [TopicPartition(topic=topic, partitions=list(partitions))]
     request = ElectLeadersRequest(election_type=int(unclean), topic_partitions=requested, timeout_ms=cluster.timeout_ms)
     answer = await cluster.ask(request, ElectLeadersResponse)
     must_succeed("cluster", answer)

@@ -188,7 +188,7 @@ async def _elect(access: ClusterAccess, row: Row, _: str) -> Plan:
         f"Elect the preferred leader of {row.key}?",
         await election_plan(access.session, topic, partition),
         f"partition elect {topic} {partition}",
-        lambda access: elect(access.session, topic, partition, unclean=False),
+        lambda access: elect(access.session, topic, [partition], unclean=False),
         f"Requested the election of the preferred leader of {row.key}.",
     )
 

@@ -1,0 +1,28 @@
+"""The doctor gets the state of a damaged replica's repair from its broker."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from sprawl.base.contract.replica_loss import ReplicaLoss
+from tests.server.api.asked import RESTRICTED, asked
+from tests.server.api.test_verdicts import deny
+
+
+async def test_loss_of_a_damaged_replica_reaches_those_who_may_describe_its_topic(tmp_path: Path) -> None:
+    async with asked(tmp_path, **RESTRICTED) as api:
+        await api.world.create("orders")
+        await api.world.produce("orders", 20)
+        log = api.world.built[0].records.partitions.find("orders", 0).log
+        log.damaged, log.damaged_from, log.was_opened_damaged = "a test says so", 5, True
+        log.damage.loss = ReplicaLoss(((5, 9),))
+
+        (report,) = await api.get("/v1/replica-reports")
+        (status,) = report["replicas"]
+        assert (status["is_damaged"], status["extent"]["end"], status["loss"]["lost"]) == (True, 20, [[5, 9]])
+        (finding,) = (finding for finding in await api.get("/v1/doctor") if finding["kind"] == "damaged")
+        assert finding["reason"] == "records-lost"
+        assert finding["command"] == f"sprawl accept-loss --data-dir {Path(log.directory).parent}"
+
+        await deny(api, "topic", "orders", "describe")
+        assert [report["replicas"] for report in await api.get("/v1/replica-reports")] == [[]]
