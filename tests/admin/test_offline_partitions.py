@@ -345,6 +345,13 @@ def test_wording_of_a_lost_single_replica_depends_on_the_tier(is_tiered, loss):
     assert loss in finding.step
 
 
+def test_catalog_of_the_tier_is_never_replaced_by_an_empty_replica():
+    places = [offline(topic) for topic in ("__sprawl_tier", *"abcdefg")]
+    catalog, *others, rest = findings(*places, reports=[report(broker, 0) for broker in (1, 2, 3)])
+    assert (catalog.reason, catalog.command, rest.command) == (OfflineCause.ALL_DISKS_LOST, None, None)
+    assert all(finding.command for finding in others)
+
+
 @pytest.mark.parametrize("text", ["", "3-1", "1,", "a", "0-9999999999", "\N{SUPERSCRIPT TWO}"])
 def test_elect_rejects_an_invalid_list_of_partitions(text):
     assert CliRunner().invoke(cli.app, ["partition", "elect", "t", text, "-b", "127.0.0.1:1"]).exit_code == USAGE

@@ -68,7 +68,10 @@ def check_leaders(facts: Facts) -> Iterator[Finding]:
         (repair_reason(facts, place, place.leader), place) for place in facts.damaged if len(place.replicas) == 1
     )
     collecting = {reason.damaged for reason in (*offline, *single) if reason.cause in _STILL_COLLECTING}
-    may_elect_all = all(reason.cause in _NEED_ELECTION for reason in offline)
+    may_elect_all = all(
+        reason.cause in _NEED_ELECTION and all(place.topic != TIER_TOPIC for place in places)
+        for reason, places in offline.items()
+    )
 
     for reason, places in offline.items():
         for part, is_rest in _by_command(reason, places):
@@ -203,6 +206,10 @@ def _open_error(facts: Facts, brokers: Sequence[int], places: Sequence[Placed]) 
 def _unclean_election(facts: Facts, places: Sequence[Placed], *, has_survivor: bool) -> _WayOut:
     topic = places[0].topic
     evidence = _NO_COMPLETE_REPLICA
+    if topic == TIER_TOPIC and not has_survivor:
+        evidence += f". No replica of {TIER_TOPIC} has records, so an election would lose the list of uploaded segments"
+        return _WayOut(evidence, "restore the cluster from its bucket, as docs/tiers.md describes")
+
     is_tiered = facts.settings.get(topic, {}).get(TIERED)
     if has_survivor:
         step = "elect the most complete replica, which loses any records written since it left the ISR"
@@ -306,10 +313,10 @@ def _lost_offsets(facts: Facts, place: Placed, broker: int) -> str:
     status = status_of(facts, place, broker)
     assert status is not None and status.loss is not None, "the cause was derived from this loss"
     ranges = [str(start) if end == start + 1 else f"{start} to {end - 1}" for start, end in status.loss.lost]
-    parts = [f"offsets {listed(ranges)}"] if ranges else []
+    parts = [f"offsets {listed(ranges)} of {place.name}"] if ranges else []
     if status.loss.uncertain_from is not None:
-        parts.append(f"any records from offset {status.loss.uncertain_from} onward")
-    return f"{' or '.join(parts) or 'the damaged records'} of {place.name}"
+        parts.append(f"any records of {place.name} from offset {status.loss.uncertain_from} onward")
+    return ", or ".join(parts) or f"the damaged records of {place.name}"
 
 
 def _accept_loss_command(facts: Facts, place: Placed, broker: int) -> str:
