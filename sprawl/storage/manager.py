@@ -35,7 +35,7 @@ from sprawl.base.runtime.pauses import wait_for_event
 from sprawl.base.runtime.tasks import cancel_all, for_each_concurrently, restarting
 from sprawl.storage.cleanup.log_retention import LogRetention, RetentionLimits
 from sprawl.storage.cleanup.scrubber import verify_suspects
-from sprawl.storage.files.clean_shutdown import consume_clean_shutdown, write_clean_shutdown
+from sprawl.storage.files.clean_shutdown import read_clean_shutdown, remove_clean_shutdown, write_clean_shutdown
 from sprawl.storage.files.damage_markers import suspect_segments, was_damage_found
 from sprawl.storage.files.directories import (
     DELETED,
@@ -59,6 +59,7 @@ from sprawl.storage.files.stray_copies import StrayCopies
 from sprawl.storage.files.volume import Volume
 from sprawl.storage.log.log import Log
 from sprawl.storage.log.log_state import LogState
+from sprawl.storage.log.missing_segments import discard_after_end
 from sprawl.storage.log.opening import LogOpening, has_recorded_bounds
 from sprawl.storage.log.rebuild import RebuildPlan, commit_rebuild
 from sprawl.storage.log.recovery import Recovered
@@ -207,33 +208,44 @@ class LogManager:
                 self._files.remove_tree(f"{self.directory}/{name}")
 
         self._find_kept()
-        self._clean_ends = consume_clean_shutdown(self._files, self.directory)
-        self._files.sync_dir(self.directory)  # earlier releases claimed a directory before it was durable
+        self._clean_ends = read_clean_shutdown(self._files, self.directory)
+        self._load_bounds()
+        replay_starts = self._bounds.replay_starts(self._clean_ends)
+        await self._discard_after_clean_ends({key for key, start in replay_starts.items() if start is None})
+        await self._write_ahead.start(replay_starts)
 
-        closed_logs = await self._load_bounds()
-        await self._write_ahead.start(self._bounds, closed_logs)
+        # The proof of a clean stop goes last, so that a start that is interrupted before repeats these steps.
+        remove_clean_shutdown(self._files, self.directory)
+        self._files.sync_dir(self.directory)  # earlier releases also claimed a directory before it was durable
+        self._sealed = self._bounds.unseal_all()
+        await self._bounds.store()
+
         if not await self._hold_reserve() and self._reserve.is_released:
             self._reject_records()
         self._store = IndexStore(self._open_index, self._runtime.in_disk_thread)
         self._background = restarting(self._run_maintenance, "storage ticks")
 
-    async def _load_bounds(self) -> set[tuple[UUID, int]]:
-        """Reads and unseals the log bounds, and returns the logs that were closed cleanly. Raises `OSError`.
-
-        It also corrects the topic IDs by which a WAL replay finds its logs.
-        """
+    def _load_bounds(self) -> None:
+        """Reads the log bounds, and corrects the topic IDs by which a WAL replay finds its logs. Raises `OSError`."""
         if not self._bounds.load() and self._clean_ends:  # a crash may have interrupted a write
             self._record_repair(BOUNDS_DIRECTORY, "a copy of the log bounds is damaged; writing it again")
-        closed_logs = self._bounds.closed_logs(self._clean_ends)
-        self._sealed = self._bounds.unseal_all()
-        await self._bounds.store()
 
         for bounds in self._bounds:
             if bounds.topic is not None:
                 name = directory_name(bounds.topic, bounds.partition)
                 if repair_metadata(self._files, f"{self.directory}/{name}", bounds.topic_id):
                     self._record_repair(f"{name}/{METADATA_FILE}", "the topic ID was damaged or missing; restored it")
-        return closed_logs
+
+    async def _discard_after_clean_ends(self, closed_logs: Collection[tuple[UUID, int]]) -> None:
+        """Sets aside the segments that follow the end of cleanly closed logs. Raises `OSError`."""
+        for bounds in self._bounds:
+            if bounds.topic is not None and (bounds.topic_id, bounds.partition) in closed_logs:
+                path = f"{self.directory}/{directory_name(bounds.topic, bounds.partition)}"
+                directory = PartitionDirectory(bounds.topic_id, bounds.topic, bounds.partition, path)
+                await discard_after_end(self._files, directory, bounds.end, self._strays_of(directory))
+
+    def _strays_of(self, directory: PartitionDirectory) -> StrayCopies:
+        return StrayCopies(self._files, self._disk, directory, self._runtime.clock.wall_ms())
 
     def _record_repair(self, name: str, reason: str) -> None:
         log_.warning("%s/%s: %s", self.directory, name, reason)
@@ -417,7 +429,7 @@ class LogManager:
                 power_failed=self._power_failed,
                 clean_end=clean_end,
                 page_cache_id=page_cache_id,
-                strays=StrayCopies(self._files, self._disk, directory, self._runtime.clock.wall_ms()),
+                strays=self._strays_of(directory),
                 was_sealed=was_sealed,
             ).run()
             if not store.damaged and store.open_count == open_count:
@@ -439,8 +451,9 @@ class LogManager:
 
     async def rebuild(self, log: Log, plan: RebuildPlan, bounds: LogBounds) -> Log:
         """Closes a damaged log, and opens it with the segments of `plan`. Raises `OSError`."""
+        planned_for = log.bounds.current
         await self._close_log(log)
-        if log.bounds.current.local_start <= bounds.local_start:  # or else retention has deleted segments meanwhile
+        if log.bounds.current == planned_for:  # or else retention has deleted segments meanwhile
             await commit_rebuild(self._files, self._disk, self._bounds, log.directory, plan, bounds)
         return await self.open(log.topic_id, log.topic, log.partition, log.config, log.may_use_reserve)
 

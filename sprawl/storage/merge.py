@@ -30,6 +30,8 @@ class LogCopy:
     runs: Sequence[IntactRun]
     """In the order of their offsets, without overlaps."""
     listing: CopyListing
+    is_committed: bool = False
+    """True for the cloud tier, which has no other records."""
 
     @property
     def newest(self) -> tuple[int, int]:
@@ -139,12 +141,12 @@ class _Merge:
             history.add_listed(own.listing, own.listing.end)
 
         for run in self._live_runs(base):
-            self._fill(run, run.start)
+            self._fill(base, run, run.start)
         compacted = [piece for piece in self.pieces if piece.run.compacted_until > piece.run.start]
         compacted_until = max((piece.run.compacted_until for piece in compacted), default=0)
         for copy in ranked:
             for run in self._live_runs(copy) if copy is not base else ():
-                self._fill(run, max(run.compacted_until, compacted_until) if is_compacted else run.start)
+                self._fill(copy, run, max(run.compacted_until, compacted_until) if is_compacted else run.start)
 
     def _live_runs(self, copy: LogCopy) -> list[IntactRun]:
         """Returns the runs of the epochs that are part of the history, the most reliable ones first.
@@ -157,12 +159,12 @@ class _Merge:
         runs = (run for run in copy.runs if run.epoch not in dead and run.end > self._wanted.start)
         return sorted(runs, key=lambda run: (run.batches > 1, epochs.epoch_of(run.start) == run.epoch), reverse=True)
 
-    def _fill(self, run: IntactRun, start: int) -> None:
+    def _fill(self, copy: LogCopy, run: IntactRun, start: int) -> None:
         """Uses a run from `start` onward, wherever no piece has its offsets yet."""
         end = self._history.fitting_end(run.epoch, run.start, min(run.end, self._wanted.stop))
         for gap in gaps_between(self.pieces, range(start, end)):
             if gap.stop > self._wanted.start:
-                is_proven = self._proven.proves(run.epoch, gap.stop)
+                is_proven = copy.is_committed or self._proven.proves(run.epoch, gap.stop)
                 insort(self.pieces, RunPiece(run, gap.start, gap.stop, is_proven), key=_START)
                 self._history.add(run.epoch, gap.start, gap.stop)
 

@@ -81,7 +81,7 @@ async def salvage_logs(runtime: Runtime, directory: str, *, dry_run: bool) -> li
     bounds_file = BoundsFile(runtime, directory)
     bounds_file.load()
     replay = Replay(runtime, directory)
-    await replay.run(bounds_file, bounds_file.closed_logs(read_clean_shutdown(files, directory)))
+    await replay.run(bounds_file.replay_starts(read_clean_shutdown(files, directory)))
     for log in epochs:
         await replay.finish(log.path)  # or the next start would write to old positions
 

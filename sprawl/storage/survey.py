@@ -6,6 +6,7 @@ Both therefore see the same files, and reach the same result.
 
 from __future__ import annotations
 
+from asyncio.tasks import sleep
 from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -16,7 +17,7 @@ from sprawl.base.runtime import Buffer, FileSystem, Runtime
 from sprawl.storage.files.damage_markers import lost_records
 from sprawl.storage.files.intact_runs import ScannedSegment, batches_of, scan_segment
 from sprawl.storage.files.log_bounds import LogBounds
-from sprawl.storage.files.log_copies import CopySources, broker_copy, collected_copies, former_copies
+from sprawl.storage.files.log_copies import BUCKET_COPY, CopySources, broker_copy, collected_copies, former_copies
 from sprawl.storage.files.segment import base_offsets_in, file_name
 from sprawl.storage.files.volume import Volume
 from sprawl.storage.merge import LogCopy, RunPiece, committed_end, gaps_between, merge_copies
@@ -118,7 +119,7 @@ class LogSurveyor:
         for broker, listed in sources.replicas.items():
             listings |= {broker_copy(broker, listing): listing for listing in listed or ()}
         copies = [
-            copy
+            replace(copy, is_committed=name == BUCKET_COPY)
             for name in scanned | listings
             for copy in _without_overlaps(scanned.get(name, ()), listings.get(name, CopyListing()), newest_epoch)
         ]
@@ -174,6 +175,7 @@ class LogSurveyor:
                 segment = await scan_segment(self._files, path, None if end is None else next_base, self._volume)
                 cached = self._scans[path] = _CachedScan(identity, segment)
             segments.append(cached.segment)
+            await sleep(0)
         return segments
 
     async def _merged(

@@ -26,6 +26,7 @@ class DamageScene:
 
     def __init__(self, world, tier=None):
         self.world = world
+        self.tier = tier
         self.cluster = SimulatedCluster(world, 3, {"sprawl.scrub.interval.ms": "2000"}, tier=tier)
         self.members = self.cluster.members
         self.operator = Operator(world, self.cluster)
@@ -115,8 +116,9 @@ class DamageScene:
 
 
 async def until(condition):
-    while not condition():
-        await asyncio.sleep(0.05)
+    async with asyncio.timeout(45):
+        while not condition():
+            await asyncio.sleep(0.05)
 
 
 def play(steps, replicas=(1, 2, 3), **settings):

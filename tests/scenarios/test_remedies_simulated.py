@@ -90,9 +90,10 @@ def test_replica_that_was_not_asked_is_named_and_its_records_are_set_aside():
 
         await scene.start(3)
         await scene.until_healthy()
-        await until(lambda: not scene.partition(3).log.damage.has_copy)
+        await until(lambda: not scene.partition(3).log.damage.copies.exist)
 
-        assert scene.set_aside_offsets(3) >= set(range(bases[1]))
+        assert scene.set_aside_offsets(3) == set(range(bases[1]))
+        assert not scene.set_aside_offsets(2), "the new log has all of its records"
         assert loss.new_start is None, "an intact replica would delete its records below the new start"
 
     play(steps)
@@ -136,6 +137,21 @@ def test_only_replica_takes_its_missing_segments_from_the_bucket(policy):
     play(steps, (1,), remote_storage_enable="true", cleanup_policy=policy, min_compaction_lag_ms="3600000")
 
 
+def test_bucket_supplies_the_segments_after_an_object_that_it_has_lost():
+    async def steps(scene):
+        partition = scene.partition(1)
+        await until(lambda: partition.unified_log.remote_log.end_offset == partition.log.log_end_offset)
+        bases = await stop_and_delete(scene, {})
+        scene.disk(1).delete(FOLDER)
+        objects = scene.tier.bucket.objects
+        del objects[next(key for key in objects if key.endswith(".log") and f"{bases[1]:020d}" in key)]
+        await scene.start(1, 2, 3)
+
+        assert await scene.loss(1) == ReplicaLoss(lost=((bases[1], bases[2]),))
+
+    play(steps, (1,), remote_storage_enable="true")
+
+
 def test_folder_that_is_deleted_on_all_running_brokers_loses_nothing():
     async def steps(scene):
         for node in (1, 2, 3):
@@ -148,10 +164,10 @@ def test_folder_that_is_deleted_on_all_running_brokers_loses_nothing():
 
 def test_topic_can_be_deleted_while_its_log_is_rebuilt():
     async def steps(scene):
-        await scene.stop_in_turn()
-        scene.disk(1).delete(FOLDER)
-        await scene.start(1)
-        scene.members[2].restart()
+        await stop_and_delete(scene, {1: (0, -1), 2: (0,)})
+        await scene.start(1, 2)
+        await scene.loss(1)
+        scene.members[3].restart()
         while scene.partition(1) is not None:
             await asyncio.sleep(0.0001)
 
@@ -165,7 +181,7 @@ def test_topic_can_be_deleted_while_its_log_is_rebuilt():
 COLLECTOR = "sprawl.broker.partitions.copy_collector:CopyCollector"
 PLANTED_BUGS = [
     (
-        Mutant("only one replica is asked", f"{COLLECTOR}.collect", "in listings:", "in listings[:1]:"),
+        Mutant("only one replica is asked", f"{COLLECTOR}._list_replicas", "nodes=online", "nodes=others[:1]"),
         test_replicas_that_lack_different_segments_repair_each_other,
     ),
     (
@@ -178,7 +194,7 @@ PLANTED_BUGS = [
         test_accepted_loss_is_exactly_what_no_replica_has,
     ),
     (
-        Mutant("the bucket is not asked", f"{COLLECTOR}._read_bucket", "in survey.missing:", "in ():"),
+        Mutant("the bucket is not asked", f"{COLLECTOR}._read_bucket", "while wanted:", "while False:"),
         lambda: test_only_replica_takes_its_missing_segments_from_the_bucket("delete"),
     ),
     (
@@ -203,8 +219,8 @@ PLANTED_BUGS = [
         Mutant(
             "a refetch deletes the records that the leader has given up",
             "sprawl.broker.partitions.repair:Repair._remove_copy_if_due",
-            "await log.damage.set_copy_aside()",
-            "await log.damage.remove_copy()",
+            "await log.damage.copies.set_aside()",
+            "await log.damage.copies.remove()",
         ),
         test_replica_that_was_not_asked_is_named_and_its_records_are_set_aside,
     ),
@@ -212,7 +228,7 @@ PLANTED_BUGS = [
         Mutant(
             "a repair truncates without a copy",
             "sprawl.broker.partitions.repair:Repair._truncate",
-            "await partition.log.damage.keep_from(start)",
+            "await partition.log.damage.copies.keep_from(start)",
             "pass",
         ),
         test_records_that_a_repair_has_truncated_replace_those_that_the_leader_loses,

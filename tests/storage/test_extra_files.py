@@ -3,11 +3,13 @@
 import shutil
 from dataclasses import replace
 
+import msgspec
 import pytest
 
 from sprawl.admin.kafka_logs import batches, examine, scan_directories
 from sprawl.base.contract.replica_copies import CopyListing
 from sprawl.storage.files.damage_markers import mark_no_other_replica
+from sprawl.storage.files.log_bounds import BoundsFile
 from sprawl.storage.files.log_copies import CopySources, broker_copy, store_sources
 from sprawl.storage.files.segment import file_name
 from sprawl.storage.manager import LogManager
@@ -38,7 +40,7 @@ def importable(disk):
         examined = examine(partition)
         assert examined.damage is None
         imported.append([record.offset for batch in batches(partition, examined) for record in records_of(batch)])
-    return imported
+    return sorted(imported)
 
 
 async def check_intact(disk, expected, settings=SETTINGS):
@@ -158,6 +160,12 @@ async def write_through_wal(log, count):
     assert log.generation.has_entries
 
 
+async def replace_records(log):
+    await log.truncation.truncate_to(1)
+    append(log, 7, size=30, epoch=0)
+    await written(log)
+
+
 async def copy_in_two_passes(disk, change, *, is_stopped):
     """Returns a copy that was begun while the WAL had entries, and was completed after `change` without deletions."""
     async with disk.manager(WITH_WAL) as manager:
@@ -178,12 +186,18 @@ async def test_wal_is_not_replayed_into_a_log_that_was_closed_cleanly(disk):
     await check_intact(copy, range(3), WITH_WAL)
 
 
-async def test_wal_is_not_replayed_below_the_checkpoint(disk):
-    async def replace_records(log):
-        await log.truncation.truncate_to(1)
-        append(log, 7, size=30, epoch=0)
-        await written(log)
+async def test_wal_is_not_replayed_into_a_log_that_an_earlier_release_closed_cleanly(disk):
+    copy = await copy_in_two_passes(disk, replace_records, is_stopped=True)
+    bounds_file = BoundsFile(copy.runtime, str(copy.path))
+    bounds_file.load()
+    for bounds in bounds_file:
+        bounds_file.put(msgspec.structs.replace(bounds, is_sealed=False, in_segments=0))
+    await bounds_file.store()
 
+    await check_intact(copy, range(8), WITH_WAL)
+
+
+async def test_wal_is_not_replayed_below_the_checkpoint(disk):
     copy = await copy_in_two_passes(disk, replace_records, is_stopped=False)
 
     await check_intact(copy, range(8), WITH_WAL)
@@ -253,7 +267,7 @@ async def test_compacted_replica_that_is_replaced_by_a_more_complete_one_is_set_
 
     assert loss.lost == []
     assert b"".join(path.read_bytes() for path in disk.segments) == transactional(0, *"---------arc")
-    assert importable(disk) == [[2, 4, 6], []], "the aborted record 8 must not get the outcome of a later marker"
+    assert importable(disk) == [[], [2, 4, 6]], "the aborted record 8 must not get the outcome of a later marker"
 
 
 async def test_loss_that_an_unasked_replica_may_prevent_is_not_accepted_along_with_others(disk):
@@ -295,7 +309,12 @@ PLANTED_BUGS = [
         test_segment_that_is_put_back_after_its_loss_was_accepted_is_set_aside,
     ),
     (
-        Mutant("files after a clean end join the log", f"{LOG}.recovery:recover", "and bounds.is_sealed", "and False"),
+        Mutant(
+            "files after a clean end join the log",
+            f"{LOG}.missing_segments:discard_after_end",
+            "if is_extra",
+            "if False",
+        ),
         test_leftover_segments_of_a_former_topic_are_set_aside,
     ),
     (
@@ -311,17 +330,17 @@ PLANTED_BUGS = [
         test_batches_after_a_write_that_a_power_failure_has_torn_are_set_aside,
     ),
     (
-        Mutant("a closed log is replayed", f"{REPLAY}.finish", "key in self._closed_logs", "False"),
+        Mutant("a closed log is replayed", f"{REPLAY}.finish", "if start is None:", "if (start := start or 0) < 0:"),
         test_wal_is_not_replayed_into_a_log_that_was_closed_cleanly,
     ),
     (
-        Mutant("synced records are replayed", f"{REPLAY}.finish", "self._in_segments.get(key, 0)", "0"),
+        Mutant("synced records are replayed", f"{REPLAY}.finish", "(entries, start)", "(entries, 0)"),
         test_wal_is_not_replayed_below_the_checkpoint,
     ),
     (
         Mutant(
             "a leftover file proves a clean stop",
-            "sprawl.storage.files.log_bounds:BoundsFile.closed_logs",
+            "sprawl.storage.files.log_bounds:BoundsFile.replay_starts",
             "bounds.is_sealed and ",
             "",
         ),

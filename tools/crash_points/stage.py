@@ -18,6 +18,7 @@ from sprawl.base.contract.replica_copies import CopyListing
 from sprawl.base.runtime import Runtime
 from sprawl.storage.cleanup.log_retention import RetentionLimits
 from sprawl.storage.files.disk_work import DiskWork
+from sprawl.storage.files.epochs import LeaderEpochs
 from sprawl.storage.files.log_copies import CopySources
 from sprawl.storage.log.log import Log, LogCallbacks
 from sprawl.storage.lost_markers import MarkerPlan
@@ -228,12 +229,16 @@ class StorageStage:
     async def rebuild(self) -> None:
         """Rebuilds `orders` from its copies, as the last in-sync replica does."""
         log = self.log
-        sources = CopySources(own=CopyListing(end=self.model.end, is_end_known=True))
+        model = self.model
+        epochs = LeaderEpochs(
+            (batch.header.partition_leader_epoch, batch.header.base_offset) for batch in model.batches
+        )
+        sources = CopySources(own=CopyListing(epochs=epochs.entries, end=model.end, is_end_known=True))
         survey = await LogSurveyor(self.runtime, log.directory).survey(log.bounds.current, sources, _NEWEST_EPOCH)
         assert survey.is_complete, f"no copy of {log} has the offsets {survey.missing}"
         rebuilder = LogRebuilder(self.runtime.files, DiskWork(self.runtime), survey, MarkerPlan())
-        self._adopt(await self.manager.rebuild(log, await rebuilder.write(), rebuilder.bounds), self.model)
-        self.model.has_copies = False
+        self._adopt(await self.manager.rebuild(log, await rebuilder.write(), rebuilder.bounds), model)
+        model.has_copies = False
 
     async def fetch_anew(self, log: Log, model: LogModel) -> None:
         """Truncates a log at its damage, if it has any, and appends the later batches again, as a follower does."""
@@ -244,7 +249,7 @@ class StorageStage:
         if log.damaged is None:
             return
         model.may_end_at(max(batch.header.base_offset for batch in model.batches if _starts_by(batch, log)))
-        await log.damage.keep_from(log.damaged_from)
+        await log.damage.copies.keep_from(log.damaged_from)
         await log.truncation.truncate_to(log.damaged_from)
         model.may_be_cut_at = None
         for batch in model.batches:

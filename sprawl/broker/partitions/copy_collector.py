@@ -27,7 +27,7 @@ from sprawl.base.runtime import Runtime
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.partitions.copy_server import UNLINKED
 from sprawl.broker.partitions.partition import Partition
-from sprawl.broker.partitions.unified_log import RemoteLog
+from sprawl.broker.partitions.unified_log import RemoteLog, TierDamageError
 from sprawl.cluster.calls.node_calls import NodeCalls
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.storage.files.disk_work import DiskWork
@@ -38,12 +38,12 @@ from sprawl.storage.files.log_copies import (
     CopySources,
     broker_copy,
     create_copy,
-    create_former_copy,
     load_sources,
     store_sources,
 )
 from sprawl.storage.files.segment import file_name
 from sprawl.storage.files.volume import SLICE_BYTES
+from sprawl.storage.log.reading import LogRead
 from sprawl.storage.lost_markers import MarkerPlan
 from sprawl.storage.manager import LogManager
 from sprawl.storage.rebuilder import LogRebuilder
@@ -112,7 +112,7 @@ class CopyCollector:
 
     async def _record(self, sources: CopySources, stored: CopySources | None) -> None:
         if sources != stored:
-            self._log.damage.has_copy = True
+            self._log.damage.copies.exist = True
             await self._runtime.in_disk_thread(partial(store_sources, self._files, self._log.directory, sources))
 
     # -- replicas -------------------------------------------------------------------------------------------
@@ -122,7 +122,7 @@ class CopyCollector:
         unlinked = self._log.damage.unlinked_segments()
         if not unlinked or self._has_saved_unlinked:
             return
-        path = await self._runtime.in_disk_thread(partial(create_former_copy, self._files, self._log.directory))
+        path = await self._log.damage.copies.begin()
         for segment in unlinked:
             await self._download(
                 self._node_id, "", SegmentVersion(segment.base_offset, segment.file.size, UNLINKED), path
@@ -181,39 +181,56 @@ class CopyCollector:
     # -- the cloud tier -------------------------------------------------------------------------------------
 
     async def _read_bucket(self, remote_log: RemoteLog, survey: LogSurvey) -> bool:
-        """Gets the missing records that the cloud tier has. Returns False if some of them cannot be read."""
+        """Gets the missing records that the cloud tier has. Returns False if the store is unavailable."""
         if survey.is_compacted and (tier_end := _tier_end(remote_log, survey)) is not None:
             await self._log.bounds.record_tier_end(tier_end)  # its batches cannot be mixed with local ones
             return True
 
-        is_read = True
-        for gap in survey.missing:
-            for offsets in remote_log.stored_within(gap):
-                try:
-                    await self._download_tiered(remote_log, offsets)
-                except ApiError as problem:
-                    log_.warning("%s: cannot read missing records from the cloud tier: %s", self.partition, problem)
-                    is_read = False
-        return is_read
+        wanted = [offsets for gap in survey.missing for offsets in remote_log.stored_within(gap)]
+        while wanted:
+            offsets = wanted.pop(0)
+            try:
+                await self._download_tiered(remote_log, offsets)
+            except TierDamageError as damage:
+                if damage.end_offset < offsets.stop:
+                    wanted.insert(0, range(damage.end_offset, offsets.stop))
+            except ApiError as problem:
+                log_.warning("%s: cannot read missing records from the cloud tier: %s", self.partition, problem)
+                return False
+        return True
 
     async def _download_tiered(self, remote_log: RemoteLog, offsets: range) -> None:
-        """Stores each read as a file, so that an interrupted download keeps its progress."""
+        """Stores the records in files of the topic's segment size, including those before a failed read."""
         path = await self._runtime.in_disk_thread(partial(create_copy, self._files, self._log.directory, BUCKET_COPY))
-        offset = offsets.start
-        empty_reads = 0
-        while offset < offsets.stop:
-            read = await remote_log.read(offset, 16 * SLICE_BYTES, offsets.stop, True)
-            empty_reads = 0 if read.next_offset > offset else empty_reads + 1
-            if empty_reads > _BUCKET_READS:
-                raise ApiError(ErrorCode.REQUEST_TIMED_OUT, f"offset {offset} was not downloaded in time")
-            if read.size:
-                self._check_room(read.size)
-                name = file_name(read_header(read.buffers[0]).base_offset)
-                with closing(SegmentDraft(self._files, f"{path}/{name}")) as draft:
-                    await draft.write(read.buffers)
+        read = await _read_tiered(remote_log, offsets)
+        while read.size:
+            name = file_name(read_header(read.buffers[0]).base_offset)
+            with closing(SegmentDraft(self._files, f"{path}/{name}")) as draft:
+                size = 0
+                try:
+                    while read.size and size < self._log.rules.max_segment_bytes:
+                        self._check_room(read.size)
+                        await draft.write(read.buffers)
+                        size += read.size
+                        read = await _read_tiered(remote_log, range(read.next_offset, offsets.stop))
+                except ApiError:
                     await draft.finish()
-                await self._runtime.in_disk_thread(partial(self._files.sync_dir, path))
-            offset = max(offset, read.next_offset)
+                    raise
+                await draft.finish()
+            await self._runtime.in_disk_thread(partial(self._files.sync_dir, path))
+
+
+async def _read_tiered(remote_log: RemoteLog, offsets: range) -> LogRead:
+    """Returns the first batches of a range, or none if it has no further records. Raises `ApiError`."""
+    offset = offsets.start
+    for _ in range(_BUCKET_READS):
+        if offset >= offsets.stop:
+            return LogRead([], 0, offset)
+        read = await remote_log.read(offset, SLICE_BYTES, offsets.stop, True)
+        if read.size:
+            return read
+        offset = read.next_offset
+    raise ApiError(ErrorCode.REQUEST_TIMED_OUT, f"offset {offset} was not downloaded in time")
 
 
 def _tier_end(remote_log: RemoteLog, survey: LogSurvey) -> TierEnd | None:

@@ -526,7 +526,8 @@ class PartitionManager:
         if self._fetchers is not None:
             self._fetchers.update(partition)
         replica = partition.replica
-        if partition.log.damaged is not None or partition.log.damage.has_copy or replica.offline or replica.is_awaited:
+        log = partition.log
+        if log.damaged is not None or log.damage.copies.exist or replica.offline or replica.is_awaited:
             self._damaged()
 
     async def _remove_topic(self, image: MetadataImage, topic: TopicImage) -> None:

@@ -47,6 +47,7 @@ log_ = logging.getLogger("sprawl.partitions.repair")
 _RETRY_SECONDS: Final = 1.0
 """Seconds until a failed report or repair is tried again."""
 _MAX_BACKOFF_SECONDS: Final = 30.0
+_BUCKET_UNREAD: Final = "the cloud tier may have missing records, but cannot be read: see `sprawl-admin tier status`"
 _MAX_WAIT_SECONDS: Final = 300.0
 _BACKOFF_PER_SECOND_OF_WORK: Final = 10
 """Limits the disk time of attempts that keep failing, because each may copy most of a segment."""
@@ -156,7 +157,7 @@ class Repair:
         log = partition.log
         leader_epoch = partition.leader_epoch
         survey = await collector.collect(self._image())
-        log.damage.repair_error = ""
+        log.damage.repair_error = _BUCKET_UNREAD if survey.loss.is_bucket_unread else ""
         if not (survey.is_complete and _may_reopen(partition)):
             self._offer_loss(partition, survey.loss)
             return False
@@ -164,8 +165,9 @@ class Repair:
         log.damage.loss = None
         rebuilder = collector.rebuilder(survey)
         plan = await rebuilder.write()
-        is_current = self._partitions.find_by_id(partition.topic_id, partition.index) is partition
-        if not (is_current and has_no_source(partition) and partition.leader_epoch == leader_epoch):
+        is_open = self._partitions.find_by_id(partition.topic_id, partition.index) is partition
+        is_unchanged = (partition.leader_epoch, log.bounds.current) == (leader_epoch, survey.bounds)
+        if not (is_open and is_unchanged and has_no_source(partition)):
             return False
 
         damage = log.damaged
@@ -239,13 +241,13 @@ class Repair:
             start,
             partition.replica.leader,
         )
-        await partition.log.damage.keep_from(start)
+        await partition.log.damage.copies.keep_from(start)
         await partition.replica.truncate_to(start)
 
     async def _refetch(self, partition: Partition) -> None:
         log = partition.log
         start = max(log.log_start_offset, log.bounds.current.start)
-        copy = await log.damage.begin_copy()
+        copy = await log.damage.copies.begin()
         log_.warning(
             "%s: fetching the whole log from broker %d because of damage; the old segments are in %s",
             partition,
@@ -258,16 +260,16 @@ class Repair:
         """Disposes of a repair's copies once the replica is in sync, or before they fill the disk."""
         log = partition.log
         replica = partition.replica
-        if not log.damage.has_copy or log.closed or log.damaged is not None:
+        if not log.damage.copies.exist or log.closed or log.damaged is not None:
             return
 
         if replica.in_isr and _may_lack_former_records(partition):
-            await log.damage.set_copy_aside()
+            await log.damage.copies.set_aside()
         elif replica.in_isr:
-            await log.damage.remove_copy()
+            await log.damage.copies.remove()
         elif replica.leader != NO_LEADER and self._logs.is_low_on_space():
             log_.warning("%s: the disk is nearly full, so the old segments are removed before the refetch ends", log)
-            await log.damage.remove_copy()
+            await log.damage.copies.remove()
 
 
 async def _repeat(work: Callable[[], Awaitable[bool]], due: asyncio.Event) -> None:
@@ -279,7 +281,7 @@ async def _repeat(work: Callable[[], Awaitable[bool]], due: asyncio.Event) -> No
 
 
 def _needs_repair(partition: Partition) -> bool:
-    return partition.log.damaged is not None or partition.log.damage.has_copy
+    return partition.log.damaged is not None or partition.log.damage.copies.exist
 
 
 def _is_last_in_sync(partition: Partition) -> bool:

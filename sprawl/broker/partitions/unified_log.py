@@ -165,6 +165,15 @@ class ResumePoint:
     producers: ProducerStates
 
 
+class TierDamageError(ApiError):
+    """The cloud tier lacks the object for a read, or it is corrupt, so that a retry does not help."""
+
+    def __init__(self, message: str, end_offset: int) -> None:
+        super().__init__(ErrorCode.KAFKA_STORAGE_ERROR, message)
+        self.end_offset = end_offset
+        """The end of the records that the object should have."""
+
+
 class RemoteLog(Protocol):
     """The part of one partition that is in the cloud tier, with the same offsets.
 

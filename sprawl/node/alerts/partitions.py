@@ -123,8 +123,9 @@ def records_missing(watch: WatchedNode) -> Conditions:
     """The cluster cannot restore committed records by itself, and discards nothing until you decide. The alert lists
     their offsets.
 
-    - **No complete replica.** The partition's only replica, or its last in-sync one, is damaged.
-      `sprawl-admin cluster doctor` shows [the command that accepts the loss](operations.md#a-replica-is-damaged).
+    - **No complete replica.** The partition's only replica, or its last in-sync one, is damaged, and its broker has not
+      found the records in any other copy yet. `sprawl-admin cluster doctor` shows
+      [the next step](operations.md#a-replica-is-damaged).
     - **Two histories.** The leader lost its newest records undetected, and committed others at their offsets before a
       follower rejoined. That follower keeps the original records, and stays out of sync. To continue with the leader's
       records, enable `unclean.leader.election.enable` for the topic until the follower is in sync. The follower first

@@ -25,16 +25,10 @@ def write_clean_shutdown(files: FileSystem, root: str, ends: dict[str, int]) -> 
         log.warning("cannot record the clean shutdown, so the next start takes longer: %s", error)
 
 
-def consume_clean_shutdown(files: FileSystem, root: str) -> dict[str, int]:
-    """Returns and removes the log ends that the last shutdown stored, because they are valid only once.
-
-    Raises `OSError`.
-    """
-    ends = read_clean_shutdown(files, root)
+def remove_clean_shutdown(files: FileSystem, root: str) -> None:
+    """Removes the file, because it is valid only once. The caller fsyncs `root`. Raises `OSError`."""
     if files.exists(f"{root}/{_FILE}"):
         files.remove(f"{root}/{_FILE}")
-        files.sync_dir(root)
-    return ends
 
 
 def read_clean_shutdown(files: FileSystem, root: str) -> dict[str, int]:

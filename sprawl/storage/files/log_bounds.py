@@ -98,17 +98,19 @@ class BoundsFile:
     def get(self, topic_id: UUID, partition: int) -> LogBounds | None:
         return self._bounds.get((topic_id, partition))
 
-    def closed_logs(self, clean_ends: Mapping[str, int]) -> set[tuple[UUID, int]]:
-        """Returns the logs that the last process closed cleanly, given the contents of `clean-shutdown`.
+    def replay_starts(self, clean_ends: Mapping[str, int]) -> dict[tuple[UUID, int], int | None]:
+        """Returns the offset from which each log may need the write-ahead log, or None if it was closed cleanly.
 
-        That file alone may be left over from an earlier copy of the directory, and releases up to 0.9.0 append to a
-        log without unsealing it.
+        `clean_ends` has the contents of `clean-shutdown`. That file alone proves only that earlier records are synced,
+        because it may be left over from an earlier copy of the directory. Nor does the seal alone prove a clean stop,
+        because releases up to 0.9.0 append to a log without unsealing it.
         """
-        return {
-            key
-            for key, bounds in self._bounds.items()
-            if bounds.is_sealed and clean_ends.get(directory_name(bounds.topic or "", bounds.partition)) == bounds.end
-        }
+        starts: dict[tuple[UUID, int], int | None] = {}
+        for key, bounds in self._bounds.items():
+            clean_end = clean_ends.get(directory_name(bounds.topic or "", bounds.partition), -1)
+            is_closed = bounds.is_sealed and clean_end == bounds.end
+            starts[key] = None if is_closed else max(bounds.in_segments, min(clean_end, bounds.end))
+        return starts
 
     def unseal_all(self) -> set[tuple[UUID, int]]:
         """Returns the logs that were sealed. None of them may accept a record before the next `store`."""

@@ -15,14 +15,11 @@ from sprawl.storage.files.damage_markers import (
     mark_no_other_replica,
     sole_replica_epoch,
 )
-from sprawl.storage.files.directories import DAMAGED_COPY, claim
+from sprawl.storage.files.directories import claim
 from sprawl.storage.files.epochs import LeaderEpochs
-from sprawl.storage.files.intact_runs import copy_run, scan_segment
-from sprawl.storage.files.log_copies import create_former_copy, former_copies
-from sprawl.storage.files.segment import DamagedError, Segment, base_offsets_in, file_name
-from sprawl.storage.files.stray_copies import StrayCopies, unless_disk_is_full
+from sprawl.storage.files.segment import DamagedError, Segment
 from sprawl.storage.log.log_state import LogState
-from sprawl.storage.log.missing_segments import discard_segment
+from sprawl.storage.log.repair_copies import RepairCopies
 from sprawl.storage.log.syncing import LogSync
 from sprawl_protocol.errors import ApiError, ErrorCode
 
@@ -37,57 +34,17 @@ _MAX_LISTED_RANGES: Final = 5
 class LogDamage:
     """The only writer of `Log.damaged` and its related fields."""
 
-    __slots__ = ("_log", "_state", "_sync", "has_copy", "loss", "repair_error")
+    __slots__ = ("_log", "_state", "_sync", "copies", "loss", "repair_error")
 
     def __init__(self, log: Log, state: LogState, sync: LogSync) -> None:
         self._log = log
         self._state = state
         self._sync = sync
-        self.has_copy = state.files.exists(self.copy_path)
-        """True while a repair keeps copies of segments in `copy_path` (`files/log_copies.py`)."""
+        self.copies = RepairCopies(log, state)
         self.loss: ReplicaLoss | None = None
         """What `sprawl accept-loss` would give up. None until a repair has collected all surviving copies."""
         self.repair_error = ""
         """Why the latest attempt to collect those copies failed, or an empty string."""
-
-    @property
-    def copy_path(self) -> str:
-        return f"{self._state.directory}/{DAMAGED_COPY}"
-
-    async def begin_copy(self) -> str:
-        """Returns a directory for segments that a repair is about to remove. Raises `OSError`."""
-        self.has_copy = True
-        return await self._state.disk.run(create_former_copy, self._state.files, self._state.directory)
-
-    async def keep_from(self, offset: int) -> None:
-        """Keeps the intact batches from `offset` onward in a copy, before a repair truncates them. Raises `OSError`."""
-        files = self._state.files
-        directory = self._state.directory
-        self._log.write_pending()
-        with unless_disk_is_full(directory):
-            copy = await self.begin_copy()
-            bases = base_offsets_in(files, directory)
-            for base in [base for base in bases if base <= offset][-1:]:
-                for run in (await scan_segment(files, f"{directory}/{file_name(base)}", None, self._log.volume)).runs:
-                    if run.end > offset:
-                        await copy_run(files, run, f"{copy}/{file_name(max(run.start, offset))}", offset)
-            await self._log.generation.void()
-            await self._state.disk.run(self._log.segments.move_files_to, copy, offset + 1)
-
-    async def set_copy_aside(self) -> None:
-        """Sets this replica's former segments aside, and removes the other copies. Raises `OSError`."""
-        state = self._state
-        for name in await state.disk.run(former_copies, state.files, state.directory):
-            strays = StrayCopies(state.files, state.disk, self._log.location, state.clock.wall_ms())
-            for base in base_offsets_in(state.files, f"{state.directory}/{name}"):
-                await discard_segment(state.files, f"{state.directory}/{name}/{file_name(base)}", strays)
-        await self.remove_copy()
-
-    async def remove_copy(self) -> None:
-        """Removes all copies. Raises `OSError`."""
-        if self._state.files.exists(self.copy_path):
-            await self._state.disk.run(self._state.files.remove_tree, self.copy_path)
-        self.has_copy = False
 
     def listing(self) -> CopyListing:
         """Returns what is known about the log's history, which may extend past the damage at which it was opened."""

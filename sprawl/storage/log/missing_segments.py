@@ -11,6 +11,7 @@ from contextlib import closing
 from itertools import pairwise
 
 from sprawl.base.runtime import FileSystem
+from sprawl.storage.files.directories import PartitionDirectory, read_metadata
 from sprawl.storage.files.index import LogIndex
 from sprawl.storage.files.intact_runs import end_of_intact_batches
 from sprawl.storage.files.log_bounds import LogBounds
@@ -49,15 +50,15 @@ def _is_in_place(files: FileSystem, directory: str, bounds: LogBounds) -> bool:
         return file.size > 0 or bounds.end <= bounds.first_segment
 
 
-async def discard_after_end(
-    files: FileSystem, directory: str, bases: list[int], end: int, strays: StrayCopies | None
-) -> list[int]:
-    """Discards the files with records after the `end` of a cleanly closed log, and returns the other base offsets."""
-    for base in bases:
-        path = f"{directory}/{file_name(base)}"
-        if base > end or (base == end and await end_of_intact_batches(files, path) > end):
+async def discard_after_end(files: FileSystem, directory: PartitionDirectory, end: int, strays: StrayCopies) -> None:
+    """Durably discards the files that follow the `end` of a cleanly closed log."""
+    if not files.exists(directory.path):
+        return
+    for base in base_offsets_in(files, directory.path):
+        path = f"{directory.path}/{file_name(base)}"
+        is_extra = base > end or (base == end and await end_of_intact_batches(files, path) > end)
+        if is_extra and read_metadata(files, directory.path) == directory.topic_id:
             await discard_segment(files, path, strays)
-    return base_offsets_in(files, directory) if bases[-1] >= end else bases
 
 
 async def discard_segment(files: FileSystem, path: str, strays: StrayCopies | None) -> None:

@@ -20,8 +20,8 @@ Recovery trusts only data that was fsynced before the last checkpoint, and verif
 - A missing or incorrect index is rebuilt from the files. Index entries after the checkpoint are never used, because
   that part of the log may have been truncated and rewritten.
 - An unfinished reset (`files/log_start_file.py`) or segment replacement is completed first.
-- A segment that overlaps its predecessor, or follows the end of a cleanly closed log, is not part of the log. It stays
-  while the log is damaged. Whatever recovery removes is set aside, unless retention or compaction has expired it.
+- A segment that overlaps its predecessor is not part of the log, but stays while the log is damaged. Whatever recovery
+  removes is set aside, unless retention or compaction has expired it.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ from sprawl.storage.files.segment import (
 )
 from sprawl.storage.files.stray_copies import StrayCopies, unless_disk_is_full
 from sprawl.storage.files.transactions import AbortedTransactions
-from sprawl.storage.log.missing_segments import discard_after_end, discard_segment, finish_deletions, replace_missing
+from sprawl.storage.log.missing_segments import discard_segment, finish_deletions, replace_missing
 from sprawl.storage.log.reading import read_segment
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.records import HEADER_SIZE, MAGIC, BatchHeader, check_crc, newest_timestamp, read_header
@@ -136,8 +136,6 @@ async def recover(
         await disk.run(finish_reset, files, directory)
 
     bases = base_offsets_in(files, directory)
-    if bases and bounds is not None and bounds.is_sealed and clean_end == bounds.end:
-        bases = await discard_after_end(files, directory, bases, bounds.end, strays)
     if bases and bounds is not None:
         bases = await finish_deletions(files, directory, bases, bounds, strays)
         bases = replace_missing(files, directory, index, bases, bounds.local_start)

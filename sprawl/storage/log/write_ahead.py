@@ -18,7 +18,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from asyncio.tasks import sleep
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 from math import inf
 from typing import Final
@@ -34,7 +34,6 @@ from sprawl.base.runtime.tasks import cancel_all, for_each_concurrently, restart
 from sprawl.storage.files.directories import DELETED, PartitionDirectory
 from sprawl.storage.files.disk_work import DiskWork
 from sprawl.storage.files.index import log_id
-from sprawl.storage.files.log_bounds import BoundsFile
 from sprawl.storage.files.volume import REQUEST_BYTES, SLICE_BYTES, Volume
 from sprawl.storage.log.flusher import LogFlusher
 from sprawl.storage.log.gathering import MEDIUM_BATCH, Gathering
@@ -210,9 +209,9 @@ class WriteAheadLog:
         self._task: asyncio.Task[None] | None = None
         self._disk = DiskWork(runtime)
 
-    async def start(self, bounds: BoundsFile, closed_logs: Collection[tuple[UUID, int]]) -> None:
+    async def start(self, replay_starts: Mapping[tuple[UUID, int], int | None]) -> None:
         """Opens the WAL after `Replay.run`. Raises `OSError` if the previous process's files cannot be read."""
-        await self.replay.run(bounds, closed_logs)
+        await self.replay.run(replay_starts)
         self._has_replayed = True
         if self._wal_segment_bytes:
             self._task = restarting(self._run, "write-ahead log")

@@ -12,7 +12,7 @@ A log with corrupt entries gets a marker file in its directory, and counts as da
 from __future__ import annotations
 
 import logging
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import closing
 from functools import partial
 from itertools import groupby
@@ -27,7 +27,6 @@ from sprawl.base.runtime.tasks import for_each_concurrently
 from sprawl.storage.files.damage_markers import mark_lost_records
 from sprawl.storage.files.directories import DELETED, PartitionDirectory, partition_directories
 from sprawl.storage.files.index import log_id
-from sprawl.storage.files.log_bounds import BoundsFile
 from sprawl.storage.files.log_copies import create_former_copy
 from sprawl.storage.files.segment import base_offsets_in, file_name
 from sprawl.storage.wal.generation import GENERATION_BYTES, remove_generations, stored_generations
@@ -61,16 +60,18 @@ class Replay:
         self._contents = WalSegmentContents()
         self._pending: dict[str, PartitionDirectory] = {}
         """Logs that are not replayed yet, by path."""
-        self._in_segments: dict[tuple[UUID, int], int] = {}
-        self._closed_logs: Collection[tuple[UUID, int]] = ()
+        self._starts: Mapping[tuple[UUID, int], int | None] = {}
 
     @property
     def is_complete(self) -> bool:
         """Returns True if the previous process's files are no longer needed."""
         return not self._pending
 
-    async def run(self, bounds: BoundsFile, closed_logs: Collection[tuple[UUID, int]]) -> None:
-        """Replays all writable logs; `finish` retries the others. Raises `OSError`."""
+    async def run(self, starts: Mapping[tuple[UUID, int], int | None]) -> None:
+        """Replays all writable logs from their `BoundsFile.replay_starts`. Raises `OSError`.
+
+        `finish` retries the others.
+        """
         contents = await self._read()
         self._contents = contents
         for problem in contents.incomplete:
@@ -78,8 +79,7 @@ class Replay:
         if not contents.entries and contents.unreadable is None:
             return
 
-        self._in_segments = {(log.topic_id, log.partition): log.in_segments for log in bounds}
-        self._closed_logs = closed_logs
+        self._starts = starts
         log_ids = {key[:-GENERATION_BYTES] for key in contents.entries}
         directories = await self._runtime.in_disk_thread(lambda: partition_directories(self._files, self._directory))
         self._pending = {
@@ -133,10 +133,12 @@ class Replay:
         if directory is None:
             return
 
-        key = (directory.topic_id, directory.partition)
-        for generation in () if key in self._closed_logs else stored_generations(self._files, path):
+        start = self._starts.get((directory.topic_id, directory.partition), 0)
+        for generation in stored_generations(self._files, path):
+            if start is None:
+                break
             entries = self._contents.entries.get(log_id(directory.topic_id, directory.partition) + generation, [])
-            synced = _count_below(entries, self._in_segments.get(key, 0))
+            synced = _count_below(entries, start)
             await self._save_differences(path, entries[:synced])
             damage = await self._write(path, entries[synced:]) or self._contents.unreadable
             if damage is not None:

@@ -318,9 +318,10 @@ async def test_open_after_a_clean_shutdown_skips_fsync_and_index_writes(
         done.append("write")
         write(index, changes)
 
-    monkeypatch.setattr(RealFile, "sync", note_sync)
-    monkeypatch.setattr(LogIndex, "write", note_write)
-    async with disk.log() as log:
+    async with disk.manager() as manager:
+        monkeypatch.setattr(RealFile, "sync", note_sync)
+        monkeypatch.setattr(LogIndex, "write", note_write)
+        log = await manager.open(TOPIC_ID, "orders", 0, config())
         assert (log.log_end_offset, done) == (3, [])
         log.checkpoints.store()
         killed = disk.crashed()

@@ -88,7 +88,7 @@ def repair_reason(facts: Facts, place: Placed, broker: int) -> OfflineReason:
         cause = OfflineCause.REPAIR_UNREPORTED
     elif status.open_error:
         return OfflineReason(OfflineCause.CANNOT_OPEN, brokers)
-    elif status.loss is None:
+    elif status.loss is None or status.loss.is_bucket_unread:
         cause = OfflineCause.REPAIR_FAILED if status.repair_error else OfflineCause.REPAIR_RUNNING
     elif status.loss.unasked:
         cause = OfflineCause.REPAIR_NEEDS_REPLICAS

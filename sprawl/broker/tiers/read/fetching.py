@@ -36,7 +36,7 @@ _CACHED_MANIFESTS: Final = 64
 _CACHED_PAGES: Final = 64
 """Number of catalog pages in the cache. A full page takes 0.2 MB."""
 _CHECKSUM_ATTEMPTS: Final = 3
-_DAMAGE_ERRORS: Final = (Corrupt, NotFound, BadSegment)
+DAMAGE_ERRORS: Final = (Corrupt, NotFound, BadSegment)
 
 
 class TierFetching:
@@ -129,7 +129,7 @@ class TierFetching:
     async def _fetch_manifest(self, key: TopicIdPartition, segment: TierSegment) -> Manifest:
         try:
             return await self._get_manifest(key, segment)
-        except _DAMAGE_ERRORS as problem:
+        except DAMAGE_ERRORS as problem:
             self._on_damage(key, segment, str(problem))
             raise
 
@@ -220,7 +220,7 @@ class TierFetching:
                 await self._cache.put(name, piece, key[0])
         except Exception as problem:  # noqa: BLE001 - waiting readers must get every error
             self._counters.fetch_errors += 1
-            if isinstance(problem, _DAMAGE_ERRORS):
+            if isinstance(problem, DAMAGE_ERRORS):
                 self._on_damage(key, manifest.segment, str(problem))
             for future in futures:
                 if not future.done():

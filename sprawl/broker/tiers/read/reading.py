@@ -20,13 +20,13 @@ from sprawl.base.objects.contract import Content
 from sprawl.base.objects.errors import StoreError
 from sprawl.base.runtime import FilePart
 from sprawl.base.runtime.tasks import for_each_concurrently
-from sprawl.broker.partitions.unified_log import ResumePoint
+from sprawl.broker.partitions.unified_log import ResumePoint, TierDamageError
 from sprawl.broker.tiers.catalog.catalog import Catalog, Entry, uncovered
 from sprawl.broker.tiers.catalog.catalogs import Catalogs
 from sprawl.broker.tiers.catalog.manifest import BadSegment, Manifest
 from sprawl.broker.tiers.catalog.pages import segment_at
 from sprawl.broker.tiers.read.chunked import ChunkNotLoaded, Chunks, batches_starting_in, read_chunks
-from sprawl.broker.tiers.read.fetching import TierFetching
+from sprawl.broker.tiers.read.fetching import DAMAGE_ERRORS, TierFetching
 from sprawl.cluster.metadata.image import TopicIdPartition
 from sprawl.storage.files.large_batches import TimestampMatch, first_record
 from sprawl.storage.files.producers import ProducerStates
@@ -131,6 +131,15 @@ class TieredRecords:
 
     async def _read(self, entry: Entry, offset: int, max_bytes: int, until: int, minimum_one: bool) -> LogRead:
         entry = await self._segment(entry, offset)
+        try:
+            return await self._read_segment(entry, offset, max_bytes, until, minimum_one)
+        except DAMAGE_ERRORS as problem:
+            if not self._is_in_bucket(self._catalogs[self._key]):
+                raise
+            log.error("%s-%d: read from the tier failed: %s", *self._key, problem)
+            raise TierDamageError(f"the cloud tier: {problem}", entry.end_offset) from problem
+
+    async def _read_segment(self, entry: Entry, offset: int, max_bytes: int, until: int, minimum_one: bool) -> LogRead:
         manifest = await self._fetching.manifest(self._key, entry.segment)
         until = min(until, entry.end_offset)
         is_sequential = self._readers.continues(self._key, offset)
