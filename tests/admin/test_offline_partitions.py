@@ -275,6 +275,12 @@ def test_unexplained_state_is_reported_as_unknown():
         ({}, OfflineCause.REPAIR_RUNNING, None, "collecting"),
         ({"repair_error": "No space left"}, OfflineCause.REPAIR_FAILED, None, "No space left"),
         ({"loss": loss_without([3])}, OfflineCause.REPAIR_NEEDS_REPLICAS, STARTS[3], ACCEPT_LOSS),
+        (
+            {"loss": ReplicaLoss(LOSS.lost, is_bucket_unread=True), "repair_error": "the cloud tier"},
+            OfflineCause.REPAIR_FAILED,
+            None,
+            "the cloud tier",
+        ),
         ({"loss": LOSS}, OfflineCause.RECORDS_LOST, ACCEPT_LOSS, "10 to 19"),
         ({"loss": ReplicaLoss((), uncertain_from=70)}, OfflineCause.RECORDS_LOST, ACCEPT_LOSS, "offset 70 onward"),
     ],
@@ -294,9 +300,23 @@ def test_loss_is_not_offered_while_the_same_disk_has_another_unfinished_repair()
     assert (lost.reason, lost.command, running.command) == (OfflineCause.RECORDS_LOST, None, None)
 
 
-def test_repair_without_a_report_gets_no_command():
-    (finding,) = findings(AWAITED)
-    assert (finding.reason, finding.command) == (OfflineCause.REPAIR_UNREPORTED, None)
+def test_failed_repair_does_not_withhold_the_loss_that_it_may_be_waiting_for():
+    failed = ReplicaStatus(topic_id=TOPIC, partition=1, is_damaged=True, repair_error="no catalog")
+    both = ReplicaReport(1, ReportOutcome.REPORTED, (*report(1, is_damaged=True, loss=LOSS).replicas, failed))
+    lost, _ = findings(AWAITED, replace(AWAITED, partition=1), reports=[both])
+    assert lost.command == ACCEPT_LOSS
+
+
+def test_replica_of_an_older_release_needs_an_upgrade_to_serve_a_repair():
+    reports = [report(1, is_damaged=True, loss=loss_without([2])), ReplicaReport(2, ReportOutcome.OLDER_RELEASE)]
+    (finding,) = findings(AWAITED, reports=reports)
+    assert (finding.command, finding.step.split(",")[0]) == (None, "upgrade broker 2")
+
+
+@pytest.mark.parametrize(("fields", "command"), [({}, ACCEPT_LOSS), (WITHOUT_3, STARTS[3])])
+def test_repair_without_a_report_leads_to_the_preview_once_all_replicas_run(fields, command):
+    (finding,) = findings(AWAITED, **fields)
+    assert (finding.reason, finding.command) == (OfflineCause.REPAIR_UNREPORTED, command)
 
 
 @pytest.mark.parametrize(

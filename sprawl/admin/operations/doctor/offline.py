@@ -44,7 +44,8 @@ DAMAGED: Final = ProblemKind(
 _NEED_ELECTION: Final = (OfflineCause.DISK_LOST, OfflineCause.ALL_DISKS_LOST)
 _PER_TOPIC: Final = (*_NEED_ELECTION, OfflineCause.ALL_BROKERS_UNREGISTERED, OfflineCause.REPAIR_UNSUPPORTED)
 """Causes whose commands name a topic."""
-_STILL_COLLECTING: Final = (OfflineCause.REPAIR_RUNNING, OfflineCause.REPAIR_FAILED, OfflineCause.REPAIR_NEEDS_REPLICAS)
+_STILL_COLLECTING: Final = (OfflineCause.REPAIR_RUNNING, OfflineCause.REPAIR_NEEDS_REPLICAS)
+"""A failed repair is not among these, because it may be waiting for an accepted loss in `__sprawl_tier`."""
 _ACCEPT_LOSS: Final = (
     "stop broker {}, and put the files back if you have a copy. Otherwise run this command on its host to review the "
     "loss, repeat it with --yes, and start the broker"
@@ -181,6 +182,9 @@ def _restore_brokers(facts: Facts, brokers: Sequence[int], places: Sequence[Plac
         return _WayOut(evidence, f"start {brokers_named(stopping)} again once its shutdown has finished")
     if silent := [broker for broker in brokers if facts.replicas.outcome(broker) is ReportOutcome.SILENT]:
         return _WayOut(evidence, f"investigate {brokers_named(silent)}, which does not respond to other brokers")
+    older = [broker for broker in brokers if facts.replicas.outcome(broker) is ReportOutcome.OLDER_RELEASE]
+    if older and any(place.last_known_elr for place in places):
+        return _WayOut(evidence, f"upgrade {brokers_named(older)}, because older releases do not serve a repair")
     if unregistered := [broker for broker in brokers if broker not in facts.active]:
         return _WayOut(evidence, f"start {brokers_named(unregistered)} with its data directory")
     step = f"make the replica on {brokers_named(brokers)} readable ({_open_error(facts, brokers, places)})"
@@ -290,10 +294,11 @@ def _repair_way_out(
         return _WayOut(evidence, _ACCEPT_LOSS.format(broker), accept_loss)
     if reason.cause is OfflineCause.REPAIR_UNSUPPORTED:
         return _older_release_way_out(facts, broker, places, evidence)
-    return _WayOut(
-        f"{evidence}. The state of its repair is unknown, because no broker reports it over HTTP",
-        f"read the log of broker {broker}, which lists the missing offsets and the next step",
-    )
+    evidence += ". The state of its repair is unknown, because no broker reports it over HTTP"
+    if away := sorted(facts.away & {replica for place in places for replica in place.replicas}):
+        return _restore_brokers(facts, away, places, f"{evidence}. {_if_lost(away)}")
+    step = f"wait until the log of broker {broker} lists offsets that no copy has. Then {_ACCEPT_LOSS.format(broker)}"
+    return _WayOut(evidence, step, accept_loss)
 
 
 def _older_release_way_out(facts: Facts, broker: int, places: Sequence[Placed], evidence: str) -> _WayOut:
