@@ -1,18 +1,18 @@
 """Group members follow a coordinator that moves, however much history it has."""
 
 import asyncio
-from string import ascii_letters
+from unittest.mock import patch
 
 import pytest
 
 from sprawl.base.wire.client import KafkaClient
-from sprawl.broker.coordinators.led_partitions import LOAD_HOLD_SECONDS, partition_of
+from sprawl.broker.coordinators.led_partitions import LOAD_HOLD_SECONDS
+from sprawl.broker.groups.coordinator.shard import Shard
 from sprawl.broker.internal_topics.keyed_log import KeyedLog
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import ApiVersionsRequest, HeartbeatRequest
-from tests.scenarios.test_groups_failover_simulated import GROUP, OFFSETS, OFFSETS_PARTITIONS, SETTINGS, error_of, tell
+from tests.scenarios.test_groups_failover_simulated import GROUP, error_of, tell
 from tools.simulate.cluster import PORT
-from tools.simulate.pairs.stage import services_of
 
 
 def slow_loads(monkeypatch, seconds):
@@ -67,45 +67,11 @@ def test_successor_loads_a_short_log_after_many_commits():
             await client.request(member.commit_request(offset), 8)
         await asyncio.sleep(3)
 
-        await successor_after_failover(scene)
-        partitions = services_of(await scene.coordinator()).records.partitions
-        logs = [partition.log for partition in partitions if partition.topic == OFFSETS]
-        assert sum(log.log_end_offset - log.log_start_offset for log in logs) < 500
-        assert await member.committed() == 1199
+        with patch.object(Shard, "replay", autospec=True, side_effect=Shard.replay) as replay:
+            await successor_after_failover(scene)
+            assert await member.committed() == 1199
+        assert 0 < replay.call_count < 500
 
-    tell(story)
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("durability", ["disk", "memory"])
-def test_power_failure_after_a_trim_keeps_the_offsets_of_an_idle_group(monkeypatch, durability):
-    async def story(scene):
-        member = scene.members[0]
-        assert await member.commit(7) is ErrorCode.NONE
-        logs = []
-        for broker in scene.cluster.up:
-            partitions = services_of(broker).records.partitions
-            (log,) = [part.log for part in partitions if part.topic == OFFSETS and part.log.log_end_offset]
-            await broker.machine.run(log.make_stable())
-            logs.append(log)
-
-        busy = member.commit_request(0, generation=-1)
-        busy.member_id = ""
-        index = partition_of(GROUP, OFFSETS_PARTITIONS)
-        busy.group_id = next(name for name in ascii_letters if partition_of(name, OFFSETS_PARTITIONS) == index)
-        busy.topics[0].partitions[0].committed_metadata = "x" * 4000
-        client = await member.links.to((await scene.coordinator()).name)
-        for _ in range(60):
-            assert error_of(await client.request(busy, 8)) is ErrorCode.NONE
-        while not all(log.stored_start_offset for log in logs):
-            await asyncio.sleep(0.1)
-
-        for broker in scene.cluster.up:
-            broker.crash()
-        scene.cluster.start()
-        assert await member.committed() == 7
-
-    monkeypatch.setitem(SETTINGS, "sprawl.durability", durability)
     tell(story)
 
 

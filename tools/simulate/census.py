@@ -15,7 +15,7 @@ from types import CodeType, CoroutineType, FrameType, FunctionType, ModuleType
 from typing import Any, Final
 
 from sprawl.base.runtime.interface import is_directory
-from sprawl.cluster.metadata.settings import COORDINATOR_TOPICS
+from sprawl.cluster.metadata.image import TIER_TOPIC
 from tools.simulate.cluster import DIRECTORY, SimulatedMember
 from tools.simulate.objects import Bucket
 from tools.simulated_runtime.files import SimulatedFile
@@ -40,7 +40,7 @@ def count_node(member: SimulatedMember) -> Census:
     census["tasks"] = len(tasks)
     census["connections"] = len(member.machine.process.endpoints)
     for partition in member.node.services.records.partitions:
-        if partition.topic in COORDINATOR_TOPICS:  # their segments are large, and so keep trimmed records for long
+        if partition.topic == TIER_TOPIC:  # its segments are large, and so keep trimmed records for long
             census[f"records: {partition.topic}"] += partition.log.log_end_offset - partition.log.log_start_offset
     topics = {topic.id.bytes: topic.name for topic in member.node.services.image().topics.values()}
     for path in _paths(member, DIRECTORY):

@@ -11,6 +11,7 @@ from unittest.mock import patch
 from sprawl.broker.coordinators import writer
 from sprawl.broker.coordinators.writer import CoordinatorWriter
 from sprawl.broker.transactions import records, state_machine
+from sprawl.cluster.metadata import settings
 from sprawl.features.delays import copier, copy_plan, delay_index
 from sprawl.node import node
 
@@ -20,7 +21,7 @@ class LowLimits:
     last_epoch: int
     """A transactional producer gets a new id after this epoch."""
     snapshot_bytes: int
-    """Coordinators compact their logs once they have grown by this much.
+    """Coordinators write a snapshot once their logs have grown by this much.
 
     WAL segments have the same size.
     """
@@ -37,7 +38,8 @@ class LowLimits:
             patch.object(state_machine, "LAST_EPOCH", self.last_epoch),
             patch.object(records, "LAST_EPOCH", self.last_epoch),
             patch.object(CoordinatorWriter, "__init__", begin_small),
-            patch.object(writer, "TRIM_DELAY_SECONDS", min(self.snapshot_bytes / 20_000, 1.0)),
+            patch.object(writer, "SNAPSHOT_PAUSE_SECONDS", min(self.snapshot_bytes / 20_000, 1.0)),
+            patch.dict(settings._FIXED_ATTRIBUTES, segment_ms=2000),  # only closed segments are compacted
             patch.multiple(copier, _FREE_SECONDS=3.0, _MOVED_AFTER_MS=2000),
             patch.object(node, "WAL_SEGMENT_BYTES", self.snapshot_bytes),
             patch.object(copy_plan, "_SPARSE", 2),

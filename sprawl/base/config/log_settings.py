@@ -13,7 +13,10 @@ _NO_LIMIT: Final = 1.7976931348623157e308
 @dataclass(frozen=True, kw_only=True)
 class CleanerConfig:
     log_cleaner_enable: bool = setting(
-        BOOLEAN, True, "Enables log compaction for topics with `cleanup.policy=compact`."
+        BOOLEAN,
+        True,
+        "Enables log compaction for topics with `cleanup.policy=compact`. The coordinators' topics are always "
+        "compacted.",
     )
     log_cleaner_backoff_ms: int = setting(
         LONG, 15_000, "Interval, in ms, between checks for logs that need compaction.", at_least(0), dynamic=True

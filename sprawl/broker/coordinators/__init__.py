@@ -1,7 +1,7 @@
 """Runs a coordinator for each partition of an internal topic that a broker leads.
 
 Groups are stored in `__consumer_offsets` this way, and transactions in `__transaction_state`. This package loads the
-partitions, writes decisions in order, compacts the log, and resigns. Start with `shard.py`, the interface that each
+partitions, writes decisions in order, appends snapshots, and resigns. Start with `shard.py`, the interface that each
 kind of coordinator implements.
 
 To add a coordinator:

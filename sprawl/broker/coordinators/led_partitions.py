@@ -257,7 +257,7 @@ _STEP_BYTES: Final = 16 * 1024
 class LedPartition(Generic[ShardT]):
     """One partition that this node leads in one leader epoch: loads its shard, then runs its writer.
 
-    Loading replays the log in short steps, so that other requests are served meanwhile.
+    Loading replays the log from its latest snapshot in short steps, so that other requests are served meanwhile.
     """
 
     def __init__(
@@ -313,7 +313,7 @@ class LedPartition(Generic[ShardT]):
             try:
                 if is_reload:
                     await self._log.until_committed(self.partition)  # the failed run's last appends may be in flight
-                async for record in self._log.read_all(self.partition):
+                async for record in self._log.load(self.partition):
                     record_cost = len(record.key) + len(record.value or b"") + REPLAY_COST
                     total_cost += record_cost
                     skipped += not shard.replay(record)

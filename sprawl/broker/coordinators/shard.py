@@ -7,11 +7,12 @@ reaches the same state by replaying them.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Final, Protocol, TypeVar
+from collections.abc import Callable
+from typing import Protocol, TypeVar
 
+from sprawl.broker.coordinators.snapshot import SnapshotParts
 from sprawl.broker.coordinators.writer import CoordinatorWriter
-from sprawl.broker.internal_topics.keyed_log import KeyedRecord, KeyValue
+from sprawl.broker.internal_topics.keyed_log import KeyedRecord
 from sprawl_protocol.errors import ApiError
 
 
@@ -28,11 +29,12 @@ class CoordinatorShard(Protocol):
         because the state may be large.
         """
 
-    def snapshot(self) -> Iterator[Sequence[KeyValue]]:
-        """Yields all live state as records, in chunks of some 100 KB. The state may change between two chunks.
+    def snapshot(self) -> SnapshotParts:
+        """Yields all live state as records, in small parts. The state may change between two parts.
 
-        Each chunk must hold the state at the time when it is yielded, because the writer writes it between two
-        decisions.
+        Each part must hold the state at the time when it is yielded, because the writer writes it between two
+        decisions. It must not contain a key that an open transaction has written, because readers take the record with
+        the highest offset as a key's value.
         """
 
     def end(self, error: ApiError) -> None:
@@ -44,25 +46,3 @@ class CoordinatorShard(Protocol):
 
 ShardT = TypeVar("ShardT", bound=CoordinatorShard)
 MakeShard = Callable[[CoordinatorWriter], ShardT]
-
-
-CHUNK_BYTES: Final = 100_000
-_RECORD_COST: Final = 400
-"""Encoding and writing a record takes as long as writing this many bytes. A chunk takes a few milliseconds."""
-
-
-def in_chunks(parts: Iterable[Sequence[KeyValue]], chunk_bytes: int = CHUNK_BYTES) -> Iterator[Sequence[KeyValue]]:
-    """Groups records into chunks of about `chunk_bytes` or a few hundred records, without splitting a part.
-
-    Takes parts only when it fills a chunk, so that each chunk holds the state at the time when it is yielded.
-    """
-    chunk: list[KeyValue] = []
-    size = 0
-    for part in parts:
-        chunk.extend(part)
-        size += sum(_RECORD_COST + len(key) + len(value or b"") for key, value in part)
-        if size >= chunk_bytes:
-            yield chunk
-            chunk, size = [], 0
-    if chunk:
-        yield chunk

@@ -1,15 +1,16 @@
-"""Writes a coordinator's records to its partition in order, and compacts the log.
+"""Writes a coordinator's records to its partition in order, with snapshots of its state in between.
 
 Each entry has records and a `done` callback. One append writes all queued entries, so many small decisions cost one
 write. The callbacks run after the append and in order, so the applied state is always a prefix of the log. An entry
 that arrives while the writer is idle is appended immediately, in the same event loop iteration.
 
 Once the log has grown enough since the last snapshot, the writer appends the live state again, in chunks between other
-entries, and a second later trims everything before the first chunk. A crash in between only leaves a longer log. Growth
-is measured as the cost of replaying it, so the next leader's load time depends on the live state, not on history.
+entries. The last chunk records the load offset, from which the next leader replays the log
+(`sprawl/storage/cleanup/snapshots.py`), so an interrupted snapshot has no effect. Growth is measured as the cost of
+replaying it, so the load time depends on the live state, not on history.
 
 The records of a producer's transaction are in the log, but not in the live state or a snapshot until their marker
-arrives. The log therefore keeps everything from the first transaction that was open when the snapshot began. Markers
+arrives. The load offset is therefore the start of the first transaction that was open when the snapshot began. Markers
 are entries too, because a chunk that was appended after a marker, but shows the state before it, would undo the marker.
 """
 
@@ -18,11 +19,12 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
+from sprawl.broker.coordinators.snapshot import SnapshotChunks, SnapshotParts
 from sprawl.broker.internal_topics.keyed_log import KeyedLog, KeyValue, TransactionalProducer, TransactionEnd
 from sprawl.broker.partitions.transaction_verification import TransactionSupport
 from sprawl.broker.partitions.waiting import Commit
@@ -43,9 +45,8 @@ REPLAY_COST: Final = 256
 """Decoding a record or a batch header takes as long as replaying this many bytes."""
 _GROWTH_FACTOR: Final = 2
 """Minimum growth between two snapshots, relative to the live state. Snapshots thus add at most 50% to the writes."""
-TRIM_DELAY_SECONDS: Final = 1.0
-"""Time from a snapshot to its trim, in which consumers of the topic can finish reading the older records. No snapshot
-starts meanwhile, which also limits the fsyncs of the log start offset."""
+SNAPSHOT_PAUSE_SECONDS: Final = 1.0
+"""Minimum time between two snapshots, so that they add little to a burst of writes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,11 +101,12 @@ class CoordinatorWriter:
         self._close_error: ApiError | None = None
         self._cost_since_snapshot = 0
         self._last_snapshot_size = 0
-        self._snapshot: Iterator[Sequence[KeyValue]] | None = None
+        self._snapshot: SnapshotChunks | None = None
         self._snapshot_start = 0
         self._snapshot_size = 0
-        self._needs_trim = False
-        self._compaction_delay: asyncio.TimerHandle | None = None
+        self._snapshot_pause: asyncio.TimerHandle | None = None
+        self._unrecorded_load_offset: int | None = None
+        """The load offset of a complete snapshot, until the next append records it."""
 
     # Decisions
 
@@ -206,7 +208,7 @@ class CoordinatorWriter:
     def _append_directly(self, entry: _QueuedWrite, may_complete_inline: bool) -> bool:
         """Appends an entry directly. Returns False if that fails, in which case the task handles the entry."""
         try:
-            commit = self._log.put(self.partition, entry.records, self.epoch, write=may_complete_inline)
+            commit = self._put_records(entry.records, write=may_complete_inline)
         except ApiError:
             return False
         except Exception as bug:  # noqa: BLE001 - `run` raises it, so that the coordinator reloads its state
@@ -228,7 +230,7 @@ class CoordinatorWriter:
             entry.done(error)
         except Exception as bug:  # noqa: BLE001 - the log calls this, and must not suffer from it
             self._bug = bug
-        if self._queue or self._is_compaction_due or self._bug is not None:
+        if self._queue or self._is_snapshot_due or self._bug is not None:
             self._wake_task()
 
     # The owner's side
@@ -236,8 +238,8 @@ class CoordinatorWriter:
     def close(self, error: ApiError) -> None:
         """Rejects further entries and fails all queued ones with `error`, in order."""
         self._close_error = error
-        if self._compaction_delay is not None:
-            self._compaction_delay.cancel()
+        if self._snapshot_pause is not None:
+            self._snapshot_pause.cancel()
         entry, self._direct_write = self._direct_write, None
         if entry is not None:
             entry.done(error)
@@ -245,23 +247,22 @@ class CoordinatorWriter:
             self._queue.popleft().done(error)
         self._queued_bytes = 0
 
-    async def run(self, snapshot: Callable[[], Iterator[Sequence[KeyValue]]], load_cost: int = 0) -> None:
+    async def run(self, live_state: Callable[[], SnapshotParts], load_cost: int = 0) -> None:
         """Appends queued entries and snapshots until cancelled. `load_cost` is the replay cost of the log so far."""
         self._cost_since_snapshot = load_cost
-        if self._is_compaction_due:
-            self._delay_compaction()  # held requests and the loads of other partitions go first
+        if self._is_snapshot_due:
+            self._pause_snapshots()  # held requests and the loads of other partitions go first
         while True:
             if self._bug is not None:
                 raise self._bug
-            if self._queue:
+            has_entries = bool(self._queue)
+            if has_entries:
                 await self._write_next()
 
-            if self._snapshot is not None:
-                await self._continue_snapshot(self._snapshot)
-            elif self._is_compaction_due and self._needs_trim:
-                await self._trim()
-            elif self._is_compaction_due:
-                self._begin_snapshot(snapshot)
+            if self._snapshot is not None and (has_entries or not self._snapshot.is_waiting):
+                await self._continue_snapshot(self._snapshot, live_state)
+            elif self._is_snapshot_due:
+                self._begin_snapshot(live_state)
             elif not self._queue:
                 self._wake.clear()
                 self._is_idle = True
@@ -305,7 +306,15 @@ class CoordinatorWriter:
         if first.end is not None:
             return self._log.put_marker(self.partition, first.end, self.epoch)
         records = [record for entry in entries for record in entry.records]
-        return self._log.put(self.partition, records, self.epoch, first.producer) if records else None
+        return self._put_records(records, first.producer) if records else None
+
+    def _put_records(
+        self, records: Sequence[KeyValue], producer: TransactionalProducer | None = None, *, write: bool = False
+    ) -> Commit:
+        load_offset = self._unrecorded_load_offset
+        commit = self._log.put(self.partition, records, self.epoch, producer, write=write, load_offset=load_offset)
+        self._unrecorded_load_offset = None
+        return commit
 
     def _record_result(self, append: _PendingAppend) -> ApiError | None:
         """Adds a successful append to the replay cost, or logs a failed one and returns the error for clients."""
@@ -349,54 +358,46 @@ class CoordinatorWriter:
     # Snapshots
 
     @property
-    def _is_compaction_due(self) -> bool:
-        """Returns True if a snapshot or its trim is due."""
+    def _is_snapshot_due(self) -> bool:
         has_grown = self._cost_since_snapshot > max(self._snapshot_bytes, _GROWTH_FACTOR * self._last_snapshot_size)
-        return self._compaction_delay is None and (has_grown or self._needs_trim)
+        return has_grown and self._snapshot is None and self._snapshot_pause is None
 
-    def _delay_compaction(self) -> None:
-        self._compaction_delay = asyncio.get_running_loop().call_later(TRIM_DELAY_SECONDS, self._resume_compaction)
+    def _pause_snapshots(self) -> None:
+        self._snapshot_pause = asyncio.get_running_loop().call_later(SNAPSHOT_PAUSE_SECONDS, self._resume_snapshots)
 
-    def _resume_compaction(self) -> None:
-        self._compaction_delay = None
+    def _resume_snapshots(self) -> None:
+        self._snapshot_pause = None
         self._wake_task()
 
-    def _begin_snapshot(self, snapshot: Callable[[], Iterator[Sequence[KeyValue]]]) -> None:
+    def _begin_snapshot(self, live_state: Callable[[], SnapshotParts]) -> None:
         self._cost_since_snapshot = 0
         try:
             open_since = self._log.stable_offset(self.partition)
             self._snapshot_start = min(open_since, self._log.end_offset(self.partition))
         except ApiError:
             return  # this node lost the leadership, and the writer will be closed
-        self._snapshot = snapshot()
+        self._snapshot = SnapshotChunks(live_state())
         self._snapshot_size = 0
 
-    async def _continue_snapshot(self, snapshot: Iterator[Sequence[KeyValue]]) -> None:
+    async def _continue_snapshot(self, snapshot: SnapshotChunks, live_state: Callable[[], SnapshotParts]) -> None:
         try:
-            chunk = next(snapshot, None)
-            if chunk is not None:
-                await self._log.put(self.partition, chunk, self.epoch).wait()
-                self._snapshot_size += _size(chunk) + REPLAY_COST * len(chunk)
+            chunk = snapshot.take()
+            self._snapshot_size += _size(chunk) + REPLAY_COST * len(chunk)
+            if snapshot.is_complete:
+                self._unrecorded_load_offset = self._snapshot_start
+                # The load offset is a record header. Without any live record to repeat, the next entry gets it.
+                chunk = chunk or SnapshotChunks(live_state()).take()[:1]
+            if chunk:
+                await self._put_records(chunk).wait()
+            if not snapshot.is_complete:
                 return
             self._last_snapshot_size = self._snapshot_size
-            self._needs_trim = True
         except ApiError as error:
-            self._log_compaction_failure(error)
+            self._unrecorded_load_offset = None
+            level = logging.DEBUG if error.code is ErrorCode.NOT_LEADER_OR_FOLLOWER else logging.WARNING
+            log.log(level, "%s: snapshot failed, retrying later: %s", self.name, error.message)
         self._snapshot = None
-        self._delay_compaction()
-
-    async def _trim(self) -> None:
-        self._needs_trim = False
-        try:
-            await self._log.trim(self.partition, self._snapshot_start)
-        except ApiError as error:
-            self._log_compaction_failure(error)
-        else:
-            log.debug("%s: compacted, and trimmed before offset %d", self.name, self._snapshot_start)
-
-    def _log_compaction_failure(self, error: ApiError) -> None:
-        level = logging.DEBUG if error.code is ErrorCode.NOT_LEADER_OR_FOLLOWER else logging.WARNING
-        log.log(level, "%s: compaction failed, retrying later: %s", self.name, error.message)
+        self._pause_snapshots()
 
 
 def _apply_then_settle(settle: Done, apply: Apply) -> Done:

@@ -75,7 +75,7 @@ _CURRENT: Final = "node/current.json"
 _FILES: Final = "node/files/"
 _STATE: Final = "state.json"
 """The rows of `node.sqlite` in a copy. The file itself may change while it is read."""
-_LEFT_OUT: Final = ("acknowledged", ".deleted", "-delete", "-stray", ".damaged")
+_LEFT_OUT: Final = ("acknowledged", ".deleted", "-delete", "-stray", ".damaged", ".cleaned")
 """Suffixes of the files that a copy omits."""
 _KEPT: Final = (LOCK_FILE, CACHE_FILE, "lost+found")
 """Names in the data directory that a start does not replace."""

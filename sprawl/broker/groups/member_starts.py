@@ -7,7 +7,7 @@
     SavedOffsetRecord      one partition, with the reason `MEMBER_START`      beside older brokers, and after a pause
 
 A `MemberStartsRecord` is a delta, so that each member writes only its own partitions. All deltas of a group share one
-key. That is safe because the coordinator compacts its log with snapshots, and the log cleaner never runs on it.
+key. That is safe because the log cleaner removes only records that precede a complete snapshot.
 """
 
 from __future__ import annotations

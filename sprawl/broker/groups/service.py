@@ -22,7 +22,7 @@ from sprawl.broker.groups.coordinator.added_partitions import RecentAdditions
 from sprawl.broker.groups.coordinator.coordinator import GroupCoordinator
 from sprawl.broker.groups.coordinator.coordinator_shard import GroupCoordinatorShard
 from sprawl.broker.groups.coordinator.share_shell import ShareCoordinators
-from sprawl.broker.groups.records import HISTORY_KEY, MEMBER_STARTS_KEY, PAUSE_KEY, SAVED_OFFSET_KEY
+from sprawl.broker.groups.records import HISTORY_KEY, PAUSE_KEY, SAVED_OFFSET_KEY
 from sprawl.broker.groups.settings import GroupSettings
 from sprawl.broker.internal_topics.keyed_log import KeyedLog
 from sprawl.cluster.metadata.image import MetadataImage
@@ -33,7 +33,7 @@ log: Final = logging.getLogger("sprawl.groups.service")
 
 _RECHECK_SECONDS: Final = 5.0
 """Interval between checks for missing offsets in added partitions, because this broker may have gained groups."""
-_NOT_BACKED_UP: Final = (SAVED_OFFSET_KEY, MEMBER_STARTS_KEY, HISTORY_KEY, PAUSE_KEY)
+_NOT_BACKED_UP: Final = (SAVED_OFFSET_KEY, HISTORY_KEY, PAUSE_KEY)
 _SHARE_STATE_VERIFICATION: Final[Sweep[GroupCoordinatorShard]] = Sweep(
     "verification of share partitions", 60_000, lambda shard: shard.shares.verify_all(), deletes_state=False
 )
@@ -97,8 +97,7 @@ def _live_records(shard: GroupCoordinatorShard) -> list[tuple[bytes, bytes]]:
     """
     return [
         (key, value)
-        for chunk in shard.snapshot()
-        for key, value in chunk
+        for key, value in shard.live_records()
         if value is not None and StoredRecord.version_of(key) not in _NOT_BACKED_UP
     ]
 

@@ -1,4 +1,4 @@
-"""An internal topic as a key-value log, for its coordinator: append, read everything, trim.
+"""An internal topic as a key-value log, for its coordinator: append, load, trim.
 
 Only the leader of a partition may use it, and only in the leader epoch that the caller expects.
 """
@@ -16,6 +16,7 @@ from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.partitions.transaction_verification import TransactionGuard, TransactionSupport
 from sprawl.broker.partitions.waiting import Commit
 from sprawl.broker.routing.router import Router
+from sprawl.storage.cleanup.snapshots import find_replay_range, snapshot_header
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.primitives import Buffer
 from sprawl_protocol.records import Record, build_batch, headers, read_header, records_of
@@ -104,19 +105,25 @@ class KeyedLog:
         producer: TransactionalProducer | None = None,
         *,
         write: bool = False,
+        load_offset: int | None = None,
     ) -> Commit:
         """Appends records at once. The result is settled once they are committed.
 
         With a `producer`, they belong to its transaction (see `verify`), and count only if a commit marker follows.
         With `write`, they are also written immediately if that alone commits them, so the result is already settled.
+        With a `load_offset`, they complete the snapshot that starts at that offset.
 
         Raises `ApiError`: NOT_LEADER_OR_FOLLOWER if the leader epoch has changed, or the partition's error.
         """
         assert records, "a batch holds at least one record"
         target = self._led_in(partition, expected_epoch)
         now_ms = self._clock.agreed_ms()
-        for chunk in (records,) if len(records) == 1 else _chunks(records):
-            batch = memoryview(_batch([Record(0, now_ms, key, value, []) for key, value in chunk], producer))
+        chunks = (records,) if len(records) == 1 else tuple(_chunks(records))
+        for chunk in chunks:
+            stamped = [Record(0, now_ms, key, value, []) for key, value in chunk]
+            if load_offset is not None and chunk is chunks[-1]:
+                stamped[-1].headers.append(snapshot_header(load_offset))
+            batch = memoryview(_batch(stamped, producer))
             appended = target.append(batch, read_header(batch), all_replicas=True)
             if write:
                 target.replica.write_if_uncontended()
@@ -159,12 +166,19 @@ class KeyedLog:
         source.replica.settle_when_safe(last, all_replicas=True)
         await last.wait()
 
-    async def read_all(self, partition: int) -> AsyncIterator[KeyedRecord]:
-        """Yields all committed records and transaction markers, oldest first. Waits until the high watermark is known.
+    async def load_offset(self, partition: int) -> int:
+        """Returns the start of the latest committed snapshot, or the log start offset. Raises `ApiError`."""
+        source = self._partition(partition)
+        await self.established(partition)
+        return (await find_replay_range(source.log, source.high_watermark)).load_offset
 
-        Records of open and aborted transactions are among them.
+    async def load(self, partition: int) -> AsyncIterator[KeyedRecord]:
+        """Yields the committed records and transaction markers from the load offset on.
+
+        Records of open and aborted transactions are among them. Waits until the high watermark is known.
         """
-        source, offset = self._partition(partition), await self.established(partition)
+        source = self._partition(partition)
+        offset = await self.load_offset(partition)
         while offset < source.high_watermark:
             records, offset = await self.read(partition, offset)
             for record in records:
@@ -173,7 +187,7 @@ class KeyedLog:
     async def read(
         self, partition: int, offset: int, max_bytes: int = _READ_BYTES, read_batch: BatchReader = records_of
     ) -> tuple[Iterator[KeyedRecord], int]:
-        """Returns the next committed records as `read_all` does, and the offset after them.
+        """Returns the next committed records as `load` does, and the offset after them.
 
         Call it only while `offset` is below the high watermark. A topic that clients may write needs a `read_batch`
         that limits its memory.

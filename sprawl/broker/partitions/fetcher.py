@@ -29,6 +29,7 @@ from sprawl.broker.partitions.insync import DISK_FULL_EPOCH
 from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.partitions.replica import NO_LEADER, Replica
 from sprawl.broker.partitions.throttle import ReplicationThrottle
+from sprawl.storage.cleanup.snapshots import SNAPSHOT_TOPICS, find_replay_range
 from sprawl.storage.files.volume import SLICE_BYTES
 from sprawl.storage.log.log import Log
 from sprawl_protocol.batches import HEADER_SIZE, empty_batch
@@ -345,8 +346,8 @@ class ReplicaFetcher:
             target,
         )
 
+        leader_epoch = partition.leader_epoch
         if target < partition.high_watermark:
-            leader_epoch = partition.leader_epoch
             is_damaged = partition.log.damaged is not None
             copy = "none, the log is damaged" if is_damaged else await partition.log.truncation.export_from(target)
             if partition.leader_epoch != leader_epoch:
@@ -360,7 +361,21 @@ class ReplicaFetcher:
                 copy,
             )
 
-        await partition.replica.truncate_to(target)
+        loses_state = await _truncation_loses_state(partition, target)
+        if partition.leader_epoch == leader_epoch:
+            await (self._refetch(partition) if loses_state else partition.replica.truncate_to(target))
+
+    async def _refetch(self, partition: Partition) -> None:
+        start = partition.log.log_start_offset
+        copy = partition.log.truncation.stray_path(start)
+        log.warning(
+            "%s: fetching the whole log from broker %d, which may lack the snapshot that compaction has relied on; "
+            "the old segments are in %s",
+            partition,
+            self._leader,
+            copy,
+        )
+        await partition.replica.reset_to(start, keep_in=copy)
 
     async def _out_of_range(self, partition: Partition, data: PartitionData) -> None:
         """Restarts the log if the leader's starts past this one's end, because the gap can never be fetched.
@@ -415,6 +430,22 @@ def _only_appends(partition: Partition, data: PartitionData) -> bool:
 
 def _has_records(log_: Log, leader_start: int) -> bool:
     return max(log_.log_start_offset, leader_start) < log_.log_end_offset
+
+
+async def _truncation_loses_state(partition: Partition, target: int) -> bool:
+    """Returns True if a truncation may remove the snapshot that has replaced the earlier records of a coordinator.
+
+    The replica would then lack state that the leader has. Raises `ApiError`, `ProtocolError`.
+    """
+    log_ = partition.log
+    if log_.topic not in SNAPSHOT_TOPICS or len(log_.segments) == 1 or target <= log_.log_start_offset:
+        return False  # the cleaner never changes the active segment
+    if target < partition.high_watermark:
+        return True  # even without gaps, because a compaction may be running
+    if partition.replica.in_isr or log_.damaged is not None:
+        return False  # the leader has all committed records, or the repair fetches the whole log
+    # After a crash, the high watermark may be lower than it was during a compaction.
+    return (await find_replay_range(log_, target)).has_gaps
 
 
 async def begin_with_batch(partition: Partition, records: Buffer, leader_start: int = -1) -> None:

@@ -16,7 +16,6 @@ from uuid import UUID
 
 from sprawl.base.runtime import Clock
 from sprawl.broker.coordinators.led_partitions import LedPartitions
-from sprawl.broker.coordinators.shard import in_chunks
 from sprawl.broker.coordinators.topic import CoordinatorNode, CoordinatorTopic
 from sprawl.broker.coordinators.writer import CoordinatorWriter
 from sprawl.broker.internal_topics.keyed_log import KeyedLog, KeyedRecord, KeyValue
@@ -143,7 +142,7 @@ class ShareStateShard:
         """Needs no preparation: there are no timers."""
 
     def snapshot(self) -> Iterator[Sequence[KeyValue]]:
-        return in_chunks([record] for record in self._records())
+        return ([record] for record in self._records())
 
     def _records(self) -> Iterator[KeyValue]:
         for key in self._states:

@@ -19,7 +19,6 @@ from functools import partial
 from typing import Final
 
 from sprawl.base.runtime.cooperative import cooperatively
-from sprawl.broker.coordinators.shard import in_chunks
 from sprawl.broker.coordinators.writer import CoordinatorWriter, settle
 from sprawl.broker.internal_topics.keyed_log import KeyedRecord, KeyValue
 from sprawl.broker.transactions.markers import MarkerSender, PendingMarkers
@@ -111,7 +110,7 @@ class TransactionShard:
             self._follow_up(transactional_id, self._machines[transactional_id].metadata)
 
     def snapshot(self) -> Iterator[Sequence[KeyValue]]:
-        return in_chunks([record] for record in self._records())
+        return ([record] for record in self._records())
 
     def _records(self) -> Iterator[KeyValue]:
         for transactional_id, machine in tuple(self._machines.items()):

@@ -54,6 +54,7 @@ class Capability(Enum):
     PACKED_START_OFFSETS = "0.8.0", "sprawl.packed.start.offsets", 1, "reads only one start offset per record"
     TABLE_LAYOUTS = "0.9.0", "sprawl.table.layouts", 1, "supports neither upsert tables nor Connect's types"
     JSON_KEYS = "0.9.0", "sprawl.table.layouts", 1, "does not recognize other spellings of a JSON key"
+    COORDINATOR_COMPACTION = "0.10.0", "sprawl.coordinator.compaction", 1, "does not compact the coordinators' topics"
 
     def __init__(self, release: str, feature: str, level: int, older_behavior: str) -> None:
         self.release = release

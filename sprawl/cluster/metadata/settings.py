@@ -30,13 +30,14 @@ from sprawl.cluster.metadata.own_settings import (
     OwnTopicSettings,
     topic_settings,
 )
+from sprawl.storage.cleanup.snapshots import SNAPSHOT_TOPICS
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 log = logging.getLogger("sprawl.quorum.settings")
 
 LEADERSHIP_SETTINGS: Final = frozenset({"min.insync.replicas", "unclean.leader.election.enable"})
 """The settings that `leadership_rules` depend on. They have the same names on brokers and on topics."""
-COORDINATOR_TOPICS: Final = frozenset({"__consumer_offsets", "__transaction_state", "__share_group_state", TIER_TOPIC})
+COORDINATOR_TOPICS: Final = SNAPSHOT_TOPICS | {TIER_TOPIC}
 _DEFAULTS: Final = TopicConfig()
 
 
@@ -120,12 +121,12 @@ class ClusterSettings:
 
 
 _COPIED_SEGMENT_BYTES: Final = 16 * 1024 * 1024
-"""Segment size of internal topics on a diskless broker, which uploads whole segments, including trimmed records."""
+"""Segment size of internal topics on a diskless broker, which uploads whole segments, including obsolete records."""
 _STATE_TOPIC_SETTINGS: Final[Mapping[str, Any]] = {
-    "cleanup.policy": ("delete",),  # so that trimmed segments leave the disk, and the cleaner stays away
+    "cleanup.policy": ("compact",),
     "retention.ms": -1,
     "retention.bytes": -1,
-    "segment.ms": FOREVER,  # A quiet state topic is never trimmed, and would gain an open file every week.
+    "segment.ms": FOREVER,  # A quiet state topic gets no snapshots, and would gain an open file every week.
     "compression.type": "producer",
     "message.timestamp.type": "CreateTime",
     "message.timestamp.before.max.ms": FOREVER,
@@ -140,13 +141,15 @@ def with_fixed_settings(topic: str, config: TopicConfig) -> TopicConfig:
     """Returns `config` with fixed values for the settings that an internal topic ignores.
 
     As in Kafka, any setting of an internal topic can be changed. Here some have no effect, because live offsets and
-    tier metadata must never be deleted. A state topic holds live state: its writer appends that state anew and trims
-    what lies before it. Every other internal topic holds history, and retention deletes it. Retention never deletes
-    schemas, although a client may have created their topic with the default settings.
+    tier metadata must never be deleted. A state topic holds live state: its writer appends snapshots, and the records
+    before them are compacted, or trimmed in the tier's catalog. Every other internal topic holds history, and retention
+    deletes it. Retention never deletes schemas, although a client may have created their topic with the default
+    settings.
     """
     if topic in COORDINATOR_TOPICS:
         largest = max(config.max_message_bytes, _DEFAULTS.max_message_bytes)
-        return replace(config, max_message_bytes=largest, **_FIXED_ATTRIBUTES)
+        config = replace(config, max_message_bytes=largest, **_FIXED_ATTRIBUTES)
+        return config if topic in SNAPSHOT_TOPICS else replace(config, cleanup_policy=("delete",))
     if topic == SCHEMAS_TOPIC:
         return replace(config, retention_ms=-1, retention_bytes=-1)
     if topic in INTERNAL_TOPICS and config.compacts:

@@ -49,7 +49,7 @@ from sprawl.cluster.controller.cluster_control import HeartbeatTimes
 from sprawl.cluster.controller.lifecycle import BrokerLifecycle
 from sprawl.cluster.metadata.capabilities import Capability
 from sprawl.cluster.metadata.features import REGISTERED
-from sprawl.cluster.metadata.image import INTERNAL_TOPICS, METADATA_TOPIC, MetadataImage
+from sprawl.cluster.metadata.image import METADATA_TOPIC, MetadataImage
 from sprawl.cluster.metadata.own_settings import topic_settings
 from sprawl.cluster.metadata.records import NO_CHANGE, PartitionChangeRecord
 from sprawl.cluster.raft.history import Step
@@ -216,7 +216,7 @@ class RecordsFeature(NodeFeature):
         self.cleaner = Cleaner(
             lambda: CleanerSettings.of(node.present()),
             node.runtime,
-            lambda: [each for each in logs.logs if each.topic not in INTERNAL_TOPICS],
+            lambda: list(logs.logs),
             partitions.high_watermark_of,
             unwritten.begin,
             expirable_until,

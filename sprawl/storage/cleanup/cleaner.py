@@ -6,6 +6,9 @@ A log is due when its dirty ratio reaches `min.cleanable.dirty.ratio`, or when a
 `max.compaction.lag.ms` (KIP-354). Records are left alone in the active segment, from the last stable offset onward, and
 while they are younger than `min.compaction.lag.ms`. A topic's Iceberg table gets one day to read them.
 
+A coordinator's log is compacted only below its load offset (`snapshots.py`). That also happens with
+`log.cleaner.enable=false`, because nothing else limits its size.
+
 The index of aborted transactions stays consistent with the segments after a crash at any step. Aborted records are
 removed by a segment swap (`log/segment_replacement.py`). A later run removes the transaction from the index, and the
 run after that removes the marker, in a swap that starts by flushing the index.
@@ -13,11 +16,10 @@ run after that removes the marker, in a swap that starts by flushing the index.
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from asyncio.tasks import sleep
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final, Self
 from uuid import UUID
 
@@ -27,6 +29,7 @@ from sprawl.base.runtime import Buffer, Runtime
 from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.storage.cleanup.compaction import BYTES_PER_KEY, Compactor, KeyMap, Rules
 from sprawl.storage.cleanup.log_retention import MAX_TABLE_WAIT_MS, tombstones_kept_from
+from sprawl.storage.cleanup.snapshots import SNAPSHOT_TOPICS, find_replay_range
 from sprawl.storage.cleanup.walking import IoThrottler, batches
 from sprawl.storage.files.large_batches import InThread, inspect_content
 from sprawl.storage.files.segment import DamagedError, Segment
@@ -98,6 +101,8 @@ class CleanableLog:
     stable_offset: int
     ratio: float
     overdue: bool
+    precedes_snapshot: bool = False
+    """True if the range ends before the load offset of a coordinator's log."""
 
 
 def is_uncleanable(config: TopicConfig, age_ms: int, end: int, table_end_offset: int | None) -> bool:
@@ -189,9 +194,8 @@ class Cleaner:
     ) -> None:
         """Creates the cleaner.
 
-        `settings` returns the current settings. `logs` excludes internal topics, whose writers keep them small. See
-        `RetentionLimits` for `unwritten`. `expirable_until` returns the offset from which another copy of the log may
-        still need tombstones and markers.
+        `settings` returns the current settings. See `RetentionLimits` for `unwritten`. `expirable_until` returns the
+        offset from which another copy of the log may still need tombstones and markers.
         """
         self._expirable_until = expirable_until
         self._waiting: dict[Log, WaitingTombstones] = {}
@@ -206,6 +210,8 @@ class Cleaner:
         self._retry_at: dict[tuple[UUID, int], float] = {}
         """Time of the next attempt for each log whose compaction failed."""
         self._failures: dict[Log, int] = {}
+        self._load_offsets: dict[Log, int] = {}
+        """The load offsets of the coordinators' logs that had dirty segments at the last scan."""
 
     @property
     def set_aside(self) -> int:
@@ -219,8 +225,6 @@ class Cleaner:
 
     async def run(self) -> None:
         """Compacts logs as they become due, until the broker stops."""
-        if not self._settings().enabled:
-            await asyncio.Event().wait()
         while True:
             await self._back_off()
             while (work := await self._dirtiest()) is not None and await self.clean(work):
@@ -238,19 +242,43 @@ class Cleaner:
     async def _dirtiest(self) -> CleanableLog | None:
         self._waiting = {log: waiting for log, waiting in self._waiting.items() if not log.closed}
         self._failures = {log: count for log, count in self._failures.items() if not log.closed}
+        await self._find_load_offsets()
         found = [
             work async for log in cooperatively(self._logs()) if not log.closed and (work := self._due(log)) is not None
         ]
         return max(found, key=lambda work: (work.overdue, work.ratio), default=None)
 
+    async def _find_load_offsets(self) -> None:
+        self._load_offsets = {}
+        async for log in cooperatively(self._logs()):
+            if log.topic in SNAPSHOT_TOPICS and not log.closed and self._due_below(log, self._stable_offset(log)):
+                try:
+                    self._load_offsets[log] = await self._load_offset(log)
+                except (ApiError, ProtocolError) as error:
+                    self._record_failure(log, error)
+
+    async def _load_offset(self, log: Log) -> int:
+        """Returns the start of the latest snapshot that a `read_committed` consumer can read completely."""
+        return (await find_replay_range(log, self._stable_offset(log))).load_offset
+
+    def _stable_offset(self, log: Log) -> int:
+        return log.last_stable_offset(self._high_watermark_of(log))
+
     def _due(self, log: Log) -> CleanableLog | None:
-        if not log.config.compacts or self._clock.in_doubt:  # tombstones expire by age
+        if not log.config.compacts:
+            return None
+        if log.topic not in SNAPSHOT_TOPICS:
+            return self._due_below(log, self._stable_offset(log)) if self._settings().enabled else None
+        work = self._due_below(log, self._load_offsets.get(log, 0))
+        return None if work is None else replace(work, precedes_snapshot=True)
+
+    def _due_below(self, log: Log, stable_offset: int) -> CleanableLog | None:
+        if self._clock.in_doubt:  # tombstones expire by age
             return None
         now = self._clock.monotonic()
         if self._retry_at.get((log.topic_id, log.partition), now) > now:
             return None
 
-        stable_offset = log.last_stable_offset(self._high_watermark_of(log))
         waiting = self._waiting.get(log)
         now_ms = self._clock.wall_ms()
         for_tombstones = waiting is not None and waiting.are_due(self._expirable_until(log), now_ms)
@@ -265,8 +293,12 @@ class Cleaner:
             keys, until = await self._build_key_map(work)
             rules = self._rules(work, keys, until)
 
+            runs = self._group_segments(log, until)
+            if work.precedes_snapshot and not await self._sync_snapshot(log, until):
+                return False
+
             unfinished: set[int] = set()
-            for run in self._group_segments(log, until):
+            for run in runs:
                 if not await self._compact(log, run, rules, unfinished):
                     return False  # otherwise, a later tombstone could be removed before the records that it deletes
 
@@ -279,17 +311,30 @@ class Cleaner:
         except (ReadInvalidatedError, ValueError):
             return False  # the log was cut or closed meanwhile
         except (ApiError, DamagedError, ProtocolError, OSError) as error:
-            self.counters.failures += 1
-            self._failures[log] = self._failures.get(log, 0) + 1
-            backoff = retry_seconds(self._failures[log])
-            self._retry_at[log.topic_id, log.partition] = self._clock.monotonic() + backoff
-            log_.error("%s: compaction failed, retrying in %d s: %s", log, backoff, error)
+            self._record_failure(log, error)
             return False
 
         self._failures.pop(log, None)
         self.counters.runs += 1
         self.counters.bytes_freed += max(before - log.size_bytes, 0)
         log_.info("%s: compacted up to offset %d: the log is now %d bytes (was %d)", log, until, log.size_bytes, before)
+        return True
+
+    def _record_failure(self, log: Log, error: Exception) -> None:
+        self.counters.failures += 1
+        self._failures[log] = self._failures.get(log, 0) + 1
+        backoff = retry_seconds(self._failures[log])
+        self._retry_at[log.topic_id, log.partition] = self._clock.monotonic() + backoff
+        log_.error("%s: compaction failed, retrying in %d s: %s", log, backoff, error)
+
+    async def _sync_snapshot(self, log: Log, until: int) -> bool:
+        """Fsyncs the snapshot that replaces the records below `until`, so that a power failure cannot lose both.
+
+        Returns False if the log was reset after the scan, and no longer has such a snapshot.
+        """
+        if await self._load_offset(log) < until:
+            return False
+        await log.make_stable()
         return True
 
     async def _build_key_map(self, work: CleanableLog) -> tuple[KeyMap, int]:
@@ -337,6 +382,7 @@ class Cleaner:
             stable_end=work.stable_offset,
             tombstones_kept_from=tombstones_kept_from(log),
             keeps_markers=log.config.remote_storage_enable,
+            precedes_snapshot=work.precedes_snapshot,
         )
 
     async def _compact(self, log: Log, run: Sequence[Segment], rules: Rules, unfinished: set[int]) -> bool:

@@ -4,6 +4,8 @@ A `KeyMap` first reads the dirty batches to find each key's latest offset. The c
 log in order, and returns the bytes that replace them. Neither does I/O.
 
 - A record is removed if a later one has its key, or if it has no key.
+- Before a coordinator's snapshot (`snapshots.py`), only tombstones remain. Its keys do not identify the state that a
+  record changes, so the latest record of a key could restore state that a record with another key has deleted.
 - A tombstone stays until its batch's delete horizon, `delete.retention.ms` after it was first compacted, so that an
   active consumer sees the deletion. The horizon is stored in the batch's base timestamp, flagged by attribute bit 6
   (KIP-534). A tombstone also stays while older records of its key may remain (`broker/tiers/upload/compacting.py`).
@@ -122,6 +124,8 @@ class Rules:
 
     That applies to a tiered log's local segments, because a new replica needs the markers of tiered transactions.
     """
+    precedes_snapshot: bool = False
+    """True if a later snapshot contains all live state of the range to compact."""
 
     def mark_waiting(self, header: BatchHeader) -> None:
         """Records a batch whose tombstones are retained."""
@@ -291,6 +295,8 @@ class Compactor:
             begins = chunk.begins
             times = chunk.times
             kept = rules.newest.newest_of(chunk.keys, chunk.offsets, header.base_offset)
+            if rules.precedes_snapshot:
+                kept = sorted(set(chunk.tombstones).intersection(kept))
             if chunk.tombstones:
                 tombstones = set(chunk.tombstones)
                 if may_expire and (deletions := tombstones.intersection(kept)):

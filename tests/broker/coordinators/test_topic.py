@@ -43,7 +43,7 @@ async def test_uncertain_leadership_fails_pending_commits_and_reloads_the_state(
 
 
 @on_virtual_time
-async def test_writer_neither_snapshots_nor_trims_after_losing_leadership():
+async def test_writer_writes_no_snapshot_after_losing_leadership():
     log = FakeLog()
     log.stable_offset = Mock(side_effect=NOT_LEADER)
     writer = journal_of(log, snapshot_bytes=1)
@@ -52,6 +52,6 @@ async def test_writer_neither_snapshots_nor_trims_after_losing_leadership():
     await asyncio.sleep(5)
 
     log.stable_offset.assert_called_once()
-    assert (log.appends, log.trims) == ([1], [])
+    assert (log.appends, log.load_offsets) == ([1], {})
     assert not running.done()
     running.cancel()

@@ -1,11 +1,12 @@
-"""The coordinator's writer appends in order, batches writes, and bounds its log with snapshots."""
+"""The coordinator's writer appends in order, batches writes, and bounds the load time with snapshots."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator, Sequence
 
-from sprawl.broker.coordinators.writer import TRIM_DELAY_SECONDS, CoordinatorWriter
+from sprawl.broker.coordinators.snapshot import CHUNK_BYTES
+from sprawl.broker.coordinators.writer import SNAPSHOT_PAUSE_SECONDS, CoordinatorWriter
 from sprawl.broker.internal_topics.keyed_log import KeyValue
 from sprawl_protocol.errors import ApiError, ErrorCode
 from tests.broker.groups.fakes import EPOCH, FakeLog, on_virtual_time, settle
@@ -163,7 +164,7 @@ async def test_full_write_queue_returns_coordinator_not_available() -> None:
 
 
 @on_virtual_time
-async def test_writer_snapshots_and_trims_a_grown_log() -> None:
+async def test_writer_snapshots_a_grown_log() -> None:
     log = FakeLog()
     live: dict[bytes, bytes] = {}
     writer = journal_of(log, snapshot_bytes=2_000)
@@ -177,10 +178,10 @@ async def test_writer_snapshots_and_trims_a_grown_log() -> None:
 
         writer.write([(key, value)], apply)
         await asyncio.sleep(0.1)
-    replayed = {key: value for _, key, value in log.partitions[0]}
+    replayed = {key: value for _, key, value in log.replayed()}
     assert replayed == live == {b"key-0": b"value 297", b"key-1": b"value 298", b"key-2": b"value 299"}
-    assert len(log.trims) >= 2 and log.trims == sorted(log.trims)
-    assert len(log.partitions[0]) < 200, "the log was not trimmed"
+    assert len(log.load_offsets[0]) >= 2 and log.load_offsets[0] == sorted(log.load_offsets[0])
+    assert len(log.replayed()) < 200
     task.cancel()
 
 
@@ -188,38 +189,38 @@ async def test_writer_snapshots_and_trims_a_grown_log() -> None:
 async def test_snapshot_does_not_overwrite_concurrent_changes() -> None:
     """Each chunk holds the state of its moment: an older one written later would put offsets back."""
     log = FakeLog()
-    live = {b"a": b"old", b"b": b"old", b"c": b"old"}
+    live = dict.fromkeys((b"a", b"b", b"c"), bytes(CHUNK_BYTES))
     writer = journal_of(log, snapshot_bytes=0)
     task = serving(writer, live)
     values = iter(range(1000))
     for _ in range(30):
         for key in (b"a", b"b", b"c"):
-            value = str(next(values)).encode()
+            value = str(next(values)).encode().ljust(CHUNK_BYTES)
 
             def apply(error: ApiError | None, key: bytes = key, value: bytes = value) -> None:
                 live[key] = value
 
             writer.write([(key, value)], apply)
             await asyncio.sleep(0)
-    await asyncio.sleep(3 * TRIM_DELAY_SECONDS)
-    assert {key: value for _, key, value in log.partitions[0]} == live
-    assert log.trims
+    await asyncio.sleep(3 * SNAPSHOT_PAUSE_SECONDS)
+    assert {key: value for _, key, value in log.replayed()} == live
+    assert log.load_offsets
     task.cancel()
 
 
 @on_virtual_time
-async def test_failed_snapshot_does_not_trim_the_log_or_block_writes() -> None:
+async def test_failed_snapshot_does_not_move_the_load_offset_or_block_writes() -> None:
     log, outcomes = FakeLog(), Outcomes()
     writer = journal_of(log, snapshot_bytes=0)
     task = serving(writer, {b"live": b"state"})
     log.refuses = []
     writer.write([(b"k", b"v")], lambda _: log.refuses.append(NOT_LEADER))
-    await asyncio.sleep(3 * TRIM_DELAY_SECONDS)
-    assert log.trims == []
+    await asyncio.sleep(3 * SNAPSHOT_PAUSE_SECONDS)
+    assert log.load_offsets == {}
     writer.write([(b"k", b"v")], outcomes.of("next"))  # type: ignore[arg-type]
-    await asyncio.sleep(3 * TRIM_DELAY_SECONDS)
+    await asyncio.sleep(3 * SNAPSHOT_PAUSE_SECONDS)
     assert outcomes.seen == ["next"]
-    assert log.trims, "the next one succeeds"
+    assert log.load_offsets, "the next one succeeds"
     task.cancel()
 
 
@@ -232,7 +233,7 @@ async def test_snapshot_interval_scales_with_the_size_of_the_live_state() -> Non
     for _ in range(150):
         writer.write([(b"1", bytes(100))], lambda _: None)
         await asyncio.sleep(1)
-    assert 1 <= len(log.trims) <= 3, "10,000 bytes live, 15,000 written"
+    assert 1 <= len(log.load_offsets[0]) <= 3, "10,000 bytes live, 15,000 written"
     task.cancel()
 
 
@@ -283,15 +284,44 @@ async def test_exception_in_a_write_callback_stops_the_writer() -> None:
 
 
 @on_virtual_time
-async def test_idle_log_is_trimmed_after_the_trim_delay() -> None:
+async def test_burst_of_writes_gets_its_snapshot_after_the_pause() -> None:
     log = FakeLog()
     writer = journal_of(log, snapshot_bytes=1000)
     task = serving(writer, {b"key": b"value"})
     for _ in range(100):
         await writer.commit([(b"key", b"value")], lambda: None)
-        await asyncio.sleep(TRIM_DELAY_SECONDS / 200)
+        await asyncio.sleep(SNAPSHOT_PAUSE_SECONDS / 200)
     assert len(log.partitions[0]) == 101
 
-    await asyncio.sleep(2 * TRIM_DELAY_SECONDS)
-    assert len(log.partitions[0]) == 1
+    await asyncio.sleep(2 * SNAPSHOT_PAUSE_SECONDS)
+    assert len(log.replayed()) == 1
+    task.cancel()
+
+
+@on_virtual_time
+async def test_snapshot_that_ends_with_a_full_chunk_repeats_a_record_for_its_load_offset() -> None:
+    log = FakeLog()
+    live = {b"key": bytes(CHUNK_BYTES)}
+    writer = journal_of(log, snapshot_bytes=0)
+    task = serving(writer, live)
+    await writer.commit(list(live.items()), lambda: None)
+    await asyncio.sleep(2 * SNAPSHOT_PAUSE_SECONDS)
+
+    assert log.load_offsets == {0: [1]}
+    assert [(key, value) for _, key, value in log.replayed()] == 2 * list(live.items())
+    task.cancel()
+
+
+@on_virtual_time
+async def test_next_entry_records_the_load_offset_of_an_empty_snapshot() -> None:
+    log = FakeLog()
+    writer = journal_of(log, snapshot_bytes=1000)
+    task = serving(writer, {})
+    await writer.commit([(b"deleted", None)] * 10, lambda: None)
+    await asyncio.sleep(2 * SNAPSHOT_PAUSE_SECONDS)
+    assert log.load_offsets == {}
+
+    await writer.commit([(b"key", b"value")], lambda: None)
+    await writer.commit([(b"key", b"value")], lambda: None)
+    assert log.load_offsets == {0: [10]}
     task.cancel()

@@ -102,7 +102,8 @@ class FakeLog:
         self.refuses_transactions: ApiError | None = None
         self.appends: list[int] = []
         """The number of records in each append."""
-        self.trims: list[int] = []
+        self.load_offsets: dict[int, list[int]] = {}
+        """The load offset of each complete snapshot, by partition."""
         self._appending: set[asyncio.Task[None]] = set()
 
     def proof(self, partition: int) -> None:
@@ -116,8 +117,9 @@ class FakeLog:
         producer: TransactionalProducer | None = None,
         *,
         write: bool = False,
+        load_offset: int | None = None,
     ) -> Commit:
-        return self._begin(partition, records, expected_epoch, producer, None)
+        return self._begin(partition, records, expected_epoch, producer, None, load_offset)
 
     def put_marker(self, partition: int, end: TransactionEnd, expected_epoch: int) -> Commit:
         marker = TransactionMarker(end.commit, end.coordinator_epoch)
@@ -130,6 +132,7 @@ class FakeLog:
         expected_epoch: int,
         producer: TransactionalProducer | None,
         marker: TransactionMarker | None,
+        load_offset: int | None = None,
     ) -> Commit:
         if expected_epoch != self.epoch:
             raise ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"epoch {self.epoch}, not {expected_epoch}")
@@ -148,6 +151,8 @@ class FakeLog:
                 if producer is not None:
                     self.transactional[(partition, offset)] = producer, marker
                 self.ends[partition] = offset + 1
+            if load_offset is not None:
+                self.load_offsets.setdefault(partition, []).append(load_offset)
             commit.settle(None)
 
         appending = asyncio.create_task(finish())
@@ -166,16 +171,17 @@ class FakeLog:
         if self._appending:
             await asyncio.wait(self._appending)
 
-    async def read_all(self, partition: int) -> AsyncIterator[KeyedRecord]:
+    async def load(self, partition: int) -> AsyncIterator[KeyedRecord]:
         await self._through_the_gate()
         if self.refuses_to_read:
             raise self.refuses_to_read.pop(0)
-        for offset, key, value in list(self.partitions.get(partition, ())):
+        for offset, key, value in self.replayed(partition):
             yield KeyedRecord(key, value, *self.transactional.get((partition, offset), (None, None)))
 
-    async def trim(self, partition: int, before_offset: int) -> None:
-        self.trims.append(before_offset)
-        self.partitions[partition] = [each for each in self.partitions[partition] if each[0] >= before_offset]
+    def replayed(self, partition: int = 0) -> list[tuple[int, bytes, bytes | None]]:
+        """Returns the records from the load offset on."""
+        start = self.load_offsets.get(partition, [0])[-1]
+        return [record for record in self.partitions.get(partition, ()) if record[0] >= start]
 
     def replace_with(self, snapshot: Iterable[Sequence[KeyValue]]) -> None:
         """Leaves only the snapshot in partition 0, as a compaction does."""

@@ -10,6 +10,7 @@ from uuid import UUID
 import pytest
 
 from sprawl.broker.groups.offsets import TopicNamePartition
+from sprawl.broker.groups.records import OffsetRecord, decode
 from sprawl_protocol.errors import ApiError, ErrorCode
 from tests.broker.groups.fakes import GROUP, QUICK, Coordinating, FakeLog, SkippingLoop, on_virtual_time
 from tools.simulate.planting import Mutant, planted
@@ -176,6 +177,25 @@ async def test_marker_for_a_coordinator_elsewhere_is_sent_again() -> None:
 # Random histories against a model
 
 
+def offsets_read_from(log: FakeLog) -> dict[int, int]:
+    """Returns the offsets that a `read_committed` consumer of the topic sees if all open transactions abort."""
+    visible: list[tuple[int, bytes, bytes | None]] = []
+    undecided: dict[int, list[tuple[int, bytes, bytes | None]]] = {}
+    for record in log.partitions[0]:
+        producer, marker = log.transactional.get((0, record[0]), (None, None))
+        if producer is None:
+            visible.append(record)
+        elif marker is None:
+            undecided.setdefault(producer.producer_id, []).append(record)
+        else:
+            ended = undecided.pop(producer.producer_id, [])
+            visible += ended if marker.commit else []
+
+    records = (decode(key, value) for _, key, value in sorted(visible))
+    latest = {record.partition: record.committed for record in records if isinstance(record, OffsetRecord)}
+    return {partition: committed.offset for partition, committed in latest.items() if committed is not None}
+
+
 async def run_history(seed: int, steps: int = 60) -> None:
     """Commits, transactions, rebalances and restarts, with a snapshot every few records."""
     random, log = Random(seed), FakeLog()
@@ -216,8 +236,9 @@ async def run_history(seed: int, steps: int = 60) -> None:
         assert unstable == {each for offsets in pending.values() for each in offsets}, f"step {step}"
         for each in range(PARTITIONS):
             assert await it.committed(partition=each) == committed.get(each), f"step {step}, partition {each}"
+        assert offsets_read_from(log) == committed, f"step {step}"
     await it.__aexit__()
-    assert log.trims, "the history has no snapshot"
+    assert log.load_offsets, "the history has no snapshot"
 
 
 def run_histories(seeds: range) -> None:
@@ -236,6 +257,18 @@ MISTAKES = (
         "sprawl.broker.coordinators.writer:CoordinatorWriter._begin_snapshot",
         "min(open_since, self._log.end_offset(self.partition))",
         "self._log.end_offset(self.partition)",
+    ),
+    Mutant(
+        "snapshot-hides-a-pending-offset-from-readers",
+        "sprawl.broker.groups.coordinator.shard:Shard._has_pending_offset",
+        "bool(pending) and",
+        "False and",
+    ),
+    Mutant(
+        "deferred-offset-left-out-after-an-abort",
+        "sprawl.broker.groups.coordinator.shard:Shard.snapshot",
+        "for record in deferred:",
+        "for record in ():",
     ),
     Mutant(
         "pending-offsets-stuck",

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from sprawl.base.config.topics import TopicConfig
-from sprawl.cluster.metadata.image import EVENTS_TOPIC, INTERNAL_TOPICS, LOAD_TOPIC
+from sprawl.cluster.metadata.image import EVENTS_TOPIC, INTERNAL_TOPICS, LOAD_TOPIC, TIER_TOPIC
 from sprawl.cluster.metadata.settings import COORDINATOR_TOPICS, is_setting_applied, with_fixed_settings
 
 HARMFUL = {
@@ -26,7 +26,7 @@ def test_coordinator_topics_ignore_retention_and_compaction_configs(topic: str, 
     config = with_fixed_settings(
         topic, TopicConfig.of({"cleanup.policy": policy, "segment.bytes": "1048576", **HARMFUL})
     )
-    assert (config.deletes, config.compacts) == (True, False), "what the writer trims leaves the disk"
+    assert config.cleanup_policy == (("delete",) if topic == TIER_TOPIC else ("compact",))
     assert (config.retention_ms, config.retention_bytes) == (-1, -1)
     assert config == with_fixed_settings(topic, TopicConfig.of({"segment.bytes": "1048576"})), (
         "only harmless settings count"

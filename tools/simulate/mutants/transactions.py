@@ -127,6 +127,14 @@ MUTANTS: Final = (
         world=_OFTEN_COMPACTED,
     ),
     Mutant(
+        "coordinator-log-compacted-past-its-snapshot",
+        "sprawl.storage.cleanup.cleaner:Cleaner._load_offset",
+        "(await find_replay_range(log, self._stable_offset(log))).load_offset",
+        "self._stable_offset(log)",
+        kinds=OF_COORDINATORS,
+        world={**_TRANSACTIONS, "limits": LowLimits(last_epoch=5, snapshot_bytes=20_000)},
+    ),
+    Mutant(
         "offset-stays-pending-after-its-marker",
         "sprawl.broker.groups.offsets:TransactionalOffsets.end",
         "if not producers:",

@@ -20,6 +20,7 @@ from uuid import UUID
 from sprawl.base.contract.fields import with_fields
 from sprawl.base.runtime import Runtime
 from sprawl.base.runtime.cooperative import cooperatively
+from sprawl.broker.coordinators.snapshot import SnapshotParts
 from sprawl.broker.coordinators.writer import CoordinatorWriter
 from sprawl.broker.groups.classic.classic import ClassicGroup
 from sprawl.broker.groups.consumer.group import ConsumerGroup
@@ -196,8 +197,11 @@ class GroupCoordinatorShard:
                     self.streams.restored(group)
         self.pauses.loaded()
 
-    def snapshot(self) -> Iterator[Sequence[KeyValue]]:
+    def snapshot(self) -> SnapshotParts:
         return self._shard.snapshot(pack_starts=can_pack_starts(self._image()))
+
+    def live_records(self) -> Iterator[KeyValue]:
+        return self._shard.live_records()
 
     def restorable_state(self) -> tuple[object, ...]:
         return self._shard.restorable_state()

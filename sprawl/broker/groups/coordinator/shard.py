@@ -16,7 +16,7 @@ from typing import Any, Final, TypeVar
 from uuid import UUID
 
 from sprawl.base.config.delays import PROGRESS_GROUP
-from sprawl.broker.coordinators.shard import in_chunks
+from sprawl.broker.coordinators.snapshot import SnapshotParts
 from sprawl.broker.groups.classic.classic import ClassicGroup
 from sprawl.broker.groups.classic.rebalance import GroupState
 from sprawl.broker.groups.consumer.group import ConsumerGroup
@@ -61,8 +61,6 @@ M = TypeVar("M", bound=ModernGroup[Any, Any])
 
 EPOCH_RECORDS: Final = (GroupEpochRecord, ShareEpochRecord, StreamsEpochRecord)
 """The records with which each modern group begins and ends."""
-_START_CHUNK_BYTES: Final = 20_000
-"""Packed start offsets are dense: this many bytes take about 2 ms to encode."""
 
 
 def topics_of(group: AnyGroup) -> frozenset[str]:
@@ -557,14 +555,39 @@ class Shard:
 
     # Snapshots
 
-    def snapshot(self, *, pack_starts: bool) -> Iterator[Sequence[KeyValue]]:
-        """Yields all live state as records, in chunks. The shard may change between two chunks.
+    def snapshot(self, *, pack_starts: bool) -> SnapshotParts:
+        """Yields all live state as records, in parts. The shard may change between two parts.
 
-        Each record holds the state at the time of its chunk. Write every chunk before you apply later records.
-        Replaying the snapshot and all records written after its first chunk then gives the final state.
+        Each record holds the state at the time of its part. Write every part before you apply later records.
+        Replaying the snapshot and all records written after its first part then gives the final state.
+
+        The offset of a partition is deferred while a transaction has another one for it. Otherwise it would follow the
+        transaction's record in the log, and readers of the topic would keep it although the transaction commits.
         """
-        yield from in_chunks(self._snapshot_parts())
-        yield from in_chunks(self._member_start_parts(packed=pack_starts), _START_CHUNK_BYTES)
+        deferred: list[OffsetRecord] = []
+        for part in self._live_parts():
+            if len(part) == 1 and isinstance(record := part[0], OffsetRecord) and self._has_pending_offset(record):
+                deferred.append(record)
+            else:
+                yield [encode(record) for record in part]
+        yield from self._member_start_parts(packed=pack_starts)
+
+        for record in deferred:
+            while self._is_current(record) and self._has_pending_offset(record):
+                yield None
+            if self._is_current(record):  # otherwise the log has its replacement after the load offset
+                yield [encode(record)]
+
+    def _has_pending_offset(self, record: OffsetRecord) -> bool:
+        pending = self.pending_offsets(record.group_id)
+        return bool(pending) and TopicNamePartition(record.topic, record.partition) in pending
+
+    def _is_current(self, record: OffsetRecord) -> bool:
+        return self.offsets(record.group_id).get(record.topic, record.partition) is record.committed
+
+    def live_records(self) -> Iterator[KeyValue]:
+        """Yields all live state except member starts, without waiting for open transactions."""
+        return (encode(record) for part in self._live_parts() for record in part)
 
     def restorable_state(self) -> tuple[object, ...]:
         """Returns objects that change only if a restore would yield different groups.
@@ -574,15 +597,15 @@ class Shard:
         classic = (group.stored if isinstance(group, ClassicGroup) else None for group in self.groups.values())
         return *classic, *(offsets.last_change for offsets in self._offsets.values())
 
-    def _snapshot_parts(self) -> Iterator[Sequence[KeyValue]]:
+    def _live_parts(self) -> Iterator[Sequence[GroupsRecord]]:
         for group_id in tuple({**self.groups, **self._offsets, **self._saved, **self.pauses}):
             group = self.groups.get(group_id)
             if isinstance(group, ConsumerGroup):
                 yield from self._consumer_parts(group.state)
             elif isinstance(group, ModernGroup):
-                yield [encode(record) for record in group.state.records()]
-            for record in self._live_records(group_id):
-                yield [encode(record)]
+                yield list(group.state.records())
+            for record in self._single_records(group_id):
+                yield [record]
 
     def _member_start_parts(self, *, packed: bool) -> Iterator[Sequence[KeyValue]]:
         for group_id in tuple(self._member_starts):
@@ -591,20 +614,20 @@ class Shard:
                 live = {partition: start for partition in batch if (start := starts.get(partition)) is not None}
                 yield [encode(record) for record in start_records(group_id, live, packed=packed)]
 
-    def _consumer_parts(self, state: ConsumerGroupState) -> Iterator[Sequence[KeyValue]]:
+    def _consumer_parts(self, state: ConsumerGroupState) -> Iterator[Sequence[GroupsRecord]]:
         """Yields the state of a consumer group, which may have thousands of members.
 
         Leaves out what has changed since the first part, because the log has those changes after it.
         """
-        yield [encode(record) for record in state.records_of_group()]
+        yield list(state.records_of_group())
         for record in state.records_of_members():
             live = self.find(ConsumerGroup, state.group_id)
             if live is None:
                 return
             if live.state is state or live.state.has(record):
-                yield [encode(record)]
+                yield [record]
 
-    def _live_records(self, group_id: str) -> Iterator[GroupsRecord]:
+    def _single_records(self, group_id: str) -> Iterator[GroupsRecord]:
         group = self.find(ClassicGroup, group_id)
         if group is not None and group.stored is not None:
             yield GroupRecord(group_id, group.stored)

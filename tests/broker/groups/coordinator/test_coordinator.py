@@ -514,7 +514,7 @@ async def test_offset_expiry_is_retried_after_a_failed_write() -> None:
 
 
 @on_virtual_time
-async def test_snapshots_bound_the_log_size_and_preserve_group_state() -> None:
+async def test_snapshots_bound_the_load_and_preserve_group_state() -> None:
     log = FakeLog()
     settings: GroupSettings = replace(QUICK, topic=replace(QUICK.topic, snapshot_bytes=4_000))
     async with Coordinating(log, settings) as it:
@@ -525,7 +525,7 @@ async def test_snapshots_bound_the_log_size_and_preserve_group_state() -> None:
             if offset % 50 == 0:
                 await asyncio.sleep(1)
                 it.coordinator.heartbeat(GROUP, joined.member_id, None, joined.generation)
-    assert len(log.partitions[0]) < 200, "500 commits of 3 partitions need not stay"
+    assert len(log.replayed()) < 200, "a load need not replay 500 commits of 3 partitions"
     async with Coordinating(log, settings) as it:
         assert [await it.committed(partition=each) for each in range(3)] == [498, 499, 497]
         assert await it.committed(group_id="simple", topic="quiet") == 7

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from sprawl.broker.coordinators.shard import CHUNK_BYTES
+from sprawl.broker.coordinators.snapshot import SnapshotChunks
 from sprawl.broker.groups.consumer.members import CurrentAssignment, MemberDetails
 from sprawl.broker.groups.consumer.records import (
     CurrentRecord,
@@ -62,18 +62,10 @@ def test_shard_snapshot_round_trips() -> None:
     assert set(again.groups) == {"g", "s"}
 
 
-def test_a_large_snapshot_comes_in_chunks() -> None:
-    shard = shard_of(*(offset("g", number, number) for number in range(12_000)))
-    chunks = list(shard.snapshot(pack_starts=True))
-    assert len(chunks) > 1
-    sizes = [sum(len(key) + len(value or b"") for key, value in chunk) for chunk in chunks]
-    assert max(sizes) < CHUNK_BYTES + 1_000
-
-
 def test_offsets_deleted_during_snapshot_are_not_restored() -> None:
     shard = shard_of(*(offset("g", number, number) for number in range(12_000)))
     chunks = shard.snapshot(pack_starts=True)
-    first = next(chunks)
+    first = SnapshotChunks(chunks).take()
     for number in range(12_000):
         shard.apply(offset("g", number, None), NOW)
     assert len(first) < 12_000
@@ -86,7 +78,7 @@ def test_snapshot_stays_consistent_if_the_group_changes_between_chunks() -> None
         written += [MemberRecord("g", f"m{number}", MemberDetails()), CurrentRecord("g", f"m{number}", at_epoch(1))]
     shard = shard_of(*written)
     chunks = shard.snapshot(pack_starts=True)
-    first = next(chunks)
+    first = SnapshotChunks(chunks).take()
     draft = shard.groups["g"].draft()
     changes = [
         GroupEpochRecord("g", GroupEpoch(2, 0)),

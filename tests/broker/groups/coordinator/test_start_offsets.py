@@ -148,7 +148,7 @@ async def test_snapshot_does_not_restore_start_offsets_that_expire_between_chunk
 
         await it.leave(member)
         await it.shard.expire()
-        assert not list(chunks)
+        assert not any(chunks)
 
 
 @on_virtual_time
