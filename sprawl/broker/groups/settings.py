@@ -29,7 +29,7 @@ class GroupSettings:
     retention_check_interval_ms: int
     commit_timeout_ms: int
     topic: CoordinatorTopicSettings
-    """`__consumer_offsets` as Kafka creates it. The coordinator's writer compacts the topic, not the log cleaner."""
+    """`__consumer_offsets` as Kafka creates it."""
 
     @classmethod
     def of(cls, config: BrokerConfig) -> GroupSettings:

@@ -116,7 +116,7 @@ class ShareStateSettings:
 
     @property
     def topic(self) -> CoordinatorTopicSettings:
-        """Describes `__share_group_state` as Kafka creates it. The coordinator's writer compacts the topic."""
+        """Describes `__share_group_state` as Kafka creates it."""
         config = {
             "cleanup.policy": "delete",
             "compression.type": "producer",

@@ -188,7 +188,7 @@ class TransactionSettings:
     timeout_check_interval_ms: int
     expiration_check_interval_ms: int
     topic: CoordinatorTopicSettings
-    """`__transaction_state` as Kafka creates it. The coordinator's writer compacts the topic, not the log cleaner."""
+    """`__transaction_state` as Kafka creates it."""
     marker_retry_ms: int = 50
     """Initial backoff before a marker is resent. It doubles with each attempt, up to a second."""
 

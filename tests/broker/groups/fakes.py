@@ -184,7 +184,7 @@ class FakeLog:
         return [record for record in self.partitions.get(partition, ()) if record[0] >= start]
 
     def replace_with(self, snapshot: Iterable[Sequence[KeyValue]]) -> None:
-        """Leaves only the snapshot in partition 0, as a compaction does."""
+        """Leaves only the snapshot in partition 0, as the log cleaner does."""
         records = [record for chunk in snapshot for record in chunk]
         self.partitions[0] = [(offset, *record) for offset, record in enumerate(records, self.end_offset(0))]
         self.ends[0] += len(records)
