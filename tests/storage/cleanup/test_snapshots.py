@@ -158,3 +158,17 @@ async def test_compaction_stops_if_the_snapshot_disappears_after_the_scan(disk: 
         await log.truncation.truncate_to(2)
         assert not await cleaner.clean(work)
         assert await contents(log) == {0: LIVE, 1: LIVE}
+
+
+async def test_snapshot_in_memory_is_written_before_it_replaces_records(disk: Disk) -> None:
+    async with coordinator_log(disk, sprawl_durability="memory") as log:
+        put(log, [LIVE])
+        roll(log)
+        await log.make_stable()
+        put(log, [LIVE], load_offset=1)
+        cleaner = unguarded.cleaner(lambda: QUICK, RUNTIME, lambda: [log], lambda _: log.log_end_offset)
+        assert await cleaner.clean(await cleaner._dirtiest())
+        crashed = disk.crashed()
+
+    async with coordinator_log(crashed) as log:
+        assert await contents(log) == {1: LIVE}
