@@ -27,7 +27,11 @@ _HEADER_VALUE: Final = struct.Struct(">q")
 _ENCODED_NAME: Final = _HEADER_NAME.encode()
 _BYTES_AFTER_NAME: Final = 1 + _HEADER_VALUE.size
 _WINDOW_OFFSETS: Final = 512
-"""Offsets that one step of the search covers, in about a millisecond."""
+_BATCHES_PER_STEP: Final = 1000
+"""Batches between two yields to the event loop, which take about 2 ms. Most searches end earlier, which matters because
+an iteration of the loop takes 50 ms or more while a broker takes over many partitions."""
+_MIN_WINDOW_COST: Final = 100
+"""Reading a window takes at least as long as searching this many batches."""
 _READ_BYTES: Final = 128 * 1024
 
 
@@ -78,7 +82,12 @@ class SnapshotSearch:
 async def find_replay_range(log: Log, end: int) -> ReplayRange:
     """Searches the records below `end`, newest first. Raises `ApiError`, `ProtocolError`."""
     search = SnapshotSearch(end)
+    step_batches = 0
     while end > log.log_start_offset:
+        if step_batches >= _BATCHES_PER_STEP:
+            step_batches = 0
+            await sleep(0)
+
         start = max(end - _WINDOW_OFFSETS, log.log_start_offset)
         window = await _read_window(log, start, end)
         for header, load_offset in reversed(window):
@@ -86,7 +95,7 @@ async def find_replay_range(log: Log, end: int) -> ReplayRange:
                 return ReplayRange(max(found.load_offset, log.log_start_offset), found.has_gaps)
 
         end = min(start, window[0][0].base_offset) if window else start
-        await sleep(0)
+        step_batches += max(len(window), _MIN_WINDOW_COST)
     return search.without_snapshot(log.log_start_offset)
 
 
