@@ -362,8 +362,12 @@ class ReplicaFetcher:
             )
 
         loses_state = await _truncation_loses_state(partition, target)
-        if partition.leader_epoch == leader_epoch:
-            await (self._refetch(partition) if loses_state else partition.replica.truncate_to(target))
+        if partition.leader_epoch != leader_epoch:
+            return  # the next leader may have the records
+        if loses_state:
+            await self._refetch(partition)
+        else:
+            await partition.replica.truncate_to(target)
 
     async def _refetch(self, partition: Partition) -> None:
         start = partition.log.log_start_offset
