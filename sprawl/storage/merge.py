@@ -6,6 +6,7 @@
 - **One compaction.** Replicas compact independently, so mixing them could separate aborted records from their marker,
   or a value from its tombstone. A batch that compaction has changed may therefore follow only batches of its own copy,
   as on a follower. The result is the most complete copy, with unchanged batches of the others after its compacted part.
+  Of two with as many offsets, the less compacted one is more complete.
 """
 
 from __future__ import annotations
@@ -62,7 +63,15 @@ def merge_copies(copies: Sequence[LogCopy], wanted: range, unclean_epoch: int, *
         _Merge(ranked, base, wanted, unclean_epoch, is_compacted=is_compacted).pieces
         for base in (ranked if is_compacted else ranked[:1])
     )
-    return max(merges, key=lambda pieces: sum(piece.end - max(piece.start, wanted.start) for piece in pieces))
+    return max(merges, key=lambda pieces: (_offset_count(pieces, wanted.start), -_compacted_until(pieces)))
+
+
+def _offset_count(pieces: Sequence[RunPiece], start: int) -> int:
+    return sum(piece.end - max(piece.start, start) for piece in pieces)
+
+
+def _compacted_until(pieces: Sequence[RunPiece]) -> int:
+    return max((piece.run.compacted_until for piece in pieces if piece.run.compacted_until > piece.start), default=0)
 
 
 def pieces_within(pieces: Sequence[RunPiece], offsets: range) -> Sequence[RunPiece]:
@@ -142,8 +151,7 @@ class _Merge:
 
         for run in self._live_runs(base):
             self._fill(base, run, run.start)
-        compacted = [piece for piece in self.pieces if piece.run.compacted_until > piece.run.start]
-        compacted_until = max((piece.run.compacted_until for piece in compacted), default=0)
+        compacted_until = _compacted_until(self.pieces)
         for copy in ranked:
             for run in self._live_runs(copy) if copy is not base else ():
                 self._fill(copy, run, max(run.compacted_until, compacted_until) if is_compacted else run.start)

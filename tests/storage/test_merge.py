@@ -79,6 +79,10 @@ def test_differently_compacted_copies_are_not_spliced():
     assert merged(copy_of("a", "11..1111"), copy_of("b", "..bb11"), is_compacted=True) == "aa..aaaa"
 
 
+def test_less_compacted_copy_wins_a_tie_because_it_has_older_values_of_the_lost_keys():
+    assert merged(copy_of("a", "bbb..1"), copy_of("b", "111..1"), is_compacted=True) == "bbb..b"
+
+
 def test_most_complete_compacted_copy_continues_with_unchanged_records_of_others():
     assert merged(copy_of("a", "...bb111"), copy_of("b", "bbbb11"), is_compacted=True) == "bbbbbbaa"
 
