@@ -82,7 +82,16 @@ UNREAD_DELETED: Final = "unread-records-deleted"
 UNREAD_EXPIRED: Final = "offsets-expired"
 STOPS_WAITING: Final = "retention-stops-waiting"
 FILE_REPAIRED: Final = "file-repaired"
-_GRAVE: Final = LOSSES | {"alert", RECORDS_SKIPPED, UNREAD_DELETED, UNREAD_EXPIRED, STOPS_WAITING, FILE_REPAIRED}
+STRAY_REMOVED: Final = "stray-removed"
+_GRAVE: Final = LOSSES | {
+    "alert",
+    RECORDS_SKIPPED,
+    UNREAD_DELETED,
+    UNREAD_EXPIRED,
+    STOPS_WAITING,
+    FILE_REPAIRED,
+    STRAY_REMOVED,
+}
 """Events for which even a single node creates the topic."""
 
 
@@ -116,6 +125,12 @@ class EventLog:
     def record_repair(self, repair: FileRepair) -> None:
         broker = self._quorum.node_id
         self.record(FILE_REPAIRED, f"node {broker}", f"{repair.path}: {repair.reason}", broker=broker, path=repair.path)
+
+    def record_stray_removal(self, path: str, offsets: range, reason: str) -> None:
+        broker = self._quorum.node_id
+        self.record(
+            STRAY_REMOVED, f"node {broker}", reason, broker=broker, path=path, start=offsets.start, end=offsets.stop
+        )
 
     def audit(self, kind: str, subject: str, reason: str, **more: Any) -> None:
         """Records a client's action. Without access control, only `LOSSES` justify creating the topic."""

@@ -33,7 +33,14 @@ class DeletedTopicsFeature(NodeFeature):
     ) -> None:
         self._node = node
         self._partitions = records.partitions
-        self._deleted_logs = DeletedLogs(node.identity.node_id, node.logs, node.image, records.partitions.settled)
+        self._deleted_logs = DeletedLogs(
+            node.identity.node_id,
+            node.runtime,
+            node.logs,
+            metadata.events.record_stray_removal,
+            node.image,
+            records.partitions.settled,
+        )
         node.quorum.subscribe(self._deleted_logs.image_changed)
         self.orders = DeletedTopicOrders(
             node.quorum,

@@ -1,7 +1,7 @@
 """Sets aside the records that leave a log although no retention rule has expired them.
 
 They go to `cut.<topic ID>.<partition>.<offset>.<time>-stray/<topic>-<partition>`, in files that `sprawl-admin topic
-import` can read. Only an operator, an erasure or a full disk removes such a directory.
+import` can read. Only an operator, a purge or a full disk removes such a directory, and an erasure rewrites it.
 """
 
 from __future__ import annotations
@@ -9,16 +9,18 @@ from __future__ import annotations
 import itertools
 import logging
 import posixpath
+import re
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
-from typing import Final
+from typing import Final, NamedTuple
+from uuid import UUID
 
 from sprawl.base.runtime import FileSystem
 from sprawl.base.runtime.interface import is_full
 from sprawl.storage.files.directories import STRAY, PartitionDirectory
 from sprawl.storage.files.disk_work import DiskWork
-from sprawl.storage.files.intact_runs import IntactRun, copy_run, scan_segment
-from sprawl.storage.files.segment import file_name
+from sprawl.storage.files.intact_runs import IntactRun, copy_run, end_of_intact_batches, scan_segment
+from sprawl.storage.files.segment import base_offsets_in, file_name
 
 log = logging.getLogger("sprawl.storage.directories")
 
@@ -105,3 +107,42 @@ class StrayCopies:
         self._end = offset
         self._has_transactions = False
         return path
+
+
+class StrayCopy(NamedTuple):
+    """A `cut.*-stray` directory. Sorting puts the oldest first."""
+
+    time_ms: int
+    topic_id: UUID
+    partition: int
+    start: int
+    path: str
+
+
+def find_stray_copies(files: FileSystem, root: str) -> list[StrayCopy]:
+    """Returns the copies in a data directory, oldest first. It blocks on the disk, and raises `OSError`."""
+    pattern = re.compile(rf"cut\.([0-9a-f]{{32}})\.([0-9]+)\.([0-9]+)\.([0-9]+){STRAY}")
+    matches = filter(None, map(pattern.fullmatch, files.list(root)))
+    return sorted(
+        StrayCopy(int(match[4]), UUID(match[1]), int(match[2]), int(match[3]), f"{root}/{match[0]}")
+        for match in matches
+    )
+
+
+async def remove_stray_copy(files: FileSystem, disk: DiskWork, copy: StrayCopy) -> range:
+    """Removes a copy without needing free space, and returns the offsets of its intact batches. Raises `OSError`.
+
+    The newest segment goes first, so that an interrupted removal leaves no gap that hides a transaction marker.
+    """
+
+    def newest_first() -> list[str]:
+        directories = [f"{copy.path}/{name}" for name in files.list(copy.path)]
+        return [f"{path}/{file_name(base)}" for path in directories for base in reversed(base_offsets_in(files, path))]
+
+    segments = await disk.run(newest_first)
+    end = await end_of_intact_batches(files, segments[0]) if segments else copy.start
+    for segment in segments:
+        await disk.run(files.remove, segment)
+    await disk.run(files.remove_tree, copy.path)
+    await disk.run(files.sync_dir, posixpath.dirname(copy.path))
+    return range(copy.start, end)
