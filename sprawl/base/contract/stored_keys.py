@@ -28,11 +28,25 @@ class StoredValues(Struct):
     records: int = 0
 
 
+class DamagedStrayFile(Struct):
+    """A set-aside file with bytes that cannot be searched, and so may contain any key."""
+
+    node: int
+    partition: int
+    file: str
+
+
 class KeyInFiles(Struct):
     values: list[StoredValues]
     unsearched: Annotated[list[str], "Locations that could not be searched completely, each with the reason."]
     removed_versions: Annotated[int, "Old versions of segments that the search has permanently deleted."] = 0
     compares_json_keys: Annotated[bool, "The responding broker recognizes other spellings of a JSON key."] = False
+    damaged: Annotated[list[DamagedStrayFile], "Set-aside files whose damaged bytes an erasure removes."] = []
+
+
+class SetAsideAction(StrEnum):
+    SEARCH = "search"
+    ERASE = "erase"
 
 
 class StoredKeyQuery(Struct):
@@ -43,6 +57,8 @@ class StoredKeyQuery(Struct):
     """Other encodings of the same key. The caller may use a schema registry that the brokers do not."""
     seconds: float
     only_table: bool = False
+    set_aside: SetAsideAction | None = None
+    """If set, the query covers only the `*-stray` directories."""
 
     @property
     def has_json_key(self) -> bool:
@@ -57,6 +73,8 @@ class KeySearchStep(StrEnum):
     BUFFERS = "write-ahead log and cache"
     SEGMENT_VERSIONS = "old versions of segments"
     SHARED_VERSIONS = "old versions of journals and tables"
+    SET_ASIDE = "set-aside copies"
+    """Brokers up to 0.9.0 reject this step, so they are reported as not searched."""
 
 
 class KeySearchOrder(Struct):

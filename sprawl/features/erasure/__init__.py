@@ -1,6 +1,7 @@
 """Erases a key from a compacted topic, and verifies the erasure by searching every file and object of the topic.
 
 `operations.py` writes the tombstones and assembles the result. `cluster_search.py` coordinates the search.
+`set_aside.py` removes the key from the copies that compaction never reaches.
 """
 
 from typing import Final

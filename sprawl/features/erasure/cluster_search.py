@@ -13,7 +13,7 @@ from a versioned bucket creates one.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Final
 
 from sprawl.base.contract.fields import with_fields
@@ -65,7 +65,7 @@ class ClusterKeySearch:
 
     async def run(self, topic: TopicImage) -> KeyInFiles:
         result, before = self._result, self._layout(topic)
-        for step, by_node in search_steps(topic, sorted(self._image().brokers)):
+        for step, by_node in self._steps(topic):
             if self._query.only_table and step is not KeySearchStep.TABLE:
                 continue
             if step in _FINAL_STEPS and (result.values or result.unsearched):
@@ -75,12 +75,20 @@ class ClusterKeySearch:
                 for node, partitions in by_node.items():
                     if partitions and node not in self._silent:
                         tasks.create_task(self._ask(node, KeySearchOrder(query, topic.id, step, partitions)))
-        if self._layout(topic) != before and not self._query.only_table:
+        if self._layout(topic) != before and not self._query.only_table and self._query.set_aside is None:
             result.unsearched.append("brokers or leaders changed during the search: repeat it")
         if self._query.has_json_key and (advice := upgrade_advice(self._image(), Capability.JSON_KEYS)):
             result.unsearched.append(advice.rstrip("."))
         result.values.sort(key=lambda values: (values.place, values.partition, values.node or 0, values.key))
+        result.damaged.sort(key=lambda damaged: (damaged.node, damaged.file))
         return with_fields(result, unsearched=list(dict.fromkeys(result.unsearched)), compares_json_keys=True)
+
+    def _steps(self, topic: TopicImage) -> Iterable[tuple[KeySearchStep, Mapping[int, list[int]]]]:
+        nodes = sorted(self._image().brokers)
+        if self._query.set_aside is None:
+            return search_steps(topic, nodes)
+        numbers = [partition.index for partition in topic.partitions]
+        return [(KeySearchStep.SET_ASIDE, dict.fromkeys(nodes, numbers))]
 
     def _layout(self, topic: TopicImage) -> tuple[set[int], list[int]]:
         image = self._image()
@@ -99,6 +107,7 @@ class ClusterKeySearch:
             self._result.unsearched.append(f"broker {node} has not searched its copies: {reason}")
         else:
             self._result.values += answer.values
+            self._result.damaged += answer.damaged
             self._result.unsearched += answer.unsearched
             self._result.removed_versions += answer.removed_versions
 

@@ -32,7 +32,7 @@ from sprawl.admin.schema_settings import RegistryOption, registry_for
 from sprawl.admin.session import Session, run
 from sprawl.admin.times import utc
 from sprawl.base.contract.records import Base64Bytes, KeyCopy, KeyErasure
-from sprawl.base.contract.stored_keys import KeyInFiles, StoredKeyQuery
+from sprawl.base.contract.stored_keys import KeyInFiles, SetAsideAction, StoredKeyQuery
 from sprawl.base.schemas.exact_json import bytes_of_json
 
 app: Final = CommandSet()
@@ -61,7 +61,7 @@ def topic_erase(
     output: OutputOption = None,
     timeout: Timeout = 10.0,
 ) -> None:
-    """Erase a key from a compacted topic, by writing tombstones. Without `--yes`, only show the plan.
+    """Erase a key from a compacted topic, and from its set-aside copies. Without `--yes`, only show the plan.
 
     Exits with code 3 if the topic has no such key, and with 8 if some records or copies could not be searched.
 
@@ -96,6 +96,8 @@ def topic_erase(
     if not erasure.copies:
         fail(f"{topic} has no record with the key {visible(key)}.{'' if is_base64 else encoding_hint(key)}", NOT_FOUND)
     done = "the tombstones were written; use --check to see when compaction has removed the values"
+    if not any(copy.tombstone for copy in erasure.copies):
+        done = "only set-aside copies were changed, so no tombstone was needed; use --check to confirm the erasure"
     click.echo(done if yes else "nothing was changed; add --yes to proceed", err=True)
 
 
@@ -103,9 +105,13 @@ async def _search_files(session: Session, timeout: float, query: StoredKeyQuery)
     parameters = {
         "keys": ",".join(b64encode(form).decode() for form in (query.key, *query.forms)),
         "seconds": round(query.seconds),
-        "only_table": str(query.only_table).lower(),
     }
-    path = f"/v1/topics/{query.topic}/stored-key?{urlencode(parameters)}"
+    if query.set_aside is None:
+        parameters["only_table"] = str(query.only_table).lower()
+    resource = "stored-key" if query.set_aside is None else "set-aside-key"
+    path = f"/v1/topics/{query.topic}/{resource}?{urlencode(parameters)}"
+    if query.set_aside is SetAsideAction.ERASE:
+        return await session.http("DELETE", path, timeout=query.seconds + timeout, answer=KeyInFiles)
     return await session.get_if_served(path, KeyInFiles, query.seconds + timeout)
 
 

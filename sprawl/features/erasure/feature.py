@@ -3,11 +3,19 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import nullcontext
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from sprawl.base.config.tables import can_write_tables
-from sprawl.base.contract.stored_keys import SEARCH_KEY, KeyInFiles, KeySearchOrder, KeySearchStep, StoredKeyQuery
+from sprawl.base.contract.stored_keys import (
+    SEARCH_KEY,
+    KeyInFiles,
+    KeySearchOrder,
+    KeySearchStep,
+    SetAsideAction,
+    StoredKeyQuery,
+)
 from sprawl.base.objects.errors import StoreError
 from sprawl.base.runtime.late_imports import import_in_thread
 from sprawl.base.security import access
@@ -36,28 +44,39 @@ class ErasureFeature(OptionalFeature):
         self._partitions = node.records.partitions
         self._registry = node.registry
         self._tables = node.feature(TablesFeature)
+        self._rewriting = asyncio.Lock()
+        """Concurrent rewrites of one file would each restore the other's key."""
         node.metadata.calls.serve(SEARCH_KEY, self._take_step)
 
     async def search(self, user: Requester, query: StoredKeyQuery) -> KeyInFiles:
         """Searches the cluster's files for a key. Raises `ApiError`."""
         search = ClusterKeySearch(self._metadata.calls, self.services.image, self.services.runtime.clock, user, query)
-        return await search.run(self._readable(user, query.topic))
+        return await search.run(self._permitted(user, query))
 
-    def _readable(self, user: Requester, name: str) -> TopicImage:
+    def _permitted(self, user: Requester, query: StoredKeyQuery) -> TopicImage:
+        name = query.topic
         check_access(self._metadata.authorizer, user, Operation.READ, access.topic(name))
+        if query.set_aside is SetAsideAction.ERASE:
+            check_access(self._metadata.authorizer, user, Operation.WRITE, access.topic(name))
         topic = self.services.image().topics.get(name)
         if topic is None:
             raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"the broker's metadata has no topic {name}")
+        if query.set_aside is SetAsideAction.ERASE:
+            config = self.services.settings.topic(self.services.image(), name)
+            if topic.internal or not config.compacts or config.sprawl_link:
+                reason = f"keys cannot be erased from {name}, because it is internal, a mirror, or not compacted"
+                raise ApiError(ErrorCode.INVALID_REQUEST, reason)
         return topic
 
     async def _take_step(self, user: Requester, order: KeySearchOrder) -> KeyInFiles:
-        node, topic = self.services, self._readable(user, order.query.topic)
+        node, topic = self.services, self._permitted(user, order.query)
         if topic.id != order.topic_id:
             raise ApiError(
                 ErrorCode.UNKNOWN_TOPIC_ID, f"topic ID mismatch for {topic.name}: the topic may have been re-created"
             )
         await import_in_thread(node.runtime.in_thread, "sprawl.features.erasure.places")
         await import_in_thread(node.runtime.in_thread, "sprawl.features.erasure.old_versions")
+        await import_in_thread(node.runtime.in_thread, "sprawl.features.erasure.set_aside")
         from sprawl.broker.reading.reader import RecordReader
         from sprawl.broker.reading.topic_mask import mask_for
         from sprawl.features.erasure.findings import KeyFindings  # few nodes are asked
@@ -79,6 +98,7 @@ class ErasureFeature(OptionalFeature):
     async def _search(self, findings: KeyFindings, user: Requester, topic: TopicImage, order: KeySearchOrder) -> None:
         from sprawl.features.erasure.old_versions import erase_segment_versions, search_journal_versions
         from sprawl.features.erasure.places import search_bucket, search_disk, search_journals
+        from sprawl.features.erasure.set_aside import SetAsideFiles
 
         node, tier, store = self.services, self._tiers.service, self.services.tier_store
         config = node.settings.topic(node.image(), topic.name)
@@ -93,6 +113,10 @@ class ErasureFeature(OptionalFeature):
                     if (partition := self._partitions.find_by_id(topic.id, index)) is not None:
                         await partition.log.make_stable()  # flushes the batches that are only in memory
                 await search_disk(findings, node.runtime, node.logs.directory, topic, set(order.partitions))
+            case KeySearchStep.SET_ASIDE:
+                erases = order.query.set_aside is SetAsideAction.ERASE
+                async with self._rewriting if erases else nullcontext():
+                    await SetAsideFiles(findings, node.runtime, node.logs, topic, erases=erases).run()
             case KeySearchStep.BUCKETS if tier is not None and store is not None:
                 for key in ((topic.id, index) for index in order.partitions):
                     await search_bucket(findings, store, "tier", key, partial(tier.uploading, key))

@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
 from typing import Final, NamedTuple
 
-from sprawl.base.contract.stored_keys import KeyInFiles, StoragePlace, StoredKeyQuery, StoredValues
+from sprawl.base.contract.stored_keys import DamagedStrayFile, KeyInFiles, StoragePlace, StoredKeyQuery, StoredValues
 from sprawl.base.objects.errors import Corrupt, NotFound
 from sprawl.base.runtime import Buffer
 from sprawl.base.schemas.framing import RecordPart
@@ -17,6 +17,7 @@ from sprawl.broker.reading.budget import LARGEST_RECORD
 from sprawl.broker.reading.left_out import LeftOut
 from sprawl.broker.reading.reader import RecordReader, resting
 from sprawl.broker.reading.wanted_key import WantedKey
+from sprawl.features.erasure.file_kinds import listed_separately
 from sprawl.storage.cleanup.walking import whole_batches
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.records import Record, check_crc, headers
@@ -36,24 +37,25 @@ class SearchedFile(NamedTuple):
     name: str
 
 
-class _KeyForm(NamedTuple):
+class KeyForm(NamedTuple):
     key: str
     schema_header: str | None
 
     @classmethod
-    def of(cls, record: Record) -> _KeyForm:
+    def of(cls, record: Record) -> KeyForm:
         header = dict(record.headers).get(RecordPart.KEY.header)
         return cls(b64encode(record.key or b"").decode(), None if header is None else b64encode(header).decode())
 
 
 class KeyFindings:
     def __init__(self, node_id: int, reader: RecordReader, query: StoredKeyQuery) -> None:
-        self._node_id = node_id
+        self.node_id = node_id
         self._reader = reader
         self.run = reader.run
         """Runs one step of the search in a thread."""
         self._key = WantedKey(query.key, reader.codecs, query.forms)
-        self._values: dict[tuple[StoragePlace, int, _KeyForm], StoredValues] = {}
+        self._values: dict[tuple[StoragePlace, int, KeyForm, str], StoredValues] = {}
+        self._damaged: list[DamagedStrayFile] = []
         self._gaps: list[str] = []
         self._skipped_masked_keys = False
         self.removed_versions = 0
@@ -61,12 +63,18 @@ class KeyFindings:
     def result(self) -> KeyInFiles:
         masked = [_MASKED_KEYS] if self._skipped_masked_keys else []
         return KeyInFiles(
-            list(self._values.values()), [*self._gaps, *masked, *self._key.doubts()], self.removed_versions
+            list(self._values.values()),
+            [*self._gaps, *masked, *self._key.doubts()],
+            self.removed_versions,
+            damaged=self._damaged,
         )
 
     def record_gap(self, reason: str) -> None:
         if len(self._gaps) < _MAX_GAPS:
-            self._gaps.append(f"broker {self._node_id}: {reason}")
+            self._gaps.append(f"broker {self.node_id}: {reason}")
+
+    def record_damage(self, file: SearchedFile) -> None:
+        self._damaged.append(DamagedStrayFile(self.node_id, file.partition, file.name))
 
     async def search_each(
         self, listing: Callable[[], Awaitable[Iterable[str]]], search: Callable[[str], Awaitable[None]]
@@ -97,21 +105,40 @@ class KeyFindings:
 
     async def has_value(self, pieces: AsyncIterator[Buffer]) -> bool:
         """Returns True if a file has a value of the key, without adding it to the result. Raises `ProtocolError`."""
-        return any([await self.count_values(batches) async for batches in whole_batches(pieces, self.run)])
+        return bool(await self.count_in_pieces(pieces))
 
-    async def count_values(self, batches: Buffer) -> Counter[_KeyForm]:
+    async def count_in_pieces(self, pieces: AsyncIterator[Buffer]) -> Counter[KeyForm]:
+        """Counts the key's values in a file, without adding them to the result. Raises `ProtocolError`."""
+        counts = Counter[KeyForm]()
+        async for batches in whole_batches(pieces, self.run):
+            counts += await self.count_values(batches)
+        return counts
+
+    async def count_values(self, batches: Buffer) -> Counter[KeyForm]:
         """Counts the key's values in the batches, by encoding of the key. Raises `ProtocolError`."""
+        return (await self._scan(batches)).counts
+
+    async def offsets_of_values(self, batches: Buffer) -> set[int]:
+        """Raises `ProtocolError`."""
+        return (await self._scan(batches)).offsets
+
+    async def _scan(self, batches: Buffer) -> _BatchScan:
         scan = _BatchScan(memoryview(batches), self._values_in)
         while await self.run(scan.step):
             pass
-        return scan.counts
+        return scan
 
     async def search_batches(self, file: SearchedFile, batches: Buffer) -> None:
         """Adds the key's values in a file's batches to the results. Raises `ProtocolError`."""
-        node = self._node_id if file.place == "disk" else None
-        for form, count in (await self.count_values(batches)).items():
+        self.record_values(file, await self.count_values(batches))
+
+    def record_values(self, file: SearchedFile, counts: Counter[KeyForm]) -> None:
+        node = self.node_id if file.place == "disk" else None
+        for form, count in counts.items():
             first = StoredValues(file.place, file.partition, node, form.key, form.schema_header, file.name)
-            self._values.setdefault((file.place, file.partition, form), first).records += count
+            self._values.setdefault(
+                (file.place, file.partition, form, listed_separately(file.name)), first
+            ).records += count
 
     def _values_in(self, piece: BatchPiece | LeftOut) -> Iterator[Record]:
         records: Iterable[Record]
@@ -138,7 +165,8 @@ class _BatchScan:
     """Counts the values of a key in steps of bounded decompressed size, because batches may expand a thousandfold."""
 
     def __init__(self, batches: memoryview, values_in: Callable[[BatchPiece | LeftOut], Iterable[Record]]) -> None:
-        self.counts = Counter[_KeyForm]()
+        self.counts = Counter[KeyForm]()
+        self.offsets: set[int] = set()
         self._values_in = values_in
         self._pieces = _checked_pieces(batches)
         self._current: BatchPiece | LeftOut | None = None
@@ -151,7 +179,9 @@ class _BatchScan:
             piece = self._current = self._current or next(self._pieces, None)
             if piece is None:
                 return False
-            self.counts += Counter(map(_KeyForm.of, self._values_in(piece)))
+            values = list(self._values_in(piece))
+            self.counts += Counter(map(KeyForm.of, values))
+            self.offsets.update(record.offset for record in values)
             scanned_bytes += _STEP_BYTES if isinstance(piece, LeftOut) else len(piece.content)
             self._current = None
         return True

@@ -1,4 +1,7 @@
-"""Erases a key from a compacted topic: a tombstone for each partition and each form of the key that has a value."""
+"""Erases a key from a compacted topic: a tombstone for each partition and each form of the key that has a value.
+
+The brokers remove the key from the topic's set-aside copies directly, because no tombstone reaches those.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,9 @@ from sprawl.base.contract.records import Base64Bytes, KeyCopy, KeyErasure, Shown
 from sprawl.base.contract.stored_keys import (
     LONGEST_SEARCH_SECONDS,
     MAX_SEARCHED_KEYS,
+    DamagedStrayFile,
     KeyInFiles,
+    SetAsideAction,
     StoredKeyQuery,
     StoredValues,
 )
@@ -29,6 +34,7 @@ from sprawl.base.schemas.framing import RecordPart
 from sprawl.broker.reading.reader import RecordReader
 from sprawl.cluster.metadata.capabilities import Capability
 from sprawl.cluster.metadata.own_settings import OwnTopicSettings
+from sprawl.features.erasure.file_kinds import is_kept_by_repair, is_set_aside, listed_separately
 from sprawl_protocol.compression import Codec
 
 _ROUNDS_MS: Final = 300_000
@@ -58,7 +64,7 @@ async def erase_key(
     *,
     seconds: float = math.inf,
 ) -> KeyErasure:
-    """Finds the copies of a key, and writes tombstones for them if `step` is WRITE.
+    """Finds the copies of a key, and erases them if `step` is WRITE.
 
     `seconds` limits each search. Raises `ClusterRefusedError`, `QuotaUsedUp`.
     """
@@ -83,16 +89,17 @@ async def erase_key(
     notes = list(_notes(topic, config))
     is_check = step is ErasureStep.CHECK
     in_files = KeyInFiles([], [])
+    forms = sorted({*survey.key.framed(), *(bytes(form.last.key or b"") for form in stored)} - {key})
+    query = StoredKeyQuery(topic, key, forms, min(seconds, LONGEST_SEARCH_SECONDS))
     if is_check or config.sprawl_table_mode != "off":
-        forms = sorted({*survey.key.framed(), *(bytes(form.last.key or b"") for form in stored)} - {key})
-        query = StoredKeyQuery(topic, key, forms, min(seconds, LONGEST_SEARCH_SECONDS), only_table=not is_check)
-        in_files = await _search_files(search_files, query)
+        in_files = await _search_files(search_files, with_fields(query, only_table=not is_check))
         (gaps if is_check or not stored else notes).extend(in_files.unsearched)
     if in_files.removed_versions:
         notes.append(f"old versions of segments with the key were permanently deleted: {in_files.removed_versions}")
     if is_check and config.sprawl_deliver_to:
         gaps.append("the index of a delay topic cannot be searched")
-    if not stored and not in_files.values and survey.key.fits_no_key:
+    may_be_mistyped = not stored and not in_files.values and survey.key.fits_no_key
+    if may_be_mistyped and not (await _search_set_aside(search_files, query, SetAsideAction.SEARCH, notes)).values:
         reason = (
             f"the key matches no key schema of {topic}: enter the key in the format that `topic consume -f json` prints"
         )
@@ -107,21 +114,56 @@ async def erase_key(
     ):
         notes.append(f"the erasure is overdue ({', '.join(overdue)}): if this lasts, run `sprawl-admin cluster doctor`")
     has_values = any(copy.records for copy in copies)
+
+    if is_check:
+        notes += _advice_after_check(in_files)
+    else:
+        is_write = step is ErasureStep.WRITE
+        action = SetAsideAction.ERASE if is_write else SetAsideAction.SEARCH
+        set_aside = await _search_set_aside(search_files, query, action, notes)
+        (notes if stored else gaps).extend(set_aside.unsearched)
+        notes += _set_aside_notes(set_aside, step)
+        copies += _set_aside_copies(set_aside, cluster.now_ms())
+        has_values |= bool(set_aside.values) and not is_write
     return KeyErasure(copies, has_values or (None if gaps or not is_check else False), gaps, notes)
+
+
+async def _search_set_aside(
+    search: FileSearch, query: StoredKeyQuery, action: SetAsideAction, notes: list[str]
+) -> KeyInFiles:
+    """Only adds to `notes` if no broker serves the request, because tombstones also work without HTTP, and on Kafka."""
+
+    async def search_if_served(part: StoredKeyQuery) -> KeyInFiles:
+        reason = "this requires a release after Sprawl 0.9, and a broker with --http"
+        try:
+            if (in_files := await search(part)) is not None:
+                return in_files
+        except ClusterRefusedError as refusal:
+            reason = str(refusal).rstrip(".")
+        if (note := f"set-aside copies were not searched: {reason}") not in notes:
+            notes.append(note)
+        return KeyInFiles([], [], compares_json_keys=True)
+
+    return await _search_files(search_if_served, with_fields(query, set_aside=action))
 
 
 async def _search_files(search: FileSearch, query: StoredKeyQuery) -> KeyInFiles:
     """Splits the key's encodings into as many searches as the broker's limit requires."""
     values: dict[tuple[object, ...], StoredValues] = {}
+    damaged: dict[tuple[int, str], DamagedStrayFile] = {}
     unsearched: list[str] = []
     removed_versions = 0
     batch_size = MAX_SEARCHED_KEYS - 1
     for start in range(0, max(len(query.forms), 1), batch_size):
         result = await _search_batch(search, with_fields(query, forms=query.forms[start : start + batch_size]))
-        values |= {(row.place, row.partition, row.node, row.key, row.schema_header): row for row in result.values}
+        for row in result.values:
+            values[row.place, row.partition, row.node, row.key, row.schema_header, listed_separately(row.file)] = row
+        damaged |= {(row.node, row.file): row for row in result.damaged}
         unsearched += result.unsearched
         removed_versions += result.removed_versions
-    return KeyInFiles(list(values.values()), list(dict.fromkeys(unsearched)), removed_versions)
+    return KeyInFiles(
+        list(values.values()), list(dict.fromkeys(unsearched)), removed_versions, damaged=list(damaged.values())
+    )
 
 
 async def _search_batch(search: FileSearch, query: StoredKeyQuery) -> KeyInFiles:
@@ -173,7 +215,7 @@ def _copies(
         copy.key = _spelling(b64decode(values.key))
         if values in only_in_table:
             copy.tombstone = new_tombstone
-        if (stored or values.place == "table") and "-stray/" not in values.file:
+        if (stored or values.place == "table") and not listed_separately(values.file):
             copy.gone_by = gone_by.get(values.place)
         yield copy
     places = {values.place for values in in_files.values}
@@ -182,6 +224,33 @@ def _copies(
         yield KeyCopy("tier", records=count if step is ErasureStep.CHECK else None, gone_by=gone_by.get("tier"))
     if config.sprawl_table_mode != "off" and (stored or in_files.unsearched) and "table" not in places:
         yield KeyCopy("table", records=count, gone_by=gone_by.get("table"))
+
+
+def _set_aside_copies(set_aside: KeyInFiles, now_ms: int) -> Iterator[KeyCopy]:
+    for values in set_aside.values:
+        key = _spelling(b64decode(values.key))
+        yield KeyCopy(
+            "disk", values.partition, values.records, gone_by=now_ms, node=values.node, file=values.file, key=key
+        )
+    for damaged in set_aside.damaged:
+        yield KeyCopy("disk", damaged.partition, gone_by=now_ms, node=damaged.node, file=damaged.file)
+
+
+def _set_aside_notes(set_aside: KeyInFiles, step: ErasureStep) -> Iterator[str]:
+    removal = "were permanently removed" if step is ErasureStep.WRITE else "would be permanently removed"
+    if set_aside.values:
+        yield f"the key's values {removal} from the listed set-aside files, which keep their other records"
+    if set_aside.damaged:
+        yield f"damaged bytes {removal} from the listed set-aside files, because they may contain the key"
+    if set_aside.unsearched and step is ErasureStep.WRITE:
+        yield "set-aside copies may still contain the key: fix the reported cause, and repeat the command"
+
+
+def _advice_after_check(in_files: KeyInFiles) -> Iterator[str]:
+    if in_files.damaged or any(is_set_aside(values.file) for values in in_files.values):
+        yield "compaction does not reach set-aside copies (`*-stray`): run `topic erase --yes` again"
+    if any(is_kept_by_repair(values.file) for values in in_files.values):
+        yield "a running repair keeps the key in `damaged-copy`: repeat the check when the replica is in sync"
 
 
 def _spelling(key: bytes) -> ShownBytes:

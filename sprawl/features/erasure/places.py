@@ -5,30 +5,37 @@ All functions raise `StoreError` or `OSError`.
 
 from __future__ import annotations
 
+import posixpath
 import re
 from asyncio.tasks import sleep
 from collections.abc import AsyncIterator, Callable, Iterable, Set
 from contextlib import closing, suppress
 from functools import partial
-from typing import Final
+from types import SimpleNamespace
+from typing import Final, cast
 from uuid import UUID
 
 from sprawl.base.contract.stored_keys import StoragePlace
 from sprawl.base.objects.store import ObjectStore
 from sprawl.base.objects.streaming import list_all, stream
-from sprawl.base.runtime import Buffer, FileSystem, Runtime
+from sprawl.base.runtime import Buffer, File, FileSystem, Runtime
+from sprawl.base.runtime.interface import is_damage
 from sprawl.broker.diskless.objects import ROOT as COORDINATOR_TOPICS
 from sprawl.broker.diskless.objects import JournalHeader, number_in
 from sprawl.broker.tiers.bucket.trash import trashed_names
 from sprawl.broker.tiers.catalog.segments import LOG, partition_prefix
 from sprawl.cluster.metadata.image import TopicIdPartition, TopicImage
+from sprawl.features.erasure.file_kinds import is_set_aside
 from sprawl.features.erasure.findings import KeyFindings, SearchedFile
 from sprawl.storage.files.directories import DAMAGED_COPY
+from sprawl.storage.files.intact_runs import BatchScanner
+from sprawl.storage.files.segment import SUFFIX
+from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.identifiers import text_of
 
 _PIECE_BYTES: Final = 1024 * 1024
 _UPLOAD_SECONDS: Final = 10
-_SEGMENT: Final = re.compile(r"[0-9]{20}.*\.log")
+_SEGMENT: Final = re.compile(r"([0-9]{20}).*\.log")
 """Also matches the start of the names of deleted segments, and of those that compaction writes."""
 
 
@@ -38,21 +45,54 @@ async def search_disk(
     partition_of: dict[str, int] = {}
 
     async def listing() -> Iterable[str]:
-        partition_of.update(await findings.run(partial(_segment_files, runtime.files, root, topic, partitions)))
+        partition_of.update(await findings.run(partial(segment_files, runtime.files, root, topic, partitions)))
         return partition_of
 
-    async def pieces(name: str) -> AsyncIterator[Buffer]:
+    async def search(name: str) -> None:
+        searched = SearchedFile("disk", partition_of[name], name)
         with closing(runtime.files.open(f"{root}/{name}")) as file:
-            size = file.size
-            for start in range(0, size, _PIECE_BYTES):
-                yield await file.read(start, min(_PIECE_BYTES, size - start))
+            try:
+                findings.record_values(searched, await findings.count_in_pieces(_pieces(file)))
+            except (ProtocolError, OSError) as problem:
+                if isinstance(problem, OSError) and not is_damage(problem):
+                    raise
+                findings.record_gap(f"{name} cannot be read completely: {problem}")
+                if is_set_aside(name):
+                    findings.record_damage(searched)
+                async for batches in intact_batches(file):
+                    await findings.search_batches(searched, batches)
 
-    await findings.search_each(
-        listing, lambda name: findings.search_pieces(SearchedFile("disk", partition_of[name], name), pieces(name))
-    )
+    await findings.search_each(listing, search)
 
 
-def _segment_files(files: FileSystem, root: str, topic: TopicImage, partitions: Set[int]) -> dict[str, int]:
+async def _pieces(file: File) -> AsyncIterator[Buffer]:
+    size = file.size
+    for start in range(0, size, _PIECE_BYTES):
+        yield await file.read(start, min(_PIECE_BYTES, size - start))
+
+
+def segment_path(path: str) -> str:
+    """Returns the path of a segment without a suffix such as `.damaged`."""
+    directory, name = posixpath.split(path)
+    match = _SEGMENT.search(name)
+    assert match is not None, f"{path} was listed as a segment"
+    return f"{directory}/{match[1]}{SUFFIX}"
+
+
+async def intact_batches(file: File) -> AsyncIterator[bytes]:
+    """Yields the batches with a valid checksum in chunks, including those after any damage."""
+    as_segment = SimpleNamespace(path=segment_path(file.path), read=file.read)  # the scanner parses the name
+    chunk = bytearray()
+    async for _, _, batch in BatchScanner(cast("File", as_segment)).batches(0, file.size):
+        chunk += batch
+        if len(chunk) >= _PIECE_BYTES:
+            yield bytes(chunk)
+            chunk.clear()
+    if chunk:
+        yield bytes(chunk)
+
+
+def segment_files(files: FileSystem, root: str, topic: TopicImage, partitions: Set[int]) -> dict[str, int]:
     """Returns the partition of each file: in replicas, in directories that were set aside, and of truncated records."""
     replica = rf"{re.escape(topic.name)}-([0-9]+)"
     aside = rf".*-([0-9]+)\.{re.escape(text_of(topic.id))}.*"

@@ -10,7 +10,13 @@ from sprawl.admin.http.key_parameters import KEY_SEARCH_SECONDS, KeyEncoding, ke
 from sprawl.admin.http.problems import Problem
 from sprawl.base.contract.fields import Spec
 from sprawl.base.contract.records import KeyErasure
-from sprawl.base.contract.stored_keys import LONGEST_SEARCH_SECONDS, MAX_SEARCHED_KEYS, KeyInFiles, StoredKeyQuery
+from sprawl.base.contract.stored_keys import (
+    LONGEST_SEARCH_SECONDS,
+    MAX_SEARCHED_KEYS,
+    KeyInFiles,
+    SetAsideAction,
+    StoredKeyQuery,
+)
 from sprawl.broker.quotas.long_requests import WorkKind
 from sprawl.broker.reading.reader import RecordReader
 from sprawl.features.erasure.feature import ErasureFeature
@@ -18,6 +24,9 @@ from sprawl.features.erasure.operations import ErasureStep, erase_key
 
 _FILE_SEARCH_DEADLINE: Final = LONGEST_SEARCH_SECONDS + 60
 """Later than the deadline of the search itself, which returns a partial result."""
+_FILE_SEARCH: Final = LongRunning(slot=None, seconds=_FILE_SEARCH_DEADLINE)
+_Keys = Annotated[str, "The key in base64. Alternative encodings of the same key may follow, separated by commas."]
+_Seconds = Annotated[int, "Maximum duration of the search.", Spec(1, LONGEST_SEARCH_SECONDS)]
 
 
 class ErasureRoutes(HttpRoutes):
@@ -29,34 +38,44 @@ class ErasureRoutes(HttpRoutes):
 
     @route("DELETE", "/v1/topics/{topic}/keys/{key}", problems=(404, 409, 429), long=LongRunning(WorkKind.SEARCH))
     async def delete_key(self, call: ApiCall, topic: str, key: str, encoding: KeyEncoding = "text") -> KeyErasure:
-        """Write a tombstone to each partition of a compacted topic that has the key. Check `gaps` in the response."""
+        """Write a key's tombstones, and erase it from set-aside copies. Check `gaps` and `notes` in the response."""
         reader, key_bytes = reader_and_key(self._cluster, call.caller, topic, key, encoding)
         return await self._erase(call, reader, key_bytes, ErasureStep.WRITE)
 
-    @route(
-        "GET",
-        "/v1/topics/{topic}/stored-key",
-        problems=(404,),
-        long=LongRunning(slot=None, seconds=_FILE_SEARCH_DEADLINE),
-    )
+    @route("GET", "/v1/topics/{topic}/stored-key", problems=(404,), long=_FILE_SEARCH)
     async def get_stored_key(
         self,
         call: ApiCall,
         topic: str,
-        keys: Annotated[
-            str, "The key in base64. Alternative encodings of the same key may follow, separated by commas."
-        ] = "",
-        seconds: Annotated[int, "Maximum duration of the search.", Spec(1, LONGEST_SEARCH_SECONDS)] = 20,
+        keys: _Keys = "",
+        seconds: _Seconds = 20,
         only_table: Annotated[bool, "true: search only the topic's table."] = False,
     ) -> KeyInFiles:
         """Search all disks, buckets and table files for the values of a key. Check `unsearched` in the response."""
+        key, forms = self._parse_keys(call, topic, keys)
+        return await self._search(call, StoredKeyQuery(topic, key, forms, seconds, only_table))
+
+    @route("GET", "/v1/topics/{topic}/set-aside-key", problems=(404,), long=_FILE_SEARCH)
+    async def get_set_aside_key(
+        self, call: ApiCall, topic: str, keys: _Keys = "", seconds: _Seconds = 20
+    ) -> KeyInFiles:
+        """List what the erasure of a key would remove from the topic's set-aside copies. It changes nothing."""
+        key, forms = self._parse_keys(call, topic, keys)
+        return await self._search(call, StoredKeyQuery(topic, key, forms, seconds, set_aside=SetAsideAction.SEARCH))
+
+    @route("DELETE", "/v1/topics/{topic}/set-aside-key", problems=(404,), long=_FILE_SEARCH)
+    async def delete_set_aside_key(self, call: ApiCall, topic: str, keys: _Keys, seconds: _Seconds = 20) -> KeyInFiles:
+        """Remove a key's values and all damaged bytes from the topic's set-aside copies. Check `unsearched`."""
+        key, forms = self._parse_keys(call, topic, keys)
+        return await self._search(call, StoredKeyQuery(topic, key, forms, seconds, set_aside=SetAsideAction.ERASE))
+
+    def _parse_keys(self, call: ApiCall, topic: str, keys: str) -> tuple[bytes, list[bytes]]:
         typed_key, *other_keys = keys.split(",")
         if len(other_keys) >= MAX_SEARCHED_KEYS:
             limit = f"the limit is {MAX_SEARCHED_KEYS:,}. Split them into several requests"
             raise Problem(400, f"the parameter keys has {len(other_keys) + 1:,} entries, but {limit}")
         _, key = reader_and_key(self._cluster, call.caller, topic, typed_key, "base64")
-        forms = [key_bytes_of(form, "base64") for form in other_keys]
-        return await self._search(call, StoredKeyQuery(topic, key, forms, seconds, only_table))
+        return key, [key_bytes_of(form, "base64") for form in other_keys]
 
     async def _erase(self, call: ApiCall, reader: RecordReader, key: bytes, step: ErasureStep) -> KeyErasure:
         cluster = self._cluster.of(call.caller)

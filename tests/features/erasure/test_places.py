@@ -4,7 +4,7 @@ from uuid import UUID
 
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.cluster.metadata.image import TopicImage
-from sprawl.features.erasure.places import _segment_files
+from sprawl.features.erasure.places import segment_files
 from sprawl.storage.files.directories import DAMAGED_COPY
 from sprawl.storage.files.segment import file_name
 
@@ -16,6 +16,6 @@ def test_segments_that_a_repair_has_set_aside_are_searched(tmp_path):
         (tmp_path / folder).mkdir(parents=True)
         (tmp_path / folder / file_name(0)).touch()
 
-    searched = _segment_files(RealRuntime().files, str(tmp_path), topic, {0})
+    searched = segment_files(RealRuntime().files, str(tmp_path), topic, {0})
 
     assert searched.keys() == {f"{folder}/{file_name(0)}" for folder in folders}

@@ -65,6 +65,15 @@ async def test_hidden_keys_cannot_be_guessed_and_hidden_fields_stay_hidden(tmp_p
         assert await values(api, "/v1/topics/customers/keys/c77") == [{"card": "•••"}]
 
 
+async def test_erasure_of_set_aside_copies_requires_write_permission_and_a_compacted_topic(tmp_path: Path) -> None:
+    async with asked(tmp_path, **RESTRICTED) as api:
+        await api.world.create("plain")
+        assert (await api.ask("DELETE", "/v1/topics/plain/set-aside-key?keys=aw=="))[0] == 400
+        await api.allow("User:*", "plain", "read")
+        assert (await api.ask("GET", "/v1/topics/plain/set-aside-key?keys=aw=="))[0] == 200
+        assert (await api.ask("DELETE", "/v1/topics/plain/set-aside-key?keys=aw=="))[0] == 403
+
+
 async def test_a_search_by_key_reads_no_batches_without_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     read, partitions = record_search.RecordMatcher.match, set()
     monkeypatch.setattr(

@@ -1,0 +1,18 @@
+"""Recognizes the files that compaction never reaches, by their paths within a data directory."""
+
+from __future__ import annotations
+
+from sprawl.storage.files.directories import DAMAGED_COPY, STRAY
+
+
+def is_set_aside(file: str) -> bool:
+    return file.partition("/")[0].endswith(STRAY)
+
+
+def is_kept_by_repair(file: str) -> bool:
+    return file.split("/")[1:2] == [DAMAGED_COPY] and not is_set_aside(file)
+
+
+def listed_separately(file: str) -> str:
+    """Returns the file if it needs its own row in a result, or an empty string if any file can stand for it."""
+    return file if is_set_aside(file) or is_kept_by_repair(file) else ""
