@@ -64,8 +64,12 @@ class ErasureRoutes(HttpRoutes):
         return await self._search(call, StoredKeyQuery(topic, key, forms, seconds, set_aside=SetAsideAction.SEARCH))
 
     @route("DELETE", "/v1/topics/{topic}/set-aside-key", problems=(404,), long=_FILE_SEARCH)
-    async def delete_set_aside_key(self, call: ApiCall, topic: str, keys: _Keys, seconds: _Seconds = 20) -> KeyInFiles:
+    async def delete_set_aside_key(
+        self, call: ApiCall, topic: str, keys: _Keys = "", seconds: _Seconds = 20
+    ) -> KeyInFiles:
         """Remove a key's values and all damaged bytes from the topic's set-aside copies. Check `unsearched`."""
+        if not keys:
+            raise Problem(400, "the parameter keys is missing: specify the key in base64")
         key, forms = self._parse_keys(call, topic, keys)
         return await self._search(call, StoredKeyQuery(topic, key, forms, seconds, set_aside=SetAsideAction.ERASE))
 

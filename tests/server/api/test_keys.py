@@ -68,6 +68,8 @@ async def test_hidden_keys_cannot_be_guessed_and_hidden_fields_stay_hidden(tmp_p
 async def test_erasure_of_set_aside_copies_requires_write_permission_and_a_compacted_topic(tmp_path: Path) -> None:
     async with asked(tmp_path, **RESTRICTED) as api:
         await api.world.create("plain")
+        status, problem = await api.ask("DELETE", "/v1/topics/plain/set-aside-key")
+        assert (status, "keys is missing" in problem["detail"]) == (400, True)
         assert (await api.ask("DELETE", "/v1/topics/plain/set-aside-key?keys=aw=="))[0] == 400
         await api.allow("User:*", "plain", "read")
         assert (await api.ask("GET", "/v1/topics/plain/set-aside-key?keys=aw=="))[0] == 200
