@@ -75,7 +75,7 @@ def test_batch_with_a_corrupt_epoch_displaces_no_other():
 
 
 def test_differently_compacted_copies_are_not_spliced():
-    assert merged(copy_of("a", "..bbbb11"), copy_of("b", "111..111"), is_compacted=True) == "..aaaaaa"
+    assert merged(copy_of("a", "..bbbb11"), copy_of("b", "111...11"), is_compacted=True) == "..aaaaaa"
     assert merged(copy_of("a", "11..1111"), copy_of("b", "..bb11"), is_compacted=True) == "aa..aaaa"
 
 

@@ -11,8 +11,7 @@ from asyncio.tasks import sleep
 from collections.abc import AsyncIterator, Callable, Iterable, Set
 from contextlib import closing, suppress
 from functools import partial
-from types import SimpleNamespace
-from typing import Final, cast
+from typing import Final
 from uuid import UUID
 
 from sprawl.base.contract.stored_keys import StoragePlace
@@ -81,9 +80,8 @@ def segment_path(path: str) -> str:
 
 async def intact_batches(file: File) -> AsyncIterator[bytes]:
     """Yields the batches with a valid checksum in chunks, including those after any damage."""
-    as_segment = SimpleNamespace(path=segment_path(file.path), read=file.read)  # the scanner parses the name
     chunk = bytearray()
-    async for _, _, batch in BatchScanner(cast("File", as_segment)).batches(0, file.size):
+    async for _, _, batch in BatchScanner(file).batches(0, file.size):
         chunk += batch
         if len(chunk) >= _PIECE_BYTES:
             yield bytes(chunk)

@@ -7,6 +7,7 @@ cover its offset, so a batch also has to agree with its neighbors. The functions
 from __future__ import annotations
 
 import posixpath
+import re
 from asyncio.tasks import sleep
 from collections.abc import AsyncIterator, Iterable
 from contextlib import closing
@@ -15,7 +16,7 @@ from typing import Final
 
 from sprawl.base.runtime import Buffer, File, FileSystem
 from sprawl.base.runtime.interface import is_damage
-from sprawl.storage.files.segment import CLEANED, base_offset_of, size_at
+from sprawl.storage.files.segment import CLEANED, size_at
 from sprawl.storage.files.segments import MAX_OFFSET_DELTA
 from sprawl.storage.files.volume import SLICE_BYTES, Volume
 from sprawl_protocol.errors import ProtocolError
@@ -250,9 +251,10 @@ async def copy_run(files: FileSystem, run: IntactRun, path: str, start: int = 0)
 
 
 def _base_of(path: str) -> int:
-    base = base_offset_of(posixpath.basename(path))
-    assert base is not None, f"{path} is the name of a segment"
-    return base
+    """Returns the offset in the name of a segment, which may have a further suffix such as `.damaged`."""
+    digits = re.search("[0-9]{20}", posixpath.basename(path))
+    assert digits is not None, f"{path} is the name of a segment"
+    return int(digits[0])
 
 
 def _intact_header(view: memoryview, position: int) -> BatchHeader | None:

@@ -14,7 +14,7 @@ from typing import Final
 from sprawl.base.runtime import FileSystem
 
 _FILE: Final = "disk-reserve"
-_RESERVE_BYTES: Final = 2 * 1024 * 1024
+RESERVE_BYTES: Final = 2 * 1024 * 1024
 """Enough space to store new log start offsets for 250 partitions concurrently, at one or two blocks each."""
 
 
@@ -36,7 +36,7 @@ class DiskReserve:
         """
         if self._size():
             return True
-        if self._files.free_bytes(self._directory) <= min_free + _RESERVE_BYTES:
+        if self._files.free_bytes(self._directory) <= min_free + RESERVE_BYTES:
             return False
         self._files.write_atomic(self._path, _incompressible())
         return True
@@ -59,4 +59,4 @@ class DiskReserve:
 
 def _incompressible() -> bytes:
     """Returns incompressible bytes, because a compressing file system would reserve no space for zeros."""
-    return hashlib.shake_128(_FILE.encode()).digest(_RESERVE_BYTES)
+    return hashlib.shake_128(_FILE.encode()).digest(RESERVE_BYTES)
