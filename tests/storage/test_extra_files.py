@@ -2,6 +2,7 @@
 
 import shutil
 from dataclasses import replace
+from uuid import UUID
 
 import msgspec
 import pytest
@@ -10,13 +11,15 @@ from sprawl.admin.kafka_logs import batches, examine, scan_directories
 from sprawl.base.contract.replica_copies import CopyListing
 from sprawl.storage.files.damage_markers import mark_no_other_replica
 from sprawl.storage.files.log_bounds import BoundsFile
-from sprawl.storage.files.log_copies import CopySources, broker_copy, store_sources
+from sprawl.storage.files.log_copies import BUCKET_COPY, CopySources, broker_copy, store_sources
 from sprawl.storage.files.segment import file_name
 from sprawl.storage.manager import LogManager
 from sprawl.storage.salvage import salvage_logs
 from sprawl_protocol.batches import empty_batch
+from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.records import Record, build_batch, headers, records_of
 from sprawl_protocol.transaction_markers import TransactionMarker, build_marker
+from tests.api_errors import raises_code
 from tests.storage.conftest import SETTINGS, TOPIC_ID, Disk, append, config, offsets, written
 from tools.harness.waiting import eventually
 from tools.simulate.planting import Mutant, planted
@@ -268,6 +271,19 @@ async def test_compacted_replica_that_is_replaced_by_a_more_complete_one_is_set_
     assert loss.lost == []
     assert b"".join(path.read_bytes() for path in disk.segments) == transactional(0, *"---------arc")
     assert importable(disk) == [[], [2, 4, 6]], "the aborted record 8 must not get the outcome of a later marker"
+
+
+async def test_repair_of_a_deleted_topic_writes_nothing_to_the_directory_of_its_successor(disk):
+    async with disk.manager() as manager:
+        deleted = await manager.open(TOPIC_ID, "orders", 0, config())
+        await manager.delete(deleted)
+        await manager.open(UUID(int=43), "orders", 0, config())
+
+        deleted.damage.permit_salvage(0)
+        with raises_code(ErrorCode.KAFKA_STORAGE_ERROR, "closed"):
+            await deleted.damage.copies.create(BUCKET_COPY)
+
+        assert {path.suffix for path in (disk.path / "orders-0").iterdir()} == {".log", ".metadata"}
 
 
 async def test_loss_that_an_unasked_replica_may_prevent_is_not_accepted_along_with_others(disk):

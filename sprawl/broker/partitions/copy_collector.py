@@ -37,9 +37,7 @@ from sprawl.storage.files.log_copies import (
     BUCKET_COPY,
     CopySources,
     broker_copy,
-    create_copy,
     load_sources,
-    store_sources,
 )
 from sprawl.storage.files.segment import file_name
 from sprawl.storage.files.volume import SLICE_BYTES
@@ -105,6 +103,7 @@ class CopyCollector:
 
     def rebuilder(self, survey: LogSurvey) -> LogRebuilder:
         assert survey.is_complete, "no marker is lost"
+        self._log.check_usable()
         return LogRebuilder(self._files, DiskWork(self._runtime), survey, MarkerPlan())
 
     async def _survey(self, sources: CopySources) -> LogSurvey:
@@ -112,8 +111,7 @@ class CopyCollector:
 
     async def _record(self, sources: CopySources, stored: CopySources | None) -> None:
         if sources != stored:
-            self._log.damage.copies.exist = True
-            await self._runtime.in_disk_thread(partial(store_sources, self._files, self._log.directory, sources))
+            await self._log.damage.copies.store_sources(sources)
 
     # -- replicas -------------------------------------------------------------------------------------------
 
@@ -153,8 +151,7 @@ class CopyCollector:
     async def _download_all(self, broker: int, listing: CopyListing, segments: list[SegmentVersion]) -> None:
         """Downloads segments until the broker fails. The survey then lists it as a replica that was not read."""
         self._log.damage.loss = None
-        create = partial(create_copy, self._files, self._log.directory, broker_copy(broker, listing))
-        path = await self._runtime.in_disk_thread(create)
+        path = await self._log.damage.copies.create(broker_copy(broker, listing))
         log_.info("%s: collecting %d segments from broker %d", self.partition, len(segments), broker)
         try:
             for segment in segments:
@@ -201,7 +198,7 @@ class CopyCollector:
 
     async def _download_tiered(self, remote_log: RemoteLog, offsets: range) -> None:
         """Stores the records in files of the topic's segment size, including those before a failed read."""
-        path = await self._runtime.in_disk_thread(partial(create_copy, self._files, self._log.directory, BUCKET_COPY))
+        path = await self._log.damage.copies.create(BUCKET_COPY)
         read = await _read_tiered(remote_log, offsets)
         while read.size:
             name = file_name(read_header(read.buffers[0]).base_offset)

@@ -221,7 +221,7 @@ class LogDamage:
 
     def permit_salvage(self, leader_epoch: int) -> None:
         """Lets `sprawl accept-loss` discard the damaged records, because no copy has them. Raises `OSError`."""
-        if sole_replica_epoch(self._state.files, self._state.directory) != leader_epoch:
+        if not self._log.closed and sole_replica_epoch(self._state.files, self._state.directory) != leader_epoch:
             mark_no_other_replica(self._state.files, self._state.directory, leader_epoch)
             self._sync.directory_changed()
 

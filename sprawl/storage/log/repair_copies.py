@@ -1,16 +1,19 @@
-"""Keeps the segments that a repair removes from an open log, and disposes of them once the replica is in sync.
+"""Keeps the segments that a repair removes from an open log or collects for it, until the replica is in sync.
 
 Until then, the leader may fail, and these may be the only copy of a record. `files/log_copies.py` has the layout.
-The methods raise `OSError`.
+The methods raise `ApiError` and `OSError`.
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Callable
+from functools import partial
+from typing import TYPE_CHECKING, TypeVar
 
+from sprawl.base.runtime import FileSystem
 from sprawl.storage.files.directories import DAMAGED_COPY
 from sprawl.storage.files.intact_runs import IntactRun, ScannedSegment, copy_run, scan_segment
-from sprawl.storage.files.log_copies import create_former_copy, former_copies
+from sprawl.storage.files.log_copies import CopySources, create_copy, create_former_copy, former_copies, store_sources
 from sprawl.storage.files.segment import base_offsets_in, file_name
 from sprawl.storage.files.stray_copies import StrayCopies, unless_disk_is_full
 from sprawl.storage.log.log_state import LogState
@@ -18,6 +21,8 @@ from sprawl.storage.log.missing_segments import discard_segment
 
 if TYPE_CHECKING:
     from sprawl.storage.log.log import Log
+
+T = TypeVar("T")
 
 
 class RepairCopies:
@@ -31,8 +36,20 @@ class RepairCopies:
 
     async def begin(self) -> str:
         """Returns a directory for segments that a repair is about to remove."""
+        return await self._add(create_former_copy)
+
+    async def create(self, name: str) -> str:
+        """Returns the directory of a copy from another replica or the cloud tier."""
+        return await self._add(partial(create_copy, name=name))
+
+    async def store_sources(self, sources: CopySources) -> None:
+        await self._add(partial(store_sources, sources=sources))
+
+    async def _add(self, write: Callable[[FileSystem, str], T]) -> T:
+        """Raises `ApiError` once the log is closed, because its directory may then belong to a new topic."""
+        self._log.check_usable()
         self.exist = True
-        return await self._state.disk.run(create_former_copy, self._state.files, self._state.directory)
+        return await self._state.disk.run(write, self._state.files, self._state.directory)
 
     async def keep_from(self, offset: int) -> None:
         """Keeps the intact batches from `offset` onward, before a repair truncates them."""
