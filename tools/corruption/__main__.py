@@ -12,6 +12,9 @@ import typer
 from tools.corruption.bucket import LONE_SEGMENT
 from tools.corruption.cases import DamageCase, DamageMoment, DamageRound
 from tools.corruption.matrix import BrokerKind, MatrixJob, RealMatrix, plan, real_only_cases, reduced, simulated_cases
+from tools.corruption.remedies.cases import PREFIX, RemedyCase, remedy_cases
+from tools.corruption.remedies.jobs import RemedyJob
+from tools.corruption.remedies.trial import RemedyResult
 from tools.corruption.trial import RoundResult
 from tools.simulate.workers import results
 
@@ -24,26 +27,39 @@ def main(
     ] = None,
     brokers: Annotated[BrokerKind | None, typer.Option(help="Run only the cases on this kind of brokers.")] = None,
     moment: Annotated[DamageMoment | None, typer.Option(help="Run only the cases of this moment.")] = None,
+    remedies: Annotated[
+        bool | None, typer.Option("--remedies/--no-remedies", help="Run only the cases that test the advice, or none.")
+    ] = None,
+    variants: Annotated[int, typer.Option(help="Multiplies the number of cases that test the advice.")] = 2,
     exhaustive: Annotated[bool, typer.Option("--exhaustive", help="Damage every file at every moment.")] = False,
-    sample: Annotated[int | None, typer.Option(help="Run only this number of rounds, and the controls.")] = None,
+    sample: Annotated[int | None, typer.Option(help="Run only this number of rounds and remedies.")] = None,
     jobs: Annotated[int, typer.Option(help="Number of parallel processes.")] = 1,
     logs: Annotated[Path | None, typer.Option(help="Keep the brokers' logs in this directory.")] = None,
     as_json: Annotated[bool, typer.Option("--json", help="Print one object for each case.")] = False,
 ) -> None:
-    """Damage each kind of file on one of three brokers, in each way and at each moment."""
+    """Damage each kind of file on one of three brokers. Then damage several brokers, and follow the doctor's advice."""
+    moments = [moment] if moment else list(DamageMoment)
+    rounds_by_kind: dict[BrokerKind, list[DamageRound]] = {}
+    selected_remedies: list[RemedyCase] = []
     if case:
-        cases = tuple(map(DamageCase.parse, case))
-        rounds_by_kind = {brokers or BrokerKind.SIMULATED: [DamageRound(cases[0].moment, cases)]}
+        selected_remedies = [RemedyCase.parse(name) for name in case if name.startswith(PREFIX)]
+        if cases := tuple(DamageCase.parse(name) for name in case if not name.startswith(PREFIX)):
+            rounds_by_kind[brokers or BrokerKind.SIMULATED] = [DamageRound(cases[0].moment, cases)]
     else:
-        moments = [moment] if moment else list(DamageMoment)
-        rounds_by_kind = {}
-        for kind, all_cases in _discover(seed, brokers).items():
-            cases = all_cases if exhaustive else reduced(all_cases, kind, seed)
-            selected = [case for case in cases if str(case).startswith(only) and case.moment in moments]
-            if rounds := plan(selected, seed):
-                controls = [] if only else list(map(DamageRound, moments))
-                rounds_by_kind[kind] = controls + rounds[:sample]
-    if not rounds_by_kind:
+        if remedies is not False and brokers is not BrokerKind.REAL:
+            selected_remedies = [
+                remedy
+                for remedy in remedy_cases(variants, seed)
+                if str(remedy).startswith(only) and remedy.moment in moments
+            ][:sample]
+        if not remedies and not only.startswith(PREFIX):
+            for kind, all_cases in _discover(seed, brokers).items():
+                cases = all_cases if exhaustive else reduced(all_cases, kind, seed)
+                selected = [case for case in cases if str(case).startswith(only) and case.moment in moments]
+                if rounds := plan(selected, seed):
+                    controls = [] if only else list(map(DamageRound, moments))
+                    rounds_by_kind[kind] = controls + rounds[:sample]
+    if not rounds_by_kind and not selected_remedies:
         raise typer.BadParameter(f"no case begins with {only!r}", param_hint="--only")
 
     work = [
@@ -52,15 +68,23 @@ def main(
         for job in range(min(jobs, len(rounds)))
     ]
     outcomes = [result for job_results in results(work, jobs) for result in job_results]
+    remedy_work = [
+        RemedyJob(selected_remedies[job::jobs], seed, logs).run for job in range(min(jobs, len(selected_remedies)))
+    ]
+    remedy_outcomes = [result for job_results in results(remedy_work, jobs) for result in job_results]
 
     rows = [_row(case, result) for result in outcomes for case in result.applied]
     failures = sum(bool(result.failure) for result in outcomes)
     if as_json:
-        print(json.dumps(rows, indent=1))
+        print(json.dumps(rows + list(map(_remedy_row, remedy_outcomes)), indent=1))
     else:
-        kinds = len({row["kind"] for row in rows})
-        print(f"One of three brokers had damage in {len(rows):,} cases of {kinds} kinds of files. {failures} failed.")
-    raise typer.Exit(int(failures > 0))
+        if outcomes:
+            kinds = len({row["kind"] for row in rows})
+            cases_text = f"{len(rows):,} cases of {kinds} kinds of files"
+            print(f"One of three brokers had damage in {cases_text}. {failures} failed.")
+        if remedy_outcomes:
+            print(_remedy_summary(remedy_outcomes))
+    raise typer.Exit(int(failures > 0 or any(result.failures for result in remedy_outcomes)))
 
 
 def _discover(seed: int, brokers: BrokerKind | None) -> dict[BrokerKind, list[DamageCase]]:
@@ -83,6 +107,30 @@ def _row(case: DamageCase, result: RoundResult) -> dict[str, object]:
         "message": result.unhealed,
         "actions": result.actions,
     }
+
+
+def _remedy_row(result: RemedyResult) -> dict[str, object]:
+    return {
+        "kind": f"{PREFIX}{result.case.story}",
+        "case": str(result.case),
+        "moment": result.case.moment,
+        "wrong": "; ".join(result.wrong),
+        "repaired": not result.failures,
+        "message": result.unhealed,
+        "actions": result.actions,
+        "crashes": result.crashes,
+        "lost_records": result.lost_records,
+    }
+
+
+def _remedy_summary(outcomes: list[RemedyResult]) -> str:
+    actions = sum(len(result.actions) for result in outcomes)
+    crashes = sum(result.crashes for result in outcomes)
+    failures = sum(bool(result.failures) for result in outcomes)
+    return (
+        f"An operator followed the doctor's advice in {len(outcomes):,} cases, with {actions:,} actions and "
+        f"{crashes:,} crashes. {failures} failed."
+    )
 
 
 if __name__ == "__main__":

@@ -11,7 +11,6 @@ from functools import partial
 from typing import Final
 
 from sprawl.base.config.identity import SECRET_FILE
-from sprawl_protocol.messages import ElectLeadersRequest, TopicPartition
 from tools.corruption.cases import ROOT
 from tools.corruption.client import WITNESS, MatrixClient, NotHealedError, retried
 from tools.corruption.site import BROKERS, VICTIM, DamageSite
@@ -35,11 +34,17 @@ _ADVICE: Final = {
         f"[Cc]opy {SECRET_FILE} from|the {SECRET_FILE} of another broker|{SECRET_FILE}.* a copy from another broker"
     ),
 }
-_ELECTION_COMMAND: Final = re.compile(r"sprawl-admin partition elect (\S+) ([0-9]+) --unclean")
-_UNCLEAN: Final = 1
+_ELECTION_COMMAND: Final = re.compile(r"sprawl-admin partition elect(?: (\w\S*)(?: ([0-9]+))?)? --unclean(?: --yes)?")
 _DOCTOR_SECONDS: Final = 20.0
 """The time that the cluster gets to heal before each run of the doctor."""
 _MAX_RESTARTS: Final = 3
+
+
+def parse_election(command: str | None) -> tuple[str | None, int | None] | None:
+    """Returns the optional topic and partition of an unclean election, or None for any other command."""
+    if match := _ELECTION_COMMAND.fullmatch(command or ""):
+        return match[1], None if match[2] is None else int(match[2])
+    return None
 
 
 class LiteralOperator:
@@ -61,11 +66,9 @@ class LiteralOperator:
             for result in await client.http("GET", "/v1/doctor"):
                 if result["level"] != "ok":
                     log.info("doctor: %s: %s; %s", result["subject"], result["message"], result["remedy"])
-                if command := _ELECTION_COMMAND.fullmatch(result["command"] or ""):
-                    partitions = [TopicPartition(topic=command[1], partitions=[int(command[2])])]
-                    request = ElectLeadersRequest(election_type=_UNCLEAN, topic_partitions=partitions, timeout_ms=5000)
+                if election := parse_election(result["command"]):
                     self.actions.append(OperatorAction.UNCLEAN_ELECTION)
-                    await retried(partial(client.send, WITNESS, request))
+                    await retried(partial(client.elect_unclean, *election))
 
     async def _follow_log(self) -> None:
         while True:

@@ -12,7 +12,7 @@ from sprawl_protocol import messages
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.records import check_crc, headers, records_of
 from sprawl_protocol.transaction_markers import ReadCommitted
-from tools.corruption.site import BROKERS, VICTIM, DamageSite
+from tools.corruption.site import VICTIM, DamageSite
 
 T = TypeVar("T")
 Records = dict[int, tuple[bytes, bytes]]
@@ -23,6 +23,7 @@ WITNESS: Final = 2
 _DEADLINE_SECONDS: Final = 60.0
 _EARLIEST: Final = -2
 _LATEST: Final = -1
+_UNCLEAN: Final = 1
 
 
 class NotHealedError(Exception):
@@ -59,6 +60,11 @@ def split_name(name: str) -> tuple[str, int]:
     return topic, int(index)
 
 
+def is_internal(name: str) -> bool:
+    """Returns True for the cluster's own topics and their partitions, which include `_schemas`."""
+    return name.startswith("_")
+
+
 def records_in(batches: bytes, position: int) -> Records:
     return {
         record.offset: (bytes(record.key or b""), bytes(record.value or b""))
@@ -74,6 +80,12 @@ class MatrixClient:
         self.error_codes: set[int] = set()
         """All error codes that leaders have returned."""
 
+    @property
+    def witness(self) -> int:
+        """The broker that serves metadata: `WITNESS`, or another one while that is down."""
+        brokers = sorted(self._site.shape.brokers, key=lambda broker: broker != WITNESS)
+        return next((broker for broker in brokers if self._site.exit_message(broker) is None), brokers[0])
+
     def close(self) -> None:
         for connection in self._connections.values():
             connection.abort()
@@ -86,11 +98,11 @@ class MatrixClient:
         response_type = getattr(messages, type(request).__name__.replace("Request", "Response"))
         return await connection.request(request, version=version, expect=response_type)
 
-    async def http(self, method: str, path: str, body: object = None, broker: int = WITNESS) -> Any:
-        return await retried(lambda: asyncio.wait_for(self._site.http(broker, method, path, body), 30))
+    async def http(self, method: str, path: str, body: object = None, broker: int | None = None) -> Any:
+        return await retried(lambda: asyncio.wait_for(self._site.http(broker or self.witness, method, path, body), 30))
 
-    async def partitions(self, broker: int = WITNESS) -> dict[str, messages.MetadataResponsePartition]:
-        response = await self.send(broker, messages.MetadataRequest(topics=None), 12)
+    async def partitions(self, broker: int | None = None) -> dict[str, messages.MetadataResponsePartition]:
+        response = await self.send(broker or self.witness, messages.MetadataRequest(topics=None), 12)
         partitions = {
             f"{topic.name}-{partition.partition_index}": partition
             for topic in response.topics
@@ -177,25 +189,40 @@ class MatrixClient:
             raise NotHealedError(f"{topic}-{index}: {problem} at offset {offset}")
         return next_offset
 
+    async def in_sync_partitions(self) -> dict[str, messages.MetadataResponsePartition]:
+        """Returns all partitions. Raises `NotHealedError` unless each has a replica in sync on all its brokers."""
+        partitions = await self.partitions()
+        shape = self._site.shape
+        for name, partition in partitions.items():
+            if len(partition.isr_nodes) < len(shape.brokers if is_internal(name) else shape.replicas):
+                raise NotHealedError(f"{name} has leader {partition.leader_id} and ISR {partition.isr_nodes}")
+        return partitions
+
     async def elect_victim(self) -> None:
         """Takes one step toward the victim leading every partition with a full ISR. Raises until it does."""
-        partitions = await self.partitions()
+        partitions = await self.in_sync_partitions()
         for name, partition in partitions.items():
-            if len(partition.isr_nodes) < len(BROKERS):
-                raise NotHealedError(f"{name} has leader {partition.leader_id} and ISR {partition.isr_nodes}")
-
-        if misplaced := [name for name, partition in partitions.items() if partition.replica_nodes[0] != VICTIM]:
-            await self._prefer_victim(misplaced)
+            if partition.replica_nodes[0] != VICTIM:
+                await self._prefer_victim(name, partition.replica_nodes)
         if any(partition.leader_id != VICTIM for partition in partitions.values()):
-            await self.send(WITNESS, messages.ElectLeadersRequest(topic_partitions=None, timeout_ms=5000))
+            await self.send(self.witness, messages.ElectLeadersRequest(topic_partitions=None, timeout_ms=5000))
 
         own_view = await self.partitions(VICTIM)
         for name in partitions:
             if name not in own_view or own_view[name].leader_id != VICTIM:
                 raise NotHealedError(f"{name} is not led by broker {VICTIM}")
 
-    async def _prefer_victim(self, names: Iterable[str]) -> None:
-        for topic, index in map(split_name, names):
-            partition = messages.ReassignablePartition(partition_index=index, replicas=list(BROKERS))
-            topics = [messages.ReassignableTopic(name=topic, partitions=[partition])]
-            await self.send(WITNESS, messages.AlterPartitionReassignmentsRequest(timeout_ms=5000, topics=topics))
+    async def elect_unclean(self, topic: str | None, index: int | None) -> None:
+        """Runs `sprawl-admin partition elect --unclean`, for all topics or partitions where none is specified."""
+        requested = None
+        if topic is not None:
+            indexes = [number for owner, number in map(split_name, await self.partitions()) if owner == topic]
+            requested = [messages.TopicPartition(topic=topic, partitions=indexes if index is None else [index])]
+        request = messages.ElectLeadersRequest(election_type=_UNCLEAN, topic_partitions=requested, timeout_ms=5000)
+        await self.send(self.witness, request)
+
+    async def _prefer_victim(self, name: str, replicas: Iterable[int]) -> None:
+        topic, index = split_name(name)
+        partition = messages.ReassignablePartition(partition_index=index, replicas=sorted(replicas))
+        topics = [messages.ReassignableTopic(name=topic, partitions=[partition])]
+        await self.send(self.witness, messages.AlterPartitionReassignmentsRequest(timeout_ms=5000, topics=topics))

@@ -32,7 +32,7 @@ from tools.corruption.cases import (
 )
 from tools.corruption.real_site import RealSite
 from tools.corruption.simulated_site import SimulatedSite, running_host
-from tools.corruption.site import VICTIM
+from tools.corruption.site import REPLICATED, VICTIM, ClusterShape
 from tools.corruption.trial import DamageTrial, RoundResult
 from tools.simulate.http_api import serving_http
 from tools.simulated_runtime import Simulation
@@ -59,8 +59,12 @@ class SimulatedMatrix:
 
 
 @contextmanager
-def simulated_matrix(seed: int) -> Iterator[SimulatedMatrix]:
-    with serving_http(), Simulation(seed, strict=False) as simulation, closing(SimulatedSite(simulation)) as site:
+def simulated_matrix(seed: int, shape: ClusterShape = REPLICATED) -> Iterator[SimulatedMatrix]:
+    with (
+        serving_http(),
+        Simulation(seed, strict=False) as simulation,
+        closing(SimulatedSite(simulation, shape)) as site,
+    ):
         trial = DamageTrial(site, seed)
         simulation.run(trial.populate())
         simulation.run(trial.prepare())
@@ -193,13 +197,7 @@ class MatrixJob:
     logs: Path | None
 
     def run(self) -> list[RoundResult]:
-        logging.disable(logging.NOTSET)  # the operator reads advice in the log
-        if self.logs is not None:
-            self.logs.mkdir(parents=True, exist_ok=True)
-            handler = logging.FileHandler(self.logs / "matrix.log")
-            handler.addFilter(_add_host)
-            logging.basicConfig(level=logging.INFO, handlers=[handler], format="%(host)s %(levelname)s %(message)s")
-
+        enable_logging(self.logs)
         if self.brokers is BrokerKind.REAL:
             with closing(RealMatrix(self.seed, self.logs)) as matrix:
                 return self._run_all(matrix.run)
@@ -218,6 +216,15 @@ class MatrixJob:
                     command = f"python -m tools.corruption --seed {self.seed} --brokers {self.brokers} {selection}"
                     print(f"FAILED: {result.failure}\n    {command}", file=sys.stderr)
         return results
+
+
+def enable_logging(directory: Path | None) -> None:
+    logging.disable(logging.NOTSET)  # the operator reads advice in the log
+    if directory is not None:
+        directory.mkdir(parents=True, exist_ok=True)
+        handler = logging.FileHandler(directory / "matrix.log", delay=True)
+        handler.addFilter(_add_host)
+        logging.basicConfig(level=logging.INFO, handlers=[handler], format="%(host)s %(levelname)s %(message)s")
 
 
 def _add_host(record: logging.LogRecord) -> bool:

@@ -16,7 +16,7 @@ from sprawl.base.objects.directory import TRAILER_BYTES
 from sprawl.base.runtime.real.runtime import RealRuntime
 from sprawl.server.data_directory import prepare
 from tools.corruption.cases import ROOT, Listing
-from tools.corruption.site import BROKERS, SETTINGS, VICTIM
+from tools.corruption.site import BROKERS, REPLICATED, VICTIM
 from tools.harness.server import call
 from tools.harness.sprawl_server import SprawlServer
 from tools.simulate.cluster import CLUSTER_ID
@@ -43,6 +43,7 @@ def mark_unreadable(path: Path, position: int) -> None:
 
 class RealSite:
     def __init__(self, directory: Path) -> None:
+        self.shape = REPLICATED
         self.runtime = RealRuntime()
         self._directory = directory
         self._secret = new_secret(self.runtime)
@@ -54,7 +55,7 @@ class RealSite:
         for broker, server in self._servers.items():
             seeds = [other.bootstrap for other in self._servers.values() if other is not server]
             server.options = ["--seeds", ",".join(seeds)]
-            server.settings = SETTINGS | {
+            server.settings = self.shape.settings | {
                 "sprawl.host": f"host{broker}",
                 "sprawl.tier.url": f"file://{directory}/bucket",
             }
@@ -112,16 +113,16 @@ class RealSite:
     def bucket_listing(self) -> Listing:
         return {key: data[:-TRAILER_BYTES] for key, data in _read_tree(self._directory / "bucket").items()}
 
-    def overwrite(self, path: str, data: bytes) -> None:
-        with open(os.open(self._victim.data_directory / path, os.O_WRONLY | os.O_CREAT, 0o600), "wb") as file:
+    def overwrite(self, path: str, data: bytes, broker: int = VICTIM) -> None:
+        with open(os.open(self._servers[broker].data_directory / path, os.O_WRONLY | os.O_CREAT, 0o600), "wb") as file:
             file.write(data)
             file.truncate()
 
-    def delete(self, path: str) -> None:
-        (shutil.rmtree if path.endswith("/") else os.remove)(self._victim.data_directory / path)
+    def delete(self, path: str, broker: int = VICTIM) -> None:
+        (shutil.rmtree if path.endswith("/") else os.remove)(self._servers[broker].data_directory / path)
 
-    def make_unreadable(self, path: str, position: int) -> None:
-        mark_unreadable(self._victim.data_directory / path, position)
+    def make_unreadable(self, path: str, position: int, broker: int = VICTIM) -> None:
+        mark_unreadable(self._servers[broker].data_directory / path, position)
 
 
 def _read_tree(root: Path) -> Listing:

@@ -1,4 +1,4 @@
-"""Three simulated brokers. Their RocksDB and SQLite files have no bytes, so listings omit them."""
+"""Simulated brokers. Their RocksDB and SQLite files have no bytes, so listings omit them."""
 
 from __future__ import annotations
 
@@ -6,6 +6,8 @@ import asyncio
 import io
 import json
 import logging
+from collections.abc import Mapping
+from copy import deepcopy
 from typing import Final
 from unittest.mock import patch
 
@@ -13,12 +15,18 @@ from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.config.definitions import ConfigError
 from sprawl.base.config.identity import STATE_FILE
 from sprawl.server import data_directory
+from sprawl.storage.salvage import LogLoss, salvage_logs
 from tools.corruption.cases import ROOT, Listing
-from tools.corruption.site import BROKERS, SETTINGS, VICTIM
+from tools.corruption.site import REPLICATED, VICTIM, ClusterShape
 from tools.simulate.cluster import DIRECTORY, PORT, SimulatedCluster
 from tools.simulate.http_api import SimulatedHttpExchange
 from tools.simulate.tier import SimulatedTier
 from tools.simulated_runtime import Simulation
+from tools.simulated_runtime.disk import Inode, SimulatedDisk
+from tools.simulated_runtime.tripwire import Tripwire
+
+FileCopies = Mapping[str, Inode | None]
+"""Copies of files by their relative path, including stores and small state. None is a folder."""
 
 _HTTP_PORT: Final = 9644
 _HOUR_MS: Final = 3_600_000
@@ -31,19 +39,29 @@ def running_host() -> str:
     return getattr(asyncio._get_running_loop(), "name", "-")
 
 
+def start_command(broker: int) -> str:
+    return f"systemctl start sprawl@{broker}"
+
+
 class SimulatedSite:
-    def __init__(self, simulation: Simulation) -> None:
+    def __init__(self, simulation: Simulation, shape: ClusterShape = REPLICATED) -> None:
         tier = SimulatedTier()
         settings = {
-            **SETTINGS,
+            **shape.settings,
             "sprawl.http.listener": f"0.0.0.0:{_HTTP_PORT}",
             "sprawl.tier.url": "s3://shared/prefix",
         }
+        self.shape = shape
         self.runtime = simulation.driver.runtime
         self.bucket = tier.bucket
-        self._cluster = SimulatedCluster(simulation, len(BROKERS), settings, open_store=tier.open)
+        self._cluster = SimulatedCluster(
+            simulation,
+            len(shape.brokers),
+            settings,
+            open_store=tier.open,
+            settings_of=lambda broker: {"sprawl.start.command": start_command(broker)},
+        )
         self._members = self._cluster.members
-        self._disk = self._members[VICTIM].machine.disk
 
         jump_ms = -(self.runtime.clock.wall_ms() + _UNTIL_FULL_HOUR_MS) % _HOUR_MS
         for machine in simulation.nodes.values():
@@ -74,7 +92,7 @@ class SimulatedSite:
             raise OSError(f"{path}: {text}")
         return json.loads(text or "null")
 
-    def start(self, broker: int) -> None:
+    def start(self, broker: int, wire: Tripwire | None = None) -> None:
         if broker == VICTIM:
             self._output.setStream(io.StringIO())
         member = self._members[broker]
@@ -88,17 +106,37 @@ class SimulatedSite:
         except (ConfigError, OSError) as error:
             member.endings.append(str(error))
         else:
+            if wire is not None:
+                member.machine.process.runtime = wire.runtime(member.machine.runtime)
             member.start()
+
+    async def accept_loss(self, broker: int, *, dry_run: bool, wire: Tripwire | None = None) -> list[LogLoss]:
+        """Runs `sprawl accept-loss` on the host of a stopped broker. Raises `NodeDownError`, `OSError`."""
+        self.kill(broker)
+        machine = self._members[broker].machine
+        runtime = machine.boot()
+        try:
+            return await machine.run(
+                salvage_logs(runtime if wire is None else wire.runtime(runtime), DIRECTORY, dry_run=dry_run)
+            )
+        finally:
+            machine.kill()
 
     async def stop(self, broker: int) -> None:
         if self._members[broker].up:
             await self._members[broker].stop()
 
-    def kill(self) -> None:
-        self._members[VICTIM].kill()
+    def kill(self, broker: int = VICTIM) -> None:
+        self._members[broker].kill()
 
     def reboot(self, broker: int) -> None:
         self._members[broker].crash()
+
+    def power_on(self, broker: int) -> None:
+        """Boots the host of a stopped broker, which then refuses connections."""
+        self.kill(broker)
+        self._members[broker].machine.boot()
+        self.kill(broker)
 
     def exit_message(self, broker: int) -> str | None:
         member = self._members[broker]
@@ -110,47 +148,81 @@ class SimulatedSite:
     def output(self) -> str:
         return self._output.stream.getvalue()
 
-    def format(self) -> None:
-        self.kill()
-        self._members[VICTIM].machine.boot()
-        self._cluster.prepare(self._members[VICTIM])
+    def format(self, broker: int = VICTIM) -> None:
+        self.kill(broker)
+        self._members[broker].machine.boot()
+        self._cluster.prepare(self._members[broker])
 
     def vote(self) -> tuple[int, int]:
-        quorum = json.loads(self._disk.names.get(f"{DIRECTORY}/{STATE_FILE}").state["quorum"])["value"]
+        quorum = json.loads(self._disk(VICTIM).names.get(f"{DIRECTORY}/{STATE_FILE}").state["quorum"])["value"]
         return quorum.get("epoch", 0), quorum.get("voted_id", -1)
 
     def listing(self, broker: int) -> Listing:
-        names = self._members[broker].machine.disk.names
         contents = {}
-        folders = [""] if names.exists(DIRECTORY) else []
-        while folders:
-            folder = folders.pop()
-            contents[folder or ROOT] = b""
-            for name in names.entries(f"{DIRECTORY}/{folder}"):
-                path = f"{DIRECTORY}/{folder}{name}"
-                if names.is_directory(path):
-                    folders.append(f"{folder}{name}/")
-                elif (inode := names.get(path)).store is None and inode.state is None:
-                    data = bytearray(inode.data)
-                    for start, end in inode.unreadable:
-                        data[start:end] = b"\xff" * (end - start)
-                    contents[folder + name] = bytes(data)
+        for path, inode in self._files(broker).items():
+            if inode is None:
+                contents[path] = b""
+            elif inode.store is None and inode.state is None:
+                data = bytearray(inode.data)
+                for start, end in inode.unreadable:
+                    data[start:end] = b"\xff" * (end - start)
+                contents[path] = bytes(data)
         return contents
 
     def bucket_listing(self) -> Listing:
         return {key: data for key, (data, _) in self.bucket.objects.items()}
 
-    def overwrite(self, path: str, data: bytes) -> None:
+    def copy_files(self, broker: int, prefix: str = "") -> FileCopies:
+        return deepcopy({path: inode for path, inode in self._files(broker).items() if path.startswith(prefix)})
+
+    def put_files(self, broker: int, copies: FileCopies) -> None:
+        """Writes durable files into the data directory of a stopped broker, like `cp -a` and `sync`."""
+        disk = self._disk(broker)
+        for path, original in deepcopy(copies).items():
+            target = f"{DIRECTORY}/{path}"
+            if original is None:
+                disk.names.make_dirs(target)
+            else:
+                inode = disk.new_inode(target, original.modified_ms)
+                inode.replace(bytes(original.data))
+                inode.state = original.state
+                inode.store = original.store
+                if inode.store is not None:
+                    inode.store.flush()
+                disk.take_space(len(inode.data), target)
+            disk.names.sync_entry(target)
+
+    def overwrite(self, path: str, data: bytes, broker: int = VICTIM) -> None:
+        disk = self._disk(broker)
         path = f"{DIRECTORY}/{path}"
-        if not self._disk.names.exists(path):
-            self._disk.new_inode(path, self.runtime.clock.wall_ms())
-        inode = self._disk.names.get(path)
+        if not disk.names.exists(path):
+            disk.new_inode(path, self.runtime.clock.wall_ms())
+        inode = disk.names.get(path)
         if len(data) < len(inode.data):
-            self._disk.truncate(path, len(data))
+            disk.truncate(path, len(data))
         inode.replace(data)
 
-    def delete(self, path: str) -> None:
-        self._disk.delete(f"{DIRECTORY}/{path}")
+    def delete(self, path: str, broker: int = VICTIM) -> None:
+        self._disk(broker).delete(f"{DIRECTORY}/{path}")
 
-    def make_unreadable(self, path: str, position: int) -> None:
-        self._disk.make_unreadable(f"{DIRECTORY}/{path}", position)
+    def make_unreadable(self, path: str, position: int, broker: int = VICTIM) -> None:
+        self._disk(broker).make_unreadable(f"{DIRECTORY}/{path}", position)
+
+    def _disk(self, broker: int) -> SimulatedDisk:
+        return self._members[broker].machine.disk
+
+    def _files(self, broker: int) -> dict[str, Inode | None]:
+        """Returns the contents of a data directory, with each folder before its files."""
+        names = self._disk(broker).names
+        files: dict[str, Inode | None] = {}
+        folders = [""] if names.exists(DIRECTORY) else []
+        while folders:
+            folder = folders.pop()
+            files[folder or ROOT] = None
+            for name in names.entries(f"{DIRECTORY}/{folder}"):
+                path = f"{DIRECTORY}/{folder}{name}"
+                if names.is_directory(path):
+                    folders.append(f"{folder}{name}/")
+                else:
+                    files[folder + name] = names.get(path)
+        return files

@@ -1,7 +1,8 @@
-"""The interface between a trial and its three brokers, which are simulated or real."""
+"""The interface between a trial and its brokers, which are simulated or real."""
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import Final, Protocol
 
 from sprawl.base.runtime import Runtime
@@ -10,8 +11,6 @@ from tools.corruption.cases import Listing
 BROKERS: Final = (1, 2, 3)
 VICTIM: Final = 1
 SETTINGS: Final = {
-    "default.replication.factor": "3",
-    "min.insync.replicas": "2",
     "offsets.topic.num.partitions": "1",
     "transaction.state.log.num.partitions": "1",
     "share.coordinator.state.topic.num.partitions": "1",
@@ -33,9 +32,31 @@ SETTINGS: Final = {
 }
 
 
-class DamageSite(Protocol):
-    """Methods without a `broker` parameter act on the victim. Paths are relative to its data directory."""
+@dataclass(frozen=True, slots=True)
+class ClusterShape:
+    brokers: tuple[int, ...] = BROKERS
+    replicas: tuple[int, ...] = BROKERS
+    """The brokers of the workload's topics. Internal topics use all brokers."""
+    min_in_sync: int = 2
 
+    def __str__(self) -> str:
+        return f"brokers={len(self.brokers)},replicas={len(self.replicas)},min.isr={self.min_in_sync}"
+
+    @property
+    def settings(self) -> dict[str, str]:
+        return SETTINGS | {
+            "default.replication.factor": str(len(self.brokers)),
+            "min.insync.replicas": str(self.min_in_sync),
+        }
+
+
+REPLICATED: Final = ClusterShape()
+
+
+class DamageSite(Protocol):
+    """Methods act on the victim unless they get a `broker`. Paths are relative to the data directory."""
+
+    shape: ClusterShape
     runtime: Runtime
     """The runtime of the clients."""
 
@@ -69,9 +90,9 @@ class DamageSite(Protocol):
 
     def bucket_listing(self) -> Listing: ...
 
-    def overwrite(self, path: str, data: bytes) -> None:
+    def overwrite(self, path: str, data: bytes, broker: int = VICTIM) -> None:
         """Changes a file in place, so that a running broker reads the new contents. Creates a missing file."""
 
-    def delete(self, path: str) -> None: ...
+    def delete(self, path: str, broker: int = VICTIM) -> None: ...
 
-    def make_unreadable(self, path: str, position: int) -> None: ...
+    def make_unreadable(self, path: str, position: int, broker: int = VICTIM) -> None: ...

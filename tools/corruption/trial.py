@@ -17,7 +17,7 @@ from tools.corruption.workload import TIERED, MatrixWorkload
 
 log: Final = logging.getLogger(__name__)
 
-_SCRUB_SECONDS: Final = int(SETTINGS["sprawl.scrub.interval.ms"]) / 1000
+SCRUB_SECONDS: Final = int(SETTINGS["sprawl.scrub.interval.ms"]) / 1000
 _HEAD_START_SECONDS: Final = 3.0
 
 
@@ -48,7 +48,7 @@ class DamageTrial:
         """The stale versions of the victim's files."""
 
     async def populate(self) -> None:
-        for broker in BROKERS:
+        for broker in self.site.shape.brokers:
             self.site.start(broker)
         await self.workload.create()
         await self.workload.trim(1)
@@ -66,7 +66,7 @@ class DamageTrial:
         self.site.start(VICTIM)
         await retried(self.client.elect_victim)
         await self.workload.trim(7)
-        await self._check_served()
+        await self.workload.check_served()
         await self.workload.delete_topic()
         await asyncio.sleep(1)
         await self.workload.begin_transactions()
@@ -101,9 +101,9 @@ class DamageTrial:
             if not {OperatorAction.FORMAT, OperatorAction.REPLACE_DIRECTORY}.intersection(operator.actions):
                 self._check_vote(*vote)
         except* WrongDataError as errors:
-            wrong = _first_message(errors)
+            wrong = first_message(errors)
         except* NotHealedError as errors:
-            unhealed = _first_message(errors)
+            unhealed = first_message(errors)
         return RoundResult(applied, wrong=wrong, unhealed=unhealed, actions=tuple(operator.actions))
 
     def _damage(self, case: DamageCase, listing: Listing) -> bool:
@@ -142,7 +142,7 @@ class DamageTrial:
         await self.workload.end_transactions()
         if round_.moment is DamageMoment.RUNNING:
             await self.workload.undelete_topic()
-            await asyncio.sleep(_SCRUB_SECONDS)
+            await asyncio.sleep(SCRUB_SECONDS)
             await self._check_as_leader()
             # Open files and caches can hide damage until the next start.
             log.info("restarting broker %d", VICTIM)
@@ -172,16 +172,11 @@ class DamageTrial:
             before = await leader_epochs()
             await self.client.elect_victim()
             if before == await leader_epochs():
-                await self._check_served()
+                await self.workload.check_served()
             for name, _ in sorted((await leader_epochs()).items() - before.items()):
                 raise NotHealedError(f"{name} keeps changing its leader")
 
         await retried(attempt)
-
-    async def _check_served(self) -> None:
-        await self.workload.check_records()
-        await self.workload.check_offsets()
-        await self.workload.check_schemas()
 
     async def _check_doctor(self) -> None:
         for result in await self.client.http("GET", "/v1/doctor"):
@@ -191,9 +186,7 @@ class DamageTrial:
     async def _check_no_damage_reported(self, operator: LiteralOperator) -> None:
         if operator.actions:
             raise NotHealedError(f"broker {VICTIM} has exited without damage")
-        for event in await self.client.http("GET", "/v1/events?limit=1000"):
-            if any(word in f"{event['kind']} {event.get('alert')}".lower() for word in ("damage", "repair")):
-                raise NotHealedError(f"damage is reported where there is none: {event}")
+        await check_no_damage_events(self.client)
 
     def _check_vote(self, epoch: int, candidate: int) -> None:
         try:
@@ -204,5 +197,11 @@ class DamageTrial:
             raise WrongDataError(f"broker {VICTIM} has lost its vote in epoch {epoch}")
 
 
-def _first_message(error: BaseException) -> str:
-    return _first_message(error.exceptions[0]) if isinstance(error, BaseExceptionGroup) else str(error)
+async def check_no_damage_events(client: MatrixClient) -> None:
+    for event in await client.http("GET", "/v1/events?limit=1000"):
+        if any(word in f"{event['kind']} {event.get('alert')}".lower() for word in ("damage", "repair")):
+            raise NotHealedError(f"damage is reported where there is none: {event}")
+
+
+def first_message(error: BaseException) -> str:
+    return first_message(error.exceptions[0]) if isinstance(error, BaseExceptionGroup) else str(error)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass, field
@@ -13,12 +14,11 @@ from sprawl.broker.groups.records import TOPIC as OFFSETS_TOPIC
 from sprawl.broker.tiers.bucket.trash import TRASH
 from sprawl.broker.tiers.catalog.segments import LOG, MANIFEST, partition_prefix
 from sprawl.broker.transactions.coordinator import TOPIC as TRANSACTIONS_TOPIC
-from sprawl.cluster.metadata.image import EVENTS_TOPIC
+from sprawl.cluster.metadata.image import EVENTS_TOPIC, SCHEMAS_TOPIC
 from sprawl_protocol import messages
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.records import Record, build_batch
 from tools.corruption.client import (
-    WITNESS,
     MatrixClient,
     NotHealedError,
     Records,
@@ -28,7 +28,7 @@ from tools.corruption.client import (
     split_name,
 )
 from tools.corruption.ledger import PartitionLedger, segments_in, stored_records
-from tools.corruption.site import BROKERS, VICTIM, DamageSite
+from tools.corruption.site import VICTIM, DamageSite
 
 PLAIN: Final = "plain"
 TRIMMED: Final = "trimmed"
@@ -59,6 +59,9 @@ _LARGE_VALUE: Final = 450
 _TOPIC_RESOURCE: Final = 2
 _SHARE_GROUP: Final = "workers"
 _SHARE_OFFSET: Final = 3
+_SHARE_STATE_TOPIC: Final = "__share_group_state"
+_SNAPSHOT_COMMITS: Final = 70
+"""With the largest metadata, this number of commits makes the group coordinator write a snapshot."""
 
 
 @dataclass(slots=True)
@@ -75,7 +78,7 @@ class MatrixWorkload:
         self._site = site
         self._client = client
         self.ledgers = {topic: PartitionLedger(f"{topic}-0", is_compacted=topic == COMPACTED) for topic in _TOPICS}
-        self._ledgers_by_partition = {ledger.name: ledger for ledger in self.ledgers.values()}
+        self.ledgers_by_partition = {ledger.name: ledger for ledger in self.ledgers.values()}
         """Also has the partitions of internal topics."""
         self.bucket_folders: dict[str, str] = {}
         self._idempotent = _MatrixProducer(None)
@@ -84,6 +87,8 @@ class MatrixWorkload:
         self._batches = 0
         self._group_offsets: dict[str, int] = {}
         self._schemas: dict[int, str] = {}
+        self._has_share_group = False
+        self._trimmed: set[str] = set()
 
     # Writing
 
@@ -92,6 +97,20 @@ class MatrixWorkload:
             await retried(partial(self._create_topic, topic))
         for key_type in (0, 1):
             await retried(partial(self._create_coordinator, key_type))
+        await self.start_producers()
+
+        for topic in (await self._client.send(self._client.witness, messages.MetadataRequest(topics=None), 12)).topics:
+            if topic.name in (TIERED, EXPIRING):
+                self.bucket_folders[topic.name] = partition_prefix(topic.topic_id, 0).rstrip("/")
+
+        for _ in range(5):
+            await self.begin_transactions(_LARGE_VALUE)
+            await self.end_transactions()
+            await self.write_undeleted()
+        await self._start_share_group()
+        await retried(self._roll_internal_topics)
+
+    async def start_producers(self) -> None:
         for producer in (self._idempotent, self._committing, self._aborting):
             request = messages.InitProducerIdRequest(
                 transactional_id=producer.transactional_id, transaction_timeout_ms=900_000
@@ -99,17 +118,7 @@ class MatrixWorkload:
             response = await self._client.ask_leader(TRANSACTIONS_TOPIC, request, 5, lambda reply: reply)
             producer.producer_id = response.producer_id
             producer.epoch = response.producer_epoch
-
-        for topic in (await self._client.send(WITNESS, messages.MetadataRequest(topics=None), 12)).topics:
-            if topic.name in (TIERED, EXPIRING):
-                self.bucket_folders[topic.name] = partition_prefix(topic.topic_id, 0).rstrip("/")
-
-        for _ in range(5):
-            await self.begin_transactions(_LARGE_VALUE)
-            await self.end_transactions()
-            await self._write(self._idempotent, (EXPIRING, DELETED), _LARGE_VALUE)
-        await self._start_share_group()
-        await retried(self._roll_internal_topics)
+            producer.sequences.clear()
 
     async def _create_topic(self, name: str) -> None:
         settings = _COMMON_SETTINGS | _TOPICS[name]
@@ -117,17 +126,21 @@ class MatrixWorkload:
             name=name,
             num_partitions=-1,
             replication_factor=-1,
-            assignments=[messages.CreatableReplicaAssignment(partition_index=0, broker_ids=list(BROKERS))],
+            assignments=[
+                messages.CreatableReplicaAssignment(partition_index=0, broker_ids=list(self._site.shape.replicas))
+            ],
             configs=[messages.CreatableTopicConfig(name=key, value=value) for key, value in settings.items()],
         )
         (result,) = (
-            await self._client.send(WITNESS, messages.CreateTopicsRequest(topics=[topic], timeout_ms=5000))
+            await self._client.send(self._client.witness, messages.CreateTopicsRequest(topics=[topic], timeout_ms=5000))
         ).topics
         if result.error_code != ErrorCode.TOPIC_ALREADY_EXISTS:
             require_success(f"creating {name}: {result.error_message}", result.error_code)
 
     async def _create_coordinator(self, key_type: int) -> None:
-        response = await self._client.send(WITNESS, messages.FindCoordinatorRequest(key="any", key_type=key_type), 3)
+        response = await self._client.send(
+            self._client.witness, messages.FindCoordinatorRequest(key="any", key_type=key_type), 3
+        )
         require_success("FindCoordinator", response.error_code)
 
     async def _start_share_group(self) -> None:
@@ -135,11 +148,15 @@ class MatrixWorkload:
         topics = [messages.AlterShareGroupOffsetsRequestTopic(topic_name=PLAIN, partitions=[partition])]
         request = messages.AlterShareGroupOffsetsRequest(group_id=_SHARE_GROUP, topics=topics)
         await self._client.ask_leader(OFFSETS_TOPIC, request, 0, lambda reply: reply.responses[0].partitions[0])
+        self._has_share_group = True
 
     async def _roll_internal_topics(self) -> None:
         """Gives the internal topics closed segments."""
-        setting = messages.IncrementalAlterConfigsRequestAlterableConfig(name="internal.segment.bytes", value="1000")
         topics = {split_name(name)[0] for name in await self._client.partitions()} - _TOPICS.keys()
+        await self._set_segment_bytes(topics, 1000)
+
+    async def _set_segment_bytes(self, topics: Iterable[str], size: int) -> None:
+        setting = messages.IncrementalAlterConfigsRequestAlterableConfig(name="internal.segment.bytes", value=str(size))
         resources = [
             messages.IncrementalAlterConfigsRequestAlterConfigsResource(
                 resource_type=_TOPIC_RESOURCE, resource_name=topic, configs=[setting]
@@ -147,16 +164,25 @@ class MatrixWorkload:
             for topic in sorted(topics)
         ]
         for result in (
-            await self._client.send(WITNESS, messages.IncrementalAlterConfigsRequest(resources=resources))
+            await self._client.send(self._client.witness, messages.IncrementalAlterConfigsRequest(resources=resources))
         ).responses:
             require_success(f"{result.resource_name}: {result.error_message}", result.error_code)
 
-    async def trim(self, offset: int) -> None:
+    async def force_offsets_snapshot(self) -> None:
+        """Commits offsets until the coordinator writes a snapshot, which begins inside a segment."""
+        await self._set_segment_bytes([OFFSETS_TOPIC], 1 << 20)
+        for _ in range(_SNAPSHOT_COMMITS):
+            await self._commit_offset("busy", "." * 4000)
+        await self._commit_offset("busy")
+        await self._roll_internal_topics()
+
+    async def trim(self, offset: int, topic: str = TRIMMED) -> None:
         partition = messages.DeleteRecordsPartition(partition_index=0, offset=offset)
-        topics = [messages.DeleteRecordsTopic(name=TRIMMED, partitions=[partition])]
+        topics = [messages.DeleteRecordsTopic(name=topic, partitions=[partition])]
         request = messages.DeleteRecordsRequest(topics=topics, timeout_ms=5000)
-        await self._client.ask_leader(TRIMMED, request, 2, lambda reply: reply.topics[0].partitions[0])
-        self.ledgers[TRIMMED].retained_from = offset
+        await self._client.ask_leader(topic, request, 2, lambda reply: reply.topics[0].partitions[0])
+        self.ledgers[topic].retained_from = offset
+        self._trimmed.add(topic)
 
     async def _write(self, producer: _MatrixProducer, topics: Iterable[str], value_bytes: int = 0) -> None:
         """Writes two records to each topic. Compaction keeps the first, and removes the second."""
@@ -187,6 +213,10 @@ class MatrixWorkload:
         for producer in (self._committing, self._aborting):
             await self._write(producer, _TRANSACTIONAL, value_bytes)
 
+    def records_to_commit(self, topic: str) -> Records:
+        """Returns the records that `end_transactions` will commit."""
+        return self._committing.pending.get(topic, {})
+
     async def end_transactions(self) -> None:
         for producer in (self._committing, self._aborting):
             request = messages.EndTxnRequest(
@@ -207,28 +237,74 @@ class MatrixWorkload:
         """Adds small records, a committed offset and a schema."""
         await self._write(self._idempotent, (*_TRANSACTIONAL, DELAYED))
         name = f"name{self._batches}"
-
-        partition = messages.OffsetCommitRequestPartition(partition_index=0, committed_offset=self._batches)
-        topics = [messages.OffsetCommitRequestTopic(name=PLAIN, partitions=[partition])]
-        request = messages.OffsetCommitRequest(group_id=name, topics=topics)
-        await self._client.ask_leader(OFFSETS_TOPIC, request, 8, lambda reply: reply.topics[0].partitions[0])
-        self._group_offsets[name] = self._batches
+        await self._commit_offset(name)
 
         schema = json.dumps({"type": "fixed", "name": name, "size": 1})
         schema_id = (await self._client.http("POST", f"/subjects/{name}/versions", {"schema": schema}))["id"]
         if self._schemas.setdefault(schema_id, name) != name:
             raise WrongDataError(f"_schemas-0: schema ID {schema_id} was assigned again")
 
+    async def _commit_offset(self, group: str, metadata: str = "") -> None:
+        partition = messages.OffsetCommitRequestPartition(
+            partition_index=0, committed_offset=self._batches, committed_metadata=metadata
+        )
+        topics = [messages.OffsetCommitRequestTopic(name=PLAIN, partitions=[partition])]
+        request = messages.OffsetCommitRequest(group_id=group, topics=topics)
+        await self._client.ask_leader(OFFSETS_TOPIC, request, 8, lambda reply: reply.topics[0].partitions[0])
+        self._group_offsets[group] = self._batches
+
+    async def write_undeleted(self) -> None:
+        """Writes to the topics that `write_everywhere` and `deliver` omit."""
+        await self._write(self._idempotent, (EXPIRING, DELETED), _LARGE_VALUE)
+
+    async def recreate_topic(self) -> None:
+        """Replaces a topic with a new one of the same name, which has fewer segments."""
+        await self.delete_topic()
+        await retried(partial(self._create_topic, DELETED))
+        self.ledgers[DELETED].committed.clear()
+        self._idempotent.sequences[DELETED] = 0
+        await self.write_undeleted()
+
     async def delete_topic(self) -> None:
         response = await self._client.send(
-            WITNESS, messages.DeleteTopicsRequest(topic_names=[DELETED], timeout_ms=9000), 5
+            self._client.witness, messages.DeleteTopicsRequest(topic_names=[DELETED], timeout_ms=9000), 5
         )
         require_success(f"deleting {DELETED}", response.responses[0].error_code)
 
     async def undelete_topic(self) -> None:
         await self._client.http("POST", f"/v1/deleted-topics/{DELETED}/undelete", {})
 
+    # Accepting a loss
+
+    def forget(self, name: str, lost: Records, consumed: Records, start: int) -> None:
+        """Stops expecting a partition's lost records and the state in them. It now has `consumed`, from `start` on."""
+        ledger = self.ledgers_by_partition[name]
+        ledger.retained_from = max(ledger.retained_from, start)
+        ledger.committed = {
+            offset: record
+            for offset, record in ledger.committed.items()
+            if consumed.get(offset) == record or offset < start
+        }
+
+        topic, _ = split_name(name)
+        contents = b" ".join(key + value for key, value in lost.values())
+
+        def is_lost(subject: str) -> bool:
+            return re.search(subject.encode() + b"(?![0-9])", contents) is not None
+
+        if topic == OFFSETS_TOPIC:
+            self._group_offsets = {group: offset for group, offset in self._group_offsets.items() if not is_lost(group)}
+        if topic == SCHEMAS_TOPIC:
+            self._schemas = {number: subject for number, subject in self._schemas.items() if not is_lost(subject)}
+        if topic in (OFFSETS_TOPIC, _SHARE_STATE_TOPIC) and is_lost(_SHARE_GROUP):
+            self._has_share_group = False
+
     # Checking
+
+    async def check_served(self) -> None:
+        await self.check_records()
+        await self.check_offsets()
+        await self.check_schemas()
 
     async def expire(self) -> None:
         """Writes until retention must delete all present records of one topic, and waits for the trash to expire."""
@@ -269,16 +345,16 @@ class MatrixWorkload:
         """Reads every topic to its end, including the internal ones. No transaction may be open."""
         for name in await retried(self._client.partitions):
             is_compacted = not name.startswith(EVENTS_TOPIC)
-            self._ledgers_by_partition.setdefault(name, PartitionLedger(name, is_compacted))
+            self.ledgers_by_partition.setdefault(name, PartitionLedger(name, is_compacted))
 
-        for name, ledger in self._ledgers_by_partition.items():
-            topic, index = split_name(name)
-            has_other_writers = topic not in _TOPICS or topic in (DELAYED, DELIVERED)
-            ledger.check_consumed(await self._client.read(topic, index), has_other_writers=has_other_writers)
+        for name, ledger in self.ledgers_by_partition.items():
+            records = await self._client.read(*split_name(name))
+            ledger.check_consumed(records, has_other_writers=has_other_writers(name))
 
-        start = await self._client.start_offset(TRIMMED)
-        if start != self.ledgers[TRIMMED].retained_from:
-            raise WrongDataError(f"{TRIMMED}-0 starts at offset {start}, not {self.ledgers[TRIMMED].retained_from}")
+        for topic in sorted(self._trimmed):
+            start = await self._client.start_offset(topic)
+            if start != self.ledgers[topic].retained_from:
+                raise WrongDataError(f"{topic}-0 starts at offset {start}, not {self.ledgers[topic].retained_from}")
 
     async def check_offsets(self) -> None:
         topics = [messages.OffsetFetchRequestTopics(name=PLAIN, partition_indexes=[0])]
@@ -289,7 +365,10 @@ class MatrixWorkload:
             result = await self._client.ask_leader(OFFSETS_TOPIC, request, 8, _group_partition)
             if result.committed_offset != offset:
                 raise WrongDataError(f"{OFFSETS_TOPIC}-0: {group} has offset {result.committed_offset}, not {offset}")
+        if self._has_share_group:
+            await self._check_share_group()
 
+    async def _check_share_group(self) -> None:
         topics = [messages.DescribeShareGroupOffsetsRequestTopic(topic_name=PLAIN, partitions=[0])]
         groups = [messages.DescribeShareGroupOffsetsRequestGroup(group_id=_SHARE_GROUP, topics=topics)]
         request = messages.DescribeShareGroupOffsetsRequest(groups=groups)
@@ -318,7 +397,7 @@ class MatrixWorkload:
     def check_disk(self) -> None:
         """Checks that the segments of the stopped victim are intact, and have all records that it has not evicted."""
         listing = self._site.listing(VICTIM)
-        for name, ledger in self._ledgers_by_partition.items():
+        for name, ledger in self.ledgers_by_partition.items():
             topic, _ = split_name(name)
             records = stored_records(listing, segments_in(listing, name))
             if topic in self.bucket_folders:
@@ -328,6 +407,12 @@ class MatrixWorkload:
                 }
             if missing := ledger.missing_in(records):
                 raise NotHealedError(f"{name}: the disk of broker {VICTIM} lacks the offsets {missing}")
+
+
+def has_other_writers(name: str) -> bool:
+    """Returns True if brokers write to a partition, so that its ledger learns records by reading them."""
+    topic, _ = split_name(name)
+    return topic not in _TOPICS or topic in (DELAYED, DELIVERED)
 
 
 def base_offset_of(segment_path: str) -> int:
