@@ -108,7 +108,7 @@ class MatrixWorkload:
             await self.end_transactions()
             await self.write_undeleted()
         await self._start_share_group()
-        await retried(self._roll_internal_topics)
+        await retried(partial(self._limit_internal_segments, 1000))  # for closed segments
 
     async def start_producers(self) -> None:
         for producer in (self._idempotent, self._committing, self._aborting):
@@ -150,12 +150,8 @@ class MatrixWorkload:
         await self._client.ask_leader(OFFSETS_TOPIC, request, 0, lambda reply: reply.responses[0].partitions[0])
         self._has_share_group = True
 
-    async def _roll_internal_topics(self) -> None:
-        """Gives the internal topics closed segments."""
+    async def _limit_internal_segments(self, size: int) -> None:
         topics = {split_name(name)[0] for name in await self._client.partitions()} - _TOPICS.keys()
-        await self._set_segment_bytes(topics, 1000)
-
-    async def _set_segment_bytes(self, topics: Iterable[str], size: int) -> None:
         setting = messages.IncrementalAlterConfigsRequestAlterableConfig(name="internal.segment.bytes", value=str(size))
         resources = [
             messages.IncrementalAlterConfigsRequestAlterConfigsResource(
@@ -170,11 +166,10 @@ class MatrixWorkload:
 
     async def force_offsets_snapshot(self) -> None:
         """Commits offsets until the coordinator writes a snapshot, which begins inside a segment."""
-        await self._set_segment_bytes([OFFSETS_TOPIC], 1 << 20)
+        await self._limit_internal_segments(1 << 20)  # they still roll by time
         for _ in range(_SNAPSHOT_COMMITS):
             await self._commit_offset("busy", "." * 4000)
         await self._commit_offset("busy")
-        await self._roll_internal_topics()
 
     async def trim(self, offset: int, topic: str = TRIMMED) -> None:
         partition = messages.DeleteRecordsPartition(partition_index=0, offset=offset)

@@ -12,7 +12,7 @@ from sprawl.storage.salvage import LogLoss
 from tools.corruption.client import MatrixClient, WrongDataError, split_name
 from tools.corruption.ledger import segments_in
 from tools.corruption.remedies.operator import partition_of, unasked_of
-from tools.corruption.remedies.survivors import BUCKET, Copies, PartitionSurvivors, ranges_text
+from tools.corruption.remedies.survivors import BUCKET, Copies, PartitionSurvivors
 from tools.corruption.site import DamageSite
 from tools.corruption.workload import COMPACTED, MatrixWorkload, has_other_writers
 
@@ -65,8 +65,6 @@ class SurvivorAudit:
             start = await self._client.start_offset(*split_name(name))
             consumed = await self._client.read(*split_name(name))
             self.faults += survivors.faults(consumed, start, has_other_writers=has_other_writers(name))
-            if not has_other_writers(name) and (resurrected := consumed.keys() - survivors.stored_before):
-                self.faults.append(f"{name}: the removed offsets {ranges_text(resurrected)} are readable again")
 
             lost = survivors.lost(consumed)
             self.lost_records += len(lost)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+import textwrap
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -48,6 +49,6 @@ class RemedyJob:
 
     def _report(self, result: RemedyResult) -> None:
         for failure in result.failures:
-            print(f"FAILED: {failure}", file=sys.stderr)
+            print(f"FAILED: {textwrap.shorten(failure, 600)}", file=sys.stderr)
         if result.failures:
             print(f"    python -m tools.corruption --seed {self.seed} --case {result.case}", file=sys.stderr)

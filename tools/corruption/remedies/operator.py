@@ -9,21 +9,21 @@ import shlex
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 from enum import StrEnum
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
+from sprawl.base.contract.diagnosis import Finding
 from sprawl.base.wire.client import ClientError
 from sprawl.storage.salvage import LogLoss
 from tools.corruption.advice import parse_election
-from tools.corruption.client import MatrixClient, NotHealedError
+from tools.corruption.client import MatrixClient, NotHealedError, retried, split_name
 from tools.corruption.remedies.crashes import RemedyCrashes
+from tools.corruption.remedies.doctor import doctor_problems
 from tools.corruption.simulated_site import FileCopies, SimulatedSite, start_command
 from tools.corruption.trial import SCRUB_SECONDS
 from tools.simulate.cluster import DIRECTORY
 from tools.simulated_runtime import NodeDownError
 
 log: Final = logging.getLogger(__name__)
-
-DoctorResult = dict[str, Any]
 
 _POLL_SECONDS: Final = 2.0
 _HEALTHY_SECONDS: Final = 2 * SCRUB_SECONDS
@@ -60,10 +60,6 @@ def unasked_of(loss: LogLoss) -> Collection[int]:
     return getattr(loss, "unasked", ())
 
 
-async def doctor_problems(client: MatrixClient) -> list[DoctorResult]:
-    return [result for result in await client.http("GET", "/v1/doctor") if result["level"] in ("critical", "warning")]
-
-
 class RemedyOperator:
     """Starts offline brokers before it accepts any loss, and prefers its copies of files, as the runbook says."""
 
@@ -72,7 +68,7 @@ class RemedyOperator:
         self._client = client
         self._audit = audit
         self._crashes = crashes
-        self.usual_kinds: Collection[str] = ()
+        self._usual_kinds: Collection[str] = ()
         """The doctor's problems before the damage, such as a lack of fault tolerance."""
         self.backups: dict[int, FileCopies] = {}
         self.offline: set[int] = set()
@@ -82,6 +78,16 @@ class RemedyOperator:
     def start(self, broker: int) -> None:
         self.offline.discard(broker)
         self._site.start(broker, self._crashes.wire(broker))
+
+    async def learn_usual_problems(self) -> None:
+        self._usual_kinds = {problem.kind for problem in await self._problems()}
+
+    async def _problems(self) -> list[Finding]:
+        async def attempt() -> list[Finding]:
+            self._check_no_exit()
+            return await doctor_problems(self._site, self._client)
+
+        return [problem for problem in await retried(attempt) if problem.kind not in self._usual_kinds]
 
     async def follow_doctor(self) -> None:
         """Returns once the cluster is healthy. Raises `NotHealedError`."""
@@ -102,11 +108,8 @@ class RemedyOperator:
         acted_at = unhealthy_at = clock()
         while clock() - unhealthy_at < _HEALTHY_SECONDS or self._crashes.crashed:
             await asyncio.sleep(_POLL_SECONDS)
-            self._check_no_exit()
-            problems = [
-                problem for problem in await doctor_problems(self._client) if problem["kind"] not in self.usual_kinds
-            ]
-            texts = [f"{problem['subject']}: {problem['message']}; {problem['remedy']}" for problem in problems]
+            problems = await self._problems()
+            texts = [f"{problem.subject}: {problem.cause}; {problem.remedy}" for problem in problems]
             log.info("doctor: %s", "\n    ".join(texts) or "no problems")
             if not problems and not self.offline:
                 continue
@@ -124,11 +127,11 @@ class RemedyOperator:
             if (message := self._site.exit_message(broker)) is not None:
                 raise NotHealedError(f"broker {broker} exits: {message}")
 
-    async def _act(self, problems: Sequence[DoctorResult]) -> bool:
+    async def _act(self, problems: Sequence[Finding]) -> bool:
         """Runs the first command that applies, or all elections. Returns False if there is none."""
-        commands = [problem["command"] for problem in problems]
+        commands = [problem.command for problem in problems]
         accept_loss = ["sprawl", "accept-loss", "--data-dir", DIRECTORY]
-        to_salvage = [problem for problem in problems if shlex.split(problem["command"] or "") == accept_loss]
+        to_salvage = [problem for problem in problems if shlex.split(problem.command or "") == accept_loss]
 
         if self.offline:
             if to_salvage and RemedyAction.PREVIEW not in self.actions:
@@ -144,7 +147,7 @@ class RemedyOperator:
             if problem in to_salvage:
                 await self._salvage(problem, may_confirm=True)
                 return True
-            if parse_election(problem["command"]):
+            if parse_election(problem.command):
                 await self._elect([election for command in commands if (election := parse_election(command))])
                 return True
         return False
@@ -156,14 +159,14 @@ class RemedyOperator:
             offline = [name for name, partition in (await self._client.partitions()).items() if partition.leader_id < 0]
             for topic, index in elections:
                 for name in offline:
-                    if topic in (None, name.rpartition("-")[0]) and index in (None, int(name.rpartition("-")[2])):
+                    if topic is None or (split_name(name)[0] == topic and index in (None, split_name(name)[1])):
                         self._audit.accept(name, None)
                 await self._client.elect_unclean(topic, index)
 
-    async def _salvage(self, problem: DoctorResult, *, may_confirm: bool) -> None:
-        named = _BROKER_TO_STOP.search(problem["step"])
+    async def _salvage(self, problem: Finding, *, may_confirm: bool) -> None:
+        named = _BROKER_TO_STOP.search(problem.step or "")
         if named is None:
-            raise NotHealedError(f"the doctor names no broker to stop: {problem['remedy']}")
+            raise NotHealedError(f"the doctor names no broker to stop: {problem.remedy}")
         broker = int(named[1])
         if broker in self.offline:
             raise NotHealedError(f"the doctor advises accept-loss on the offline broker {broker}")

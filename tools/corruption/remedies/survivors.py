@@ -68,8 +68,8 @@ class PartitionSurvivors:
         self._copies: dict[int, _SurvivingCopy] = defaultdict(_SurvivingCopy)
         self._previews: list[LogLoss] = []
         self._is_loss_accepted = False
-        self.stored_before: set[int] = set()
-        """Offsets of all records in the undamaged files."""
+        self._stored: set[int] = set()
+        """Offsets of the records in all files that were read, which excludes those that compaction has removed."""
         self._end = 0
         self._producers: dict[int, int] = {}
         """Producer IDs by the offsets of transactional records."""
@@ -79,7 +79,7 @@ class PartitionSurvivors:
         for data in (data for files in undamaged.values() for data in files):
             for position, header in intact_batches(data):
                 offsets = records_in(data, position).keys()
-                self.stored_before |= offsets
+                self._stored |= offsets
                 self._end = max(self._end, header.next_offset)
                 self._is_cleaned |= header.record_count <= header.last_offset_delta
                 if header.is_transactional:
@@ -98,6 +98,7 @@ class PartitionSurvivors:
                         if self._ledger.committed.get(offset) == record
                         or (header.is_control and self._markers.get(offset) == header.producer_id)
                     )
+            self._stored |= copy.records
 
     def preview_faults(self, preview: LogLoss, unasked: Collection[int]) -> list[str]:
         """Checks that `accept-loss` lists no offset that survives, apart from those on the `unasked` brokers."""
@@ -135,11 +136,15 @@ class PartitionSurvivors:
             kept_end = max(consumed.keys() - {*unknown}, default=-1)
             unknown = [offset for offset in unknown if offset < kept_end and offset in committed]
 
+        resurrected = {*range(start, self._start)}
+        if not has_other_writers:
+            resurrected |= consumed.keys() - self._stored - {*unknown}
+
         return [
             *self._fault("the surviving offsets {} are not readable", dropped),
             *self._fault("the offsets {} are lost, although no command has listed them", unannounced),
             *self._fault("the offsets {} have aborted, changed or moved records", unknown),
-            *self._fault("the deleted offsets {} are readable again", range(start, self._start)),
+            *self._fault("the deleted offsets {} are readable again", resurrected),
         ]
 
     def _bases(self) -> list[set[int]]:

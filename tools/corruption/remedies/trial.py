@@ -26,7 +26,7 @@ from tools.corruption.remedies.cases import (
     same_removal,
 )
 from tools.corruption.remedies.crashes import RemedyCrashes
-from tools.corruption.remedies.operator import RemedyAction, RemedyOperator, doctor_problems
+from tools.corruption.remedies.operator import RemedyAction, RemedyOperator
 from tools.corruption.simulated_site import FileCopies, SimulatedSite
 from tools.corruption.site import VICTIM
 from tools.corruption.trial import DamageTrial, check_no_damage_events, first_message
@@ -116,7 +116,7 @@ class RemedyTrial:
 
     async def _write_history(self) -> None:
         workload = self._workload
-        self._operator.usual_kinds = {problem["kind"] for problem in await doctor_problems(self._client)}
+        await self._operator.learn_usual_problems()
         self._earlier = {broker: self._site.listing(broker) for broker in self._brokers}
         if self._case.story is RemedyStory.TWO_PASS_COPY:
             await self._copy_first_pass()
@@ -143,8 +143,9 @@ class RemedyTrial:
     async def _copy_first_pass(self) -> None:
         """Copies the victim's directory, and then makes many of the copied files obsolete."""
         workload = self._workload
-        await workload.write_everywhere()
         await workload.write_undeleted()
+        for _ in range(self._rng.randint(2, 12)):  # the first batches of a segment bypass the write-ahead log
+            await workload.write_everywhere()
         if is_stopped := self._rng.random() < 0.3:
             await self._site.stop(VICTIM)
         log.info("copying the directory of the %s broker %d", "stopped" if is_stopped else "running", VICTIM)
