@@ -6,13 +6,15 @@ import asyncio
 import logging
 import re
 from contextlib import closing
+from dataclasses import dataclass
 from enum import StrEnum
 from functools import partial
 from typing import Final
 
 from sprawl.base.config.identity import SECRET_FILE
+from sprawl_protocol.messages import ElectLeadersRequest, TopicPartition
 from tools.corruption.cases import ROOT
-from tools.corruption.client import WITNESS, MatrixClient, NotHealedError, retried
+from tools.corruption.client import WITNESS, MatrixClient, NotHealedError, retried, split_name
 from tools.corruption.site import BROKERS, VICTIM, DamageSite
 
 log: Final = logging.getLogger(__name__)
@@ -34,17 +36,40 @@ _ADVICE: Final = {
         f"[Cc]opy {SECRET_FILE} from|the {SECRET_FILE} of another broker|{SECRET_FILE}.* a copy from another broker"
     ),
 }
-_ELECTION_COMMAND: Final = re.compile(r"sprawl-admin partition elect(?: (\w\S*)(?: ([0-9]+))?)? --unclean(?: --yes)?")
+_ELECTION_COMMAND: Final = re.compile(r"sprawl-admin partition elect(?: (\w\S*)(?: ([0-9,-]+))?)? --unclean(?: --yes)?")
+_UNCLEAN: Final = 1
 _DOCTOR_SECONDS: Final = 20.0
 """The time that the cluster gets to heal before each run of the doctor."""
 _MAX_RESTARTS: Final = 3
 
 
-def parse_election(command: str | None) -> tuple[str | None, int | None] | None:
-    """Returns the optional topic and partition of an unclean election, or None for any other command."""
-    if match := _ELECTION_COMMAND.fullmatch(command or ""):
-        return match[1], None if match[2] is None else int(match[2])
-    return None
+@dataclass(frozen=True, slots=True)
+class UncleanElection:
+    topic: str | None
+    """None for all topics."""
+    partitions: tuple[range, ...]
+    """Empty for all partitions."""
+
+    @classmethod
+    def parse(cls, command: str | None) -> UncleanElection | None:
+        """Returns None for any other command than `sprawl-admin partition elect --unclean`."""
+        match = _ELECTION_COMMAND.fullmatch(command or "")
+        if match is None:
+            return None
+        spans = (span.split("-") for span in (match[2].split(",") if match[2] else ()))
+        return cls(match[1], tuple(range(int(span[0]), int(span[-1]) + 1) for span in spans))
+
+    def covers(self, name: str) -> bool:
+        topic, index = split_name(name)
+        return self.topic in (None, topic) and (not self.partitions or any(index in span for span in self.partitions))
+
+    async def run(self, client: MatrixClient) -> None:
+        requested = None
+        if self.topic is not None:
+            indexes = [split_name(name)[1] for name in await client.partitions() if self.covers(name)]
+            requested = [TopicPartition(topic=self.topic, partitions=indexes)]
+        request = ElectLeadersRequest(election_type=_UNCLEAN, topic_partitions=requested, timeout_ms=5000)
+        await client.send(client.witness, request)
 
 
 class LiteralOperator:
@@ -66,9 +91,9 @@ class LiteralOperator:
             for result in await client.http("GET", "/v1/doctor"):
                 if result["level"] != "ok":
                     log.info("doctor: %s: %s; %s", result["subject"], result["message"], result["remedy"])
-                if election := parse_election(result["command"]):
+                if election := UncleanElection.parse(result["command"]):
                     self.actions.append(OperatorAction.UNCLEAN_ELECTION)
-                    await retried(partial(client.elect_unclean, *election))
+                    await retried(partial(election.run, client))
 
     async def _follow_log(self) -> None:
         while True:

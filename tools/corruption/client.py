@@ -23,7 +23,6 @@ WITNESS: Final = 2
 _DEADLINE_SECONDS: Final = 60.0
 _EARLIEST: Final = -2
 _LATEST: Final = -1
-_UNCLEAN: Final = 1
 
 
 class NotHealedError(Exception):
@@ -211,15 +210,6 @@ class MatrixClient:
         for name in partitions:
             if name not in own_view or own_view[name].leader_id != VICTIM:
                 raise NotHealedError(f"{name} is not led by broker {VICTIM}")
-
-    async def elect_unclean(self, topic: str | None, index: int | None) -> None:
-        """Runs `sprawl-admin partition elect --unclean`, for all topics or partitions where none is specified."""
-        requested = None
-        if topic is not None:
-            indexes = [number for owner, number in map(split_name, await self.partitions()) if owner == topic]
-            requested = [messages.TopicPartition(topic=topic, partitions=indexes if index is None else [index])]
-        request = messages.ElectLeadersRequest(election_type=_UNCLEAN, topic_partitions=requested, timeout_ms=5000)
-        await self.send(self.witness, request)
 
     async def _prefer_victim(self, name: str, replicas: Iterable[int]) -> None:
         topic, index = split_name(name)

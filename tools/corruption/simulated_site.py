@@ -17,6 +17,7 @@ from sprawl.base.config.identity import STATE_FILE
 from sprawl.server import data_directory
 from sprawl.storage.salvage import LogLoss, salvage_logs
 from tools.corruption.cases import ROOT, Listing
+from tools.corruption.damage import PAGE
 from tools.corruption.site import REPLICATED, VICTIM, ClusterShape
 from tools.simulate.cluster import DIRECTORY, PORT, SimulatedCluster
 from tools.simulate.http_api import SimulatedHttpExchange
@@ -164,8 +165,9 @@ class SimulatedSite:
                 contents[path] = b""
             elif inode.store is None and inode.state is None:
                 data = bytearray(inode.data)
-                for start, end in inode.unreadable:
-                    data[start:end] = b"\xff" * (end - start)
+                for position, _ in inode.unreadable:  # the kernel reads whole pages
+                    start = position - position % PAGE
+                    data[start : start + PAGE] = b"\xff" * min(PAGE, len(data) - start)
                 contents[path] = bytes(data)
         return contents
 

@@ -2,19 +2,24 @@
 
 from __future__ import annotations
 
+import re
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
+from typing import Final
 
 from sprawl.broker.tiers.catalog.segments import LOG, MANIFEST
 from sprawl.cluster.metadata.image import SCHEMAS_TOPIC
 from sprawl.storage.salvage import LogLoss
 from tools.corruption.client import MatrixClient, WrongDataError, split_name
 from tools.corruption.ledger import segments_in
-from tools.corruption.remedies.operator import partition_of, unasked_of
+from tools.corruption.remedies.operator import partition_of
 from tools.corruption.remedies.survivors import BUCKET, Copies, PartitionSurvivors
 from tools.corruption.site import DamageSite
 from tools.corruption.workload import COMPACTED, MatrixWorkload, has_other_writers
+
+_SEGMENT: Final = re.compile(r"([^/]+)/[0-9]{20}\.log")
+_SEGMENT_OR_SET_ASIDE: Final = re.compile(r"(?:cut\.[^/]+-stray/)?([^/]+)/[0-9]{20}\.log")
 
 
 class SurvivorAudit:
@@ -50,7 +55,7 @@ class SurvivorAudit:
 
     def check_preview(self, previews: Sequence[LogLoss]) -> None:
         for preview in previews:
-            faults = self._survivors[partition_of(preview)].preview_faults(preview, unasked_of(preview))
+            faults = self._survivors[partition_of(preview)].preview_faults(preview)
             self.faults += [fault for fault in faults if fault not in self.faults]
 
     def accept(self, name: str, preview: LogLoss | None) -> None:
@@ -61,10 +66,12 @@ class SurvivorAudit:
 
         Raises `WrongDataError`, `NotHealedError`.
         """
-        for name, survivors in self._survivors.items():
+        for name, copies in self._copies(_SEGMENT_OR_SET_ASIDE):
+            survivors = self._survivors[name]
             start = await self._client.start_offset(*split_name(name))
             consumed = await self._client.read(*split_name(name))
             self.faults += survivors.faults(consumed, start, has_other_writers=has_other_writers(name))
+            self.faults += survivors.destruction_faults(consumed, copies)
 
             lost = survivors.lost(consumed)
             self.lost_records += len(lost)
@@ -72,12 +79,12 @@ class SurvivorAudit:
         if self.faults:
             raise WrongDataError(self.faults[0])
 
-    def _copies(self) -> Iterator[tuple[str, Copies]]:
+    def _copies(self, pattern: re.Pattern[str] = _SEGMENT) -> Iterator[tuple[str, Copies]]:
         by_partition: dict[str, dict[int, list[bytes]]] = defaultdict(lambda: defaultdict(list))
         for broker in self._site.shape.brokers:
             for path, data in self._site.listing(broker).items():
-                if path.endswith(LOG) and path.count("/") == 1:
-                    by_partition[path.partition("/")[0]][broker].append(data)
+                if match := pattern.fullmatch(path):
+                    by_partition[match[1]][broker].append(data)
 
         bucket = self._site.bucket_listing()
         for topic, folder in self._workload.bucket_folders.items():

@@ -14,8 +14,8 @@ from typing import Final, Protocol
 from sprawl.base.contract.diagnosis import Finding
 from sprawl.base.wire.client import ClientError
 from sprawl.storage.salvage import LogLoss
-from tools.corruption.advice import parse_election
-from tools.corruption.client import MatrixClient, NotHealedError, retried, split_name
+from tools.corruption.advice import UncleanElection
+from tools.corruption.client import MatrixClient, NotHealedError, retried
 from tools.corruption.remedies.crashes import RemedyCrashes
 from tools.corruption.remedies.doctor import doctor_problems
 from tools.corruption.simulated_site import FileCopies, SimulatedSite, start_command
@@ -54,10 +54,6 @@ class RemedyAudit(Protocol):
 
 def partition_of(loss: LogLoss) -> str:
     return f"{loss.directory.topic}-{loss.directory.partition}"
-
-
-def unasked_of(loss: LogLoss) -> Collection[int]:
-    return getattr(loss, "unasked", ())
 
 
 class RemedyOperator:
@@ -147,21 +143,20 @@ class RemedyOperator:
             if problem in to_salvage:
                 await self._salvage(problem, may_confirm=True)
                 return True
-            if parse_election(problem.command):
-                await self._elect([election for command in commands if (election := parse_election(command))])
+            if UncleanElection.parse(problem.command):
+                await self._elect([election for command in commands if (election := UncleanElection.parse(command))])
                 return True
         return False
 
-    async def _elect(self, elections: Sequence[tuple[str | None, int | None]]) -> None:
+    async def _elect(self, elections: Sequence[UncleanElection]) -> None:
         self._record(RemedyAction.UNCLEAN_ELECTION, elections)
         self._audit.scan()
         with suppress(ClientError, OSError):  # the doctor prints the command again
             offline = [name for name, partition in (await self._client.partitions()).items() if partition.leader_id < 0]
-            for topic, index in elections:
-                for name in offline:
-                    if topic is None or (split_name(name)[0] == topic and index in (None, split_name(name)[1])):
-                        self._audit.accept(name, None)
-                await self._client.elect_unclean(topic, index)
+            for election in elections:
+                for name in filter(election.covers, offline):
+                    self._audit.accept(name, None)
+                await election.run(self._client)
 
     async def _salvage(self, problem: Finding, *, may_confirm: bool) -> None:
         named = _BROKER_TO_STOP.search(problem.step or "")
@@ -176,9 +171,12 @@ class RemedyOperator:
         self._audit.scan()
         try:
             previews = await self._site.accept_loss(broker, dry_run=True)
-            self._record(RemedyAction.PREVIEW, f"broker {broker}: {previews}")
+            self._record(RemedyAction.PREVIEW, broker)
+            for preview in previews:
+                log.info("%s: %s", partition_of(preview), preview)
             self._audit.check_preview(previews)
-            if may_confirm and not self._put_back(broker, previews) and not any(map(unasked_of, previews)):
+            is_certain = any(not preview.unasked and not preview.is_bucket_unread for preview in previews)
+            if may_confirm and not self._put_back(broker, previews) and is_certain:
                 await self._confirm(broker, previews)
         except OSError as error:
             raise NotHealedError(f"accept-loss fails on broker {broker}: {error}") from error
@@ -199,7 +197,8 @@ class RemedyOperator:
     async def _confirm(self, broker: int, previews: Sequence[LogLoss]) -> None:
         self._record(RemedyAction.ACCEPT_LOSS, broker)
         for preview in previews:
-            self._audit.accept(partition_of(preview), preview)
+            if not preview.is_skipped:
+                self._audit.accept(partition_of(preview), preview)
         with suppress(NodeDownError):  # the doctor repeats its advice after the start
             await self._site.accept_loss(broker, dry_run=False, wire=self._crashes.wire(broker))
 

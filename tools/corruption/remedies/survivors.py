@@ -88,25 +88,26 @@ class PartitionSurvivors:
 
     def scan(self, copies: Copies) -> None:
         for source, files in copies.items():
-            copy = self._copies[source]
-            for data in files:
-                for position, header in intact_batches(data):
-                    copy.covered.update(range(max(header.base_offset, self._start), min(header.next_offset, self._end)))
-                    copy.records.update(
-                        offset
-                        for offset, record in records_in(data, position).items()
-                        if self._ledger.committed.get(offset) == record
-                        or (header.is_control and self._markers.get(offset) == header.producer_id)
-                    )
-            self._stored |= copy.records
+            self._read(files, self._copies[source])
+            self._stored |= self._copies[source].records
 
-    def preview_faults(self, preview: LogLoss, unasked: Collection[int]) -> list[str]:
-        """Checks that `accept-loss` lists no offset that survives, apart from those on the `unasked` brokers."""
+    def _read(self, files: Iterable[bytes], copy: _SurvivingCopy) -> None:
+        for data in files:
+            for position, header in intact_batches(data):
+                copy.covered.update(range(max(header.base_offset, self._start), min(header.next_offset, self._end)))
+                copy.records.update(
+                    offset
+                    for offset, record in records_in(data, position).items()
+                    if self._ledger.committed.get(offset) == record
+                    or (header.is_control and self._markers.get(offset) == header.producer_id)
+                )
+
+    def preview_faults(self, preview: LogLoss) -> list[str]:
+        """Checks that `accept-loss` lists no offset that survives, apart from the copies that it reports as unread."""
         if self._is_cleaned:
             return []
-        surviving = {
-            offset for source, copy in self._copies.items() if source not in unasked for offset in copy.records
-        }
+        unread = {*(preview.unasked or ()), *([BUCKET] if preview.is_bucket_unread else ())}
+        surviving = {offset for source, copy in self._copies.items() if source not in unread for offset in copy.records}
         listed = [offset for offset in surviving if offset >= self._ledger.retained_from and _lists(preview, offset)]
         return self._fault("accept-loss lists the surviving offsets {} as lost", listed)
 
@@ -128,7 +129,7 @@ class PartitionSurvivors:
             ([offset for offset in lost & held if not self._is_in_doubt(offset, held)] for held in self._bases()),
             key=len,
         )
-        unannounced = [offset for offset in lost - {*dropped} if not self._is_announced(offset)]
+        unannounced = [offset for offset in self._current(lost) - {*dropped} if not self._is_announced(offset)]
 
         committed = self._ledger.committed
         unknown = [offset for offset, record in consumed.items() if committed.get(offset) != record]
@@ -146,6 +147,24 @@ class PartitionSurvivors:
             *self._fault("the offsets {} have aborted, changed or moved records", unknown),
             *self._fault("the deleted offsets {} are readable again", resurrected),
         ]
+
+    def destruction_faults(self, consumed: Records, remaining: Copies) -> list[str]:
+        """Checks that a file still has each surviving record that consumers do not get, so that it can be imported."""
+        kept = _SurvivingCopy()
+        for files in remaining.values():
+            self._read(files, kept)
+        surviving = set().union(*(copy.records for copy in self._copies.values()))
+        destroyed = (self._current(self.lost(consumed)) & surviving) - kept.records
+        if self._is_cleaned:  # the cleaner removes aborted records
+            destroyed = {offset for offset in destroyed if not self._is_listed_in_doubt(offset)}
+        return self._fault("the surviving offsets {} were removed, and not set aside", destroyed)
+
+    def _current(self, offsets: Iterable[int]) -> set[int]:
+        """Omits the records that compaction may have removed before the damage, in favor of a later one."""
+        if not self._is_cleaned:
+            return set(offsets)
+        latest = {key: offset for offset, (key, _) in sorted(self._ledger.committed.items())}
+        return set(latest.values()).intersection(offsets)
 
     def _bases(self) -> list[set[int]]:
         """Returns the sets of offsets of which at least one must be readable.

@@ -14,7 +14,7 @@ from sprawl.cluster.metadata.image import TIER_TOPIC
 from sprawl.storage.manager import INDEX_DIRECTORY
 from tools.corruption.cases import ROOT, DamageMoment, Listing
 from tools.corruption.client import NotHealedError, WrongDataError, retried, split_name
-from tools.corruption.damage import PAGE, FileDamage, damaged
+from tools.corruption.damage import FileDamage, damaged
 from tools.corruption.ledger import segments_in
 from tools.corruption.remedies.audit import SurvivorAudit
 from tools.corruption.remedies.cases import (
@@ -31,7 +31,6 @@ from tools.corruption.simulated_site import FileCopies, SimulatedSite
 from tools.corruption.site import VICTIM
 from tools.corruption.trial import DamageTrial, check_no_damage_events, first_message
 from tools.corruption.workload import TIERED, TRIMMED
-from tools.simulated_runtime.disk import SECTOR
 
 log: Final = logging.getLogger(__name__)
 
@@ -220,10 +219,9 @@ class RemedyTrial:
             backups = self._operator.backups
             backups[broker] = {**backups.get(broker, {}), **self._site.copy_files(broker, path)}
 
-        if planned.damage is FileDamage.UNREADABLE:  # the kernel reads whole pages
-            page = self._rng.randrange(len(data) or 1) // PAGE * PAGE
-            for position in range(page, min(page + PAGE, len(data)), SECTOR):
-                self._site.make_unreadable(path, position, broker)
+        if planned.damage is FileDamage.UNREADABLE:
+            if data:
+                self._site.make_unreadable(path, self._rng.randrange(len(data)), broker)
             return
         contents = damaged(planned.damage, data, self._earlier[broker].get(path, data), self._rng)
         if contents is None:
