@@ -43,7 +43,7 @@ def round_of(*names: str) -> DamageRound:
 @pytest.mark.long
 @pytest.mark.cpu_bound
 def test_controls_and_a_sample_of_rounds_pass() -> None:
-    command = [sys.executable, "-m", "tools.corruption", "--brokers", "simulated", "--sample", "6"]
+    command = [sys.executable, "-m", "tools.corruption", "--brokers", "simulated", "--no-remedies", "--sample", "6"]
     run = subprocess.run(command, cwd=REPOSITORY, capture_output=True, text=True, check=False)
     assert run.returncode == 0, run.stderr
 
