@@ -18,6 +18,15 @@ class PartitionLedger:
     committed: Records = field(default_factory=dict)
     retained_from: int = 0
     """Retention or DeleteRecords may have removed the records before this offset."""
+    abandoned: Records = field(default_factory=dict)
+    """Lost records of a compacted log, which a replica that has compacted less may still have."""
+
+    def abandon(self, lost: Records, offsets: range) -> None:
+        """Accepts the loss of records. The log now has these `offsets`, and may reuse later ones."""
+        self.committed = {at: record for at, record in self.committed.items() if at < offsets.stop and at not in lost}
+        self.retained_from = min(max(self.retained_from, offsets.start), offsets.stop)
+        if self.is_compacted:
+            self.abandoned |= lost
 
     def missing_in(self, records: Records) -> list[int]:
         """Returns the offsets of committed records that are absent or changed, unless compaction explains it."""
@@ -35,7 +44,7 @@ class PartitionLedger:
         if has_other_writers:
             self.committed = records | self.committed
         for offset, record in records.items():
-            if self.committed.get(offset) != record:
+            if record not in (self.committed.get(offset), self.abandoned.get(offset)):
                 raise WrongDataError(f"{self.name} serves the uncommitted {record[1][:16]!r} at offset {offset}")
 
 

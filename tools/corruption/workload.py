@@ -271,17 +271,14 @@ class MatrixWorkload:
 
     # Accepting a loss
 
-    def forget(self, name: str, lost: Records, consumed: Records, start: int) -> None:
-        """Stops expecting a partition's lost records and the state in them. It now has `consumed`, from `start` on."""
+    def forget(self, name: str, lost: Records, offsets: range) -> None:
+        """Stops expecting a partition's lost records, and the state in them. Its log now has these `offsets`."""
         ledger = self.ledgers_by_partition[name]
-        ledger.retained_from = max(ledger.retained_from, start)
-        ledger.committed = {
-            offset: record
-            for offset, record in ledger.committed.items()
-            if consumed.get(offset) == record or offset < start
-        }
-
+        ledger.abandon(lost, offsets)
         topic, _ = split_name(name)
+        if topic in self._trimmed:
+            ledger.retained_from = offsets.start
+
         contents = b" ".join(key + value for key, value in lost.values())
 
         def is_lost(subject: str) -> bool:

@@ -75,7 +75,8 @@ class SurvivorAudit:
 
             lost = survivors.lost(consumed)
             self.lost_records += len(lost)
-            self._workload.forget(name, lost, consumed, start)
+            end = await self._client.end_offset(*split_name(name))
+            self._workload.forget(name, lost, range(start, end))
         if self.faults:
             raise WrongDataError(self.faults[0])
 

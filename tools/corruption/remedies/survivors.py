@@ -67,7 +67,7 @@ class PartitionSurvivors:
         self._is_cleaned = is_cleaned
         self._copies: dict[int, _SurvivingCopy] = defaultdict(_SurvivingCopy)
         self._previews: list[LogLoss] = []
-        self._is_loss_accepted = False
+        self._had_unclean_election = False
         self._stored: set[int] = set()
         """Offsets of the records in all files that were read, which excludes those that compaction has removed."""
         self._end = 0
@@ -114,13 +114,15 @@ class PartitionSurvivors:
     def accept(self, preview: LogLoss | None) -> None:
         """Records that the operator has accepted a previewed loss, or has run an unclean election if there is none."""
         if preview is None:
-            self._is_loss_accepted = True
+            self._had_unclean_election = True
         else:
             self._previews.append(preview)
 
     def lost(self, consumed: Records) -> Records:
         """Returns the committed records that a consumer does not get."""
-        return {offset: self._ledger.committed[offset] for offset in self._ledger.missing_in(consumed)}
+        committed = self._ledger.committed
+        replaced = [offset for offset, record in consumed.items() if committed.get(offset, record) != record]
+        return {offset: committed[offset] for offset in (*self._ledger.missing_in(consumed), *replaced)}
 
     def faults(self, consumed: Records, start: int, *, has_other_writers: bool) -> list[str]:
         """Checks what a `read_committed` consumer gets after the remedy, from a log that begins at `start`."""
@@ -129,6 +131,7 @@ class PartitionSurvivors:
             ([offset for offset in lost & held if not self._is_in_doubt(offset, held)] for held in self._bases()),
             key=len,
         )
+        aborted = set(filter(self._is_listed_in_doubt, dropped))
         unannounced = [offset for offset in self._current(lost) - {*dropped} if not self._is_announced(offset)]
 
         committed = self._ledger.committed
@@ -137,12 +140,14 @@ class PartitionSurvivors:
             kept_end = max(consumed.keys() - {*unknown}, default=-1)
             unknown = [offset for offset in unknown if offset < kept_end and offset in committed]
 
-        resurrected = {*range(start, self._start)}
+        # An unclean election may choose a replica that has missed a DeleteRecords request.
+        resurrected = set[int]() if self._had_unclean_election else consumed.keys() & range(start, self._start)
         if not has_other_writers:
             resurrected |= consumed.keys() - self._stored - {*unknown}
 
         return [
-            *self._fault("the surviving offsets {} are not readable", dropped),
+            *self._fault("the surviving offsets {} are not readable", {*dropped} - aborted),
+            *self._fault("the offsets {} are aborted as in doubt, although their commit marker survives", aborted),
             *self._fault("the offsets {} are lost, although no command has listed them", unannounced),
             *self._fault("the offsets {} have aborted, changed or moved records", unknown),
             *self._fault("the deleted offsets {} are readable again", resurrected),
@@ -192,7 +197,7 @@ class PartitionSurvivors:
 
     def _is_announced(self, offset: int) -> bool:
         is_listed = any(_lists(preview, offset) for preview in self._previews)
-        return self._is_loss_accepted or is_listed or self._is_listed_in_doubt(offset)
+        return self._had_unclean_election or is_listed or self._is_listed_in_doubt(offset)
 
     def _fault(self, template: str, offsets: Collection[int]) -> list[str]:
         return [f"{self._ledger.name}: {template.format(ranges_text(offsets))}"] if offsets else []
