@@ -139,6 +139,9 @@ class SimulatedSite:
         self._members[broker].machine.boot()
         self.kill(broker)
 
+    def is_ready(self, broker: int) -> bool:
+        return self._members[broker].ready
+
     def exit_message(self, broker: int) -> str | None:
         member = self._members[broker]
         if member.up:

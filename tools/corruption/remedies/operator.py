@@ -107,7 +107,7 @@ class RemedyOperator:
             problems = await self._problems()
             texts = [f"{problem.subject}: {problem.cause}; {problem.remedy}" for problem in problems]
             log.info("doctor: %s", "\n    ".join(texts) or "no problems")
-            if not problems and not self.offline:
+            if not problems and all(map(self._site.is_ready, self._site.shape.brokers)):
                 continue
 
             if await self._act(problems):
