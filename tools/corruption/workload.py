@@ -282,7 +282,7 @@ class MatrixWorkload:
         contents = b" ".join(key + value for key, value in lost.values())
 
         def is_lost(subject: str) -> bool:
-            return re.search(subject.encode() + b"(?![0-9])", contents) is not None
+            return re.search(subject.encode() + b"(?![0-9])" * subject[-1].isdigit(), contents) is not None
 
         if topic == OFFSETS_TOPIC:
             self._group_offsets = {group: offset for group, offset in self._group_offsets.items() if not is_lost(group)}
