@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import os
+import sys
 from contextlib import closing
 from pathlib import Path
 from typing import Annotated
@@ -134,4 +136,6 @@ def _remedy_summary(outcomes: list[RemedyResult]) -> str:
 
 
 if __name__ == "__main__":
+    if "PYTHONHASHSEED" not in os.environ:  # the order of sets changes a simulated run, which must be repeatable
+        os.execve(sys.executable, sys.orig_argv, os.environ | {"PYTHONHASHSEED": "0"})
     typer.run(main)
