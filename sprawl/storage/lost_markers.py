@@ -2,7 +2,7 @@
 
 Without its marker, a transaction would stay open, or share the outcome of its producer's next transaction. A *fragment*
 is a sequence of one producer's intact transactional batches without a marker or lost offsets between them, so it has
-one outcome. That outcome is an abort, unless the log or the index proves a commit.
+one outcome. That outcome is an abort, unless the log or an index proves a commit.
 """
 
 from __future__ import annotations
@@ -28,6 +28,8 @@ class IndexedOutcomes:
     aborted: AbortedBatches = field(default_factory=AbortedBatches)
     open: Mapping[int, int] = field(default_factory=dict)
     """First offsets of the transactions that were open at `end`, by producer ID."""
+    start: int = 0
+    """The index may lack the aborts of earlier records."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,8 +74,9 @@ class _Fragment:
 class LostMarkers:
     """Observes a log's intact batches and lost offsets in order, and then plans the markers."""
 
-    def __init__(self, indexed: IndexedOutcomes) -> None:
-        self._indexed = indexed
+    def __init__(self, indexes: Sequence[IndexedOutcomes]) -> None:
+        """Takes the outcomes that the indexes of several replicas have. The first that has one decides it."""
+        self._indexes = indexes
         self._gaps: list[range] = []
         self._open: dict[int, _Fragment] = {}
         self._interrupted: dict[int, _Fragment] = {}
@@ -128,9 +131,16 @@ class LostMarkers:
         return plan
 
     def _decide(self, fragment: _Fragment) -> None:
-        indexed = self._indexed
+        if not any(self._decide_by(indexed, fragment) for indexed in self._indexes):
+            fragment.commit = False
+            fragment.is_in_doubt = True
+
+    def _decide_by(self, indexed: IndexedOutcomes, fragment: _Fragment) -> bool:
+        """Returns False if the index does not have the fragment's outcome."""
         batch = fragment.last_batch
         successor = fragment.successor
+        if batch.base_offset < indexed.start:
+            return False
         if indexed.aborted.transaction_of(batch) is not None:
             fragment.commit = False
         elif batch.base_offset < indexed.open.get(batch.producer_id, indexed.end):
@@ -139,8 +149,8 @@ class LostMarkers:
             fragment.commit = None if successor is None else successor.commit
             fragment.is_in_doubt = isinstance(successor, _Fragment) and successor.is_in_doubt
         else:
-            fragment.commit = False
-            fragment.is_in_doubt = True
+            return False
+        return True
 
     def _place_marker(self, fragment: _Fragment, plan: MarkerPlan) -> None:
         free = (offset for gap in self._gaps_after(fragment) for offset in gap if offset not in plan.markers)

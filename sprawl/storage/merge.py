@@ -31,8 +31,8 @@ class LogCopy:
     runs: Sequence[IntactRun]
     """In the order of their offsets, without overlaps."""
     listing: CopyListing
-    is_committed: bool = False
-    """True for the cloud tier, which has no other records."""
+    is_from_bucket: bool = False
+    """True for an uploaded segment. Its records were committed, unless an unclean election has discarded them since."""
 
     @property
     def newest(self) -> tuple[int, int]:
@@ -59,10 +59,8 @@ class RunPiece:
 def merge_copies(copies: Sequence[LogCopy], wanted: range, unclean_epoch: int, *, is_compacted: bool) -> list[RunPiece]:
     """Returns the pieces for the `wanted` offsets, in order. The first copy is the log's own, which wins a tie."""
     ranked = [copies[0], *sorted(copies[1:], key=attrgetter("newest"), reverse=True)]
-    merges = (
-        _Merge(ranked, base, wanted, unclean_epoch, is_compacted=is_compacted).pieces
-        for base in (ranked if is_compacted else ranked[:1])
-    )
+    bases = [copy for copy in ranked if not copy.is_from_bucket] if is_compacted else ranked[:1]
+    merges = (_Merge(ranked, base, wanted, unclean_epoch, is_compacted=is_compacted).pieces for base in bases)
     return max(merges, key=lambda pieces: (_offset_count(pieces, wanted.start), -_compacted_until(pieces)))
 
 
@@ -134,6 +132,7 @@ class _Merge:
     ) -> None:
         self.pieces: list[RunPiece] = []
         self._wanted = wanted
+        self._unclean_epoch = unclean_epoch
         self._history = _History()
         self._proven = _History()
         """The part of the history that does not depend on uncommitted records of other copies."""
@@ -172,7 +171,8 @@ class _Merge:
         end = self._history.fitting_end(run.epoch, run.start, min(run.end, self._wanted.stop))
         for gap in gaps_between(self.pieces, range(start, end)):
             if gap.stop > self._wanted.start:
-                is_proven = copy.is_committed or self._proven.proves(run.epoch, gap.stop)
+                is_committed = copy.is_from_bucket and run.epoch >= self._unclean_epoch
+                is_proven = is_committed or self._proven.proves(run.epoch, gap.stop)
                 insort(self.pieces, RunPiece(run, gap.start, gap.stop, is_proven), key=_START)
                 self._history.add(run.epoch, gap.start, gap.stop)
 

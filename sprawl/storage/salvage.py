@@ -17,6 +17,7 @@ from operator import attrgetter
 
 from msgspec.structs import replace
 
+from sprawl.base.contract.replica_copies import ReplicaOutcomes
 from sprawl.base.runtime import FileSystem, Runtime
 from sprawl.base.runtime.interface import is_full, is_out_of_files
 from sprawl.storage.files.clean_shutdown import read_clean_shutdown
@@ -30,7 +31,7 @@ from sprawl.storage.files.log_start_file import saved_start, saved_tier_start
 from sprawl.storage.files.producers import ProducerStates
 from sprawl.storage.files.segment import base_offsets_in, file_name
 from sprawl.storage.files.stray_copies import StrayCopies
-from sprawl.storage.files.transactions import AbortedBatches
+from sprawl.storage.files.transactions import AbortedBatches, TransactionIndexEntry
 from sprawl.storage.log.rebuild import commit_rebuild, finish_rebuild
 from sprawl.storage.lost_markers import IndexedOutcomes, LostMarkers, MarkerPlan, TransactionSpan
 from sprawl.storage.manager import INDEX_DIRECTORY
@@ -236,10 +237,13 @@ class _LogSalvage:
         return loss, rebuilder
 
     async def _plan_markers(self, survey: LogSurvey, outcomes: IndexedOutcomes) -> MarkerPlan:
-        if survey.is_compacted and any(posixpath.dirname(piece.run.path) != self.log.path for piece in survey.pieces):
-            outcomes = IndexedOutcomes()  # the index forgets an abort once this replica has compacted its records
+        # The index forgets an abort once this replica has compacted its records, which another copy may still have.
+        has_other_copies = any(posixpath.dirname(piece.run.path) != self.log.path for piece in survey.pieces)
+        indexes = [] if survey.is_compacted and has_other_copies else [outcomes]
+        reports = survey.sources.outcomes.values()
+        indexes += [_as_indexed(reported) for reported in reports if _covers(reported, survey.missing)]
 
-        transactions = LostMarkers(outcomes)
+        transactions = LostMarkers(indexes)
         parts: list[range | RunPiece] = [piece for piece in survey.pieces if piece.run.has_transactions]
         for part in sorted([*parts, *survey.missing], key=attrgetter("start")):
             if isinstance(part, range):
@@ -260,6 +264,16 @@ class _LogSalvage:
         strays = StrayCopies(self._files, self._disk, self.log, self._runtime.clock.wall_ms())
         await finish_rebuild(self._files, self._disk, self._bounds_file, self.log.path, bounds, strays)
         return strays.paths
+
+
+def _covers(reported: ReplicaOutcomes, missing: list[range]) -> bool:
+    """Returns False if the report may omit aborts, because further records have been lost since."""
+    return all(any(start <= gap.start and gap.stop <= stop for start, stop in reported.offsets) for gap in missing)
+
+
+def _as_indexed(reported: ReplicaOutcomes) -> IndexedOutcomes:
+    aborted = (TransactionIndexEntry(producer, first, last, first) for producer, first, last in reported.aborted)
+    return IndexedOutcomes(reported.end, AbortedBatches(aborted), reported.open, start=reported.start)
 
 
 def _bounds_in_files(files: FileSystem, log: PartitionDirectory, stable_end: int) -> LogBounds:

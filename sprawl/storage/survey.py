@@ -17,7 +17,7 @@ from sprawl.base.runtime import Buffer, FileSystem, Runtime
 from sprawl.storage.files.damage_markers import lost_records
 from sprawl.storage.files.intact_runs import ScannedSegment, batches_of, scan_segment
 from sprawl.storage.files.log_bounds import LogBounds
-from sprawl.storage.files.log_copies import BUCKET_COPY, CopySources, broker_copy, collected_copies, former_copies
+from sprawl.storage.files.log_copies import CopySources, broker_copy, collected_copies, former_copies, is_bucket_copy
 from sprawl.storage.files.segment import base_offsets_in, file_name
 from sprawl.storage.files.volume import Volume
 from sprawl.storage.merge import LogCopy, RunPiece, committed_end, gaps_between, merge_copies
@@ -119,7 +119,7 @@ class LogSurveyor:
         for broker, listed in sources.replicas.items():
             listings |= {broker_copy(broker, listing): listing for listing in listed or ()}
         copies = [
-            replace(copy, is_committed=name == BUCKET_COPY)
+            replace(copy, is_from_bucket=is_bucket_copy(name))
             for name in scanned | listings
             for copy in _without_overlaps(scanned.get(name, ()), listings.get(name, CopyListing()), newest_epoch)
         ]
@@ -159,7 +159,7 @@ class LogSurveyor:
             return bounds.end
         if segments and lost_records(self._files, self._directory) is None:
             last = segments[-1]
-            if last.is_intact and last.end >= min_end and all(0 <= run.epoch <= newest_epoch for run in last.runs):
+            if last.has_intact_end and last.end >= min_end and all(run.epoch <= newest_epoch for run in last.runs[-1:]):
                 return last.end
         return min_end if sources.own.is_end_known else None
 

@@ -354,8 +354,8 @@ def test_election_covers_only_the_partitions_without_a_safer_way_out():
 @pytest.mark.parametrize(("others", "command"), [((), "sprawl-admin partition elect --unclean"), ((AWAITED,), None)])
 def test_many_topics_share_a_finding_whose_command_spares_other_partitions(others, command):
     results = findings(*(offline(f"topic-{number}") for number in range(100)), *others)
-    assert len(results) == 6 + len(others)
-    assert results[5].command == command
+    assert len(results) == (7 if others else 1)
+    assert results[5 if others else 0].command == command
 
 
 @pytest.mark.parametrize(("is_tiered", "loss"), [("true", "keeps the records in the cloud"), ("false", "all records")])

@@ -16,6 +16,7 @@ from tools.simulate.clients import TOPIC, Seen, SimulatedProducer, check, read_w
 from tools.simulate.cluster import DIRECTORY, SimulatedCluster
 from tools.simulate.invariants import Invariants
 from tools.simulate.tier import SimulatedTier
+from tools.simulate.transactions import TransactionWriter
 from tools.simulated_runtime import Simulation
 
 FOLDER = f"{DIRECTORY}/{TOPIC}-0"
@@ -53,6 +54,12 @@ class DamageScene:
         await asyncio.sleep(1)
         return seen
 
+    async def begin_transaction(self, value):
+        writer = TransactionWriter(self.world.driver.runtime, self.operator.names, "writer")
+        await writer.start()
+        await writer.write(0, value)
+        return writer
+
     async def until_healthy(self):
         await until(lambda: not self.invariants.ailing())
 
@@ -71,6 +78,13 @@ class DamageScene:
             self.members[node].restart()
         await until(lambda: all(self.members[node].ready for node in nodes))
         self.operator = Operator(self.world, self.cluster)  # without the connections to former processes
+
+    async def replace_disk(self, node):
+        member = self.members[node]
+        member.kill()
+        member.machine.boot().files.remove_tree(DIRECTORY)
+        self.cluster.prepare(member)
+        await self.start(node)
 
     async def loss(self, node):
         """Waits until the broker has collected all copies that it can read, and returns what is still missing."""

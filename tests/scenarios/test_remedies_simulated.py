@@ -5,12 +5,19 @@ import asyncio
 import pytest
 
 from sprawl.base.contract.replica_loss import ReplicaLoss
+from sprawl.broker.tiers.catalog.records import RecordKind
 from sprawl.storage.manager import INDEX_DIRECTORY
-from sprawl_protocol.messages import DeleteTopicsRequest, DeleteTopicsResponse
+from sprawl_protocol.messages import (
+    DeleteTopicsRequest,
+    DeleteTopicsResponse,
+    ElectLeadersRequest,
+    ElectLeadersResponse,
+)
 from tests.scenarios.damage_scene import FOLDER, play, until
 from tools.simulate.clients import TOPIC
 from tools.simulate.cluster import DIRECTORY
 from tools.simulate.planting import Mutant, planted
+from tools.simulate.transactions import read_committed
 
 pytestmark = pytest.mark.long
 
@@ -152,6 +159,78 @@ def test_bucket_supplies_the_segments_after_an_object_that_it_has_lost():
     play(steps, (1,), remote_storage_enable="true")
 
 
+def test_bucket_supplies_an_upload_that_never_reached_the_catalog(monkeypatch):
+    async def steps(scene):
+        tier = scene.partition(1).unified_log.remote_log
+        await until(lambda: tier.end_offset == scene.partition(1).log.log_end_offset)
+        recorded_end = tier.end_offset
+        with monkeypatch.context() as patch:
+            topic = scene.members[1].node.services.tiers.service._topic
+            write = topic.write
+            patch.setattr(
+                topic,
+                "write",
+                lambda entry: asyncio.Future() if entry.kind is RecordKind.COPY_FINISHED else write(entry),
+            )
+            await scene.produce(30)
+            await until(lambda: any(f"{recorded_end:020d}" in key for key in scene.tier.bucket.objects))
+            await asyncio.sleep(1)
+            scene.members[1].kill()
+        scene.disk(1).delete(FOLDER)
+        await scene.start(1)
+
+        assert all(start > recorded_end for start, _ in (await scene.loss(1)).lost)
+        await scene.accept_loss(1)
+        await scene.until_healthy()
+        assert recorded_end in await scene.readable_offsets(1)
+
+    play(steps, (1,), remote_storage_enable="true")
+
+
+def test_index_of_another_replica_proves_the_commit_of_a_lost_marker():
+    async def steps(scene):
+        position = scene.partition(1).log.log_end_offset
+        writer = await scene.begin_transaction(b"committed")
+        await scene.produce(30)
+        marker = scene.partition(1).log.log_end_offset
+        await writer.end(commit=True)
+        await scene.produce(30)
+        number = sum(segment.base_offset <= marker for segment in scene.partition(1).log.segments) - 1
+        await stop_and_delete(scene, dict.fromkeys((1, 2, 3), (number,)))
+        scene.disk(1).delete(f"{DIRECTORY}/{INDEX_DIRECTORY}")
+        await scene.start(1, 2, 3)
+        await scene.loss(1)
+
+        (loss,) = await scene.accept_loss(1)
+
+        assert marker in loss.lost[0] and not loss.in_doubt
+        assert b"committed" in await read_committed(scene.operator.links, 0, count=position + 1)
+
+    play(steps)
+
+
+def test_transaction_whose_marker_was_lost_with_the_disk_does_not_block_consumers():
+    async def steps(scene):
+        value = bytes(920)  # leaves no room for the marker in its segment
+        writer = await scene.begin_transaction(value)
+        partition = scene.partition(1)
+        marker = partition.log.log_end_offset
+        await writer.end(commit=True)
+        await until(lambda: partition.unified_log.remote_log.end_offset == marker)
+        await scene.replace_disk(1)
+
+        request = ElectLeadersRequest(election_type=1, topic_partitions=None, timeout_ms=30_000)
+        while not (scene.partition(1) and scene.partition(1).leading):
+            await scene.operator.ask(request, ElectLeadersResponse, 2)
+            await asyncio.sleep(1)
+
+        assert scene.partition(1).log.log_end_offset == marker
+        async with asyncio.timeout(10):
+            assert await read_committed(scene.operator.links, 0, until=value)
+
+    play(steps, (1,), remote_storage_enable="true")
+
+
 def test_folder_that_is_deleted_on_all_running_brokers_loses_nothing():
     async def steps(scene):
         for node in (1, 2, 3):
@@ -194,8 +273,21 @@ PLANTED_BUGS = [
         test_accepted_loss_is_exactly_what_no_replica_has,
     ),
     (
-        Mutant("the bucket is not asked", f"{COLLECTOR}._read_bucket", "while wanted:", "while False:"),
+        Mutant("the bucket is not asked", f"{COLLECTOR}._read_bucket", "in survey.missing:", "in ():"),
         lambda: test_only_replica_takes_its_missing_segments_from_the_bucket("delete"),
+    ),
+    (
+        Mutant("only the own index is asked", f"{COLLECTOR}._transaction_outcomes", ", *online]", "]"),
+        test_index_of_another_replica_proves_the_commit_of_a_lost_marker,
+    ),
+    (
+        Mutant(
+            "a transaction stays open at the end of the tier",
+            "sprawl.broker.tiers.resumption:TierResumer._resume",
+            "resume_point.producers.end_open_transactions()",
+            "pass",
+        ),
+        test_transaction_whose_marker_was_lost_with_the_disk_does_not_block_consumers,
     ),
     (
         Mutant(

@@ -11,7 +11,7 @@ from sprawl.admin.kafka_logs import batches, examine, scan_directories
 from sprawl.base.contract.replica_copies import CopyListing
 from sprawl.storage.files.damage_markers import mark_no_other_replica
 from sprawl.storage.files.log_bounds import BoundsFile
-from sprawl.storage.files.log_copies import BUCKET_COPY, CopySources, broker_copy, store_sources
+from sprawl.storage.files.log_copies import CopySources, broker_copy, store_sources
 from sprawl.storage.files.segment import file_name
 from sprawl.storage.manager import LogManager
 from sprawl.storage.salvage import salvage_logs
@@ -281,7 +281,7 @@ async def test_repair_of_a_deleted_topic_writes_nothing_to_the_directory_of_its_
 
         deleted.damage.permit_salvage(0)
         with raises_code(ErrorCode.KAFKA_STORAGE_ERROR, "closed"):
-            await deleted.damage.copies.create(BUCKET_COPY)
+            await deleted.damage.copies.create(broker_copy(2, CopyListing()))
 
         assert {path.suffix for path in (disk.path / "orders-0").iterdir()} == {".log", ".metadata"}
 

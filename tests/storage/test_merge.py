@@ -129,7 +129,7 @@ MERGE = "sprawl.storage.merge"
             test_differently_compacted_copies_are_not_spliced,
         ),
         (
-            Mutant("the own copy always wins", f"{MERGE}:merge_copies", "ranked if is_compacted else ", ""),
+            Mutant("the own copy always wins", f"{MERGE}:merge_copies", "if is_compacted else", "if False else"),
             test_most_complete_compacted_copy_continues_with_unchanged_records_of_others,
         ),
         (

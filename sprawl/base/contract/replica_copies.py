@@ -47,6 +47,32 @@ class SegmentQuery(Struct):
     position: int
 
 
+class OutcomesQuery(Struct):
+    topic_id: UUID
+    partition: int
+    offsets: list[tuple[int, int]]
+    """Start and exclusive end of each range of missing offsets."""
+
+
+class ReplicaOutcomes(Struct, frozen=True):
+    """The outcomes of the transactions with records from `start` up to `end` that reach into one of the `offsets`.
+
+    Those that are neither aborted nor open were committed.
+    """
+
+    start: int
+    end: int
+    offsets: list[tuple[int, int]]
+    aborted: list[tuple[int, int, int]]
+    """Producer ID, first offset and offset of the marker."""
+    open: dict[int, int]
+    """First offsets of the transactions that were open at `end`, by producer ID."""
+
+
 LIST_COPIES: Final = NodeCall[CopiesQuery, list[CopyListing]]("list-copies", seconds=5.0, channel="mending")
 READ_COPY: Final = NodeCall[SegmentQuery, bytes]("read-copy", seconds=30.0, channel="collecting")
 """Returns the next bytes of a segment file, with zeros for unreadable pages. Fails if the file has changed."""
+TRANSACTION_OUTCOMES: Final = NodeCall[OutcomesQuery, ReplicaOutcomes | None](
+    "transaction-outcomes", seconds=5.0, channel="mending"
+)
+"""Returns what a replica's index has recorded about markers that may no longer exist in any file."""

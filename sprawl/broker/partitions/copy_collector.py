@@ -9,50 +9,47 @@ from __future__ import annotations
 
 import errno
 import logging
+from collections.abc import Awaitable, Callable
 from contextlib import closing
 from functools import partial
-from typing import Final
 
 from msgspec.structs import replace
 
 from sprawl.base.contract.replica_copies import (
     LIST_COPIES,
     READ_COPY,
+    TRANSACTION_OUTCOMES,
     CopiesQuery,
     CopyListing,
+    OutcomesQuery,
+    ReplicaOutcomes,
     SegmentQuery,
     SegmentVersion,
 )
-from sprawl.base.runtime import Runtime
+from sprawl.base.runtime import Buffer, Runtime
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.partitions.copy_server import UNLINKED
 from sprawl.broker.partitions.partition import Partition
-from sprawl.broker.partitions.unified_log import RemoteLog, TierDamageError
+from sprawl.broker.partitions.unified_log import RemoteLog
 from sprawl.cluster.calls.node_calls import NodeCalls
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.storage.files.disk_work import DiskWork
 from sprawl.storage.files.intact_runs import SegmentDraft
 from sprawl.storage.files.log_bounds import TierEnd
 from sprawl.storage.files.log_copies import (
-    BUCKET_COPY,
     CopySources,
     broker_copy,
+    bucket_copy,
     load_sources,
 )
 from sprawl.storage.files.segment import file_name
-from sprawl.storage.files.volume import SLICE_BYTES
-from sprawl.storage.log.reading import LogRead
 from sprawl.storage.lost_markers import MarkerPlan
 from sprawl.storage.manager import LogManager
 from sprawl.storage.rebuilder import LogRebuilder
 from sprawl.storage.survey import LogSurvey, LogSurveyor
 from sprawl_protocol.errors import ApiError, ErrorCode
-from sprawl_protocol.records import read_header
 
 log_ = logging.getLogger("sprawl.partitions.repair")
-
-_BUCKET_READS: Final = 60
-"""Reads that may return no records before the cloud tier counts as unreadable. Each waits for half a second."""
 
 
 class CopyCollector:
@@ -96,9 +93,11 @@ class CopyCollector:
                 await self._download_all(broker, listing, wanted)
                 survey = await self._survey(sources)
         if remote_log is not None and survey.missing:
-            with_bucket = replace(sources, is_bucket_read=await self._read_bucket(remote_log, survey))
-            await self._record(with_bucket, sources)
-            survey = await self._survey(with_bucket)
+            survey = await self._survey(replace(sources, is_bucket_read=await self._read_bucket(remote_log, survey)))
+        final = survey.sources
+        if survey.missing and not survey.is_compacted and any(piece.run.has_transactions for piece in survey.pieces):
+            final = replace(final, outcomes=await self._transaction_outcomes(image, survey))
+        await self._record(final, sources)
         return survey
 
     def rebuilder(self, survey: LogSurvey) -> LogRebuilder:
@@ -122,9 +121,8 @@ class CopyCollector:
             return
         path = await self._log.damage.copies.begin()
         for segment in unlinked:
-            await self._download(
-                self._node_id, "", SegmentVersion(segment.base_offset, segment.file.size, UNLINKED), path
-            )
+            version = SegmentVersion(segment.base_offset, segment.file.size, UNLINKED)
+            await self._download(version, partial(self._read_replica, self._node_id, "", version), path)
         self._has_saved_unlinked = True
 
     async def _list_replicas(
@@ -155,21 +153,33 @@ class CopyCollector:
         log_.info("%s: collecting %d segments from broker %d", self.partition, len(segments), broker)
         try:
             for segment in segments:
-                await self._download(broker, listing.name, segment, path)
+                await self._download(segment, partial(self._read_replica, broker, listing.name, segment), path)
         except (ApiError, ClientError) as problem:
             log_.warning("%s: cannot read the replica on broker %d, retrying: %s", self.partition, broker, problem)
 
-    async def _download(self, broker: int, name: str, segment: SegmentVersion, directory: str) -> None:
+    async def _read_replica(self, broker: int, name: str, segment: SegmentVersion, position: int) -> Buffer:
+        query = SegmentQuery(self.partition.topic_id, self.partition.index, name, segment, position)
+        return await self._calls.ask_node(broker, READ_COPY, query)
+
+    async def _download(
+        self, segment: SegmentVersion, read: Callable[[int], Awaitable[Buffer]], directory: str
+    ) -> None:
         self._check_room(segment.size)
         with closing(SegmentDraft(self._files, f"{directory}/{file_name(segment.base)}")) as draft:
             position = 0
-            while position < segment.size:
-                query = SegmentQuery(self.partition.topic_id, self.partition.index, name, segment, position)
-                data = await self._calls.ask_node(broker, READ_COPY, query)
+            while position < segment.size and (data := await read(position)):
                 await draft.write([data])
                 position += len(data)
             await draft.finish()
         await self._runtime.in_disk_thread(partial(self._files.sync_dir, directory))
+
+    async def _transaction_outcomes(self, image: MetadataImage, survey: LogSurvey) -> dict[int, ReplicaOutcomes]:
+        """Asks all replicas how the transactions ended whose markers may be among the missing records."""
+        online = [broker for broker in survey.sources.replicas if not image.brokers[broker].fenced]
+        missing = [(gap.start, gap.stop) for gap in survey.missing]
+        query = OutcomesQuery(self.partition.topic_id, self.partition.index, missing)
+        responses = await self._calls.ask(TRANSACTION_OUTCOMES, query, nodes=[self._node_id, *online])
+        return survey.sources.outcomes | {broker: known for broker, known in responses.by_node.items() if known}
 
     def _check_room(self, size: int) -> None:
         if not self._logs.has_room_for(size):
@@ -181,53 +191,18 @@ class CopyCollector:
         """Gets the missing records that the cloud tier has. Returns False if the store is unavailable."""
         if survey.is_compacted and (tier_end := _tier_end(remote_log, survey)) is not None:
             await self._log.bounds.record_tier_end(tier_end)  # its batches cannot be mixed with local ones
-            return True
+            survey = await self._survey(survey.sources)
 
-        wanted = [offsets for gap in survey.missing for offsets in remote_log.stored_within(gap)]
-        while wanted:
-            offsets = wanted.pop(0)
-            try:
-                await self._download_tiered(remote_log, offsets)
-            except TierDamageError as damage:
-                if damage.end_offset < offsets.stop:
-                    wanted.insert(0, range(damage.end_offset, offsets.stop))
-            except ApiError as problem:
-                log_.warning("%s: cannot read missing records from the cloud tier: %s", self.partition, problem)
-                return False
+        try:
+            for gap in survey.missing:
+                for segment in await remote_log.objects_for(gap):
+                    path = await self._log.damage.copies.create(bucket_copy(segment))
+                    if not self._files.exists(f"{path}/{file_name(segment.base)}"):
+                        await self._download(segment, partial(remote_log.read_object, segment), path)
+        except ApiError as problem:
+            log_.warning("%s: cannot read missing records from the cloud tier: %s", self.partition, problem)
+            return False
         return True
-
-    async def _download_tiered(self, remote_log: RemoteLog, offsets: range) -> None:
-        """Stores the records in files of the topic's segment size, including those before a failed read."""
-        path = await self._log.damage.copies.create(BUCKET_COPY)
-        read = await _read_tiered(remote_log, offsets)
-        while read.size:
-            name = file_name(read_header(read.buffers[0]).base_offset)
-            with closing(SegmentDraft(self._files, f"{path}/{name}")) as draft:
-                size = 0
-                try:
-                    while read.size and size < self._log.rules.max_segment_bytes:
-                        self._check_room(read.size)
-                        await draft.write(read.buffers)
-                        size += read.size
-                        read = await _read_tiered(remote_log, range(read.next_offset, offsets.stop))
-                except ApiError:
-                    await draft.finish()
-                    raise
-                await draft.finish()
-            await self._runtime.in_disk_thread(partial(self._files.sync_dir, path))
-
-
-async def _read_tiered(remote_log: RemoteLog, offsets: range) -> LogRead:
-    """Returns the first batches of a range, or none if it has no further records. Raises `ApiError`."""
-    offset = offsets.start
-    for _ in range(_BUCKET_READS):
-        if offset >= offsets.stop:
-            return LogRead([], 0, offset)
-        read = await remote_log.read(offset, SLICE_BYTES, offsets.stop, True)
-        if read.size:
-            return read
-        offset = read.next_offset
-    raise ApiError(ErrorCode.REQUEST_TIMED_OUT, f"offset {offset} was not downloaded in time")
 
 
 def _tier_end(remote_log: RemoteLog, survey: LogSurvey) -> TierEnd | None:

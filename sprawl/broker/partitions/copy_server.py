@@ -17,8 +17,11 @@ from msgspec.structs import replace
 from sprawl.base.contract.replica_copies import (
     LIST_COPIES,
     READ_COPY,
+    TRANSACTION_OUTCOMES,
     CopiesQuery,
     CopyListing,
+    OutcomesQuery,
+    ReplicaOutcomes,
     SegmentQuery,
     SegmentVersion,
 )
@@ -30,6 +33,7 @@ from sprawl.storage.files.directories import read_metadata
 from sprawl.storage.files.intact_runs import read_with_zeros
 from sprawl.storage.files.log_copies import former_copies
 from sprawl.storage.files.segment import base_offsets_in, file_name
+from sprawl.storage.merge import committed_end
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 UNLINKED: Final = "unlinked"
@@ -45,6 +49,7 @@ class CopyServer:
         self._partitions = partitions
         calls.serve(LIST_COPIES, self._list)
         calls.serve(READ_COPY, self._read)
+        calls.serve(TRANSACTION_OUTCOMES, self._outcomes)
 
     async def _list(self, user: Requester, query: CopiesQuery) -> list[CopyListing]:
         directory = self._directory(user, query.topic_id, query.partition)
@@ -99,6 +104,29 @@ class CopyServer:
             if segment.base_offset == query.segment.base:
                 return segment.file
         raise OSError(f"the deleted segment {query.segment.base} is no longer open")
+
+    async def _outcomes(self, user: Requester, query: OutcomesQuery) -> ReplicaOutcomes | None:
+        """Returns None if compaction may have dropped aborts. Another replica reports only its committed history."""
+        self._directory(user, query.topic_id, query.partition)
+        partition = self._partitions.find_by_id(query.topic_id, query.partition)
+        if partition is None or partition.log.bounds.current.was_compacted:
+            return None
+
+        log = partition.log
+        replica = partition.replica
+        if replica.is_sole_replica or replica.is_awaited:
+            end = log.log_end_offset
+        else:
+            committed = committed_end(log.damage.listing(), replica.unclean_epoch)
+            end = min(log.last_stable_offset(committed), log.log_end_offset)
+        aborted = (entry for start, stop in query.offsets for entry in log.aborted_transactions(start, stop))
+        return ReplicaOutcomes(
+            start=log.local_start_offset,
+            end=end,
+            offsets=query.offsets,
+            aborted=[(entry.producer_id, entry.first_offset, entry.last_offset) for entry in aborted],
+            open={producer: first for producer, first in log.producers.unstable.open.items() if first < end},
+        )
 
     def _directory(self, user: Requester, topic_id: UUID, index: int) -> str:
         """Raises `ApiError` for a client, and while the broker is still recovering the replica."""

@@ -8,7 +8,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Protocol
 
-from sprawl.base.runtime import FilePart
+from sprawl.base.contract.replica_copies import SegmentVersion
+from sprawl.base.runtime import Buffer, FilePart
 from sprawl.storage.files.large_batches import TimestampMatch
 from sprawl.storage.files.producers import ProducerStates
 from sprawl.storage.log.log import Log
@@ -165,15 +166,6 @@ class ResumePoint:
     producers: ProducerStates
 
 
-class TierDamageError(ApiError):
-    """The cloud tier lacks the object for a read, or it is corrupt, so that a retry does not help."""
-
-    def __init__(self, message: str, end_offset: int) -> None:
-        super().__init__(ErrorCode.KAFKA_STORAGE_ERROR, message)
-        self.end_offset = end_offset
-        """The end of the records that the object should have."""
-
-
 class RemoteLog(Protocol):
     """The part of one partition that is in the cloud tier, with the same offsets.
 
@@ -186,10 +178,13 @@ class RemoteLog(Protocol):
 
     @property
     def is_loaded(self) -> bool:
-        """True once the broker has read the catalog, so that an offset that it does not list is not in the tier."""
+        """True once the broker has read the catalog, so that `end_offset` is current."""
 
-    def stored_within(self, offsets: range) -> list[range]:
-        """Returns the parts of a range that the tier has."""
+    async def objects_for(self, offsets: range) -> list[SegmentVersion]:
+        """Lists the objects that may have these offsets, including uploads that never reached the catalog."""
+
+    async def read_object(self, segment: SegmentVersion, position: int) -> Buffer:
+        """Returns the next bytes of an object without verifying them, or none if it has been deleted."""
 
     def epochs_before(self, offset: int) -> tuple[tuple[int, int], ...]:
         """Returns the (leader epoch, start offset) pairs of the tiered records that precede `offset` without a gap."""

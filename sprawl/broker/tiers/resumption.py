@@ -90,6 +90,8 @@ class TierResumer:
                 return
             await self._fence.opened.wait()
             resume_point = await self._remote_log(topic_id, index).beginning()
+        # Their markers are lost, but the manifests list the aborted transactions among the uploaded records.
+        resume_point.producers.end_open_transactions()
 
         local_log = partition.log
         async with partition.replica.lock:

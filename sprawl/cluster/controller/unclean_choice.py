@@ -6,7 +6,7 @@ All other replicas truncate their logs to the new leader's, so it must be the mo
 2. Among intact replicas, the highest leader epoch of the last record wins, and then the longest log.
 3. A damaged replica wins if it reaches further. It does not serve clients: it reports its damage, becomes the last
    known ELR, and its repair collects the records of all others. This rule is off while the partition already waits for
-   such a repair on an active broker, because the operator then asks for another leader.
+   such a repair on an active broker, because the operator then asks for another leader, which must have records.
 4. Brokers of older releases cannot report. They are chosen only if no other replica has a record.
 
 `cluster/calls/replica_reports.py` collects the reports, and `elections.py` makes the records.
@@ -91,9 +91,10 @@ def choose_unclean_leader(
     older_intact = [broker for broker in older if broker not in partition.lost]
     older_damaged = [broker for broker in older if broker in partition.lost]
     leader = _best_candidate(intact, {} if awaited else damaged, older_intact, [] if awaited else older_damaged)
-    if leader is None and awaited:
+    is_empty = leader in intact and not intact[leader].end and any(extent.end for extent in damaged.values())
+    if awaited and (leader is None or is_empty):  # a repeated request must not undo the election of a damaged replica
         raise no_unclean_leader(
-            f"All replicas of {name} are damaged or offline, and broker {awaited[0]} collects their records. "
+            f"All replicas of {name} are damaged, empty or offline, and broker {awaited[0]} collects their records. "
             "`sprawl-admin cluster doctor` shows whether it needs other brokers, or `sprawl accept-loss`."
         )
     if leader is None:

@@ -75,6 +75,10 @@ class ScannedSegment:
         return self.runs[-1].end if self.runs else self.base
 
     @property
+    def has_intact_end(self) -> bool:
+        return sum(run.position + run.size for run in self.runs[-1:]) == self.size
+
+    @property
     def is_intact(self) -> bool:
         """True if the runs have all of the file's bytes."""
         return self.is_readable and sum(run.size for run in self.runs) == self.size

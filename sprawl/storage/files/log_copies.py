@@ -3,7 +3,7 @@
     damaged-copy/                the log's former segments, while a repair fetches them again
     damaged-copy/former-1/       the same for a further repair, and records that only memory or the WAL had
     damaged-copy/broker-2-…/     segments of another replica, each directory from one `CopyListing`
-    damaged-copy/bucket/         batches from the cloud tier
+    damaged-copy/bucket-…/       one segment from the cloud tier
     damaged-copy/sources.json    `CopySources`
 
 The functions block on the disk, and raise `OSError`.
@@ -18,13 +18,13 @@ from typing import Final
 import msgspec
 from crc32c import crc32c
 
-from sprawl.base.contract.replica_copies import CopyListing
+from sprawl.base.contract.replica_copies import CopyListing, ReplicaOutcomes, SegmentVersion
 from sprawl.base.runtime import FileSystem
 from sprawl.base.runtime.checksums import checksummed, read_if_readable, verified
 from sprawl.storage.files.directories import DAMAGED_COPY
 from sprawl.storage.files.segment import base_offsets_in
 
-BUCKET_COPY: Final = f"{DAMAGED_COPY}/bucket"
+_BUCKET: Final = f"{DAMAGED_COPY}/bucket-"
 _FORMER: Final = f"{DAMAGED_COPY}/former-"
 _BROKER: Final = f"{DAMAGED_COPY}/broker-"
 _SOURCES: Final = f"{DAMAGED_COPY}/sources.json"
@@ -40,6 +40,8 @@ class CopySources(msgspec.Struct, frozen=True):
     """The latest leader epoch whose leader was allowed to lack committed records."""
     tier_end: int = 0
     """The end of the records in the cloud tier, all of which were committed."""
+    outcomes: dict[int, ReplicaOutcomes] = {}
+    """What each replica's index knows about the transactions that reach into missing offsets."""
     is_bucket_read: bool = False
     """True if the cloud tier has no further lost records."""
 
@@ -77,6 +79,15 @@ def broker_copy(broker: int, listing: CopyListing) -> str:
     return f"{_BROKER}{broker}-{crc32c(msgspec.json.encode((listing.name, listing.segments))):08x}"
 
 
+def bucket_copy(segment: SegmentVersion) -> str:
+    """Returns the name of the copy for an object. Each has its own, because objects may overlap."""
+    return f"{_BUCKET}{crc32c(segment.identity.encode()):08x}"
+
+
+def is_bucket_copy(name: str) -> bool:
+    return name.startswith(_BUCKET)
+
+
 def former_copies(files: FileSystem, directory: str) -> list[str]:
     """Returns the names of the copies with this replica's own former records."""
     return [name for name in _copies(files, directory) if name == DAMAGED_COPY or name.startswith(_FORMER)]
@@ -84,7 +95,7 @@ def former_copies(files: FileSystem, directory: str) -> list[str]:
 
 def collected_copies(files: FileSystem, directory: str) -> list[str]:
     """Returns the names of the copies from other replicas and the cloud tier."""
-    return [name for name in _copies(files, directory) if name == BUCKET_COPY or name.startswith(_BROKER)]
+    return [name for name in _copies(files, directory) if name.startswith((_BUCKET, _BROKER))]
 
 
 def _copies(files: FileSystem, directory: str) -> list[str]:

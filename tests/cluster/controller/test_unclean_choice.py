@@ -136,6 +136,13 @@ def test_operator_can_replace_an_awaited_replica_with_an_intact_one():
     assert first(elected(image, *reports)).leader == 3
 
 
+def test_repeated_election_does_not_replace_an_awaited_replica_with_an_empty_one():
+    image = assigned(placed(at([1, 2, 3], 1, [1])), 1, LOST)
+    reports = [report(1, 90, leader_epoch=5, is_damaged=True), *(report(n, 0, leader_epoch=5) for n in (2, 3))]
+    with raises_code(ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE, "broker 1 collects"):
+        elected(image, *reports)
+
+
 def test_older_broker_with_a_new_disk_is_the_last_choice():
     image = rejoined(offline(fenced=[1]), 1, NEW_DISK)
     assert first(elected(image, older(1), older(2), older(3))).leader == 2

@@ -29,6 +29,7 @@ class SurvivorAudit:
         self._workload = workload
         self._starts: dict[str, int] = {}
         self._survivors: dict[str, PartitionSurvivors] = {}
+        self._ignored: set[str] = set()
         self.faults: list[str] = []
         self.lost_records = 0
 
@@ -48,6 +49,10 @@ class SurvivorAudit:
             ledger = replace(ledger, committed=ledger.committed | self._workload.records_to_commit(topic))
             is_cleaned = topic in (COMPACTED, SCHEMAS_TOPIC)
             self._survivors[name] = PartitionSurvivors(ledger, self._starts[name], copies, is_cleaned=is_cleaned)
+
+    def ignore(self, topic: str) -> None:
+        """Permits any loss in a topic."""
+        self._ignored.add(topic)
 
     def scan(self) -> None:
         for name, copies in self._copies():
@@ -70,8 +75,9 @@ class SurvivorAudit:
             survivors = self._survivors[name]
             start = await self._client.start_offset(*split_name(name))
             consumed = await self._client.read(*split_name(name))
-            self.faults += survivors.faults(consumed, start, has_other_writers=has_other_writers(name))
-            self.faults += survivors.destruction_faults(consumed, copies)
+            if split_name(name)[0] not in self._ignored:
+                self.faults += survivors.faults(consumed, start, has_other_writers=has_other_writers(name))
+                self.faults += survivors.destruction_faults(consumed, copies)
 
             lost = survivors.lost(consumed)
             self.lost_records += len(lost)

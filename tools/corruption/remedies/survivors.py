@@ -66,6 +66,10 @@ class PartitionSurvivors:
         self._start = start
         self._is_cleaned = is_cleaned
         self._copies: dict[int, _SurvivingCopy] = defaultdict(_SurvivingCopy)
+        self._versions: list[_SurvivingCopy] = []
+        """Each copy as each scan has found it. A replica that is fetched again is another copy."""
+        self._epochs: set[tuple[int, int]] = set()
+        """Base offset and leader epoch of each undamaged batch. No checksum covers them."""
         self._previews: list[LogLoss] = []
         self._had_unclean_election = False
         self._stored: set[int] = set()
@@ -80,6 +84,7 @@ class PartitionSurvivors:
             for position, header in intact_batches(data):
                 offsets = records_in(data, position).keys()
                 self._stored |= offsets
+                self._epochs.add((header.base_offset, header.partition_leader_epoch))
                 self._end = max(self._end, header.next_offset)
                 self._is_cleaned |= header.record_count <= header.last_offset_delta
                 if header.is_transactional:
@@ -88,12 +93,17 @@ class PartitionSurvivors:
 
     def scan(self, copies: Copies) -> None:
         for source, files in copies.items():
-            self._read(files, self._copies[source])
-            self._stored |= self._copies[source].records
+            version = _SurvivingCopy()
+            self._read(files, version)
+            self._versions.append(version)
+            self._copies[source].records |= version.records
+            self._stored |= version.records
 
     def _read(self, files: Iterable[bytes], copy: _SurvivingCopy) -> None:
         for data in files:
             for position, header in intact_batches(data):
+                if not self._is_cleaned and (header.base_offset, header.partition_leader_epoch) not in self._epochs:
+                    continue  # its header is damaged, or it is a new batch
                 copy.covered.update(range(max(header.base_offset, self._start), min(header.next_offset, self._end)))
                 copy.records.update(
                     offset
@@ -176,11 +186,10 @@ class PartitionSurvivors:
 
         Compacted logs cannot be spliced, so each of the most complete replicas is an alternative.
         """
-        copies = list(self._copies.values())
         if not self._is_cleaned:
-            return [set().union(*(copy.records for copy in copies))]
-        most = max(len(copy.covered) for copy in copies)
-        return [copy.records for copy in copies if len(copy.covered) == most]
+            return [set().union(*(copy.records for copy in self._versions))]
+        most = max(len(copy.covered) for copy in self._versions)
+        return [copy.records for copy in self._versions if len(copy.covered) == most]
 
     def _is_in_doubt(self, offset: int, held: Collection[int]) -> bool:
         """Returns True for a transactional record without a surviving marker, if a preview has listed it."""

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from sprawl.broker.transactions.coordinator import TOPIC as TRANSACTIONS_TOPIC
-from sprawl.cluster.metadata.image import TIER_TOPIC
+from sprawl.cluster.metadata.image import EVENTS_TOPIC, TIER_TOPIC
 from sprawl.storage.manager import INDEX_DIRECTORY
 from tools.corruption.cases import ROOT, DamageMoment, Listing
 from tools.corruption.client import NotHealedError, WrongDataError, retried, split_name
@@ -153,7 +153,7 @@ class RemedyTrial:
             self._site.start(VICTIM)
             await retried(self._client.elect_victim)
 
-        if self._rng.random() < 0.5:
+        if self._rng.random() < 0.5 and self._case.moment is DamageMoment.REBOOTED:  # see `docs/storage.md`
             await workload.recreate_topic()
         if self._rng.random() < 0.5:
             await workload.force_offsets_snapshot()
@@ -238,6 +238,7 @@ class RemedyTrial:
     def _replace_disk(self) -> None:
         broker = self._rng.choice((self._stop_order[-1], self._stop_order[-1], VICTIM))
         log.info("replacing the disk of broker %d", broker)
+        self._audit.ignore(EVENTS_TOPIC)  # it elects a lagging replica by itself, to keep recording events
         self._site.reboot(broker)
         self._site.delete(ROOT, broker)
         self._site.format(broker)

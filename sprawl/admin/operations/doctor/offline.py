@@ -75,7 +75,7 @@ def check_leaders(facts: Facts) -> Iterator[Finding]:
     )
 
     for reason, places in offline.items():
-        for part, is_rest in _by_command(reason, places):
+        for part, is_rest in _by_command(reason, places, may_elect_all=may_elect_all):
             way_out = _way_out(facts, reason, part, is_collecting=reason.damaged in collecting)
             if is_rest:
                 way_out = _for_further_topics(way_out, may_elect_all=may_elect_all)
@@ -98,7 +98,9 @@ def _grouped(reasons: Iterable[tuple[OfflineReason, Placed]]) -> _Groups:
     return groups
 
 
-def _by_command(reason: OfflineReason, places: Sequence[Placed]) -> Iterator[tuple[Sequence[Placed], bool]]:
+def _by_command(
+    reason: OfflineReason, places: Sequence[Placed], *, may_elect_all: bool
+) -> Iterator[tuple[Sequence[Placed], bool]]:
     """Yields the partitions of each finding, and True if it stands for the topics beyond the first few."""
     if reason.cause not in _PER_TOPIC:
         yield places, False
@@ -108,6 +110,9 @@ def _by_command(reason: OfflineReason, places: Sequence[Placed]) -> Iterator[tup
     for place in sorted(places, key=lambda place: not place.internal):  # other topics may depend on internal ones
         by_topic[place.topic].append(place)
     topics = list(by_topic.values())
+    if may_elect_all and len(topics) > MAX_NAMED:  # alone, because a second election could replace a damaged winner
+        yield places, True
+        return
     yield from ((of_topic, False) for of_topic in topics[:MAX_NAMED])
     if rest := [place for of_topic in topics[MAX_NAMED:] for place in of_topic]:
         yield rest, True

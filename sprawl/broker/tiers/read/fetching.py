@@ -36,7 +36,7 @@ _CACHED_MANIFESTS: Final = 64
 _CACHED_PAGES: Final = 64
 """Number of catalog pages in the cache. A full page takes 0.2 MB."""
 _CHECKSUM_ATTEMPTS: Final = 3
-DAMAGE_ERRORS: Final = (Corrupt, NotFound, BadSegment)
+_DAMAGE_ERRORS: Final = (Corrupt, NotFound, BadSegment)
 
 
 class TierFetching:
@@ -52,7 +52,7 @@ class TierFetching:
 
         `on_damage` is called with a segment that is missing or damaged in the store, and the reason.
         """
-        self._store = store
+        self.store = store
         self._cache = cache
         self._runtime = runtime
         self.in_thread = runtime.in_thread
@@ -101,7 +101,7 @@ class TierFetching:
     async def _fetch_page(self, key: TopicIdPartition, page: TierSegment) -> tuple[TierSegment, ...]:
         async with self._slots:
             self._counters.fetch_requests += 1
-            return await read_page(self._store, key, page)
+            return await read_page(self.store, key, page)
 
     # -- manifests ------------------------------------------------------------------------------------------
 
@@ -129,7 +129,7 @@ class TierFetching:
     async def _fetch_manifest(self, key: TopicIdPartition, segment: TierSegment) -> Manifest:
         try:
             return await self._get_manifest(key, segment)
-        except DAMAGE_ERRORS as problem:
+        except _DAMAGE_ERRORS as problem:
             self._on_damage(key, segment, str(problem))
             raise
 
@@ -137,7 +137,7 @@ class TierFetching:
         name = object_name(*key, segment) + MANIFEST
         async with self._slots:
             self._counters.fetch_requests += 1
-            raw = await self._store.get(name, crc32c=segment.manifest_crc32c)
+            raw = await self.store.get(name, crc32c=segment.manifest_crc32c)
         manifest = await self._runtime.in_thread(lambda: Manifest.parse(raw))
         if manifest.segment.id != segment.id:
             raise BadSegment(f"{name} is the manifest of segment {manifest.segment.id}")
@@ -220,7 +220,7 @@ class TierFetching:
                 await self._cache.put(name, piece, key[0])
         except Exception as problem:  # noqa: BLE001 - waiting readers must get every error
             self._counters.fetch_errors += 1
-            if isinstance(problem, DAMAGE_ERRORS):
+            if isinstance(problem, _DAMAGE_ERRORS):
                 self._on_damage(key, manifest.segment, str(problem))
             for future in futures:
                 if not future.done():
@@ -237,7 +237,7 @@ class TierFetching:
         end = min(start + len(numbers) * size, manifest.segment.size)
         for _ in range(_CHECKSUM_ATTEMPTS):
             self._counters.fetch_requests += 1
-            data = await self._store.get(name, start, end - start)
+            data = await self.store.get(name, start, end - start)
             self._counters.fetched_bytes += len(data)
             pieces = await self._runtime.in_thread(partial(_split_into_chunks, data, size))
             checksums = [crc for _, crc in pieces]
@@ -246,7 +246,7 @@ class TierFetching:
             self._counters.damaged_chunks += 1
             log.error("%s, bytes %d to %d: wrong checksum; fetching them again", name, start, end)
         raise Corrupt(
-            f"{name} in {self._store.url} is damaged between byte {start} and {end}",
+            f"{name} in {self.store.url} is damaged between byte {start} and {end}",
             "Reads of its records fail until the partition's leader has uploaded them again from a replica",
         )
 

@@ -16,17 +16,20 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final, TypeVar
 
+from sprawl.base.contract.replica_copies import SegmentVersion
 from sprawl.base.objects.contract import Content
-from sprawl.base.objects.errors import StoreError
-from sprawl.base.runtime import FilePart
+from sprawl.base.objects.errors import NotFound, StoreError
+from sprawl.base.objects.streaming import list_all
+from sprawl.base.runtime import Buffer, FilePart
 from sprawl.base.runtime.tasks import for_each_concurrently
-from sprawl.broker.partitions.unified_log import ResumePoint, TierDamageError
-from sprawl.broker.tiers.catalog.catalog import Catalog, Entry, uncovered
+from sprawl.broker.partitions.unified_log import ResumePoint
+from sprawl.broker.tiers.catalog.catalog import Catalog, Entry
 from sprawl.broker.tiers.catalog.catalogs import Catalogs
 from sprawl.broker.tiers.catalog.manifest import BadSegment, Manifest
 from sprawl.broker.tiers.catalog.pages import segment_at
+from sprawl.broker.tiers.catalog.segments import LOG, offset_prefix, partition_prefix
 from sprawl.broker.tiers.read.chunked import ChunkNotLoaded, Chunks, batches_starting_in, read_chunks
-from sprawl.broker.tiers.read.fetching import DAMAGE_ERRORS, TierFetching
+from sprawl.broker.tiers.read.fetching import TierFetching
 from sprawl.cluster.metadata.image import TopicIdPartition
 from sprawl.storage.files.large_batches import TimestampMatch, first_record
 from sprawl.storage.files.producers import ProducerStates
@@ -42,6 +45,7 @@ _MAX_READ_POSITIONS: Final = 1024
 """Number of read end positions that are tracked."""
 _PREFETCH_CHUNKS: Final = 4
 """Chunks per request for a sequential consumer."""
+_OBJECT_READ_BYTES: Final = 2 * 1024 * 1024
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,9 +101,6 @@ class TieredRecords:
     def is_loaded(self) -> bool:
         return self._is_loaded()
 
-    def stored_within(self, offsets: range) -> list[range]:
-        return uncovered(self._catalogs[self._key].missing(offsets.start, offsets.stop), offsets.start, offsets.stop)
-
     def epochs_before(self, offset: int) -> tuple[tuple[int, int], ...]:
         return self._catalogs[self._key].epochs_before(offset)
 
@@ -131,15 +132,6 @@ class TieredRecords:
 
     async def _read(self, entry: Entry, offset: int, max_bytes: int, until: int, minimum_one: bool) -> LogRead:
         entry = await self._segment(entry, offset)
-        try:
-            return await self._read_segment(entry, offset, max_bytes, until, minimum_one)
-        except DAMAGE_ERRORS as problem:
-            if not self._is_in_bucket(self._catalogs[self._key]):
-                raise
-            log.error("%s-%d: read from the tier failed: %s", *self._key, problem)
-            raise TierDamageError(f"the cloud tier: {problem}", entry.end_offset) from problem
-
-    async def _read_segment(self, entry: Entry, offset: int, max_bytes: int, until: int, minimum_one: bool) -> LogRead:
         manifest = await self._fetching.manifest(self._key, entry.segment)
         until = min(until, entry.end_offset)
         is_sequential = self._readers.continues(self._key, offset)
@@ -305,6 +297,39 @@ class TieredRecords:
         return None
 
     # -- for replicas ---------------------------------------------------------------------------------------
+
+    async def objects_for(self, offsets: range) -> list[SegmentVersion]:
+        catalog = self._catalogs[self._key]
+        if not self._is_in_bucket(catalog) and catalog.missing(offsets.start, offsets.stop) != [offsets]:
+            raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, "the store is not the bucket that has the uploaded segments")
+        return await self._with_api_errors(self._list_objects(catalog, offsets))
+
+    async def _list_objects(self, catalog: Catalog, offsets: range) -> list[SegmentVersion]:
+        """Lists from the segment that contains the first offset, or from the start of the gap that does."""
+        if self.covers(offsets.start):
+            entry = await self._segment(self._entry_at(offsets.start, offsets.stop), offsets.start)
+            first = entry.segment.base_offset
+        else:
+            first = catalog.missing(0, offsets.start + 1)[-1].start
+
+        prefix = partition_prefix(*self._key)
+        segments = []
+        async for listed in list_all(self._fetching.store, prefix, after=offset_prefix(*self._key, first)):
+            digits = listed.key.removeprefix(prefix).partition("-")[0]
+            if listed.key.endswith(LOG) and digits.isdecimal():
+                if int(digits) >= offsets.stop:
+                    break
+                segments.append(SegmentVersion(int(digits), listed.size, listed.key))
+        return segments
+
+    async def read_object(self, segment: SegmentVersion, position: int) -> Buffer:
+        size = min(_OBJECT_READ_BYTES, segment.size - position)
+        try:
+            return await self._with_api_errors(self._fetching.store.get(segment.identity, position, size))
+        except ApiError as problem:
+            if not isinstance(problem.__cause__, NotFound):
+                raise
+            return b""
 
     def resume_point_now(self) -> ResumePoint | None:
         catalog = self._catalogs[self._key]

@@ -8,11 +8,9 @@ import pytest
 
 from sprawl.storage.files.log_bounds import BOUNDS_DIRECTORY
 from sprawl.storage.manager import INDEX_DIRECTORY
-from sprawl.storage.salvage import salvage_logs
 from tests.broker.tiers.world import TieredWorld, tell
 from tools.simulate.clients import TOPIC
 from tools.simulate.cluster import DIRECTORY
-from tools.simulate.planting import Mutant, planted
 
 TOPIC_KIND = 2
 LOG_DIRECTORY = f"{DIRECTORY}/{TOPIC}-0"
@@ -39,7 +37,7 @@ def test_a_leader_that_lost_its_log_does_not_empty_the_tier() -> None:
     tell(13, story)
 
 
-def test_tier_stays_readable_after_the_loss_of_the_only_replica_is_accepted():
+def test_tier_stays_readable_after_the_only_replica_loses_its_directory():
     async def story(world):
         await world.start()
         world.produce()
@@ -48,17 +46,18 @@ def test_tier_stays_readable_after_the_loss_of_the_only_replica_is_accepted():
         await world.settled()
         end = world.tier_end()
 
-        assert await delete_and_accept_loss(world, [LOG_DIRECTORY])
+        await restart_without(world, [LOG_DIRECTORY])
         await asyncio.sleep(20)  # the tier must not be truncated later
 
         records, _ = await world.read_from(0, end)
         assert [offset for offset, _ in records[:end]] == list(range(end))
-        assert end > 0 and world.leader.log.damaged is None
+        assert end > 0
 
     tell(13, story)
 
 
-def accept_loss_of_uploaded_records(lost):
+@pytest.mark.parametrize("lost", ["folder", "newest", "two newest"])
+def test_loss_of_local_segments_keeps_their_uploaded_records(lost):
     async def story(world):
         await world.start(configs={"local.retention.bytes": "-2"})
         world.produce()
@@ -68,9 +67,7 @@ def accept_loss_of_uploaded_records(lost):
         segments = [segment.file.path for segment in world.leader.log.segments if segment.size]
         paths = {"folder": [LOG_DIRECTORY], "newest": segments[-1:], "two newest": segments[-2:]}[lost]
 
-        (loss,) = await delete_and_accept_loss(world, paths)
-        assert loss.lost == [], "uploaded records count as lost"
-        await world.until(lambda: world.tier_end() > 0)
+        await restart_without(world, paths)
         end = world.tier_end()
         world.produce()
         await world.until(lambda: world.tier_end() > end + 50)
@@ -82,32 +79,14 @@ def accept_loss_of_uploaded_records(lost):
     tell(13, story)
 
 
-@pytest.mark.parametrize("lost", ["folder", "newest", "two newest"])
-def test_accepting_the_loss_of_local_segments_keeps_their_uploaded_records(lost):
-    accept_loss_of_uploaded_records(lost)
-
-
-def test_salvage_that_ignores_the_tier_is_detected():
-    target = "sprawl.broker.partitions.repair:Repair._restore_with_backoff"
-    bug = Mutant("salvage-hides-uploaded-records", target, "_tier_end_after_damage(partition)", "None")
-    with planted(bug), pytest.raises(AssertionError, match="count as lost"):
-        accept_loss_of_uploaded_records("newest")
-
-
-async def delete_and_accept_loss(world, paths):
-    """Runs the only broker without these files, salvages its logs, and starts it again. Returns the losses."""
+async def restart_without(world, paths):
+    """Restarts the only broker without these files, and waits until it has repaired its log."""
     member = world.cluster.members[1]
     await member.stop()  # uploads the active segment too
     for path in paths:
         member.machine.disk.delete(path)
     member.start()
-    await world.until(lambda: world.tier_end() > 0 and world.leader.log.damaged is not None)
-    await asyncio.sleep(2)  # the next attempt at a repair; the planted bug leaves no event to wait for
-    await member.stop()
-
-    losses = await member.machine.run(salvage_logs(member.machine.boot(), DIRECTORY, dry_run=False))
-    member.restart()
-    return losses
+    await world.until(lambda: world.tier_end() > 0 and world.leader.log.damaged is None)
 
 
 def lose_log(world: TieredWorld) -> None:
