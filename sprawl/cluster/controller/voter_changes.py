@@ -208,7 +208,8 @@ def next_voters(
     fail as before. Only a node that returned with another disk is removed first, because a node votes once.
 
     Lost voters without a replacement may be removed if three remain. Three voters stay three even if one is lost: two
-    would not tolerate more failures, and a single voter's decisions are on one disk only.
+    would not tolerate more failures, and a single voter's decisions are on one disk only. No other voter is removed if
+    the rest would need an offline one for their majority.
 
     `caught_up`: whether a replica of the metadata has everything. `gone`: whether a node has been away for so long that
     it is not expected back. `keep`: voters that stay while they run, also if there are too many.
@@ -236,8 +237,15 @@ def next_voters(
             # The next leader removes it, if the others can elect one without it.
             return None if len(voters) > voters.majority else voters.without(me)
         removable = lost[:1] or leaving - {me} or movable
-        return voters.without(choice.best_removal(removable)) if removable else None
+        if removable:
+            remaining = voters.without(choice.best_removal(removable))
+            return remaining if lost or _has_running_majority(remaining, registered, me) else None
     return None
+
+
+def _has_running_majority(voters: Voters, registered: Mapping[int, BrokerImage], me: ReplicaKey) -> bool:
+    running = {me.node_id, *(broker.id for broker in registered.values() if not broker.fenced)}
+    return len(running.intersection(voters.ids)) >= voters.majority
 
 
 class _VoterChoice:

@@ -89,6 +89,12 @@ def test_a_leader_that_stops_removes_its_stopped_predecessor() -> None:
     assert advised(voters(1, 2, 3, 4), nodes) == [1, 3, 4], "3 and 4 are no majority of four"
 
 
+def test_stopped_voter_stays_while_an_unregistered_one_would_be_needed_for_a_majority() -> None:
+    nodes = [broker(1), broker(2, shutting_down=True, fenced=True)]
+    assert advised(voters(1, 2, 3), nodes) is None
+    assert advised(voters(1, 2, 3), nodes, 3) == [1, 2]
+
+
 def test_stopping_sole_voter_is_replaced_by_the_other_node() -> None:
     nodes = [broker(1, shutting_down=True), broker(2)]
     assert advised(voters(1), nodes) == [1, 2]
