@@ -17,6 +17,7 @@ from operator import attrgetter
 
 from msgspec.structs import replace
 
+from sprawl.base.contract.replica_loss import AcceptedLoss
 from sprawl.base.runtime import Buffer, FileSystem
 from sprawl.storage.files.disk_work import DiskWork
 from sprawl.storage.files.intact_runs import IntactRun, ScannedSegment, SegmentDraft
@@ -60,8 +61,16 @@ class LogRebuilder:
             is_sealed=False,
             in_segments=end,
             lost_from=former.start if former.lost_from is None and start > former.start else former.lost_from,
+            accepted_loss=self._accepted_loss(),
         )
         """The bounds of the new log."""
+
+    def _accepted_loss(self) -> AcceptedLoss | None:
+        earlier = self._survey.bounds.accepted_loss
+        changed = [gap.start for gap in self._survey.lost] + [span.offsets.start for span in self._markers.removed]
+        if not changed:
+            return earlier
+        return AcceptedLoss(self._survey.newest_epoch, min(changed + ([earlier.offset] if earlier else [])))
 
     def _bases(self) -> list[int]:
         """Returns the new base offsets, which are those of the files that the records come from, where possible."""

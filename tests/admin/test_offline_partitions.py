@@ -293,6 +293,18 @@ def test_damaged_replica_gets_the_step_for_the_state_of_its_repair(is_single, fi
     assert evidence in finding.cause
 
 
+def test_unregistered_replica_is_named_beside_the_command_that_gives_it_up():
+    reports = [report(1, is_damaged=True, loss=loss_without([3])), report(2)]
+    (finding,) = findings(AWAITED, reports=reports, active=(1, 2), fenced=())
+    assert (finding.reason, finding.command) == (OfflineCause.RECORDS_LOST, ACCEPT_LOSS)
+    assert "broker 3" in finding.cause
+
+
+def test_loss_is_not_offered_for_a_replica_that_no_longer_reports_damage():
+    (finding,) = findings(AWAITED, reports=[ReplicaReport(1, ReportOutcome.REPORTED, ())])
+    assert (finding.reason, finding.command) == (OfflineCause.REPAIR_RUNNING, None)
+
+
 def test_loss_is_not_offered_while_the_same_disk_has_another_unfinished_repair():
     collecting = ReplicaStatus(topic_id=TOPIC, partition=1, is_damaged=True)
     both = ReplicaReport(1, ReportOutcome.REPORTED, (*report(1, is_damaged=True, loss=LOSS).replicas, collecting))

@@ -12,6 +12,8 @@ from sprawl_protocol.messages import (
     DeleteTopicsResponse,
     ElectLeadersRequest,
     ElectLeadersResponse,
+    UnregisterBrokerRequest,
+    UnregisterBrokerResponse,
 )
 from tests.scenarios.damage_scene import FOLDER, play, until
 from tools.simulate.clients import TOPIC
@@ -102,6 +104,48 @@ def test_replica_that_was_not_asked_is_named_and_its_records_are_set_aside():
         assert scene.set_aside_offsets(3) == set(range(bases[1]))
         assert not scene.set_aside_offsets(2), "the new log has all of its records"
         assert loss.new_start is None, "an intact replica would delete its records below the new start"
+
+    play(steps)
+
+
+@pytest.mark.parametrize("policy", ["delete", "compact"])
+@pytest.mark.parametrize("leader", [1, 2])
+def test_intact_replica_that_missed_an_accepted_loss_sets_these_records_aside(leader, policy):
+    async def steps(scene):
+        bases = await stop_and_delete(scene, {1: (1,), 2: (1,)})
+        await scene.start(1, 2)
+        await scene.loss(1)
+        await scene.accept_loss(1)
+        await until(lambda: scene.partition(2).replica.in_isr)
+        await scene.produce(5)
+        if leader == 2:
+            await scene.members[1].stop()
+            await scene.start(1)
+        assert scene.partition(leader).leading
+
+        await scene.start(3)
+        await scene.until_healthy()
+        await until(lambda: not scene.partition(3).log.damage.copies.exist)
+
+        assert await scene.readable_offsets(3) == await scene.readable_offsets(leader)
+        assert scene.set_aside_offsets(3) >= set(range(bases[1], bases[2]))
+
+    play(steps, cleanup_policy=policy, min_compaction_lag_ms="3600000")
+
+
+def test_unregistered_replica_is_named_and_keeps_the_log_start():
+    async def steps(scene):
+        bases = await stop_and_delete(scene, {1: (0,), 2: (0,)})
+        await scene.start(1, 2)
+        await scene.operator.ask(UnregisterBrokerRequest(broker_id=3), UnregisterBrokerResponse)
+        await scene.members[1].stop()
+        await scene.start(1)
+        await scene.loss(1)
+        (loss,) = await scene.accept_loss(1)
+        assert (loss.unasked, loss.new_start) == ((3,), None)
+
+        await scene.start(3)
+        await until(lambda: scene.set_aside_offsets(3) == set(range(bases[1])))
 
     play(steps)
 
@@ -275,6 +319,15 @@ PLANTED_BUGS = [
     (
         Mutant("the bucket is not asked", f"{COLLECTOR}._read_bucket", "in survey.missing:", "in ():"),
         lambda: test_only_replica_takes_its_missing_segments_from_the_bucket("delete"),
+    ),
+    (
+        Mutant(
+            "a follower forgets the accepted loss of its leader",
+            "sprawl.broker.partitions.leader_checks:LeaderChecks.check_accepted_loss",
+            "record_check(leader_epoch, loss)",
+            "record_check(leader_epoch, None)",
+        ),
+        lambda: test_intact_replica_that_missed_an_accepted_loss_sets_these_records_aside(2, "delete"),
     ),
     (
         Mutant("only the own index is asked", f"{COLLECTOR}._transaction_outcomes", ", *online]", "]"),

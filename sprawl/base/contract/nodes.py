@@ -9,6 +9,7 @@ from uuid import UUID
 from msgspec import Struct
 
 from sprawl.base.contract.calls import CONTROLLER, NodeCall, NoQuery
+from sprawl.base.contract.replica_loss import AcceptedLoss
 from sprawl.base.contract.topics import OneTopic
 
 DRAIN_SECONDS: Final = 1.5
@@ -71,6 +72,7 @@ class LeaderLog(Struct):
     start: int
     permits_loss: bool
     """True if the leader's own settings allow it to lack committed records."""
+    accepted_loss: AcceptedLoss | None = None
 
 
 LEADER_LOG: Final = NodeCall[LeaderLogQuery, LeaderLog]("leader-log", seconds=2.0, channel="mending")

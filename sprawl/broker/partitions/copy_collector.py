@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import errno
 import logging
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from contextlib import closing
 from functools import partial
 
@@ -131,9 +131,8 @@ class CopyCollector:
         """Returns the updated sources, and the copies that can be read now, the longest log first."""
         partition = self.partition
         state = image.partition(partition.topic_id, partition.index)
-        registered = [broker for broker in (state.replicas if state else ()) if broker in image.brokers]
-        others = [broker for broker in registered if broker != self._node_id]
-        online = [broker for broker in others if not image.brokers[broker].fenced]
+        others = [broker for broker in (state.replicas if state else ()) if broker != self._node_id]
+        online = _online(image, others)
         query = CopiesQuery(partition.topic_id, partition.index)
         responses = (await self._calls.ask(LIST_COPIES, query, nodes=online)).by_node
 
@@ -175,7 +174,7 @@ class CopyCollector:
 
     async def _transaction_outcomes(self, image: MetadataImage, survey: LogSurvey) -> dict[int, ReplicaOutcomes]:
         """Asks all replicas how the transactions ended whose markers may be among the missing records."""
-        online = [broker for broker in survey.sources.replicas if not image.brokers[broker].fenced]
+        online = _online(image, survey.sources.replicas)
         missing = [(gap.start, gap.stop) for gap in survey.missing]
         query = OutcomesQuery(self.partition.topic_id, self.partition.index, missing)
         responses = await self._calls.ask(TRANSACTION_OUTCOMES, query, nodes=[self._node_id, *online])
@@ -203,6 +202,10 @@ class CopyCollector:
             log_.warning("%s: cannot read missing records from the cloud tier: %s", self.partition, problem)
             return False
         return True
+
+
+def _online(image: MetadataImage, brokers: Iterable[int]) -> list[int]:
+    return [broker for broker in brokers if broker in image.brokers and not image.brokers[broker].fenced]
 
 
 def _tier_end(remote_log: RemoteLog, survey: LogSurvey) -> TierEnd | None:

@@ -207,6 +207,7 @@ class ReplicaFetcher:
                 or (paused and key in paused)
                 or log_.damaged is not None  # `Repair` comes first
                 or replica.disputed is not None
+                or replica.awaits_loss_check
                 or self._throttle.is_throttled(partition)
             ):
                 self._requests.remove(key)

@@ -4,6 +4,10 @@ A leader can lose its newest records without detecting that, because the recorde
 A follower that has them keeps them (`Replica.check_truncation`), and *disputes* the leader's log. That leader then
 counts as damaged, unless it has already committed other records at these offsets. Only an operator can choose between
 two committed histories.
+
+An accepted loss replaces records in the middle of a log, where a fetch finds no divergence. So after an unclean change
+of the leader, a follower first asks whether it has such records. If so, it counts as damaged from there, and its repair
+sets them aside.
 """
 
 from __future__ import annotations
@@ -11,11 +15,15 @@ from __future__ import annotations
 import logging
 
 from sprawl.base.contract.nodes import LEADER_LOG, LeaderLog, LeaderLogQuery
+from sprawl.base.contract.replica_loss import AcceptedLoss
 from sprawl.base.security.access import Requester
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.partitions.manager import PartitionManager
 from sprawl.broker.partitions.partition import Partition
 from sprawl.cluster.calls.node_calls import NodeCalls
+from sprawl.cluster.metadata.capabilities import Capability, supports
+from sprawl.cluster.metadata.image import BrokerImage
+from sprawl.storage.log.log import Log
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 log = logging.getLogger("sprawl.partitions.repair")
@@ -47,6 +55,26 @@ class LeaderChecks:
         if is_permitted and replica.leader_epoch == leader_epoch:
             replica.permit_truncation()
 
+    async def check_accepted_loss(self, partition: Partition, leader: BrokerImage | None) -> None:
+        """Lets the follower fetch, or marks it as damaged. Changes nothing if the leader does not respond."""
+        leader_epoch = partition.leader_epoch
+        try:
+            is_older = leader is not None and not supports(leader, Capability.ACCEPTED_LOSSES)
+            loss = None if is_older else (await self._ask(partition, None)).accepted_loss
+        except (ApiError, ClientError) as problem:
+            log.info("%s: the leader has not confirmed its log, retrying: %s", partition, problem)
+            return
+
+        if partition.leader_epoch != leader_epoch or partition.log.closed or partition.log.damaged is not None:
+            return
+        if loss is not None and _has_missed(partition.log, loss):
+            reason = f"it has records from offset {loss.offset} onward whose loss was accepted on another broker"
+            await partition.log.damage.mark_incomplete(loss.offset, reason)
+        else:
+            partition.log.bounds.record_check(leader_epoch, loss)
+            partition.replica.awaits_loss_check = False
+            partition.replica.log_changed()
+
     async def _ask(self, partition: Partition, missing: tuple[int, int] | None) -> LeaderLog:
         query = LeaderLogQuery(
             topic_id=partition.topic_id,
@@ -75,4 +103,12 @@ class LeaderChecks:
             start, end = query.missing
             reason = f"it lacks the committed offsets {start} to {end - 1}, which broker {query.follower} has"
             await partition.log.damage.mark_incomplete(start, reason)
-        return LeaderLog(partition.log.stored_start_offset, replica.permits_loss)
+        accepted_loss = partition.log.bounds.current.accepted_loss
+        return LeaderLog(partition.log.stored_start_offset, replica.permits_loss, accepted_loss)
+
+
+def _has_missed(follower: Log, loss: AcceptedLoss) -> bool:
+    known = follower.bounds.current.accepted_loss
+    if follower.last_epoch > loss.leader_epoch or (known is not None and known.leader_epoch >= loss.leader_epoch):
+        return False
+    return follower.log_end_offset > max(loss.offset, follower.local_start_offset)

@@ -29,6 +29,7 @@ from typing import Final
 
 from sprawl.base.contract.replica_loss import ReplicaLoss
 from sprawl.base.runtime.pauses import wait_for_event
+from sprawl.base.runtime.tasks import for_each_concurrently
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.partitions.copy_collector import CopyCollector
 from sprawl.broker.partitions.directory_reports import is_unreported_damage
@@ -46,6 +47,7 @@ log_ = logging.getLogger("sprawl.partitions.repair")
 
 _RETRY_SECONDS: Final = 1.0
 """Seconds until a failed report or repair is tried again."""
+_CONCURRENT_CHECKS: Final = 16
 _MAX_BACKOFF_SECONDS: Final = 30.0
 _BUCKET_UNREAD: Final = "the cloud tier may have missing records, but cannot be read: see `sprawl-admin tier status`"
 _MAX_WAIT_SECONDS: Final = 300.0
@@ -88,18 +90,31 @@ class Repair:
         self._new_collector = new_collector
         self._report_due = asyncio.Event()
         self._repair_due = asyncio.Event()
+        self._checks_due = asyncio.Event()
         self._attempts: dict[Partition, _Attempts] = {}
 
     def due(self) -> None:
         """Schedules a repair, because damage was found or the controller's view of a replica has changed."""
         self._report_due.set()
         self._repair_due.set()
+        self._checks_due.set()
 
     async def run(self) -> None:
         """Reports and repairs damaged replicas until the broker stops. A long repair delays no report."""
         async with asyncio.TaskGroup() as group:
             group.create_task(_repeat(self._report_all, self._report_due), name="report damage")
             group.create_task(_repeat(self._repair_all, self._repair_due), name="repair damage")
+            group.create_task(_repeat(self._check_all, self._checks_due), name="check for accepted losses")
+
+    async def _check_all(self) -> bool:
+        async def check(partition: Partition) -> None:
+            if partition.replica.awaits_loss_check and partition.log.damaged is None:
+                await self._leaders.check_accepted_loss(partition, self._image().brokers.get(partition.replica.leader))
+            await sleep(0)
+
+        waiting = [partition for partition in self._partitions if partition.replica.awaits_loss_check]
+        await for_each_concurrently(waiting, check, _CONCURRENT_CHECKS)
+        return not any(partition.replica.awaits_loss_check for partition in waiting)
 
     async def _report_all(self) -> bool:
         for partition in list(filter(_is_last_in_sync, self._partitions)):

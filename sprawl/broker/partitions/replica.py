@@ -111,6 +111,8 @@ class Replica(LogOwner):
         """The latest leader epoch whose leader was allowed to lack committed records."""
         self.disputed: tuple[int, int] | None = None
         """Start and exclusive end of the committed records that this follower keeps, although its leader lacks them."""
+        self.awaits_loss_check = False
+        """True on a follower that may have missed an accepted loss. It does not fetch until its leader has told it."""
         self._is_removing = False
         """True if the current reassignment removes this replica."""
         self._adding: tuple[int, ...] = ()
@@ -212,6 +214,11 @@ class Replica(LogOwner):
         self.end_hold()
         self.waiting.reject(_leader_changed_error(self, image.leader_epoch))
         self.watchers.changed()
+        checked_epoch = max(self.log.last_epoch, self.log.bounds.current.checked_epoch)
+        is_replicated = self.leader != NO_LEADER and self.log.config.durability is not Durability.STORE
+        self.awaits_loss_check = is_replicated and checked_epoch < self.unclean_epoch
+        if self.awaits_loss_check:
+            self._events.damaged()
 
     def _observe(self, image: PartitionImage) -> None:
         self.lost = self._node_id in image.lost
@@ -221,6 +228,7 @@ class Replica(LogOwner):
         self.unclean_epoch = max(self.unclean_epoch, image.unclean_epoch)
         if image.leader_epoch != self.leader_epoch:
             self.disputed = None
+            self.awaits_loss_check = False
         self._is_removing = self._node_id in image.removing_replicas
         self._adding = image.adding_replicas
 

@@ -55,6 +55,7 @@ class Capability(Enum):
     TABLE_LAYOUTS = "0.9.0", "sprawl.table.layouts", 1, "supports neither upsert tables nor Connect's types"
     JSON_KEYS = "0.9.0", "sprawl.table.layouts", 1, "does not recognize other spellings of a JSON key"
     COORDINATOR_COMPACTION = "0.10.0", "sprawl.coordinator.compaction", 1, "does not compact the coordinators' topics"
+    ACCEPTED_LOSSES = "0.10.0", "sprawl.coordinator.compaction", 1, "does not tell followers of an accepted loss"
 
     def __init__(self, release: str, feature: str, level: int, older_behavior: str) -> None:
         self.release = release

@@ -22,6 +22,7 @@ from uuid import UUID
 
 import msgspec
 
+from sprawl.base.contract.replica_loss import AcceptedLoss
 from sprawl.base.runtime import File, Runtime
 from sprawl.base.runtime.interface import is_damage, is_full
 from sprawl.storage.files.directories import DELETED, directory_name
@@ -66,6 +67,10 @@ class LogBounds(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """True while the segments are being replaced by those of a `RebuildPlan`."""
     lost_from: int | None = None
     """The log start offset before an accepted loss advanced it. The records in between have not expired."""
+    accepted_loss: AcceptedLoss | None = None
+    """The accepted losses that this log reflects. Followers copy the value, because any of them may lead later."""
+    checked_epoch: int = 0
+    """The leader epoch in which this follower has last compared `accepted_loss` with its leader's."""
 
     @property
     def local_start(self) -> int:

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
+from sprawl.base.contract.replica_loss import AcceptedLoss
 from sprawl.storage.files.log_bounds import BoundsFile, LogBounds, TierEnd
 from sprawl.storage.log.syncing import LogSync
 
@@ -42,6 +43,11 @@ class RecordedBounds:
     def seal(self, end: int) -> None:
         """Records, with the next write of the bounds, that the log is being closed cleanly."""
         self._put(replace(self.current, end=end, in_segments=end, is_sealed=True))
+
+    def record_check(self, leader_epoch: int, accepted_loss: AcceptedLoss | None) -> None:
+        """Records, with the next write of the bounds, that the log has no records that its leader has given up."""
+        accepted_loss = accepted_loss or self.current.accepted_loss
+        self._put(replace(self.current, checked_epoch=leader_epoch, accepted_loss=accepted_loss))
 
     async def record_start(self, start: int, first_segment: int) -> None:
         lost_from = self.current.lost_from if start == self.current.start else None

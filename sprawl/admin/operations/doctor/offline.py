@@ -290,6 +290,8 @@ def _repair_way_out(
             return _restore_brokers(facts, reason.brokers, places, evidence)
         case OfflineCause.RECORDS_LOST:
             evidence += f". No copy has {listed([_lost_offsets(facts, place, broker) for place in places])}"
+            if reason.brokers != (broker,):
+                evidence += f". The unregistered {brokers_named(reason.brokers)} was not asked: start it if you can"
             if is_collecting:
                 step = f"finish the other repairs on broker {broker} first, because accept-loss covers its whole disk"
                 return _WayOut(evidence, step)
@@ -323,10 +325,12 @@ def _lost_offsets(facts: Facts, place: Placed, broker: int) -> str:
     status = status_of(facts, place, broker)
     assert status is not None and status.loss is not None, "the cause was derived from this loss"
     ranges = [str(start) if end == start + 1 else f"{start} to {end - 1}" for start, end in status.loss.lost]
-    parts = [f"offsets {listed(ranges)} of {place.name}"] if ranges else []
-    if status.loss.uncertain_from is not None:
-        parts.append(f"any records of {place.name} from offset {status.loss.uncertain_from} onward")
-    return ", or ".join(parts) or f"the damaged records of {place.name}"
+    end = status.loss.uncertain_from
+    if not ranges and end is None:
+        return f"the damaged records of {place.name}"
+    if not ranges:
+        return f"any records of {place.name} from offset {end} onward"
+    return f"offsets {listed(ranges)} of {place.name}" + ("" if end is None else f" (and any from offset {end})")
 
 
 def _accept_loss_command(facts: Facts, place: Placed, broker: int) -> str:

@@ -85,16 +85,18 @@ def repair_reason(facts: Facts, place: Placed, broker: int) -> OfflineReason:
     if facts.replicas.outcome(broker) is ReportOutcome.OLDER_RELEASE:
         cause = OfflineCause.REPAIR_UNSUPPORTED
     elif status is None:
-        cause = OfflineCause.REPAIR_UNREPORTED
+        has_changed = facts.replicas.outcome(broker) is ReportOutcome.REPORTED  # since the metadata was read
+        cause = OfflineCause.REPAIR_RUNNING if has_changed else OfflineCause.REPAIR_UNREPORTED
     elif status.open_error:
         return OfflineReason(OfflineCause.CANNOT_OPEN, brokers)
     elif status.loss is None or status.loss.is_bucket_unread:
         cause = OfflineCause.REPAIR_FAILED if status.repair_error else OfflineCause.REPAIR_RUNNING
-    elif status.loss.unasked:
+    elif registered := _among(status.loss.unasked, (*facts.active, *facts.fenced)):
         cause = OfflineCause.REPAIR_NEEDS_REPLICAS
-        brokers = tuple(sorted(status.loss.unasked))
+        brokers = registered
     else:
         cause = OfflineCause.RECORDS_LOST
+        brokers = tuple(sorted(status.loss.unasked)) or brokers
     return OfflineReason(cause, brokers, damaged=broker)
 
 

@@ -77,6 +77,8 @@ def _back_in_sync(facts: Facts, missing: set[int]) -> Recovery:
         return Recovery(step, DISK_SLOW.of_brokers(missing))
     if missing & facts.away:
         return bring_back(facts, missing & facts.away)
+    if unregistered := missing.difference(facts.active):
+        return Recovery(f"start the unregistered {brokers_named(unregistered)}, or move its replicas to other brokers")
     return Recovery(f"wait until the replicas have caught up; if they do not, check the disk and network of {named}")
 
 
