@@ -6,7 +6,7 @@
 - **One compaction.** Replicas compact independently, so mixing them could separate aborted records from their marker,
   or a value from its tombstone. A batch that compaction has changed may therefore follow only batches of its own copy,
   as on a follower. The result is the most complete copy, with unchanged batches of the others after its compacted part.
-  Of two with as many offsets, the less compacted one is more complete.
+  Another copy takes its place only if that result has the same offsets and more, or is less compacted.
 """
 
 from __future__ import annotations
@@ -60,8 +60,14 @@ def merge_copies(copies: Sequence[LogCopy], wanted: range, unclean_epoch: int, *
     """Returns the pieces for the `wanted` offsets, in order. The first copy is the log's own, which wins a tie."""
     ranked = [copies[0], *sorted(copies[1:], key=attrgetter("newest"), reverse=True)]
     bases = [copy for copy in ranked if not copy.is_from_bucket] if is_compacted else ranked[:1]
-    merges = (_Merge(ranked, base, wanted, unclean_epoch, is_compacted=is_compacted).pieces for base in bases)
-    return max(merges, key=lambda pieces: (_offset_count(pieces, wanted.start), -_compacted_until(pieces)))
+    merges = [_Merge(ranked, base, wanted, unclean_epoch, is_compacted=is_compacted) for base in bases]
+    required = max(merges, key=attrgetter("offsets_from_base")).pieces
+    candidates = (merge.pieces for merge in merges if _covers(merge.pieces, required, wanted.start))
+    return max(candidates, key=lambda pieces: (_offset_count(pieces, wanted.start), -_compacted_until(pieces)))
+
+
+def _covers(pieces: Sequence[RunPiece], required: Sequence[RunPiece], start: int) -> bool:
+    return not any(gaps_between(pieces, range(max(piece.start, start), piece.end)) for piece in required)
 
 
 def _offset_count(pieces: Sequence[RunPiece], start: int) -> int:
@@ -150,6 +156,7 @@ class _Merge:
 
         for run in self._live_runs(base):
             self._fill(base, run, run.start)
+        self.offsets_from_base = _offset_count(self.pieces, wanted.start)
         compacted_until = _compacted_until(self.pieces)
         for copy in ranked:
             for run in self._live_runs(copy) if copy is not base else ():

@@ -87,6 +87,11 @@ def test_most_complete_compacted_copy_continues_with_unchanged_records_of_others
     assert merged(copy_of("a", "...bb111"), copy_of("b", "bbbb11"), is_compacted=True) == "bbbbbbaa"
 
 
+def test_compacted_copy_keeps_its_offsets_although_a_smaller_one_could_be_filled_further():
+    copies = copy_of("a", "bbb...b111"), copy_of("b", "b.b"), copy_of("c", "...1111")
+    assert merged(*copies, is_compacted=True) == "aaa...aaaa"
+
+
 @pytest.mark.parametrize("seed", range(200))
 def test_every_committed_record_survives_and_no_other_is_proven(seed):
     rng = random.Random(seed)

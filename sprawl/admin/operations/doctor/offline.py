@@ -330,7 +330,8 @@ def _lost_offsets(facts: Facts, place: Placed, broker: int) -> str:
         return f"the damaged records of {place.name}"
     if not ranges:
         return f"any records of {place.name} from offset {end} onward"
-    return f"offsets {listed(ranges)} of {place.name}" + ("" if end is None else f" (and any from offset {end})")
+    noun = "offset" if sum(stop - start for start, stop in status.loss.lost) == 1 else "offsets"
+    return f"{noun} {listed(ranges)} of {place.name}" + ("" if end is None else f" (and any from offset {end})")
 
 
 def _accept_loss_command(facts: Facts, place: Placed, broker: int) -> str:
