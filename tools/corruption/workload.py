@@ -59,7 +59,7 @@ _LARGE_VALUE: Final = 450
 _TOPIC_RESOURCE: Final = 2
 _SHARE_GROUP: Final = "workers"
 _SHARE_OFFSET: Final = 3
-_SHARE_STATE_TOPIC: Final = "__share_group_state"
+SHARE_STATE_TOPIC: Final = "__share_group_state"
 _SNAPSHOT_COMMITS: Final = 70
 """With the largest metadata, this number of commits makes the group coordinator write a snapshot."""
 
@@ -288,7 +288,7 @@ class MatrixWorkload:
             self._group_offsets = {group: offset for group, offset in self._group_offsets.items() if not is_lost(group)}
         if topic == SCHEMAS_TOPIC:
             self._schemas = {number: subject for number, subject in self._schemas.items() if not is_lost(subject)}
-        if topic in (OFFSETS_TOPIC, _SHARE_STATE_TOPIC) and is_lost(_SHARE_GROUP):
+        if topic in (OFFSETS_TOPIC, SHARE_STATE_TOPIC) and is_lost(_SHARE_GROUP):
             self._has_share_group = False
 
     # Checking

@@ -16,7 +16,7 @@ from tools.corruption.ledger import segments_in
 from tools.corruption.remedies.operator import partition_of
 from tools.corruption.remedies.survivors import BUCKET, Copies, PartitionSurvivors
 from tools.corruption.site import DamageSite
-from tools.corruption.workload import COMPACTED, MatrixWorkload, has_other_writers
+from tools.corruption.workload import COMPACTED, SHARE_STATE_TOPIC, MatrixWorkload, has_other_writers
 
 _SEGMENT: Final = re.compile(r"([^/]+)/[0-9]{20}\.log")
 _SEGMENT_OR_SET_ASIDE: Final = re.compile(r"(?:cut\.[^/]+-stray/)?([^/]+)/[0-9]{20}\.log")
@@ -82,6 +82,8 @@ class SurvivorAudit:
             lost = survivors.lost(consumed)
             self.lost_records += len(lost)
             end = await self._client.end_offset(*split_name(name))
+            if split_name(name)[0] == SHARE_STATE_TOPIC:  # the coordinator initializes a missing state again
+                lost |= survivors.given_up()
             self._workload.forget(name, lost, range(start, end))
         if self.faults:
             raise WrongDataError(self.faults[0])

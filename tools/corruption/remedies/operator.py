@@ -31,6 +31,8 @@ _HEALTHY_SECONDS: Final = 2 * SCRUB_SECONDS
 _PATIENCE_SECONDS: Final = 90.0
 """The time that the cluster gets after each action, until it must be healthy or the doctor must print a command."""
 _MAX_ACTIONS: Final = 60
+_NOTICE_OF_LOSS: Final = "SprawlShareGroupStateLost"
+"""It lasts for a day after a loss, which the audit checks."""
 _BROKER_TO_STOP: Final = re.compile(r"[Ss]top broker ([0-9]+)")
 
 
@@ -83,7 +85,8 @@ class RemedyOperator:
             self._check_no_exit()
             return await doctor_problems(self._site, self._client)
 
-        return [problem for problem in await retried(attempt) if problem.kind not in self._usual_kinds]
+        ignored = {*self._usual_kinds, _NOTICE_OF_LOSS}
+        return [problem for problem in await retried(attempt) if problem.kind not in ignored]
 
     async def follow_doctor(self) -> None:
         """Returns once the cluster is healthy. Raises `NotHealedError`."""

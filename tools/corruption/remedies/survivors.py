@@ -134,6 +134,13 @@ class PartitionSurvivors:
         replaced = [offset for offset, record in consumed.items() if committed.get(offset, record) != record]
         return {offset: committed[offset] for offset in (*self._ledger.missing_in(consumed), *replaced)}
 
+    def given_up(self) -> Records:
+        """Returns the records that an accepted preview has listed, even if a new one has replaced their key since."""
+        gaps = [gap for preview in self._previews for gap in preview.lost]
+        return {
+            offset: record for offset, record in self._ledger.committed.items() if any(offset in gap for gap in gaps)
+        }
+
     def faults(self, consumed: Records, start: int, *, has_other_writers: bool) -> list[str]:
         """Checks what a `read_committed` consumer gets after the remedy, from a log that begins at `start`."""
         lost = self.lost(consumed).keys()

@@ -74,6 +74,8 @@ class RemedyTrial:
         self._rng = random.Random(f"{prepared.seed} {case}")
 
         self._audit = SurvivorAudit(site, self._client, self._workload)
+        if len(site.shape.brokers) > 1:
+            self._audit.ignore(EVENTS_TOPIC)  # it elects a lagging replica by itself, to keep recording events
         self._crashes = RemedyCrashes(site, self._rng, budget=self._rng.choice((0, 0, 2, 4)))
         self._operator = RemedyOperator(site, self._client, self._audit, self._crashes)
 
@@ -238,7 +240,6 @@ class RemedyTrial:
     def _replace_disk(self) -> None:
         broker = self._rng.choice((self._stop_order[-1], self._stop_order[-1], VICTIM))
         log.info("replacing the disk of broker %d", broker)
-        self._audit.ignore(EVENTS_TOPIC)  # it elects a lagging replica by itself, to keep recording events
         self._site.reboot(broker)
         self._site.delete(ROOT, broker)
         self._site.format(broker)
