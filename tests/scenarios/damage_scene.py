@@ -9,6 +9,7 @@ from sprawl.base.runtime.tasks import cancel_all
 from sprawl.node.alerts.partitions import records_missing
 from sprawl.node.collectors.partitions import PartitionMetrics
 from sprawl.storage.salvage import salvage_logs
+from sprawl_protocol.messages import ElectLeadersRequest, ElectLeadersResponse
 from sprawl_protocol.records import headers
 from tests.scenarios.test_reassignment_simulated import Operator
 from tools.crash_points.model import read_all
@@ -85,6 +86,12 @@ class DamageScene:
         member.machine.boot().files.remove_tree(DIRECTORY)
         self.cluster.prepare(member)
         await self.start(node)
+
+    async def elect_uncleanly(self, node):
+        request = ElectLeadersRequest(election_type=1, topic_partitions=None, timeout_ms=30_000)
+        while not (self.partition(node) and self.partition(node).leading):
+            await self.operator.ask(request, ElectLeadersResponse, 2)
+            await asyncio.sleep(1)
 
     async def loss(self, node):
         """Waits until the broker has collected all copies that it can read, and returns what is still missing."""

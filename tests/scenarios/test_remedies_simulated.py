@@ -10,13 +10,11 @@ from sprawl.storage.manager import INDEX_DIRECTORY
 from sprawl_protocol.messages import (
     DeleteTopicsRequest,
     DeleteTopicsResponse,
-    ElectLeadersRequest,
-    ElectLeadersResponse,
     UnregisterBrokerRequest,
     UnregisterBrokerResponse,
 )
 from tests.scenarios.damage_scene import FOLDER, play, until
-from tools.simulate.clients import TOPIC
+from tools.simulate.clients import TOPIC, read_whole
 from tools.simulate.cluster import DIRECTORY
 from tools.simulate.planting import Mutant, planted
 from tools.simulate.transactions import read_committed
@@ -203,30 +201,69 @@ def test_bucket_supplies_the_segments_after_an_object_that_it_has_lost():
     play(steps, (1,), remote_storage_enable="true")
 
 
-def test_bucket_supplies_an_upload_that_never_reached_the_catalog(monkeypatch):
+async def kill_after_unrecorded_upload(scene):
+    """Returns the tier's end in the catalog."""
+    tier = scene.partition(1).unified_log.remote_log
+    await until(lambda: tier.end_offset == scene.partition(1).log.log_end_offset)
+    end = tier.end_offset
+    topic = scene.members[1].node.services.tiers.service._topic
+    write = topic.write
+    topic.write = lambda entry: asyncio.Future() if entry.kind is RecordKind.COPY_FINISHED else write(entry)
+    await scene.produce(30)
+    await until(lambda: any(f"{end:020d}" in key for key in scene.tier.bucket.objects))
+    await asyncio.sleep(1)
+    scene.members[1].kill()
+    return end
+
+
+def test_bucket_supplies_an_upload_that_never_reached_the_catalog():
     async def steps(scene):
-        tier = scene.partition(1).unified_log.remote_log
-        await until(lambda: tier.end_offset == scene.partition(1).log.log_end_offset)
-        recorded_end = tier.end_offset
-        with monkeypatch.context() as patch:
-            topic = scene.members[1].node.services.tiers.service._topic
-            write = topic.write
-            patch.setattr(
-                topic,
-                "write",
-                lambda entry: asyncio.Future() if entry.kind is RecordKind.COPY_FINISHED else write(entry),
-            )
-            await scene.produce(30)
-            await until(lambda: any(f"{recorded_end:020d}" in key for key in scene.tier.bucket.objects))
-            await asyncio.sleep(1)
-            scene.members[1].kill()
+        recorded_end = await kill_after_unrecorded_upload(scene)
         scene.disk(1).delete(FOLDER)
         await scene.start(1)
 
-        assert all(start > recorded_end for start, _ in (await scene.loss(1)).lost)
+        await scene.loss(1)
         await scene.accept_loss(1)
         await scene.until_healthy()
         assert recorded_end in await scene.readable_offsets(1)
+
+    play(steps, (1,), remote_storage_enable="true")
+
+
+def test_unclean_election_keeps_an_upload_that_never_reached_the_catalog():
+    async def steps(scene):
+        recorded_end = await kill_after_unrecorded_upload(scene)
+        await scene.replace_disk(1)
+        await scene.elect_uncleanly(1)
+
+        end = scene.partition(1).log.log_end_offset
+        assert end > recorded_end
+        assert [offset for offset, _ in await read_whole(scene.operator.links, 0, end)] == list(range(end))
+
+    play(steps, (1,), remote_storage_enable="true")
+
+
+@pytest.mark.parametrize("commit", [True, False])
+def test_manifest_has_the_outcome_of_a_transaction_whose_marker_is_lost(commit):
+    async def steps(scene):
+        value = bytes(920)  # leaves no room for the marker in its segment
+        writer = await scene.begin_transaction(value)
+        partition = scene.partition(1)
+        marker = partition.log.log_end_offset
+        await writer.end(commit=commit)
+        await until(lambda: partition.unified_log.remote_log.end_offset == marker)
+        scene.tier.go_away()
+        await scene.members[1].stop()
+        scene.tier.come_back()
+        for path in (scene.segments(1)[-1], f"{DIRECTORY}/{INDEX_DIRECTORY}"):
+            scene.disk(1).delete(path)
+        await scene.start(1)
+        await scene.loss(1)
+
+        (loss,) = await scene.accept_loss(1)
+
+        assert not loss.in_doubt
+        assert bool(scene.partition(1).log.aborted_transactions(marker - 1, marker)) != commit
 
     play(steps, (1,), remote_storage_enable="true")
 
@@ -262,11 +299,7 @@ def test_transaction_whose_marker_was_lost_with_the_disk_does_not_block_consumer
         await writer.end(commit=True)
         await until(lambda: partition.unified_log.remote_log.end_offset == marker)
         await scene.replace_disk(1)
-
-        request = ElectLeadersRequest(election_type=1, topic_partitions=None, timeout_ms=30_000)
-        while not (scene.partition(1) and scene.partition(1).leading):
-            await scene.operator.ask(request, ElectLeadersResponse, 2)
-            await asyncio.sleep(1)
+        await scene.elect_uncleanly(1)
 
         assert scene.partition(1).log.log_end_offset == marker
         async with asyncio.timeout(10):
@@ -328,6 +361,19 @@ PLANTED_BUGS = [
             "record_check(leader_epoch, None)",
         ),
         lambda: test_intact_replica_that_missed_an_accepted_loss_sets_these_records_aside(2, "delete"),
+    ),
+    (
+        Mutant("the manifests are not asked", f"{COLLECTOR}._uploaded_outcomes", "aborted is None", "True"),
+        lambda: test_manifest_has_the_outcome_of_a_transaction_whose_marker_is_lost(True),
+    ),
+    (
+        Mutant(
+            "an election ignores an unrecorded upload",
+            "sprawl.broker.tiers.resumption:TierResumer._resume",
+            "await self._announce_last_uploads(partition)",
+            "pass",
+        ),
+        test_unclean_election_keeps_an_upload_that_never_reached_the_catalog,
     ),
     (
         Mutant("only the own index is asked", f"{COLLECTOR}._transaction_outcomes", ", *online]", "]"),

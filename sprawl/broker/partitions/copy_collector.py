@@ -12,6 +12,7 @@ import logging
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import closing
 from functools import partial
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -34,6 +35,7 @@ from sprawl.broker.partitions.unified_log import RemoteLog
 from sprawl.cluster.calls.node_calls import NodeCalls
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.storage.files.disk_work import DiskWork
+from sprawl.storage.files.epochs import LeaderEpochs
 from sprawl.storage.files.intact_runs import SegmentDraft
 from sprawl.storage.files.log_bounds import TierEnd
 from sprawl.storage.files.log_copies import (
@@ -45,11 +47,15 @@ from sprawl.storage.files.log_copies import (
 from sprawl.storage.files.segment import file_name
 from sprawl.storage.lost_markers import MarkerPlan
 from sprawl.storage.manager import LogManager
+from sprawl.storage.merge import pieces_within
 from sprawl.storage.rebuilder import LogRebuilder
 from sprawl.storage.survey import LogSurvey, LogSurveyor
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 log_ = logging.getLogger("sprawl.partitions.repair")
+
+_BUCKET: Final = -1
+"""The cloud tier's key among the brokers of `CopySources.outcomes`."""
 
 
 class CopyCollector:
@@ -97,6 +103,8 @@ class CopyCollector:
         final = survey.sources
         if survey.missing and not survey.is_compacted and any(piece.run.has_transactions for piece in survey.pieces):
             final = replace(final, outcomes=await self._transaction_outcomes(image, survey))
+            if remote_log is not None and (uploaded := await self._uploaded_outcomes(remote_log, survey)):
+                final = replace(final, outcomes={**final.outcomes, _BUCKET: uploaded})
         await self._record(final, sources)
         return survey
 
@@ -202,6 +210,28 @@ class CopyCollector:
             log_.warning("%s: cannot read missing records from the cloud tier: %s", self.partition, problem)
             return False
         return True
+
+    async def _uploaded_outcomes(self, remote_log: RemoteLog, survey: LogSurvey) -> ReplicaOutcomes | None:
+        """Returns the outcomes in the manifests, which have one for each uploaded record, even without its marker."""
+        offsets = range(survey.offsets.start, min(remote_log.end_offset, survey.missing[-1].start))
+        epochs = LeaderEpochs(remote_log.epochs_before(remote_log.end_offset))
+        pieces = pieces_within(survey.pieces, offsets)
+        if not pieces or epochs.epoch_of(min(pieces[-1].end, offsets.stop) - 1) != pieces[-1].run.epoch:
+            return None  # the tier may have another history
+        try:
+            aborted = await remote_log.aborted_within(offsets)
+        except ApiError as problem:
+            log_.warning("%s: cannot read transaction outcomes from the cloud tier: %s", self.partition, problem)
+            return None
+        if aborted is None:
+            return None
+        return ReplicaOutcomes(
+            start=offsets.start,
+            end=offsets.stop,
+            offsets=[(gap.start, gap.stop) for gap in survey.missing],
+            aborted=[(entry.producer_id, entry.first_offset, entry.last_offset) for entry in aborted],
+            open={},
+        )
 
 
 def _online(image: MetadataImage, brokers: Iterable[int]) -> list[int]:

@@ -12,6 +12,7 @@ from sprawl.base.contract.replica_copies import SegmentVersion
 from sprawl.base.runtime import Buffer, FilePart
 from sprawl.storage.files.large_batches import TimestampMatch
 from sprawl.storage.files.producers import ProducerStates
+from sprawl.storage.files.transactions import TransactionIndexEntry
 from sprawl.storage.log.log import Log
 from sprawl.storage.log.reading import LogRead, LogRegion
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -185,6 +186,9 @@ class RemoteLog(Protocol):
 
     async def read_object(self, segment: SegmentVersion, position: int) -> Buffer:
         """Returns the next bytes of an object without verifying them, or none if it has been deleted."""
+
+    async def aborted_within(self, offsets: range) -> list[TransactionIndexEntry] | None:
+        """Returns the aborted transactions with records there, or None if the tier lacks some of these offsets."""
 
     def epochs_before(self, offset: int) -> tuple[tuple[int, int], ...]:
         """Returns the (leader epoch, start offset) pairs of the tiered records that precede `offset` without a gap."""

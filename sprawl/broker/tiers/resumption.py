@@ -9,8 +9,9 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from asyncio.tasks import sleep
 from collections.abc import Callable
-from typing import Final
+from typing import Any, Final
 from uuid import UUID
 
 from sprawl.base.contract.replica_status import TierResumption
@@ -34,6 +35,7 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 log = logging.getLogger("sprawl.tiers.resumption")
 
 _CONCURRENCY: Final = 32
+_POLL_SECONDS: Final = 0.1
 _REMOTE_SECONDS: Final = 10.0
 """Time for the catalog and the bucket, for all partitions of a call together. It is below the call's timeout."""
 
@@ -84,6 +86,16 @@ class TierResumer:
             return
 
         async with asyncio.timeout_at(deadline):
+            while not self._topic.has_loaded(topic_id, index):
+                await sleep(_POLL_SECONDS)
+            try:
+                async with asyncio.timeout(_REMOTE_SECONDS / 2):
+                    await self._announce_last_uploads(partition)
+            except (ApiError, StoreError, TimeoutError) as problem:
+                if _is_ahead(self._catalogs[topic_id, index], partition):
+                    raise
+                log.warning("%s: cannot check the bucket for unrecorded uploads: %r", partition, problem)
+
             await self._claim(partition, leader_epoch)
             catalog = self._catalogs[topic_id, index]
             if catalog.is_abandoned(self._fence.segment_tag) or not _is_ahead(catalog, partition):
@@ -106,17 +118,38 @@ class TierResumer:
             )
             await partition.replica.reset_to_tier_end(resume_point, min(start, resume_point.offset))
 
+    async def _announce_last_uploads(self, partition: Partition) -> None:
+        """Adds the segments that the former leader has uploaded but not recorded, as at the stop of a whole cluster.
+
+        The records have that leader's epoch, so the catalog rejects them if a later leader has claimed the partition.
+        """
+        key = (partition.topic_id, partition.index)
+        remote_log = self._remote_log(*key)
+        await self._fence.opened.wait()
+
+        end = -1
+        while end < (end := max(self._catalogs[key].end_offset, self._catalogs[key].tail.log_end)):
+            upload = await remote_log.uncatalogued_upload(end)
+            if upload is None or not upload.segment.id.endswith(self._fence.segment_tag):
+                return
+            epoch = upload.origin.leader_epoch
+            if await self._write(RecordKind.COPY_STARTED, partition, epoch, segment=upload.segment) is None:
+                await self._write(RecordKind.COPY_FINISHED, partition, epoch, segment=upload.segment, offset=end)
+
     async def _claim(self, partition: Partition, leader_epoch: int) -> None:
         """Fences the uploads of former leaders, and brings this broker's catalog up to date."""
+        if (rejection := await self._write(RecordKind.CLAIM, partition, leader_epoch)) is not None:
+            raise ApiError(ErrorCode.FENCED_LEADER_EPOCH, rejection)
+
+    async def _write(self, kind: RecordKind, partition: Partition, leader_epoch: int, **fields: Any) -> str | None:
+        """Returns the reason if the catalog rejects the record."""
         key = (partition.topic_id, partition.index)
         try:
-            rejection = await self._topic.write(
-                TierRecord.now(self._runtime, self._node_id, RecordKind.CLAIM, key, leader_epoch)
+            return await self._topic.write(
+                TierRecord.now(self._runtime, self._node_id, kind, key, leader_epoch, **fields)
             )
         except ApiError as problem:
             raise ApiError(problem.code, f"{TIER_TOPIC} must be online first ({problem.message})") from problem
-        if rejection is not None:
-            raise ApiError(ErrorCode.FENCED_LEADER_EPOCH, rejection)
 
 
 def _is_ahead(catalog: Catalog, partition: Partition) -> bool:

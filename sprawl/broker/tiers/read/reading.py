@@ -12,9 +12,11 @@ import logging
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final, TypeVar
+
+from crc32c import crc32c
 
 from sprawl.base.contract.replica_copies import SegmentVersion
 from sprawl.base.objects.contract import Content
@@ -27,12 +29,13 @@ from sprawl.broker.tiers.catalog.catalog import Catalog, Entry
 from sprawl.broker.tiers.catalog.catalogs import Catalogs
 from sprawl.broker.tiers.catalog.manifest import BadSegment, Manifest
 from sprawl.broker.tiers.catalog.pages import segment_at
-from sprawl.broker.tiers.catalog.segments import LOG, offset_prefix, partition_prefix
+from sprawl.broker.tiers.catalog.segments import LOG, MANIFEST, offset_prefix, partition_prefix
 from sprawl.broker.tiers.read.chunked import ChunkNotLoaded, Chunks, batches_starting_in, read_chunks
 from sprawl.broker.tiers.read.fetching import TierFetching
 from sprawl.cluster.metadata.image import TopicIdPartition
 from sprawl.storage.files.large_batches import TimestampMatch, first_record
 from sprawl.storage.files.producers import ProducerStates
+from sprawl.storage.files.transactions import TransactionIndexEntry
 from sprawl.storage.log.reading import LogRead
 from sprawl_protocol.batches import headers
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -330,6 +333,30 @@ class TieredRecords:
             if not isinstance(problem.__cause__, NotFound):
                 raise
             return b""
+
+    async def uncatalogued_upload(self, base_offset: int) -> Manifest | None:
+        """Returns the newest complete upload that starts there, which its broker may have failed to announce."""
+        manifests = []
+        for listed in await self.objects_for(range(base_offset, base_offset + 1)):
+            with suppress(NotFound, BadSegment):  # the upload has not finished
+                raw = await self._fetching.store.get(listed.identity.removesuffix(LOG) + MANIFEST)
+                manifest = await self._fetching.in_thread(partial(Manifest.parse, raw))
+                if (manifest.segment.base_offset, manifest.segment.size) == (base_offset, listed.size):
+                    manifests.append(replace(manifest, segment=replace(manifest.segment, manifest_crc32c=crc32c(raw))))
+        return max(manifests, key=lambda found: (found.origin.leader_epoch, found.segment.end_offset), default=None)
+
+    async def aborted_within(self, offsets: range) -> list[TransactionIndexEntry] | None:
+        catalog = self._catalogs[self._key]
+        if catalog.missing(offsets.start, offsets.stop):
+            return None
+        aborted: dict[TransactionIndexEntry, None] = {}
+        offset = offsets.start
+        while offset < offsets.stop:
+            entry = await self._with_api_errors(self._segment(self._entry_at(offset, offsets.stop), offset))
+            manifest = await self._with_api_errors(self._fetching.manifest(self._key, entry.segment))
+            aborted |= dict.fromkeys(manifest.aborted)
+            offset = entry.end_offset
+        return list(aborted)
 
     def resume_point_now(self) -> ResumePoint | None:
         catalog = self._catalogs[self._key]
