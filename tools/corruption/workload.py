@@ -286,6 +286,9 @@ class MatrixWorkload:
 
         if topic == OFFSETS_TOPIC:
             self._group_offsets = {group: offset for group, offset in self._group_offsets.items() if not is_lost(group)}
+        if topic == TRANSACTIONS_TOPIC and lost:  # the coordinator may give out epochs that the partitions have fenced
+            self._committing = _MatrixProducer(f"{self._committing.transactional_id}-new")
+            self._aborting = _MatrixProducer(f"{self._aborting.transactional_id}-new")
         if topic == SCHEMAS_TOPIC:
             self._schemas = {number: subject for number, subject in self._schemas.items() if not is_lost(subject)}
         if topic in (OFFSETS_TOPIC, SHARE_STATE_TOPIC) and is_lost(_SHARE_GROUP):

@@ -9,6 +9,7 @@ from dataclasses import replace
 from typing import Final
 
 from sprawl.broker.tiers.catalog.segments import LOG, MANIFEST
+from sprawl.broker.transactions.coordinator import TOPIC as TRANSACTIONS_TOPIC
 from sprawl.cluster.metadata.image import SCHEMAS_TOPIC
 from sprawl.storage.salvage import LogLoss
 from tools.corruption.client import MatrixClient, WrongDataError, split_name
@@ -82,7 +83,7 @@ class SurvivorAudit:
             lost = survivors.lost(consumed)
             self.lost_records += len(lost)
             end = await self._client.end_offset(*split_name(name))
-            if split_name(name)[0] == SHARE_STATE_TOPIC:  # the coordinator initializes a missing state again
+            if split_name(name)[0] in (SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC):  # their coordinators rewrite keys
                 lost |= survivors.given_up()
             self._workload.forget(name, lost, range(start, end))
         if self.faults:

@@ -199,10 +199,12 @@ class PartitionSurvivors:
         return [copy.records for copy in self._versions if len(copy.covered) == most]
 
     def _is_in_doubt(self, offset: int, held: Collection[int]) -> bool:
-        """Returns True for a transactional record without a surviving marker, if a preview has listed it."""
+        """Returns True for a listed record whose marker is lost, or follows lost offsets that may have had another."""
         producer = self._producers.get(offset)
         marker = min((at for at, owner in self._markers.items() if owner == producer and at > offset), default=None)
-        return marker not in held and self._is_listed_in_doubt(offset)
+        gaps = (gap for preview in self._previews for gap in preview.lost)
+        is_separated = marker is not None and any(offset < gap.start < marker for gap in gaps)
+        return (marker not in held or is_separated) and self._is_listed_in_doubt(offset)
 
     def _is_listed_in_doubt(self, offset: int) -> bool:
         return any(
