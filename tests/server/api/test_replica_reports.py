@@ -51,5 +51,5 @@ async def test_doctor_advises_no_election_while_the_partition_waits_for_a_repair
         log.damage.loss = ReplicaLoss(((5, 9),), unasked=(me + 1,))
 
         (finding,) = (finding for finding in await api.get("/v1/doctor") if finding["kind"] == "leaderless")
-        assert finding["reason"].startswith("repair-")
-        assert finding["command"] is None
+        assert finding["reason"] == "records-lost"
+        assert finding["command"].startswith("sprawl accept-loss")
