@@ -382,7 +382,9 @@ class PartitionManager:
 
         broker_settings = image.revision(ConfigKind.BROKER)
         settings_changed = before is not None and broker_settings is not before.revision(ConfigKind.BROKER)
-        changed = image.topics.keys() if settings_changed else image.changed_topics(before)
+        changed = image.changed_topics(before)
+        if settings_changed:
+            changed = dict.fromkeys([*image.topics, *changed]).keys()
         if grown := changed_minima(before, image):
             changed = dict.fromkeys([*changed, *grown]).keys()
 

@@ -11,7 +11,7 @@ from unittest.mock import Mock
 import pytest
 
 from sprawl.broker.partitions.partition import Partition
-from sprawl.cluster.metadata.image import MetadataImage, PartitionImage, TopicImage
+from sprawl.cluster.metadata.image import ConfigKind, MetadataImage, PartitionImage, TopicImage
 from sprawl_protocol.errors import ErrorCode
 from tests import unguarded
 from tests.storage.conftest import TOPIC_ID, Disk, config
@@ -116,3 +116,17 @@ async def test_failure_to_apply_metadata_is_reported_to_the_broker(tmp_path, mon
         partitions.image_changed(empty, IMAGE)
         with pytest.raises(OSError, match="cannot apply metadata changes"):
             await asyncio.wait_for(partitions.until_failed(), 10)
+
+
+async def test_topic_is_removed_if_a_broker_setting_changes_at_the_same_time(tmp_path):
+    disk = Disk(tmp_path / "data")
+    after = MetadataImage("cluster", offset=8, configs={ConfigKind.BROKER: {"": {"log.retention.ms": "1000"}}})
+    async with disk.manager() as logs:
+        partitions = unguarded.partition_manager(1, logs, disk.runtime.clock, lambda *_: config(), frozenset())
+        await partitions.start(IMAGE)
+
+        partitions.image_changed(IMAGE, after)
+        await asyncio.wait_for(partitions.settled(after.offset), 10)
+
+        assert not list(partitions) and not list(logs.logs)
+        await partitions.stop()
