@@ -47,6 +47,8 @@ log_ = logging.getLogger("sprawl.partitions.repair")
 
 _RETRY_SECONDS: Final = 1.0
 """Seconds until a failed report or repair is tried again."""
+_FIRST_CHECK_PAUSE: Final = 0.01
+"""Short, because producers may be waiting for a follower whose leader has not applied its new epoch yet."""
 _CONCURRENT_CHECKS: Final = 16
 _MAX_BACKOFF_SECONDS: Final = 30.0
 _BUCKET_UNREAD: Final = "the cloud tier may have missing records, but cannot be read: see `sprawl-admin tier status`"
@@ -104,7 +106,8 @@ class Repair:
         async with asyncio.TaskGroup() as group:
             group.create_task(_repeat(self._report_all, self._report_due), name="report damage")
             group.create_task(_repeat(self._repair_all, self._repair_due), name="repair damage")
-            group.create_task(_repeat(self._check_all, self._checks_due), name="check for accepted losses")
+            checking = _repeat(self._check_all, self._checks_due, first_pause=_FIRST_CHECK_PAUSE)
+            group.create_task(checking, name="check for accepted losses")
 
     async def _check_all(self) -> bool:
         async def check(partition: Partition) -> None:
@@ -287,12 +290,14 @@ class Repair:
             await log.damage.copies.remove()
 
 
-async def _repeat(work: Callable[[], Awaitable[bool]], due: asyncio.Event) -> None:
-    """Runs `work` whenever it is due, and again after a pause while it returns False."""
+async def _repeat(work: Callable[[], Awaitable[bool]], due: asyncio.Event, first_pause: float = _RETRY_SECONDS) -> None:
+    """Runs `work` whenever it is due, and again after growing pauses while it returns False."""
+    pause = first_pause
     while True:
         due.clear()
         is_done = await work()
-        await wait_for_event(due, None if is_done else _RETRY_SECONDS)
+        was_due = await wait_for_event(due, None if is_done else pause)
+        pause = first_pause if was_due else min(2 * pause, _RETRY_SECONDS)
 
 
 def _needs_repair(partition: Partition) -> bool:
