@@ -85,6 +85,9 @@ class SurvivorAudit:
             end = await self._client.end_offset(*split_name(name))
             if split_name(name)[0] in (SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC):  # their coordinators rewrite keys
                 lost |= survivors.given_up()
+            if start < self._starts[name]:  # an empty replica has replaced the log, without its deleted records
+                deleted = self._workload.ledgers_by_partition[name].committed.items()
+                lost |= {at: record for at, record in deleted if at < self._starts[name] and consumed.get(at) != record}
             self._workload.forget(name, lost, range(start, end))
         if self.faults:
             raise WrongDataError(self.faults[0])
