@@ -127,8 +127,9 @@ class TierResumer:
         remote_log = self._remote_log(*key)
         await self._fence.opened.wait()
 
-        end = -1
-        while end < (end := max(self._catalogs[key].end_offset, self._catalogs[key].tail.log_end)):
+        tried = -1
+        while (end := max(self._catalogs[key].end_offset, self._catalogs[key].tail.log_end)) > tried:
+            tried = end
             upload = await remote_log.uncatalogued_upload(end)
             if upload is None or not upload.segment.id.endswith(self._fence.segment_tag):
                 return

@@ -138,8 +138,8 @@ async def _search_set_aside(
         try:
             if (in_files := await search(part)) is not None:
                 return in_files
-        except ClusterRefusedError as refusal:
-            reason = str(refusal).rstrip(".")
+        except ClusterRefusedError as error:
+            reason = str(error).rstrip(".")
         if (note := f"set-aside copies were not searched: {reason}") not in notes:
             notes.append(note)
         return KeyInFiles([], [], compares_json_keys=True)
