@@ -30,18 +30,8 @@ from sprawl.server.api.login_routes import LoginRoutes
 from sprawl.server.commands import app as sprawl_server
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.messages import ApiVersionsRequest, ApiVersionsResponse
+from tests.released import Names, released
 from tests.server.api.asked import asked
-
-Names = dict[str, set[str]]
-
-
-def released(*kinds: str) -> Names:
-    lines = Path(__file__).with_name("released_names.txt").read_text().splitlines()
-    return {
-        name: set(words.split())
-        for name, _, words in (line.partition(": ") for line in lines)
-        if name.startswith(kinds)
-    }
 
 
 def missing(promised: Names, present: Mapping[str, set[str]]) -> Names:

@@ -6,24 +6,13 @@ import json
 import signal
 import socket
 import subprocess
-import sys
-from collections.abc import Callable
-from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
 
 from sprawl.admin import cli
+from tests.installed import Start, run
 from tools.harness.sprawl_server import SprawlServer
-
-BIN = Path(sys.executable).parent
-Start = Callable[..., SprawlServer]
-
-
-def run(*command: str) -> subprocess.CompletedProcess[str]:
-    return subprocess.run(
-        [str(BIN / command[0]), *command[1:]], capture_output=True, text=True, timeout=30, check=False
-    )
 
 
 def admin(process: SprawlServer, *arguments: str) -> subprocess.CompletedProcess[str]:

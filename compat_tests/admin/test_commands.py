@@ -3,19 +3,13 @@
 from __future__ import annotations
 
 import json
-from typing import Any
 
 from click.testing import CliRunner
 from confluent_kafka import Producer
 
+from compat_tests.admin.sessions import ask
 from sprawl.admin import cli
 from sprawl.admin.operations.errors import NOT_FOUND, UNHEALTHY
-
-
-def ask(bootstrap: str, *words: str) -> Any:
-    done = CliRunner().invoke(cli.app, [*words, "--bootstrap-server", bootstrap, "--timeout", "30"])
-    assert done.exit_code == 0, done.output
-    return json.loads(done.stdout) if done.stdout[:1] in ("[", "{") else done.stdout
 
 
 def test_the_cluster_and_its_brokers_are_described(bootstrap: str) -> None:

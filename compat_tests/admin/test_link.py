@@ -9,7 +9,7 @@ from click.testing import CliRunner
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from compat_tests.admin.test_import import WAIT_LIMIT_SECONDS, read, transactions
+from compat_tests.admin.copied_topics import WAIT_LIMIT_SECONDS, read, topics_of, transactions
 from compat_tests.brokers import is_kafka
 from compat_tests.conftest import StartBroker
 from sprawl.admin import cli
@@ -17,11 +17,6 @@ from tools.bench.kafka_dist import KafkaServer
 from tools.harness.waiting import until
 
 pytestmark = [pytest.mark.needs("java"), pytest.mark.skipif(is_kafka(), reason="Apache Kafka has no links")]
-
-
-def topics_of(bootstrap: str) -> dict[str, int]:
-    found = AdminClient({"bootstrap.servers": bootstrap}).list_topics(timeout=60).topics
-    return {name: len(topic.partitions) for name, topic in found.items()}
 
 
 def consume(bootstrap: str, topic: str, count: int, group: str = "movers") -> list[int]:

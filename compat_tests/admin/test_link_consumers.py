@@ -9,8 +9,8 @@ import pytest
 from confluent_kafka import Consumer, Producer, ShareConsumer, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic, ResourceType
 
-from compat_tests.admin.test_import import WAIT_LIMIT_SECONDS
-from compat_tests.admin.test_link_redpanda import admin
+from compat_tests.admin.copied_topics import WAIT_LIMIT_SECONDS
+from compat_tests.admin.sessions import admin
 from compat_tests.brokers import is_kafka
 from compat_tests.conftest import StartBroker
 from tools.bench.kafka_dist import KafkaServer

@@ -3,25 +3,17 @@
 from __future__ import annotations
 
 import json
-from typing import Any
 
 import pytest
-from click.testing import CliRunner
 
+from compat_tests.admin.copied_topics import WAIT_LIMIT_SECONDS
 from compat_tests.admin.redpanda_relay import WITH_TOPIC_IDS, WITHOUT_TOPIC_IDS, redpanda_relay
-from compat_tests.admin.test_link import WAIT_LIMIT_SECONDS
+from compat_tests.admin.sessions import admin
 from compat_tests.brokers import is_kafka
 from compat_tests.conftest import StartBroker
-from sprawl.admin import cli
 from tools.harness.waiting import until
 
 pytestmark = [pytest.mark.long, pytest.mark.skipif(is_kafka(), reason="Apache Kafka has no links")]
-
-
-def admin(bootstrap: str, line: str, code: int | None = 0) -> Any:
-    result = CliRunner().invoke(cli.app, [*line.split(), "-b", bootstrap], catch_exceptions=False)
-    assert code in (None, result.exit_code), f"{line}: {result.output}"
-    return result
 
 
 def test_a_move_from_redpanda_is_verified_before_each_step(start_broker: StartBroker) -> None:

@@ -7,8 +7,7 @@ from click.testing import CliRunner
 from confluent_kafka import KafkaError, Message, Producer
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic
 
-from compat_tests.admin.test_import import read
-from compat_tests.admin.test_link import WAIT_LIMIT_SECONDS, topics_of
+from compat_tests.admin.copied_topics import WAIT_LIMIT_SECONDS, read, topics_of
 from compat_tests.brokers import is_kafka
 from compat_tests.conftest import StartBroker
 from sprawl.admin import cli

@@ -10,7 +10,7 @@ import pytest
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from compat_tests.admin.test_commands import ask
+from compat_tests.admin.sessions import ask
 from compat_tests.cluster.nodes import Cluster
 from tools.harness.waiting import until
 

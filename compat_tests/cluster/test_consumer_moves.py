@@ -19,8 +19,8 @@ from confluent_kafka import Producer
 
 from compat_tests.cluster.journeys import create_topic
 from compat_tests.cluster.load import in_sync
+from compat_tests.cluster.moving_leaders import SETTINGS, SOURCES
 from compat_tests.cluster.nodes import Cluster
-from compat_tests.cluster.test_leader_moves import SETTINGS, SOURCES
 from compat_tests.programs import building
 from tools.bench.kafka_dist import obtain
 from tools.harness.coordinator_history import check_history, write_history

@@ -9,6 +9,7 @@ import pytest
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer
 from confluent_kafka.admin import AdminClient
 
+from compat_tests.cluster.failover import QUICK, leaders
 from compat_tests.cluster.journeys import create_topic
 from compat_tests.cluster.load import Load, Witness, in_sync, read
 from compat_tests.cluster.nodes import Cluster, Node
@@ -16,13 +17,7 @@ from sprawl_protocol.records import crc32c, headers, records_of
 from tools.harness.coordinator_history import check_history, write_history
 from tools.harness.waiting import Deadline, until
 
-QUICK = {"default.replication.factor": "3", "min.insync.replicas": "2"}
 PARTITIONS = 6
-
-
-def leaders(address: str, topic: str) -> dict[int, int]:
-    found = AdminClient({"bootstrap.servers": address}).list_topics(topic, timeout=20).topics[topic]
-    return {index: each.leader for index, each in found.partitions.items()}
 
 
 def controller(address: str) -> int:

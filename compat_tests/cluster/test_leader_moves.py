@@ -10,7 +10,6 @@ import subprocess
 import sys
 from contextlib import ExitStack, closing
 from itertools import pairwise
-from pathlib import Path
 from typing import NamedTuple
 
 import pytest
@@ -18,6 +17,7 @@ from confluent_kafka import OFFSET_BEGINNING, Consumer, TopicPartition
 from kafka import KafkaAdminClient
 from kafka import TopicPartition as PartitionName
 
+from compat_tests.cluster.moving_leaders import SETTINGS, SOURCES
 from compat_tests.cluster.nodes import SPRAWL, Cluster
 from compat_tests.cluster.proxy import Proxy
 from compat_tests.programs import building
@@ -26,9 +26,6 @@ from tools.harness.server import call
 from tools.harness.waiting import until
 
 pytestmark = pytest.mark.needs("java", "go", "npm")
-
-SOURCES = Path(building.__file__).parent
-SETTINGS = {"min.insync.replicas": "2", "sprawl.balancer.mode": "off", "auto.leader.rebalance.enable": "false"}
 
 
 class Problem(NamedTuple):

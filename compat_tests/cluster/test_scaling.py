@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from compat_tests.admin.test_commands import ask
+from compat_tests.admin.sessions import ask
 from compat_tests.cluster.nodes import Cluster
 from tools.harness.waiting import until
 

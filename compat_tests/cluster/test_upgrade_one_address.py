@@ -11,7 +11,7 @@ from compat_tests.cluster.journeys import create_topic
 from compat_tests.cluster.load import Load, Witness
 from compat_tests.cluster.nodes import SPRAWL, Cluster
 from compat_tests.cluster.proxy import Proxy
-from compat_tests.cluster.test_upgrade import from_each_release
+from compat_tests.cluster.releases import from_each_release
 from sprawl.admin.operations.layout import layout
 from sprawl.admin.session import Target, run
 from tools.earlier_version import earlier_version

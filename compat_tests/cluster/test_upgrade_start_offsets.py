@@ -10,7 +10,7 @@ from confluent_kafka.admin import AdminClient
 from compat_tests.cluster.journeys import create_topic
 from compat_tests.cluster.load import in_sync
 from compat_tests.cluster.nodes import SPRAWL, Cluster
-from compat_tests.programs.test_pauses import Application, python
+from compat_tests.programs.paused_application import Application, python
 from sprawl.broker.groups.member_starts import MemberStartsRecord
 from sprawl.broker.groups.records import TOPIC as OFFSETS_TOPIC
 from sprawl.broker.groups.records import decode

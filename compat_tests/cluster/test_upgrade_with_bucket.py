@@ -11,8 +11,8 @@ import pytest
 from compat_tests.cluster.journeys import create_topic
 from compat_tests.cluster.load import Load
 from compat_tests.cluster.nodes import SPRAWL, Cluster, Node
-from compat_tests.cluster.test_upgrade import PAUSE, until_in_sync
-from compat_tests.tiers.test_restore_cluster import admin
+from compat_tests.cluster.releases import PAUSE, until_in_sync
+from compat_tests.tiers.tiered_topics import admin
 from tools.earlier_version import earlier_version
 from tools.harness.waiting import until
 

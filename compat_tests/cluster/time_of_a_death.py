@@ -15,11 +15,11 @@ from confluent_kafka import ElectionType
 from confluent_kafka.admin import AdminClient
 
 from compat_tests.cluster.conftest import StartCluster
+from compat_tests.cluster.failover import QUICK, leaders
 from compat_tests.cluster.journeys import create_topic
 from compat_tests.cluster.load import Load, in_sync
 from compat_tests.cluster.neighbours import Neighbours
 from compat_tests.cluster.nodes import Cluster
-from compat_tests.cluster.test_failures import QUICK, leaders
 from tools.harness.waiting import until
 
 PARTITIONS = 500

@@ -5,7 +5,7 @@ import subprocess
 import pytest
 
 from compat_tests.cluster.nodes import SPRAWL, Cluster
-from compat_tests.cluster.test_upgrade import RELEASED
+from compat_tests.cluster.releases import RELEASED
 from sprawl.storage.log.write_ahead import GUARD_FILE
 from tools.earlier_version import earlier_version
 from tools.harness.waiting import until

@@ -3,20 +3,18 @@
 from __future__ import annotations
 
 import hashlib
-import json
 import shutil
 import time
 from pathlib import Path
 from typing import Any
 
 import pytest
-from click.testing import CliRunner
 from confluent_kafka import Consumer, Message, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from compat_tests.brokers import is_kafka
 from compat_tests.cluster.nodes import Cluster, Node
-from sprawl.admin import cli
+from compat_tests.tiers.tiered_topics import admin
 from tools.harness.waiting import until
 
 pytestmark = [pytest.mark.long, pytest.mark.skipif(is_kafka(), reason="Apache Kafka brings no object store")]
@@ -35,11 +33,6 @@ TIERED = {
     "min.insync.replicas": "2",
 }
 PARTITIONS, RECORDS = 3, 400
-
-
-def admin(*words: str) -> tuple[int, Any, str]:
-    done = CliRunner().invoke(cli.app, [*words, "-o", "json"])
-    return done.exit_code, json.loads(done.stdout) if done.stdout[:1] in ("[", "{") else None, done.stderr
 
 
 @pytest.mark.timeout(500, func_only=True)

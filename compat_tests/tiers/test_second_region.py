@@ -18,7 +18,7 @@ from click.testing import CliRunner
 
 from compat_tests import brokers
 from compat_tests.brokers import Server, is_kafka
-from compat_tests.tiers.test_restore import (
+from compat_tests.tiers.tiered_topics import (
     DEADLINE,
     RECORDS,
     SETTINGS,

@@ -12,6 +12,7 @@ from sprawl.admin.operations.declared.plan import steps
 from sprawl.admin.operations.declared.state import DeclaredTopic
 from sprawl.admin.operations.errors import CONFLICT, PARTIAL, UNHEALTHY, ClusterRefusedError
 from sprawl.testing import Cluster
+from tests.admin.declared_files import plan, read
 
 SHOP = """
 topics:
@@ -70,15 +71,6 @@ def apply(admin, tmp_path):
         return admin("apply", str(tmp_path), *flags)
 
     return run
-
-
-def plan(result):
-    assert result.exit_code == 0, result.output
-    return [(row["action"], row["name"], row["setting"]) for row in json.loads(result.stdout)]
-
-
-def read(text):
-    return read_files({"t.yaml": text.encode()})
 
 
 @pytest.mark.long

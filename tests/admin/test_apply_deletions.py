@@ -16,7 +16,7 @@ from sprawl.admin.operations.errors import CONFLICT, DENIED, ClusterRefusedError
 from sprawl.base.security.access import Operation, ResourceType
 from sprawl.base.security.acl import AclEntry, Pattern, Permission
 from sprawl.testing import Cluster
-from tests.admin.test_apply import plan, read
+from tests.admin.declared_files import plan, read
 
 OWN = {"principal": "User:ANONYMOUS", "allow": "all", "cluster": "kafka-cluster", "topic": "*"}
 UNMANAGED = {"strimzi.io/managed": "false"}

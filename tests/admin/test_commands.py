@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 from uuid import UUID
 
 import pytest
@@ -24,7 +24,7 @@ from sprawl.admin.target import Target
 from sprawl.base.contract.topics import DescribedPartition, NewTopic, TopicDescription
 from sprawl.base.wire.client import UnsupportedError
 from sprawl_protocol.errors import ErrorCode
-from sprawl_protocol.message import Request, Response
+from sprawl_protocol.message import Request
 from sprawl_protocol.messages import (
     CreatableTopicResult,
     CreateTopicsRequest,
@@ -44,25 +44,9 @@ from sprawl_protocol.messages import (
     MetadataResponsePartition,
     MetadataResponseTopic,
 )
+from tests.admin.session import R, Session
 
-R = TypeVar("R", bound=Response)
 ID = UUID("00000000-0000-0000-0000-00000000002a")
-
-
-class Session:
-    """Answers with what the test gave, by type; remembers the questions."""
-
-    timeout_ms = 1000
-
-    def __init__(self, *answers: Response) -> None:
-        self._answers = {type(answer): answer for answer in answers}
-        self.asked: list[Request] = []
-
-    async def ask(self, message: Request, answer: type[R]) -> R:
-        self.asked.append(message)
-        found = self._answers[answer]
-        assert isinstance(found, answer)
-        return found
 
 
 def topic(name: str, *, internal: bool = False) -> MetadataResponseTopic:

@@ -45,28 +45,8 @@ from sprawl.base.contract.stores import StoreDescription
 from sprawl.base.contract.verdicts import VerdictKind
 from sprawl.cluster.metadata.growth_minimum import GROWTH_MINIMUM
 from sprawl.testing import Cluster
+from tests.admin.healthy_cluster import GIB, WELL, placed
 from tests.node.alerts.staged import alert_of, holding, verdict_of
-
-GIB = 1 << 30
-
-
-def placed(topic: str = "t", leader: int = 1, replicas: tuple[int, ...] = (1, 2, 3), away: int = 0) -> Placed:
-    in_sync = replicas[: len(replicas) - away]
-    return Placed(topic, UUID(int=1), 0, leader, 1, replicas, in_sync, internal=topic.startswith("__"))
-
-
-WELL = Facts(
-    active=(1, 2, 3),
-    fenced=(),
-    placed=(placed(), placed("__consumer_offsets")),
-    controller=1,
-    voters=tuple(VoterLag(node, 0) for node in (1, 2, 3)),
-    skew_ms=10,
-    disks={1: (Disk("/data", 100 * GIB, 50 * GIB, False, ()),)},
-    lags={"billing": 5},
-    settings={"t": {"min.insync.replicas": "2", "unclean.leader.election.enable": "false"}},
-)
-
 
 ALERT = alert_of("SprawlCertificateExpiring", Subject(SubjectType.LISTENER, "SSL"))
 

@@ -15,11 +15,11 @@ from confluent_kafka import Consumer
 from sprawl.admin import cli
 from sprawl.admin.operations.errors import DENIED, REFUSED
 from sprawl.base.contract.tiers import TrashReason
+from sprawl.base.objects.deletion import without_history
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.broker.tiers.bucket.trash import SegmentTrash
 from sprawl.testing import Cluster
-from tests.admin.test_import import batch, kafka
-from tests.admin.test_tiers import without_history
+from tests.admin.kafka_files import batch, kafka
 from tests.admin.tier import Place
 from tools.harness.sprawl_server import SprawlServer
 from tools.harness.waiting import until

@@ -5,31 +5,16 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
-import click
 import pytest
 from click.testing import CliRunner
 
 from sprawl.admin import cli
 from sprawl.admin.command_line import Command
+from tests.admin.command_tree import COMMANDS
 
-ROOT = cli.app
-CONTEXT = click.Context(ROOT)
 DOCS = Path(__file__).parents[2] / "docs" / "admin.md"
-
-
-def walk(command: Any, path: tuple[str, ...] = ()) -> Iterator[tuple[tuple[str, ...], Any]]:
-    if hasattr(command, "commands"):
-        for name in command.list_commands(CONTEXT):
-            yield from walk(command.get_command(CONTEXT, name), (*path, name))
-    else:
-        yield path, command
-
-
-COMMANDS = dict(walk(ROOT))
 
 
 @pytest.mark.parametrize("path", COMMANDS, ids=" ".join)

@@ -22,6 +22,7 @@ from sprawl.testing import Cluster
 from sprawl_protocol.batches import CONTROL, TRANSACTIONAL, pack_batch
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.records import Record, build_batch, headers, stamp
+from tests.admin.kafka_files import batch, kafka
 
 COMMIT, ABORT = b"\x00\x00\x00\x01", b"\x00\x00\x00\x00"
 
@@ -35,16 +36,6 @@ def cluster() -> Iterator[Cluster]:
 def ask(cluster: Cluster, *words: str) -> Result:
     where = ["--bootstrap-server", cluster.bootstrap_servers, "--timeout", "60"]
     return CliRunner().invoke(cli.app, ["topic", "import", *words, *where])
-
-
-def batch(base: int, *values: str, epoch: int = 7, codec: Codec = Codec.NONE, time: int = 1000) -> bytes:
-    records = [
-        Record(at, time + at, f"k{base + at}".encode(), value.encode(), [("h", b"x")])
-        for at, value in enumerate(values)
-    ]
-    made = bytearray(build_batch(records, compression=codec))
-    stamp(made, 0, base, epoch)
-    return bytes(made)
 
 
 def test_a_request_has_few_enough_batches_to_be_taken_in_at_once() -> None:
@@ -76,16 +67,6 @@ def of_producer(base: int, producer: int, *values: str, control: bytes | None = 
             record_count=count,
         )
     )
-
-
-def kafka(path: Path, **segments: bytes) -> Path:
-    """A partition's directory: `s0=...`, `s5=...` are segments by base offset."""
-    path.mkdir(parents=True)
-    (path / "partition.metadata").write_text("version: 0\ntopic_id: AAAAAAAAAAAAAAAAAAAAAQ\n")
-    (path / "leader-epoch-checkpoint").write_text("0\n1\n7 0\n")
-    for name, data in segments.items():
-        (path / f"{int(name[1:]):020}.log").write_bytes(data)
-    return path
 
 
 def read(cluster: Cluster, topic: str, partition: int = 0) -> list[tuple[int, str]]:

@@ -17,7 +17,7 @@ from sprawl.features.sql.routes import sql_topic
 from sprawl.features.sql.topic_report import QueriedTopic
 from sprawl.testing import Cluster
 from sprawl_protocol.keys import usual_partitions
-from tests.admin.test_records import ask
+from tests.admin.session import ask
 
 
 @pytest.fixture(scope="module")

@@ -36,7 +36,7 @@ from sprawl.base.contract.loads import ForwardedClient, ForwardedTraffic, LoadRo
 from sprawl.cluster.metadata.machines import BrokerMachine
 from sprawl.testing import Cluster
 from sprawl.testing.settings import members
-from tests.admin.test_doctor import WELL, placed
+from tests.admin.healthy_cluster import WELL, placed
 
 MACHINES = {1: "a", 2: "a", 3: "b", 4: "b", 5: "c", 6: "c"}
 SPREAD = replace(

@@ -28,7 +28,7 @@ from sprawl.cluster.controller.isr_changes import alter_partition, assign_direct
 from sprawl.cluster.controller.leadership import LeadershipRules, is_active
 from sprawl.cluster.controller.unclean_choice import ReplicaSurvey
 from sprawl.cluster.metadata.image import LOST, OFFLINE
-from tests.admin.test_doctor import WELL
+from tests.admin.healthy_cluster import WELL
 from tests.cluster.controller.placed import (
     TOPIC,
     at,

@@ -36,7 +36,7 @@ from sprawl_protocol.messages import (
     RemoveRaftVoterResponse,
     ReplicaElectionResult,
 )
-from tests.admin.test_commands import Session
+from tests.admin.session import Session
 
 DIRECTORY = UUID(int=7)
 

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from click.testing import CliRunner, Result
+from click.testing import CliRunner
 from confluent_kafka import Consumer, Producer, TopicPartition
 
 from sprawl.admin import cli
@@ -23,6 +23,7 @@ from sprawl_protocol.batches import NO_PRODUCER_ID
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.messages import AbortedTransaction, PartitionData
 from sprawl_protocol.records import Record, build_batch
+from tests.admin.session import ask
 
 
 @pytest.fixture(scope="module")
@@ -30,11 +31,6 @@ def cluster() -> Iterator[Cluster]:
     with Cluster(1, in_memory=True) as running:
         running.create_topic("orders", partitions=3)
         yield running
-
-
-def ask(cluster: Cluster, *words: str, given: str | bytes | None = None) -> Result:
-    where = ["--bootstrap-server", cluster.bootstrap_servers, "--timeout", "60"]
-    return CliRunner().invoke(cli.app, ["topic", *words, *where], input=given)
 
 
 def read_json(line: bytes) -> RecordLine | None:

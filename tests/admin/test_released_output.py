@@ -22,8 +22,8 @@ from confluent_kafka import Consumer, Producer
 from sprawl.admin import cli
 from sprawl.admin.http.json_types import JsonType, json_type
 from sprawl.testing import Cluster
-from tests.admin.test_every_command import COMMANDS
-from tests.admin.test_import import batch
+from tests.admin.command_tree import COMMANDS
+from tests.admin.kafka_files import batch
 from tests.admin.tier import Place
 
 _LINES = Path(__file__).with_name("released_output.txt").read_text().replace("\n    ", "\t").splitlines()

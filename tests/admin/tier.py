@@ -32,7 +32,7 @@ from sprawl.broker.tiers.backup.backup import (
 )
 from sprawl.broker.tiers.catalog.manifest import Manifest, ManifestBuilder, Origin
 from sprawl.broker.tiers.catalog.segments import LOG, MANIFEST, TierSegment, object_name
-from tests.broker.tiers.catalog.test_manifest import batches
+from tests.broker.tiers.catalog.manifests import batches
 
 CLUSTER = "c" * 22
 TOPIC = UUID(int=7)

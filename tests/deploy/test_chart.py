@@ -27,7 +27,7 @@ from sprawl.base.config.identity import check_cluster_id
 from sprawl.base.config.loading import load
 from sprawl.base.config.members import members_of
 from sprawl.base.wire.sasl import Credentials
-from tests.deploy.test_packaging_files import entrypoint
+from tests.deploy.files import entrypoint
 from tools.harness.ports import leased_ports
 from tools.manifests import MANIFESTS, generated
 

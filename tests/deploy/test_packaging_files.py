@@ -3,37 +3,25 @@
 from __future__ import annotations
 
 import configparser
-import importlib.util
 import os
 import re
 import shutil
 import subprocess
 import sys
 from pathlib import Path
-from types import ModuleType
 from typing import Any
 
 import pytest
 import yaml  # type: ignore[import-untyped]
 
 from sprawl.base.config.loading import load
+from tests.deploy.files import DEPLOY, TOP, entrypoint
 
-TOP = Path(__file__).parents[2]
-DEPLOY = TOP / "deploy"
 HADOLINT = shutil.which("hadolint", path=f"{sys.prefix}/bin:{os.environ['PATH']}")
 INSTRUCTIONS = {
     *("FROM", "ARG", "COPY", "RUN", "ENV", "USER", "WORKDIR", "VOLUME", "EXPOSE"),
     *("STOPSIGNAL", "HEALTHCHECK", "ENTRYPOINT"),
 }
-
-
-def entrypoint() -> ModuleType:
-    spec = importlib.util.spec_from_file_location("entrypoint", DEPLOY / "docker/entrypoint.py")
-    assert spec is not None
-    assert spec.loader is not None
-    module = importlib.util.module_from_spec(spec)
-    spec.loader.exec_module(module)
-    return module
 
 
 def dockerfile() -> list[tuple[str, str]]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from dataclasses import replace
 
 import pytest
@@ -10,10 +9,11 @@ import pytest
 from sprawl.base.config.balance import BalancerMode
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.intelligence.balancer.balancer import Balancer, Proposal
-from sprawl.intelligence.balancer.move_history import MOVED, OUTCOME, BalancerMove, MoveHistory, describe_outcome
+from sprawl.intelligence.balancer.move_history import MOVED, BalancerMove, MoveHistory, describe_outcome
 from sprawl.intelligence.balancer.moves import HoldReason
 from tests.cluster.controller.placed import at, placed
-from tests.intelligence.test_survey import of, outlook
+from tests.intelligence.balancer_inputs import events
+from tests.intelligence.surveys import of, outlook
 
 MINUTE = 60_000
 ALL_ON_1 = placed(*[at([1, 2, 3], 1, [1, 2, 3])] * 4)
@@ -22,16 +22,6 @@ BUSY = [0.4, 0.3, 0.3, 0.3]
 
 def proposed(balancer: Balancer, image: MetadataImage = ALL_ON_1, now_ms: int = 0) -> Proposal:
     return balancer.poll(now_ms, of(image, outlook(BUSY)))
-
-
-def events(move_history: MoveHistory) -> list[dict[str, object]]:
-    """Returns the events in the form that they have in the log."""
-    told = [
-        {"kind": MOVED, "time": each.time_ms, "reason": each.reason, "subject": each.subject, **each.event_fields()}
-        for each in move_history
-    ]
-    told += [{"kind": OUTCOME, "move": each.id, "used": list(each.measured)} for each in move_history if each.measured]
-    return [json.loads(json.dumps(each)) for each in told]
 
 
 def test_a_proposal_names_nodes_and_stays_the_same_while_nothing_changes() -> None:

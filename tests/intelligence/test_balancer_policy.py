@@ -18,23 +18,10 @@ from sprawl.intelligence.balancer.moves import BalancePlan, Goal, HoldReason, Mo
 from sprawl.intelligence.balancer.policy import BalancingPolicy, PolicySettings
 from sprawl.intelligence.balancer.projection import ForecastQuantiles, Margin, NodeResource
 from sprawl.intelligence.forecast.grid import Array
+from tests.intelligence.balancer_inputs import cluster
 
 MINUTES = (5, 15, 30)
 CALM = PolicySettings(even=False)
-
-
-def cluster(replicas: list[list[int]], nodes: int = 3, racks: list[int] | None = None) -> ClusterArrays:
-    held = np.array(replicas)
-    return ClusterArrays(
-        replicas=held,
-        leader=held[:, 0].copy(),
-        in_sync=np.ones(held.shape, dtype=np.bool_),
-        racks=np.arange(nodes) if racks is None else np.array(racks),
-        alive=np.ones(nodes, dtype=np.bool_),
-        capacity=np.full(nodes, 100.0),
-        disk=np.ones(len(held)),
-        disk_capacity=np.full(nodes, 1000.0),
-    )
 
 
 def expected(*by_horizon: list[float], doubt: float = 0.0) -> ForecastQuantiles:

@@ -26,11 +26,9 @@ from sprawl.intelligence.metrics import expected_core_shares
 from sprawl.intelligence.scaling.advice import ScalingAdvisor, ScalingRules, demand_of
 from sprawl_protocol.records import Record, build_batch
 from tests.cluster.controller.placed import TOPIC, at, placed
-from tests.intelligence.test_balancer import events
-from tests.intelligence.test_survey import of
-
-MINUTE = 29_000_000
-NODES = (1, 2, 3)
+from tests.intelligence.balancer_inputs import events
+from tests.intelligence.sample_traffic import MINUTE, NODES, traffic
+from tests.intelligence.surveys import of
 
 
 def three_nodes(partitions: int) -> MetadataImage:
@@ -40,12 +38,6 @@ def three_nodes(partitions: int) -> MetadataImage:
 
 
 HOT = three_nodes(6)
-
-
-def traffic(batches: float, size: int, readers: int = 1) -> PartitionTraffic:
-    """Returns a minute of one partition with two followers."""
-    count = round(60 * batches)
-    return PartitionTraffic(count * size, count * size * (readers + 2), count, count * (readers + 2))
 
 
 def reported(*minutes: tuple[Sequence[float], PartitionTraffic], image: MetadataImage = HOT) -> Outlook:

@@ -13,7 +13,7 @@ from sprawl.intelligence.load.meter import Span
 from sprawl.intelligence.load.picture import ClusterLoad, ClusterUsage
 from sprawl.intelligence.load.report import pack, parse
 from sprawl_protocol.records import Record, build_batch
-from tests.intelligence.test_load import MINUTE, busy, image, told
+from tests.intelligence.load_reports import MINUTE, busy, image, told
 
 DAY = 1440
 

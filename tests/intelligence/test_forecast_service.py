@@ -23,7 +23,7 @@ from sprawl.intelligence.forecast.messages import Begin, Learn, Predict, Traffic
 from sprawl.intelligence.forecast_service import TREES_FILE, ForecastService
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import Record, build_batch
-from tests.intelligence.test_forecaster import report
+from tests.intelligence.forecasting import report
 from tools.simulated_runtime import Simulation
 
 MEMORY = 1 << 30

@@ -17,7 +17,7 @@ from sprawl.intelligence.hotspots.hotspot_loads import steady_traffic, with_load
 from sprawl.intelligence.hotspots.hotspot_ranking import skewed_partitions
 from sprawl.intelligence.hotspots.hotspot_texts import diagnosis_of
 from tests.base.reporting.modeled_broker import MB, SECONDS, ModeledBroker, Writer, scaled_to, skewed
-from tests.intelligence.test_load import image
+from tests.intelligence.load_reports import image
 
 SHAPES = list(product((1, 2, 3, 5), (1, 6, 200), ("even", "key", "partitioner")))
 TOPIC = "orders"

@@ -27,8 +27,8 @@ from sprawl.intelligence.hotspots.hotspot_ranking import expected_peaks, ranked,
 from sprawl.intelligence.load.meter import PartitionTraffic, Span
 from sprawl.intelligence.load.present import CurrentLoad, with_forecast
 from sprawl.intelligence.load.report import pack, parse
-from tests.intelligence.test_forecaster import BEGIN, DAY, TOPIC, Load, begun, predict, report, tell
-from tests.intelligence.test_load import image
+from tests.intelligence.forecasting import BEGIN, DAY, TOPIC, Load, begun, predict, report, tell
+from tests.intelligence.load_reports import image
 
 GRID = Grid()
 STEP = 300_000

@@ -14,14 +14,12 @@ import numpy as np
 import pytest
 
 from sprawl.base.runtime.cooperative import finish
-from sprawl.cluster.metadata.image import BrokerImage, MetadataImage, PartitionImage, TopicImage
+from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.intelligence.balancer.moves import Goal
 from sprawl.intelligence.load.meter import PartitionTraffic, Span, TrafficMeter
 from sprawl.intelligence.load.present import CurrentLoad
 from sprawl.intelligence.load.report import LoadReporter, pack, parse
-
-ORDERS, USERS = UUID(int=7), UUID(int=8)
-MINUTE = 29_000_000
+from tests.intelligence.load_reports import MINUTE, ORDERS, USERS, busy, image, told
 
 
 @dataclass
@@ -164,21 +162,6 @@ def test_a_lag_of_any_length_is_told_in_two_bytes() -> None:
     assert found.lag[:3].tolist() == [0, 1, 2047]
     np.testing.assert_allclose(found.lag[3:], [123_456_789, 1.1e12], rtol=1e-2)
     assert [found.topics[topic] for topic in found.lag_topic] == [ORDERS] * 3 + [USERS] * 2
-
-
-def image(*leaders: int) -> MetadataImage:
-    partitions = tuple(PartitionImage(index, leader, 1, 1, (1, 2), (1, 2)) for index, leader in enumerate(leaders))
-    topic = TopicImage("orders", ORDERS, partitions, internal=False)
-    brokers = {node: BrokerImage(node, (), None, 1, fenced=False, incarnation=UUID(int=node)) for node in (1, 2)}
-    return MetadataImage("a", topics={"orders": topic}, topics_by_id={ORDERS: topic}, brokers=brokers)
-
-
-def told(node: int, minute: int, partitions: dict[int, PartitionTraffic], cpu: float | None = None) -> bytes:
-    return pack(node, minute, Span(60, cpu, {(ORDERS, index): each for index, each in partitions.items()}))
-
-
-def busy(rate: float, requests: float = 0) -> PartitionTraffic:
-    return PartitionTraffic(int(60 * rate), 0, int(60 * requests), 0)
 
 
 def test_the_latest_reports_make_the_picture() -> None:

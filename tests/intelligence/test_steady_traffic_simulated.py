@@ -14,9 +14,9 @@ from sprawl.intelligence.load.meter import Span
 from sprawl.intelligence.load.present import CurrentLoad
 from sprawl.intelligence.load.report import pack, parse
 from tests.cluster.controller.placed import TOPIC, at, placed
-from tests.intelligence.test_balancer_policy import cluster
-from tests.intelligence.test_costs import MINUTE, NODES, traffic
-from tests.intelligence.test_survey import of
+from tests.intelligence.balancer_inputs import cluster
+from tests.intelligence.sample_traffic import MINUTE, NODES, traffic
+from tests.intelligence.surveys import of
 from tools.forecast.measured_nodes import MeasuredNodes, PartitionKinds, reported
 from tools.simulate.planting import Mutant, planted
 

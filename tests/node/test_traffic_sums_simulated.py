@@ -6,7 +6,7 @@ import pytest
 
 from sprawl.base.contract.loads import TrafficQuery
 from sprawl.node.wiring.monitoring_feature import MonitoringFeature
-from tests.scenarios.test_lost_majority_simulated import is_ready, quorum_of
+from tests.scenarios.cluster_state import is_ready, quorum_of
 from tools.harness.waiting import eventually
 from tools.simulate.clients import TOPIC, ClientLinks, create
 from tools.simulate.cluster import SimulatedCluster, SimulatedMember

@@ -11,7 +11,7 @@ from sprawl.node.collectors.partitions import PartitionMetrics
 from sprawl.storage.salvage import salvage_logs
 from sprawl_protocol.messages import ElectLeadersRequest, ElectLeadersResponse
 from sprawl_protocol.records import headers
-from tests.scenarios.test_reassignment_simulated import Operator
+from tests.scenarios.operating import Operator
 from tools.crash_points.model import read_all
 from tools.simulate.clients import TOPIC, Seen, SimulatedProducer, check, read_whole
 from tools.simulate.cluster import DIRECTORY, SimulatedCluster

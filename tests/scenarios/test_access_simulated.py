@@ -14,8 +14,8 @@ from sprawl_protocol.messages import (
     DescribeTopicPartitionsResponse,
     TopicRequest,
 )
-from tests.scenarios.test_events_simulated import tell, until_told
-from tests.scenarios.test_reassignment_simulated import Operator
+from tests.scenarios.events import tell, until_told
+from tests.scenarios.operating import Operator
 from tools.simulate.clients import TOPIC
 from tools.simulate.cluster import SimulatedCluster
 

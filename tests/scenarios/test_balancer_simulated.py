@@ -30,8 +30,8 @@ from sprawl_protocol.messages import (
     ReassignablePartition,
     ReassignableTopic,
 )
-from tests.scenarios.test_healing_simulated import events
-from tests.scenarios.test_reassignment_simulated import Operator
+from tests.scenarios.healing_events import events
+from tests.scenarios.operating import Operator
 from tools.simulate.cluster import SimulatedCluster, SimulatedMember
 from tools.simulate.planting import Mutant, planted
 from tools.simulated_runtime import Simulation

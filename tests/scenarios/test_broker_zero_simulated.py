@@ -5,8 +5,8 @@ import pytest
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import ListOffsetsRequest, OffsetForLeaderEpochRequest
 from tests.broker.handlers.access_world import codes, filled
-from tests.scenarios.test_lost_majority_simulated import commit, quorum_of
-from tests.scenarios.test_reassignment_simulated import Operator
+from tests.scenarios.cluster_state import commit, quorum_of
+from tests.scenarios.operating import Operator
 from tools.harness.waiting import eventually
 from tools.simulate.clients import TOPIC
 from tools.simulate.cluster import PORT, SimulatedCluster

@@ -21,9 +21,9 @@ from sprawl_protocol.messages import (
     MetadataResponse,
     PartitionIndex,
 )
+from tests.scenarios.cluster_state import until_whole
 from tools.simulate.clients import ClientLinks, Seen, SimulatedProducer, check, create, read_whole
 from tools.simulate.cluster import SimulatedCluster, SimulatedMember, connected
-from tools.simulate.invariants import Invariants
 from tools.simulated_runtime import Simulation
 
 
@@ -66,15 +66,6 @@ PARTITIONS = 3
 PAUSE = 0.03
 """Seconds between two records of a producer. A world's cost is mostly its records."""
 Trouble = Callable[[Simulation, SimulatedCluster], Coroutine[Any, Any, None]]
-
-
-async def until_whole(world: Simulation, cluster: SimulatedCluster, seen: list[Seen]) -> None:
-    """Every node and replica is back, and every producer has been answered since all trouble ended, which is now."""
-    clock, invariants = world.driver.runtime.clock, Invariants(cluster)
-    now = clock.monotonic()
-    while (reason := invariants.ailing()) or any(known.last_ack <= now for known in seen):
-        assert clock.monotonic() < now + 60, reason or "nothing acknowledged once all was well"
-        await asyncio.sleep(0.1)
 
 
 async def under_load(world: Simulation, cluster: SimulatedCluster, trouble: Trouble, seconds: float) -> None:

@@ -24,8 +24,7 @@ from sprawl_protocol.messages import (
 )
 from tests.broker.groups.readers import MOVED, ClassicReader, ConsumerReader, ReadRecords, StreamsReader, error_of
 from tests.broker.groups.readers import Reader as RecordReader
-from tests.scenarios.test_transactional_offsets_simulated import GROUP, group_coordinator
-from tests.scenarios.test_transactions_simulated import Scene, tell
+from tests.scenarios.transaction_scene import GROUP, Scene, group_coordinator, tell
 from tools.simulate.clients import PAUSE, TOPIC, ClientLinks
 from tools.simulate.transactions import ask_coordinator
 

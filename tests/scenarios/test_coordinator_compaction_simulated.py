@@ -20,8 +20,8 @@ from sprawl_protocol.messages import (
     FetchTopic,
 )
 from sprawl_protocol.records import headers, records_of
-from tests.scenarios.test_groups_failover_simulated import GROUP, OFFSETS, Consumer
-from tests.scenarios.test_reassignment_simulated import Operator
+from tests.scenarios.group_scene import GROUP, OFFSETS, Consumer
+from tests.scenarios.operating import Operator
 from tools.simulate.cluster import SimulatedCluster
 from tools.simulate.pairs.stage import services_of
 from tools.simulate.planting import Mutant, planted

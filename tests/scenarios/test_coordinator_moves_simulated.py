@@ -11,7 +11,7 @@ from sprawl.broker.groups.coordinator.shard import Shard
 from sprawl.broker.internal_topics.keyed_log import KeyedLog
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import ApiVersionsRequest, HeartbeatRequest
-from tests.scenarios.test_groups_failover_simulated import GROUP, error_of, tell
+from tests.scenarios.group_scene import GROUP, error_of, tell
 from tools.simulate.cluster import PORT
 
 

@@ -16,8 +16,8 @@ from sprawl_protocol.messages import (
     OffsetFetchResponse,
 )
 from tests.scenarios.damage_scene import FOLDER, play, until
-from tests.scenarios.test_healing_simulated import events
-from tests.scenarios.test_reassignment_simulated import Operator
+from tests.scenarios.healing_events import events
+from tests.scenarios.operating import Operator
 from tools.simulate.cluster import DIRECTORY, SimulatedCluster
 from tools.simulated_runtime import Simulation
 

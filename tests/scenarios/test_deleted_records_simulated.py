@@ -16,7 +16,7 @@ from sprawl_protocol.messages import (
     ListOffsetsResponse,
     ListOffsetsTopic,
 )
-from tests.scenarios.test_reassignment_simulated import Operator
+from tests.scenarios.operating import Operator
 from tools.simulate.clients import TOPIC, Seen, SimulatedProducer
 from tools.simulate.cluster import SimulatedCluster
 from tools.simulated_runtime import Simulation

@@ -9,7 +9,7 @@ import pytest
 
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import FetchPartition, FetchRequest, FetchResponse, FetchTopic
-from tests.scenarios.test_reassignment_simulated import Operator, under_load
+from tests.scenarios.operating import Operator, under_load
 from tools.simulate.clients import TOPIC, read_whole
 from tools.simulate.cluster import SimulatedCluster, SimulatedMember
 from tools.simulated_runtime import Simulation

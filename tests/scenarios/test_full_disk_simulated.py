@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from sprawl.node.services import Services
+from tests.scenarios.cluster_state import all_go_on, controller, leads, parts_of, preferred_leaders_lead
 from tools.simulate.clients import TOPIC, ClientLinks, Seen, SimulatedProducer, check, create, read_whole
 from tools.simulate.cluster import SimulatedCluster, SimulatedMember
 from tools.simulated_runtime import Simulation
@@ -41,29 +41,6 @@ def test_a_deposed_controller_on_a_full_disk_waits_to_cut_what_was_never_committ
     with Simulation(3, strict=False) as world:
         cluster = SimulatedCluster(world, 3, {"broker.session.timeout.ms": "1000"})
         world.run(story(), limit=120)
-
-
-async def controller(cluster: SimulatedCluster) -> SimulatedMember:
-    while True:
-        for member in cluster.members.values():
-            if leads(member):
-                return member
-        await asyncio.sleep(0.1)
-
-
-def leads(member: SimulatedMember) -> bool:
-    return member.node is not None and member.node.services is not None and member.node.services.quorum.leading
-
-
-def parts_of(member: SimulatedMember) -> Services:
-    assert member.node is not None
-    assert member.node.services is not None
-    return member.node.services
-
-
-def preferred_leaders_lead(cluster: SimulatedCluster) -> bool:
-    topics = [parts_of(member).quorum.image.topics.get(TOPIC) for member in cluster.members.values()]
-    return all(topic and all(each.leader == each.replicas[0] for each in topic.partitions) for topic in topics)
 
 
 def quorum_end(member: SimulatedMember) -> int:
@@ -142,10 +119,3 @@ def test_leadership_stays_where_it_is_if_all_disks_are_full() -> None:
     with Simulation(3, strict=False) as world:
         cluster = SimulatedCluster(world, 3, {"leader.imbalance.check.interval.seconds": "5"})
         world.run(story(), limit=300)
-
-
-async def all_go_on(producers: list[SimulatedProducer]) -> None:
-    """Returns once each producer has ten more records acknowledged."""
-    goals = [producer.next_value + 10 for producer in producers]
-    while any(producer.next_value < goal for producer, goal in zip(producers, goals, strict=True)):
-        await asyncio.sleep(0.05)

@@ -14,7 +14,7 @@ from sprawl.cluster.controller.wanted_replicas import all_wanted, fewest_replica
 from sprawl.cluster.metadata.growth_minimum import GROWTH_MINIMA
 from sprawl.server.data_directory import moving_node
 from sprawl.server.first_member import move_below
-from tests.scenarios.test_lost_majority_simulated import is_ready, quorum_of
+from tests.scenarios.cluster_state import is_ready, quorum_of
 from tools.harness.waiting import eventually
 from tools.simulate.clients import TOPIC, ClientLinks, Seen, SimulatedProducer, check, create, read_whole
 from tools.simulate.cluster import DIRECTORY, SimulatedCluster

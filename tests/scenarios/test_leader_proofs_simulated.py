@@ -16,7 +16,11 @@ from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.records import Record, build_batch
 from tests.broker.handlers.access_world import codes, filled
 from tests.node.alerts.staged import holding
-from tests.scenarios.test_slow_disks_simulated import patient_connections, play, services_of  # noqa: F401
+from tests.scenarios.busy_cluster import (
+    patient_connections,  # noqa: F401
+    play,
+    services_of,
+)
 from tools.harness.waiting import eventually
 from tools.simulate.clients import TOPIC, ClientLinks
 from tools.simulate.firewalls import Firewalls

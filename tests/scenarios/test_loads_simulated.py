@@ -34,7 +34,7 @@ from sprawl_protocol.messages import (
     TopicProduceData,
 )
 from sprawl_protocol.records import Record, build_batch, records_of
-from tests.scenarios.test_reassignment_simulated import Operator
+from tests.scenarios.operating import Operator
 from tools.simulate.clients import TOPIC
 from tools.simulate.cluster import DIRECTORY, SimulatedCluster
 from tools.simulated_runtime import Simulation

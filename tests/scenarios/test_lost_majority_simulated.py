@@ -27,17 +27,15 @@ from sprawl.cluster.metadata import recoveries
 from sprawl.cluster.metadata.cluster_state import schema_id_floor
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.cluster.metadata.recoveries import last_recovery_id
-from sprawl.cluster.raft.quorum import MetadataQuorum
 from sprawl.features.tables.feature import TablesFeature
 from sprawl.server.recover_quorum import describe, recover_nodes
 from sprawl.server.recovery.plan import RecoveryPlan
 from sprawl.server.recovery.stopped_nodes import RecoveryRefusedError
 from sprawl_protocol import messages
-from tests.broker.handlers.access_world import codes, filled
+from tests.scenarios.cluster_state import commit, is_ready, quorum_of
 from tools.harness.waiting import eventually
 from tools.simulate.clients import TOPIC, ClientLinks, Seen, SimulatedProducer, check, create, read_whole
 from tools.simulate.cluster import CLUSTER_ID, DIRECTORY, SimulatedCluster, SimulatedMember
-from tools.simulate.group_link import GroupLink
 from tools.simulate.tier import DISKLESS_TOPIC_SETTINGS, TOPIC_SETTINGS, SimulatedTier
 from tools.simulate.transactions import TransactionError, TransactionWriter, read_committed
 from tools.simulated_runtime import NodeDownError, Simulation
@@ -45,16 +43,6 @@ from tools.simulated_runtime.tripwire import Tripwire
 
 PARTITIONS = 4
 SECOND_DIRECTORY = "/second"
-
-
-def quorum_of(member: SimulatedMember) -> MetadataQuorum:
-    assert member.node is not None
-    assert member.node.services is not None
-    return member.node.services.quorum
-
-
-def is_ready(member: SimulatedMember) -> bool:
-    return member.up and member.node is not None and member.node.ready
 
 
 class Disaster:
@@ -609,12 +597,3 @@ def test_plan_lists_a_group_that_is_rewound_to_the_surviving_records():
         assert any("billing" in line for line in describe(plan))
 
     tell(story, tiered=True)
-
-
-async def commit(links, group, offset):
-    topic = {"name": TOPIC, "partitions": [{"committed_offset": offset}]}
-    request = filled(messages.OffsetCommitRequest, {"group_id": group, "topics": [topic]})
-    link = GroupLink(links, group)
-    while (response := await link.ask(request, messages.OffsetCommitResponse, 8)) is None or codes(response) != {0}:
-        link.forget()
-        await asyncio.sleep(0.1)

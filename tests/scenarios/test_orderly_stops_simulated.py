@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from tests.scenarios.test_full_disk_simulated import controller, parts_of
+from tests.scenarios.cluster_state import controller, parts_of
 from tools.simulate.clients import ClientLinks, create
 from tools.simulate.cluster import SimulatedCluster
 from tools.simulated_runtime import Simulation

@@ -14,7 +14,7 @@ from sprawl_protocol.messages import (
     ReassignablePartition,
     ReassignableTopic,
 )
-from tests.scenarios.test_reassignment_simulated import Operator
+from tests.scenarios.operating import Operator
 from tools.simulate.clients import read_whole
 from tools.simulate.cluster import SimulatedCluster
 from tools.simulate.paces import ClientPace

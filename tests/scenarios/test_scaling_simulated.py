@@ -10,8 +10,8 @@ import pytest
 
 from sprawl.intelligence.scaling import steps
 from sprawl_protocol.messages import DescribeClusterRequest, DescribeClusterResponse
-from tests.scenarios.test_healing_simulated import events
-from tests.scenarios.test_reassignment_simulated import Operator
+from tests.scenarios.healing_events import events
+from tests.scenarios.operating import Operator
 from tools.simulate.cluster import SimulatedCluster
 from tools.simulated_runtime import Simulation
 

@@ -17,8 +17,7 @@ from sprawl_protocol.messages import (
     DescribeShareGroupOffsetsRequestGroup,
     DescribeShareGroupOffsetsResponse,
 )
-from tests.scenarios.test_transactional_offsets_simulated import GROUP
-from tests.scenarios.test_transactions_simulated import Scene, disturb, tell
+from tests.scenarios.transaction_scene import GROUP, Scene, disturb, tell
 from tools.harness.waiting import eventually
 from tools.sharing.judge import Place
 from tools.simulate.clients import TOPIC

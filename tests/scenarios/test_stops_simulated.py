@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
 
 import pytest
 
-from sprawl.base.contract.nodes import LEAVE_FILE, StopAnswer, StopVerdict
+from sprawl.base.contract.nodes import LEAVE_FILE, StopVerdict
 from sprawl.cluster.controller.brokers import weight_of
 from sprawl.cluster.controller.departures import departing
 from sprawl.cluster.metadata.image import MetadataImage
@@ -19,35 +18,20 @@ from sprawl_protocol.messages import (
     UnregisterBrokerRequest,
     UnregisterBrokerResponse,
 )
-from tests.scenarios.test_reassignment_simulated import Deed, Operator, under_load
+from tests.scenarios.cluster_state import ask, until
+from tests.scenarios.operating import Deed, Operator, under_load
 from tools.harness.waiting import eventually
 from tools.simulate.clients import TOPIC
 from tools.simulate.cluster import DIRECTORY, SimulatedCluster, SimulatedMember
 from tools.simulate.planting import Mutant, planted
 from tools.simulated_runtime import Simulation
 
-Question = Callable[[StopsFeature], Awaitable[StopAnswer]]
 SETTINGS = {"min.insync.replicas": "2", "sprawl.rebuild.bytes.per.second": "100000"}
 
 
 @pytest.fixture(autouse=True)
 def few_records(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("tests.scenarios.test_reassignment_simulated._PAUSE", 0.1)
-
-
-async def ask(member: SimulatedMember, question: Question) -> StopAnswer:
-    async def inside() -> StopAnswer:
-        while member.node is None or not member.node.ready:
-            await asyncio.sleep(0.01)
-        assert member.node.services is not None
-        return await question(member.node.services.stops)
-
-    return await member.machine.run(inside())
-
-
-async def until(member: SimulatedMember, question: Question, verdict: StopVerdict = StopVerdict.YES) -> None:
-    while (await ask(member, question)).verdict is not verdict:
-        await asyncio.sleep(0.1)
 
 
 def image_of(member: SimulatedMember) -> MetadataImage:

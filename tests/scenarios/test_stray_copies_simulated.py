@@ -15,8 +15,8 @@ from sprawl_protocol.compression import Codec
 from sprawl_protocol.identifiers import text_of
 from sprawl_protocol.records import Record, build_batch, headers, records_of
 from tests.broker.tiers.world import tell
-from tests.scenarios.test_erasure_simulated import COMPACTED, ERASED, SETTINGS, STAYS, holders, produce, purge
-from tests.scenarios.test_undelete_simulated import PLAIN, kept_on, order
+from tests.scenarios.deleted_topics import PLAIN, kept_on, order
+from tests.scenarios.erasure import COMPACTED, ERASED, SETTINGS, STAYS, holders, produce, purge
 from tools.simulate.clients import TOPIC
 from tools.simulate.cluster import DIRECTORY
 from tools.simulate.http_api import HTTP_SETTINGS, SimulatedHttpExchange, serving_http

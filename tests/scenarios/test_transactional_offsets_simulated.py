@@ -3,42 +3,20 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import suppress
 
 import pytest
 
-from sprawl.base.wire.client import ClientError
-from sprawl.broker.coordinators.led_partitions import partition_of
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
-    DescribeTopicPartitionsRequest,
-    DescribeTopicPartitionsResponse,
     OffsetFetchRequest,
     OffsetFetchRequestGroup,
     OffsetFetchRequestTopics,
     OffsetFetchResponse,
-    TopicRequest,
 )
-from tests.scenarios.test_transactions_simulated import Scene, disturb, tell
+from tests.scenarios.transaction_scene import GROUP, Scene, disturb, group_coordinator, tell
 from tools.simulate.clients import TOPIC
 from tools.simulate.cluster import SimulatedMember
 from tools.simulate.transactions import TransactionError, read_committed, stable_offset
-
-GROUP = "readers"
-OFFSETS = "__consumer_offsets"
-
-
-async def group_coordinator(scene: Scene) -> SimulatedMember:
-    """Returns the true coordinator, whatever `sprawl.routing` is."""
-    request = DescribeTopicPartitionsRequest(topics=[TopicRequest(name=OFFSETS)])
-    while True:
-        with suppress(ClientError, OSError):
-            answer = await (await scene.links.any()).request(request, expect=DescribeTopicPartitionsResponse)
-            leaders = {each.partition_index: each.leader_id for each in answer.topics[0].partitions}
-            leader = leaders.get(partition_of(GROUP, len(leaders) or 1), -1)
-            if leader >= 0:
-                return scene.cluster.members[leader]
-        await asyncio.sleep(0.1)
 
 
 async def offset_told_by(scene: Scene, coordinator: SimulatedMember, *, stable: bool) -> tuple[ErrorCode, int]:

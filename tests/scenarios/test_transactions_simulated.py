@@ -3,19 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine
-from contextlib import suppress
-from functools import partial
-from typing import Any
 
 import pytest
 
-from sprawl.base.wire.client import ClientError
-from sprawl.base.wire.dispatch import Handler, Hangup, RequestContext
-from sprawl.broker.coordinators.led_partitions import partition_of
 from sprawl.cluster.metadata.image import ConfigKind
 from sprawl_protocol.errors import ErrorCode
-from sprawl_protocol.message import Request
 from sprawl_protocol.messages import (
     ListTransactionsRequest,
     ListTransactionsResponse,
@@ -24,73 +16,9 @@ from sprawl_protocol.messages import (
     WriteTxnMarkersRequest,
     WriteTxnMarkersResponse,
 )
-from tools.simulate.clients import TOPIC, ClientLinks, create
-from tools.simulate.cluster import SimulatedCluster, SimulatedMember
+from tests.scenarios.transaction_scene import ID, STATE, Scene, disturb, tell
+from tools.simulate.clients import TOPIC
 from tools.simulate.transactions import TransactionError, TransactionWriter, read_committed
-from tools.simulated_runtime import Simulation
-
-ID = "copier"
-STATE = "__transaction_state"
-
-
-class Scene:
-    """A cluster with a topic of three partitions on all nodes."""
-
-    def __init__(self, world: Simulation, cluster: SimulatedCluster) -> None:
-        self.world = world
-        self.cluster = cluster
-        self.names = [each.name for each in cluster.members.values()]
-        self.links = ClientLinks(world.driver.runtime, self.names)
-        self.hold_markers = False
-        """While True, no node accepts markers from another one."""
-        self.held = 0
-        self.held_requests: list[Callable[[], Any]] = []
-        """Each delivers a request that was held."""
-
-    def intercept(self, context: RequestContext, request: Request, handler: Handler) -> Any:
-        if self.hold_markers and isinstance(request, WriteTxnMarkersRequest):
-            self.held += 1
-            self.held_requests.append(partial(handler, context, request))
-            raise Hangup("markers are held")
-        return handler(context, request)
-
-    def producer(self, version: int, **settings: int) -> TransactionWriter:
-        return TransactionWriter(self.world.driver.runtime, self.names, ID, version=version, **settings)
-
-    async def leader_of(self, topic: str, partition: int) -> SimulatedMember:
-        while True:
-            with suppress(ClientError):  # a paused node does not answer
-                if (name := (await self.links.leaders(topic)).get(partition)) is not None:
-                    return next(member for member in self.cluster.members.values() if member.name == name)
-            await asyncio.sleep(0.1)
-
-    async def coordinator(self) -> SimulatedMember:
-        return await self.leader_of(STATE, partition_of(ID, 3))
-
-    async def expect(self, partition: int, *values: bytes) -> None:
-        assert await read_committed(self.links, partition, count=len(values)) == list(values)
-
-
-def tell(
-    story: Callable[[Scene], Coroutine[None, None, None]],
-    seed: int = 5,
-    routing: str = "direct",
-    settings: dict[str, str] | None = None,
-) -> None:
-    with Simulation(seed, strict=False) as world:
-        cluster = SimulatedCluster(world, 3, {"sprawl.routing": routing, **(settings or {})})
-
-        async def whole() -> None:
-            scene = Scene(world, cluster)
-            cluster.start()
-            await create(scene.links, partitions=3, replicas=3, min_isr=2)
-            for member in cluster.members.values():
-                assert member.node is not None
-                member.node.intercept(scene.intercept)
-            await story(scene)
-            cluster.stop()
-
-        world.run(whole(), limit=300)
 
 
 @pytest.mark.parametrize("routing", ["direct", "any"])
@@ -283,21 +211,6 @@ async def produce_for(scene: Scene, producer: TransactionWriter, seconds: float,
         except TransactionError:
             await producer.start()
     return outcomes
-
-
-async def disturb(scene: Scene) -> None:
-    """Kills, crashes or pauses one node after the other."""
-    random = scene.world.driver.runtime.rng
-    while True:
-        await asyncio.sleep(0.5 + 2 * random.random())
-        victim = random.choice(list(scene.cluster.members.values()))
-        how = random.choice([victim.kill, victim.crash, victim.machine.pause])
-        how()
-        await asyncio.sleep(0.5 + 3 * random.random())
-        if how == victim.machine.pause:
-            victim.machine.resume()
-        if not victim.up:
-            victim.start()
 
 
 @pytest.mark.long

@@ -13,7 +13,7 @@ from sprawl.cluster.calls.node_calls import CallUser
 from sprawl.cluster.metadata.mirrors import MirrorState
 from sprawl.features.links.changes import linked_topic
 from sprawl_protocol.messages import DeleteTopicsRequest
-from tests.features.links.test_operators_simulated import NOW, Pair, tell
+from tests.features.links.pair import NOW, Pair, tell
 from tools.simulate.clients import TOPIC
 from tools.simulate.link_incidents import eventually
 from tools.simulate.links import log_bounds

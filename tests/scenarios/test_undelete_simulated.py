@@ -7,11 +7,8 @@ from dataclasses import replace
 
 import pytest
 
-from sprawl.base.contract.calls import NodeCall
-from sprawl.base.contract.deleted_topics import LIST_DELETED, PURGE_TOPIC, UNDELETE_TOPIC, UndeleteQuery
-from sprawl.base.security.access import ANONYMOUS
+from sprawl.base.contract.deleted_topics import LIST_DELETED, PURGE_TOPIC, UNDELETE_TOPIC
 from sprawl.broker.diskless import partitions as diskless_partitions
-from sprawl.cluster.calls.node_calls import CallUser
 from sprawl.cluster.controller import brokers
 from sprawl.cluster.controller.elections import leadership_rules
 from sprawl.cluster.metadata.deleted_topics import deleted_topics
@@ -20,20 +17,8 @@ from sprawl.cluster.metadata.features import SUPPORTED
 from sprawl_protocol.errors import ErrorCode
 from tests.api_errors import raises_code
 from tests.broker.tiers.world import TieredWorld, tell
+from tests.scenarios.deleted_topics import DISKLESS, KEEPING, PLAIN, kept_on, order
 from tools.simulate.clients import TOPIC, Seen, SimulatedProducer, check, read_whole
-from tools.simulate.cluster import DIRECTORY
-
-KEEPING = {"sprawl.deleted.topic.retention.ms": "86400000", "diskless.storage.system.enable": "true"}
-PLAIN = {"remote.storage.enable": "false"}
-DISKLESS = {"diskless.enable": "true", "internal.segment.bytes": "100000"}
-
-
-async def order(world: TieredWorld, method: NodeCall, topic: str = TOPIC, **fields):
-    member = world.cluster.up[0]
-    calls = member.node.services.metadata.calls
-    return await member.machine.run(
-        calls.ask_controller(method, UndeleteQuery(topic=topic, **fields), CallUser(ANONYMOUS))
-    )
 
 
 async def fill(world: TieredWorld, replicas: int, settings: dict[str, str]) -> None:
@@ -41,10 +26,6 @@ async def fill(world: TieredWorld, replicas: int, settings: dict[str, str]) -> N
     world.produce()
     await world.acknowledged(100)
     await world.stop_producing()
-
-
-def kept_on(member) -> list[str]:
-    return [name for name in member.node.services.runtime.files.list(DIRECTORY) if name.endswith("-kept-delete")]
 
 
 @pytest.mark.long

@@ -9,7 +9,7 @@ import pytest
 from sprawl.base.contract.deleted_topics import PURGE_TOPIC, UNDELETE_TOPIC
 from sprawl.cluster.metadata.deleted_topics import deleted_topics
 from tests.broker.tiers.world import TieredWorld, tell
-from tests.scenarios.test_undelete_simulated import DISKLESS, KEEPING, PLAIN, order
+from tests.scenarios.deleted_topics import DISKLESS, KEEPING, PLAIN, order
 from tools.simulate.clients import TOPIC
 from tools.simulate.transactions import TransactionWriter, read_committed, stable_offset
 

@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from tests.scenarios.test_full_disk_simulated import all_go_on, controller, preferred_leaders_lead
+from tests.scenarios.cluster_state import all_go_on, controller, preferred_leaders_lead
 from tools.simulate.clients import TOPIC, ClientLinks, Seen, SimulatedProducer, check, create, read_whole
 from tools.simulate.cluster import SimulatedCluster
 from tools.simulated_runtime import Simulation

@@ -22,7 +22,7 @@ from sprawl.server.demo import invented_past
 from sprawl.server.demo.nodes import HOST, HTTP_ABOVE, NEWCOMER
 from sprawl.server.demo.running import run_demo, started
 from sprawl.server.demo.story import DemoError
-from tests.intelligence.test_forecaster import BEGIN, begun, predict
+from tests.intelligence.forecasting import BEGIN, begun, predict
 from tools.harness.ports import lease
 from tools.harness.terminal import TmuxTerminal
 from tools.harness.waiting import until

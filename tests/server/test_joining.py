@@ -13,7 +13,7 @@ from sprawl.base.config.identity import SECRET_FILE, secrets_in
 from sprawl.base.security.cluster_secrets import ClusterSecrets
 from sprawl.server import joining
 from sprawl.server.data_directory import must_join, with_ids_of_directories
-from tests.scenarios.test_full_disk_simulated import controller
+from tests.scenarios.cluster_state import controller
 from tools.simulate.cluster import CLUSTER_ID, DIRECTORY, SimulatedCluster
 from tools.simulated_runtime import Simulation
 

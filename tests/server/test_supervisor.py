@@ -23,7 +23,7 @@ from sprawl.base.runtime.pauses import Backoff
 from sprawl.server.data_directory import prepare, prepare_all
 from sprawl.server.first_member import become_first_member
 from sprawl.server.supervisor import Supervisor, cores, nodes_for_cores, ports_in_use
-from tests.test_start import Start, run
+from tests.installed import Start, run
 from tools.harness.waiting import SECONDS, until
 
 STAND_IN = """

@@ -14,7 +14,7 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import Record, build_batch, headers
 from tests import unguarded
 from tests.storage.conftest import SETTINGS, TOPIC_ID, append, config, offsets, written
-from tests.storage.log.test_write_ahead import LAPS, machine, synced
+from tests.storage.log.write_ahead_machine import LAPS, machine, synced
 from tools.bench.replay.volume import VolumeLimits
 from tools.simulate.planting import Mutant, planted
 

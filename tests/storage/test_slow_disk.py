@@ -10,7 +10,7 @@ from sprawl_protocol.errors import ErrorCode
 from tests import unguarded
 from tests.api_errors import raises_code
 from tests.storage.conftest import SETTINGS, TOPIC_ID, append, config, offsets, written
-from tests.storage.log.test_write_ahead import machine
+from tests.storage.log.write_ahead_machine import machine
 
 __all__ = ["machine"]
 

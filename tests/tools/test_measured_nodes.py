@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from tests.intelligence.test_balancer_policy import cluster
+from tests.intelligence.balancer_inputs import cluster
 from tools.forecast.measured_nodes import MeasuredNodes, PartitionKinds
 
 ONE_LEADER = [[2, 0, 1]] * 6

@@ -3,17 +3,15 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from uuid import UUID
 
 import msgspec
 import pytest
 
 from sprawl.admin.operations.disks import Disk
 from sprawl.admin.operations.doctor.checks import diagnose
-from sprawl.admin.operations.doctor.facts import Facts, VoterLag
+from sprawl.admin.operations.doctor.facts import Facts
 from sprawl.admin.operations.doctor.incidents import incidents_of
 from sprawl.admin.operations.doctor.kinds import ProblemKind
-from sprawl.admin.operations.layout import Placed
 from sprawl.base.contract.alerts import ALERTS
 from sprawl.base.contract.diagnosis import (
     DoctorCheck,
@@ -24,25 +22,8 @@ from sprawl.base.contract.diagnosis import (
 )
 from sprawl.base.contract.events import ClusterEvent
 from sprawl.base.contract.verdicts import VerdictKind
+from tests.admin.operations.incident_facts import facts
 from tests.node.alerts.staged import alert_of, verdict_of
-
-
-def facts(fenced: tuple[int, ...], partitions: dict[str, tuple[int, tuple[int, ...], tuple[int, ...]]]) -> Facts:
-    """`partitions`: leader, replicas and in-sync replicas by topic."""
-    return Facts(
-        active=tuple({1, 2, 3} - set(fenced)),
-        fenced=fenced,
-        placed=tuple(
-            Placed(name, UUID(int=1), 0, leader, 1, replicas, in_sync, internal=False)
-            for name, (leader, replicas, in_sync) in partitions.items()
-        ),
-        controller=1,
-        voters=tuple(VoterLag(node, 99_000 if node in fenced else 0) for node in (1, 2, 3)),
-        skew_ms=0,
-        disks={},
-        lags={},
-        settings={},
-    )
 
 
 def incidents(found: Facts, *events: tuple[str, int, int]) -> list[Incident]:

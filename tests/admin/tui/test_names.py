@@ -10,7 +10,7 @@ import pytest
 from sprawl.admin.tui.names import NAMES, completed, offered, view_of
 from sprawl.admin.tui.views.groups import GroupOffsetsView, RebalancesView
 from sprawl.admin.tui.views.topics import ConfigsView
-from tests.admin.test_every_command import COMMANDS
+from tests.admin.command_tree import COMMANDS
 
 KNOWN = {"screen": offered(lambda _: False), "topic": ["orders", "order-lines"], "group": ["billing"]}
 

@@ -28,8 +28,8 @@ from sprawl.base.contract.fields import with_fields
 from sprawl.base.contract.plans import ActionPlan, PlannedAction
 from sprawl.cluster.calls.node_calls import NodeCalls
 from sprawl.testing import Cluster
+from tests.admin.tui.balancer_status import MOVED, SEEN
 from tests.admin.tui.pilot import cluster_access
-from tests.admin.tui.test_balancer import MOVED, SEEN
 from tools.harness.waiting import until
 
 pytestmark = pytest.mark.long

@@ -10,8 +10,8 @@ from sprawl.base.wire.admission import ConnectionLimits
 from sprawl.base.wire.dispatch import Later
 from sprawl_protocol import messages
 from sprawl_protocol.asking import frame_request
+from tests.base.wire.connection_harness import Harness
 from tests.base.wire.modeled_broker import Broker, Client, CommitPath, simulated
-from tests.base.wire.test_connection import Harness
 
 
 def never_answered(request):

@@ -1,26 +1,8 @@
 """Long loops let other tasks run in between, and come to the same result."""
 
-import asyncio
-
 from sprawl.base.reporting.metrics import Registry
 from sprawl.base.runtime.cooperative import ITEMS_PER_ITERATION, cooperatively, finish, finish_cooperatively
-
-
-async def turns_of(work):
-    """Returns the result of `work` and how often another task ran meanwhile."""
-    count = 0
-
-    async def other():
-        nonlocal count
-        while True:
-            count += 1
-            await asyncio.sleep(0)
-
-    task = asyncio.create_task(other())
-    try:
-        return await work, count
-    finally:
-        task.cancel()
+from tests.base.runtime.loop_iterations import turns_of
 
 
 async def test_other_tasks_run_within_a_long_loop():

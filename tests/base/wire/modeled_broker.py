@@ -10,7 +10,7 @@ from sprawl.base.wire.produce_turns import ProduceTurns
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.asking import frame_request
 from sprawl_protocol.messages import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
-from tests.base.wire.test_connection import Harness
+from tests.base.wire.connection_harness import Harness
 from tools.simulated_runtime import Simulation
 
 BANDWIDTH = 20e6

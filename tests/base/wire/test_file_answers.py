@@ -12,7 +12,7 @@ from sprawl.base.wire.dispatch import RequestContext
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.message import Response
 from sprawl_protocol.messages import HeartbeatRequest, HeartbeatResponse
-from tests.base.wire.test_connection import Harness, Transport
+from tests.base.wire.connection_harness import Harness, Transport
 
 
 class WithFiles(Transport):

@@ -34,7 +34,7 @@ from sprawl_protocol.messages import (
     SaslHandshakeRequest,
     SaslHandshakeResponse,
 )
-from tests.base.wire.test_connection import Harness, settle
+from tests.base.wire.connection_harness import Harness, settle
 from tests.broker.groups.fakes import on_virtual_time
 
 LIMITS = ConnectionLimits(linger=0.0).with_login(max_frame=65_536, seconds=10.0)

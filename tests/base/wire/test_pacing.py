@@ -12,7 +12,7 @@ from sprawl.base.wire.produce_turns import ProduceTurns
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.asking import frame_request
 from sprawl_protocol.messages import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
-from tests.base.wire.test_connection import Harness
+from tests.base.wire.connection_harness import Harness
 
 JAVA = "apache-kafka-java"
 QUEUE = 0.02

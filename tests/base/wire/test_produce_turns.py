@@ -17,7 +17,7 @@ from sprawl_protocol.messages import (
     ProduceResponse,
     TopicProduceData,
 )
-from tests.base.wire.test_connection import Harness
+from tests.base.wire.connection_harness import Harness
 
 
 @pytest.fixture(autouse=True)

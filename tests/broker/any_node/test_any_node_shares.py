@@ -25,7 +25,7 @@ from sprawl_protocol.messages import (
 )
 from tests.broker.groups.fakes import FakeClock
 from tests.broker.handlers.access_world import filled
-from tests.broker.handlers.test_share_fetch import ACCEPT, LONG_MS, Shared, produce, shared
+from tests.broker.handlers.sharing import ACCEPT, LONG_MS, Shared, produce, shared
 from tests.broker.share.states import TOPIC
 
 LINK = 1000

@@ -7,9 +7,9 @@ from uuid import UUID
 from sprawl.broker.groups.records import TOPIC
 from sprawl_protocol.errors import ErrorCode
 from tests.api_errors import raises_code
-from tests.broker.coordinators.test_writer import NOT_LEADER, journal_of, serving
+from tests.broker.coordinators.writers import NOT_LEADER, journal_of, serving
 from tests.broker.groups.fakes import FakeLog, on_virtual_time, settle
-from tests.broker.groups.test_service import ME, T0, FakeImage, Serving, topic
+from tests.broker.groups.serving import ME, T0, FakeImage, Serving, topic
 
 
 @on_virtual_time

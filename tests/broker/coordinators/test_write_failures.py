@@ -13,7 +13,7 @@ from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.unencodable import UnencodableError
 from tests.api_errors import raises_code
 from tests.broker.groups.fakes import on_virtual_time
-from tests.broker.groups.test_service import ME, T0, FakeImage, Serving, topic
+from tests.broker.groups.serving import ME, T0, FakeImage, Serving, topic
 from tests.broker.transactions.fakes import TransactionCoordinating
 from tools.simulate.planting import Mutant, planted
 

@@ -9,9 +9,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from sprawl.admin.cluster_restore import RestoreRequest, restore
 from sprawl.admin.operations.errors import ClusterRefusedError
-from sprawl.base.contract.restore import RestoredPartitionRow
 from sprawl.base.contract.tiers import Trouble
 from sprawl.base.objects.marker import MARKER, Marker
 from sprawl.base.wire.client import ClientError
@@ -26,17 +24,15 @@ from sprawl.broker.tiers.upload.backups import Backups
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
 from sprawl_protocol.records import Record, build_batch
+from tests.broker.diskless.diskless_cluster import DISKLESS, SETTINGS, restore_from_bucket
 from tests.broker.tiers.world import TieredWorld, tell, write
-from tests.scenarios.test_compaction_simulated import Table
+from tests.scenarios.compacted_topic import Table
 from tools.simulate.clients import TOPIC, SimulatedProducer
 from tools.simulate.cluster import DIRECTORY
 from tools.simulate.transactions import TransactionWriter, read_committed
 
 EARLIEST: Final = -2
 LATEST: Final = -1
-
-SETTINGS = {"diskless.storage.system.enable": "true"}
-DISKLESS = {"diskless.enable": "true", "local.retention.bytes": "-2"}
 
 
 @pytest.mark.long
@@ -387,21 +383,6 @@ def test_a_restored_cluster_has_the_records_of_all_nodes_that_led_since_the_last
 
     settings = {"diskless.segment.ms": "1000", "sprawl.tier.backup.interval.ms": "120000"}
     tell(24, story, settings=SETTINGS | settings | {"sprawl.tier.delete.grace.ms": "60000"})
-
-
-async def restore_from_bucket(it: TieredWorld, *, accept_loss: bool = False) -> RestoredPartitionRow:
-    """Restores the cluster on a new disk, and returns what the report says of its only partition."""
-    member = it.cluster.members[1]
-    member.crash()
-    member.machine.disk.wipe()
-    runtime = member.machine.boot()
-    runtime.files.make_dirs(DIRECTORY)
-    store = await it.open_store("s3://shared/prefix", runtime)
-    request = RestoreRequest(DIRECTORY, 1, (), "", accept_loss=accept_loss, execute=True, force=True)
-    found = await member.machine.run(restore(store, runtime, request))
-    member.start()
-    (partition,) = found.partitions
-    return partition
 
 
 async def verified(it: TieredWorld) -> BucketReport:

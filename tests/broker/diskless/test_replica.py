@@ -6,8 +6,8 @@ from sprawl.broker.diskless.replica import DisklessReplica
 from sprawl.broker.diskless.writer import JournalWriter
 from sprawl.broker.partitions.replica import ReplicaEvents
 from sprawl.storage.log.log import Log
-from tests.broker.diskless.test_writer import tell
-from tests.broker.partitions.test_partition import image
+from tests.broker.diskless.gated_writer import tell
+from tests.broker.partitions.building import image
 
 
 def test_an_only_replica_shares_no_records_while_another_node_may_lead() -> None:

@@ -19,9 +19,9 @@ from sprawl.storage.log.log import Log
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.records import headers
 from tests.api_errors import raises_code
-from tests.broker.diskless.test_writer import LIMITS, Gated, tell
+from tests.broker.diskless.gated_writer import LIMITS, Gated, tell
 from tests.storage.conftest import Faulty, broken_disk, disk_full
-from tests.storage.log.test_replicated_log import from_leader
+from tests.storage.log.replicating import from_leader
 from tools.simulate.objects import Bucket
 
 

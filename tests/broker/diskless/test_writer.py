@@ -3,71 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
-from uuid import UUID
 
-from sprawl.base.config.topics import TopicConfig
-from sprawl.base.objects.contract import Condition, ObjectInfo
+from sprawl.base.objects.contract import ObjectInfo
 from sprawl.base.objects.deletion import without_history
-from sprawl.base.objects.errors import AccessDenied, StoreUnavailable
-from sprawl.base.objects.store import ObjectStore
-from sprawl.base.runtime import Buffer, Runtime
 from sprawl.broker.diskless.objects import JournalHeader, key_of, start_key
-from sprawl.broker.diskless.writer import JournalLimits, JournalWriter
+from sprawl.broker.diskless.writer import JournalWriter
 from sprawl.storage.log.log import Log
-from sprawl.storage.manager import LogManager, StorageSettings
 from sprawl_protocol.records import Record, build_batch, headers
-from tools.simulate.objects import Bucket, InMemory
-from tools.simulated_runtime import Simulation
-
-LIMITS = JournalLimits(0.1, 1 << 20, 1 << 20)
-
-
-class Gated(InMemory):
-    """Holds back puts until they are let through."""
-
-    def __init__(self, bucket: Bucket, runtime: Runtime) -> None:
-        super().__init__(bucket, runtime)
-        self.held: dict[str, asyncio.Event] = {}
-        self.lose_answers = 0
-        self.refuses = False
-
-    async def put(self, key: str, data: Buffer, crc32c: int, condition: Condition, mark: str) -> ObjectInfo:
-        if self.refuses:
-            raise AccessDenied("the credentials have expired")
-        if key in self.held:
-            await self.held[key].wait()
-        info = await super().put(key, data, crc32c, condition, "another mark")  # so that only the bytes tell
-        if self.lose_answers:
-            self.lose_answers -= 1
-            raise StoreUnavailable("the connection broke")
-        return info
-
-
-def tell(story: Callable[[Log, JournalWriter, Gated, Bucket], Awaitable[None]]) -> None:
-    async def whole() -> None:
-        runtime, bucket = world.driver.runtime, Bucket()
-        logs = LogManager(runtime, "/data", StorageSettings(1 << 20, 0, 1 << 30, 1 << 30))
-        await logs.start()
-        log = await logs.open(UUID(int=5), "orders", 0, TopicConfig(diskless_enable=True))
-        gated = Gated(bucket, runtime)
-
-        async def sure() -> None:
-            return None
-
-        async def is_in_bucket(key: str) -> bool:
-            return True
-
-        writer = JournalWriter("1-2-ab", ObjectStore(gated, runtime), runtime, LIMITS, sure, is_in_bucket)
-        writer.begin(1, log)
-        running = asyncio.create_task(writer.run())
-        await story(log, writer, gated, bucket)
-        running.cancel()
-        await asyncio.gather(running, return_exceptions=True)
-        await logs.close()
-
-    with Simulation(3) as world:
-        world.run(whole(), limit=2000)
+from tests.broker.diskless.gated_writer import Gated, tell
+from tools.simulate.objects import Bucket
 
 
 def append(log: Log) -> None:

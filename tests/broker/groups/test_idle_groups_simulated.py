@@ -12,7 +12,7 @@ from sprawl.node.collectors.watch import Watch
 from sprawl_protocol import messages as m
 from tests.broker.tiers import world as tiered
 from tests.broker.tiers.world import tell
-from tests.scenarios.test_erasure_simulated import produce
+from tests.scenarios.erasure import produce
 from tools.simulate.clients import TOPIC
 from tools.simulate.cluster import OpenNode
 from tools.simulate.group_link import GroupLink

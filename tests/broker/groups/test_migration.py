@@ -35,7 +35,7 @@ from tests.broker.groups.consumer.members import at, image_of
 from tests.broker.groups.fakes import GROUP, QUICK, Coordinating, on_virtual_time
 from tests.broker.groups.readers import MOVED, ClassicReader, ConsumerReader, Reader, ReadRecords, error_of
 from tests.broker.groups.settings import AT_ONCE, DEFAULTS, LIMITS
-from tests.broker.handlers.test_offsets import handlers_of as offset_handlers_of
+from tests.broker.handlers.offset_handlers import handlers_of as offset_handlers_of
 from tests.broker.handlers.wired import Denying, ask
 
 IMAGE = image_of({"t": 6})

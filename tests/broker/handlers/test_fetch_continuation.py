@@ -14,7 +14,7 @@ from sprawl.broker.partitions.fetch_sessions import FetchSessions
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import FetchPartition, FetchRequest, FetchResponse, FetchTopic
 from sprawl_protocol.records import headers
-from tests.broker.partitions.test_partition import partition, send
+from tests.broker.partitions.building import partition, send
 from tests.unguarded import fetch_handlers
 
 

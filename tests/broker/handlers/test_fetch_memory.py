@@ -11,8 +11,8 @@ from sprawl.base.runtime.real.file_parts import RealFilePart
 from sprawl.base.wire.memory import ResponseMemory
 from sprawl.broker.partitions.partition import Partition
 from sprawl_protocol.records import Record, build_batch, headers, read_header
-from tests.broker.handlers.test_fetch_waits import Consumer
-from tests.broker.partitions.test_partition import partition
+from tests.broker.handlers.fetching import Consumer
+from tests.broker.partitions.building import partition
 
 LARGE = 300_000
 

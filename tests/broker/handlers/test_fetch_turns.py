@@ -14,8 +14,8 @@ from sprawl.base.wire.dispatch import RequestContext, response_of
 from sprawl.broker.partitions.fetch_sessions import FetchSessions
 from sprawl_protocol.messages import FetchPartition, FetchRequest, FetchTopic
 from sprawl_protocol.records import Record, build_batch, read_header
-from tests.broker.handlers.test_fetch_waits import Router
-from tests.broker.partitions.test_partition import partition, send
+from tests.broker.handlers.fetching import Router
+from tests.broker.partitions.building import partition, send
 from tests.unguarded import fetch_handlers
 
 

@@ -12,8 +12,8 @@ from sprawl.base.wire.dispatch import RequestContext, response_of
 from sprawl.broker.partitions.fetch_sessions import FetchSessions
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import FetchPartition, FetchRequest, FetchResponse, FetchTopic
-from tests.broker.handlers.test_fetch_waits import Router
-from tests.broker.partitions.test_partition import partition, woken
+from tests.broker.handlers.fetching import Router
+from tests.broker.partitions.building import partition, woken
 from tests.unguarded import fetch_handlers
 
 

@@ -28,7 +28,7 @@ from sprawl_protocol.messages import (
     ForgottenTopic,
     ReplicaState,
 )
-from tests.broker.partitions.test_partition import TestClock, image, partition, send
+from tests.broker.partitions.building import TestClock, image, partition, send
 from tests.unguarded import fetch_handlers
 
 FOLLOWER = 2

@@ -17,9 +17,9 @@ from sprawl.base.wire.dispatch import Later, RequestContext, response_of
 from sprawl.broker.partitions.fetch_sessions import FetchSessions
 from sprawl.broker.partitions.partition import Partition
 from sprawl_protocol.messages import FetchPartition, FetchRequest, FetchResponse, FetchTopic
-from tests.broker.handlers.test_fetch_waits import LONG_MS, Router
+from tests.broker.handlers.fetching import LONG_MS, Router
 from tests.broker.handlers.wired import Denying
-from tests.broker.partitions.test_partition import image, partition, send
+from tests.broker.partitions.building import image, partition, send
 from tests.unguarded import fetch_handlers
 
 VERSION = 12

@@ -16,7 +16,7 @@ from sprawl.cluster.metadata.latest_limits import LatestLimits
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from tests.broker.handlers.wired import ask
-from tests.broker.partitions.test_partition import image, partition, send
+from tests.broker.partitions.building import image, partition, send
 
 EARLIEST, LATEST, LARGEST_TIME = -2, -1, -3
 WRITTEN_AT = 1_000

@@ -2,19 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from types import SimpleNamespace
-from typing import Any, cast
+from typing import Any
 from uuid import UUID
 
 import pytest
 
-from sprawl.base.runtime import Clock
 from sprawl.base.security.access import Operation
 from sprawl.broker.handlers.offsets import OffsetHandlers
 from sprawl.broker.handlers.served_by import CommittedOffsets
 from sprawl.broker.routing.isolation import Isolation
-from sprawl.cluster.metadata.image import MetadataImage
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
     OffsetCommitRequest,
@@ -24,26 +21,11 @@ from sprawl_protocol.messages import (
     OffsetDeleteRequestTopic,
     OffsetFetchRequest,
     OffsetFetchRequestGroup,
-    OffsetFetchRequestTopics,
     PartitionIndex,
-    TopicPartitionIndexes,
 )
 from tests.broker.groups.fakes import GROUP, Coordinating, FakeLog, on_virtual_time
+from tests.broker.handlers.offset_handlers import NAMES, STRANGE, T, U, fetch, handlers_of
 from tests.broker.handlers.wired import Denying, FakeImage, FakeTopic, ask, versions_of
-
-T, U, STRANGE = UUID(int=11), UUID(int=12), UUID(int=99)
-IMAGE = FakeImage(FakeTopic("t", T, (0, 1, 2)), FakeTopic("u", U, (0,)))
-NAMES = {T: "t", U: "u", STRANGE: "strange"}
-
-
-def handlers_of(it: Coordinating, denying: Denying | None = None, image: FakeImage = IMAGE) -> OffsetHandlers:
-    images = cast(Callable[[], MetadataImage], lambda: image)
-
-    def unheard(*_: object) -> None:
-        """Takes the events."""
-
-    clock = cast(Clock, it.runtime.clock)
-    return OffsetHandlers(it.coordinator, images, denying or Denying(), clock, unheard)
 
 
 def commit_request(
@@ -74,35 +56,6 @@ async def commit(handlers: OffsetHandlers, version: int, *args: Any, **fields: A
     answer = await ask(handlers.offset_commit, commit_request(version, *args, **fields), version)
     ((partition,),) = [topic.partitions for topic in answer.topics]
     return int(partition.error_code)
-
-
-async def fetch(
-    handlers: OffsetHandlers, version: int, topic: UUID | None = T, partition: int = 0, **fields: Any
-) -> tuple[int, dict[str, list[tuple[int, int, int]]]]:
-    """The error of the whole, and per topic (named by name): partition, offset, error."""
-    request = OffsetFetchRequest(**fields)
-    if version < 8:
-        request.group_id = GROUP
-        request.topics = None
-        if topic is not None:
-            request.topics = [TopicPartitionIndexes(name=NAMES[topic], partition_indexes=[partition])]
-        answer = await ask(handlers.offset_fetch, request, version)
-        topics = answer.topics
-    else:
-        asked = OffsetFetchRequestGroup(group_id=GROUP)
-        asked.topics = None
-        if topic is not None:
-            name, topic_id = (NAMES[topic], UUID(int=0)) if version < 10 else ("", topic)
-            asked.topics = [OffsetFetchRequestTopics(name=name, topic_id=topic_id, partition_indexes=[partition])]
-        request.groups = [asked]
-        (answer,) = (await ask(handlers.offset_fetch, request, version)).groups
-        topics = answer.topics
-    return answer.error_code, {
-        topic.name if version < 10 else NAMES[topic.topic_id]: [
-            (each.partition_index, each.committed_offset, each.error_code) for each in topic.partitions
-        ]
-        for topic in topics
-    }
 
 
 @pytest.mark.parametrize("version", versions_of(OffsetCommitRequest))

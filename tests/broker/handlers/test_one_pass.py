@@ -19,8 +19,8 @@ from sprawl_protocol.messages import (
 )
 from sprawl_protocol.records import Record, build_batch
 from tests import unguarded
-from tests.broker.handlers.test_fetch_waits import Router
-from tests.broker.partitions.test_partition import partition, send
+from tests.broker.handlers.fetching import Router
+from tests.broker.partitions.building import partition, send
 from tests.unguarded import fetch_handlers
 
 

@@ -20,8 +20,8 @@ from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import PartitionProduceData, ProduceRequest, TopicProduceData
 from sprawl_protocol.records import read_header
 from tests import unguarded
-from tests.broker.handlers.test_produce_verdicts import BATCH
-from tests.broker.partitions.test_partition import partition, send
+from tests.broker.handlers.sample_batch import BATCH
+from tests.broker.partitions.building import partition, send
 
 
 class Node:

@@ -16,8 +16,9 @@ from sprawl.broker.partitions.open_partitions import OpenPartitions
 from sprawl.broker.partitions.waiting import Appended
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
-from sprawl_protocol.records import Record, build_batch, read_header
+from sprawl_protocol.records import read_header
 from tests import unguarded
+from tests.broker.handlers.sample_batch import BATCH
 
 
 class Refusing:
@@ -44,9 +45,6 @@ class Refusing:
 
     def append(self, *_: Any, **__: Any) -> Appended:
         raise ApiError(self._code, "sent sequence 100: the next one is 97")
-
-
-BATCH = build_batch([Record(0, 0, None, b"v")])
 
 
 def unchecked(*_: Any) -> Any:

@@ -31,10 +31,10 @@ from sprawl_protocol.messages import (
     TopicPartitionIndexes,
 )
 from sprawl_protocol.records import headers
-from tests.broker.handlers.test_fetch_waits import Router
+from tests.broker.handlers.fetching import Router
 from tests.broker.handlers.wired import ask
-from tests.broker.partitions.test_partition import partition, send
-from tests.broker.partitions.test_transactions import begin, end
+from tests.broker.partitions.building import partition, send
+from tests.broker.partitions.transactional import begin, end
 from tests.unguarded import fetch_handlers
 
 UNCOMMITTED, COMMITTED = 0, 1

@@ -15,9 +15,9 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import Record, build_batch, read_header
 from tests.api_errors import raises_code
 from tests.broker.groups.fakes import on_virtual_time, settle
-from tests.broker.handlers.test_share_fetch import ACCEPT, Member, shared
-from tests.broker.handlers.test_share_key_order import offsets, ordered, produce
-from tests.broker.partitions.test_partition import image
+from tests.broker.handlers.key_order import offsets, ordered, produce
+from tests.broker.handlers.sharing import ACCEPT, Member, shared
+from tests.broker.partitions.building import image
 from tests.broker.share.states import TOPIC
 
 KEY = SharePartitionKey("g", TOPIC, 0)

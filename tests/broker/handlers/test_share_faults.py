@@ -17,8 +17,8 @@ from sprawl.broker.share.record_states import DeliverySettings
 from sprawl_protocol.errors import ApiError, ErrorCode
 from tests.broker.groups.fakes import on_virtual_time
 from tests.broker.handlers import test_share_fetch
-from tests.broker.handlers.test_share_fetch import ACCEPT, RELEASE, Member, produce, shared
-from tests.broker.partitions.test_partition import image
+from tests.broker.handlers.sharing import ACCEPT, RELEASE, Member, produce, shared
+from tests.broker.partitions.building import image
 from tests.broker.share.states import TOPIC
 from tools.simulate.planting import Mutant, planted
 

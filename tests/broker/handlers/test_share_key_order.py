@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager
 from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.reading.mask_rules import MaskRules
 from sprawl.broker.share.queue_reading import KeptBatches
 from sprawl.broker.share.record_states import DeliverySettings
@@ -20,29 +17,13 @@ from sprawl_protocol.compression import Codec
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.records import Record, build_batch, headers, read_header, records_of
 from tests.broker.groups.fakes import on_virtual_time
-from tests.broker.handlers.test_share_fetch import ACCEPT, LONG_MS, REJECT, RELEASE, Member, Shared, shared
-from tests.broker.partitions.test_transactions import begin, end
+from tests.broker.handlers.key_order import offsets, ordered, produce
+from tests.broker.handlers.sharing import ACCEPT, LONG_MS, REJECT, RELEASE, Member, shared
+from tests.broker.partitions.transactional import begin, end
 from tests.broker.share.states import TOPIC
-from tests.storage.cleanup.test_compaction import compact
+from tests.storage.cleanup.compacting import compact
 from tests.storage.conftest import config
 from tools.simulate.planting import Mutant, planted
-
-
-@asynccontextmanager
-async def ordered(tmp_path: Path, **settings: Any) -> AsyncIterator[Shared]:
-    async with shared(tmp_path, **{"share.key.order.mode": "strict", **settings}) as node:
-        yield node
-
-
-async def produce(led: Partition, *keys: str | None, size: int = 1, **batch: Any) -> None:
-    """Writes one batch with a record for each key."""
-    records = [Record(0, 1_000, None if key is None else key.encode(), b"v" * size) for key in keys]
-    view = memoryview(build_batch(records, **batch))
-    await led.append(view, read_header(view), all_replicas=True).wait()
-
-
-def offsets(acquired: Sequence[tuple[int, int, int]]) -> list[int]:
-    return [offset for first, last, _ in acquired for offset in range(first, last + 1)]
 
 
 async def test_only_one_record_per_key_is_acquired_at_a_time(tmp_path: Path) -> None:

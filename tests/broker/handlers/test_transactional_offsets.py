@@ -20,8 +20,8 @@ from sprawl_protocol.messages import (
     TxnOffsetCommitRequestTopic,
 )
 from tests.broker.groups.fakes import GROUP, Coordinating, on_virtual_time
-from tests.broker.handlers.test_offsets import IMAGE, NAMES, STRANGE, T, fetch
-from tests.broker.handlers.test_offsets import handlers_of as offset_handlers_of
+from tests.broker.handlers.offset_handlers import IMAGE, NAMES, STRANGE, T, fetch
+from tests.broker.handlers.offset_handlers import handlers_of as offset_handlers_of
 from tests.broker.handlers.wired import Denying, ask, versions_of
 
 VERSIONS = versions_of(TxnOffsetCommitRequest)

@@ -18,8 +18,8 @@ from sprawl_protocol.messages import PartitionProduceData, ProduceRequest, Topic
 from sprawl_protocol.records import Record, build_batch
 from tests import unguarded
 from tests.broker.handlers.wired import Denying
-from tests.broker.partitions.test_partition import partition
-from tests.broker.partitions.test_transactions import Coordinator, guard_of
+from tests.broker.partitions.building import partition
+from tests.broker.partitions.transactional import Coordinator, guard_of
 
 NOW = 1_700_000_000_000
 

@@ -16,7 +16,7 @@ from sprawl_protocol.messages import (
     DescribeLogDirsResult,
     DescribeLogDirsTopic,
 )
-from tests.broker.healing.test_healing import World
+from tests.broker.healing.world import World
 
 GB = 10**9
 

@@ -14,7 +14,7 @@ from sprawl.cluster.controller.brokers import WEIGHT
 from sprawl.cluster.dht.dht import Candidate
 from sprawl.cluster.metadata.image import PartitionImage, TopicImage
 from sprawl.cluster.metadata.records import PartitionRecord, TopicRecord
-from tests.broker.healing.test_healing import THREE, World, replace_fields
+from tests.broker.healing.world import THREE, World, replace_fields
 
 OWN = UUID(int=9)
 

@@ -15,7 +15,7 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import Record, build_batch, check_crc, read_header
 from tests import unguarded
 from tests.api_errors import raises_code
-from tests.broker.partitions.test_partition import partition
+from tests.broker.partitions.building import partition
 from tests.protocol.crafting import changed
 
 NOW = 1_700_000_000_000

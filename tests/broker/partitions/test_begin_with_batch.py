@@ -7,7 +7,7 @@ from pathlib import Path
 from sprawl.admin.kafka_logs import examine, scan_directories
 from sprawl.broker.partitions.fetcher import ReplicaFetcher, append_fetched, begin_with_batch
 from sprawl_protocol.records import Record, build_batch, stamp
-from tests.broker.partitions.test_partition import partition, send
+from tests.broker.partitions.building import partition, send
 from tools.harness.waiting import eventually
 
 

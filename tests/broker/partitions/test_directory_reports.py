@@ -17,7 +17,7 @@ from sprawl_protocol.messages import (
     DirectoryData,
     PartitionErrorCode,
 )
-from tests.broker.partitions.test_partition import image, partition
+from tests.broker.partitions.building import image, partition
 from tests.storage.conftest import TOPIC_ID
 
 HOME = UUID(int=300)

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
-from contextlib import AsyncExitStack, asynccontextmanager
+from collections.abc import Callable
+from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
@@ -20,51 +20,11 @@ from sprawl.broker.partitions.replica import ReplicaEvents
 from sprawl.broker.partitions.throttle import ReplicationThrottle
 from sprawl_protocol.batches import empty_batch
 from sprawl_protocol.errors import ErrorCode
-from sprawl_protocol.messages import FetchableTopicResponse, FetchRequest, FetchResponse, PartitionData
+from sprawl_protocol.messages import FetchRequest, FetchResponse, PartitionData
 from sprawl_protocol.records import Record, build_batch, headers, stamp
-from tests.broker.partitions.test_partition import image, partition, send
-from tests.storage.conftest import TOPIC_ID, Faulty, disk_full, offsets
-
-
-class Leader:
-    """Notes from which offset it is fetched, and never answers."""
-
-    def __init__(self) -> None:
-        self.asked: asyncio.Future[int] = asyncio.get_running_loop().create_future()
-        self.when_prepared: Callable[[], None] = lambda: None
-
-    def prepare(self, node_id: int, request: FetchRequest, **_: Any) -> None:
-        self.when_prepared()
-
-    async def request(self, node_id: int, request: FetchRequest, **_: Any) -> Any:
-        self.asked.set_result(request.topics[0].partitions[0].fetch_offset)
-        await asyncio.Event().wait()
-
-
-class Sender(Leader):
-    """Answers once, with these records."""
-
-    def __init__(
-        self,
-        records: bytes = b"",
-        high_watermark: int = 0,
-        log_start_offset: int = 0,
-        error: ErrorCode = ErrorCode.NONE,
-    ) -> None:
-        super().__init__()
-        answer = PartitionData(
-            partition_index=0,
-            error_code=int(error),
-            records=records,
-            high_watermark=high_watermark,
-            log_start_offset=log_start_offset,
-        )
-        self.answers = [[answer]]
-
-    async def request(self, node_id: int, request: FetchRequest, **more: Any) -> Any:
-        if not self.answers:
-            return await super().request(node_id, request, **more)
-        return FetchResponse(responses=[FetchableTopicResponse(topic_id=TOPIC_ID, partitions=self.answers.pop())])
+from tests.broker.partitions.building import image, partition, send
+from tests.broker.partitions.following import Leader, Sender, following, single_records
+from tests.storage.conftest import Faulty, disk_full, offsets
 
 
 async def test_large_fetch_response_is_appended_in_chunks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -82,13 +42,6 @@ async def test_large_fetch_response_is_appended_in_chunks(tmp_path: Path, monkey
             assert await asyncio.wait_for(sender.asked, 30) == 1_200
         assert appended == [500, 500, 200]
         assert await offsets(found.log) == list(range(1_200))
-
-
-def single_records(*base_offsets):
-    batches = [build_batch([Record(0, 1_000, None, b"x")]) for _ in base_offsets]
-    for batch, offset in zip(batches, base_offsets, strict=True):
-        stamp(batch, 0, offset, 3)
-    return b"".join(batches)
 
 
 async def test_append_limit_per_loop_iteration_is_shared_by_all_partitions(tmp_path):
@@ -283,21 +236,6 @@ async def test_briefly_throttled_follower_resumes_fetching(tmp_path: Path) -> No
         async with following(found, leader := Leader(), throttle):
             throttle.exhausted = True
             assert await asyncio.wait_for(leader.asked, 10) == 0
-
-
-@asynccontextmanager
-async def following(
-    found: Partition, leader: Leader, throttle: ReplicationThrottle | None = None, others=()
-) -> AsyncIterator[Leader]:
-    clock = RealRuntime().clock
-    throttle = throttle or ReplicationThrottle(1, lambda: 1 << 30, clock.monotonic)
-    fetcher = ReplicaFetcher(1, 2, leader, clock, lambda: 7, throttle, ReplicaFetchSettings(), ProduceWindow())  # type: ignore[arg-type]
-    for follower in (found, *others):
-        fetcher.add(follower)
-    running = asyncio.create_task(fetcher.run())
-    yield leader
-    running.cancel()
-    await asyncio.gather(running, return_exceptions=True)
 
 
 async def test_former_leader_fetches_only_after_its_own_appends_are_durable(tmp_path: Path) -> None:

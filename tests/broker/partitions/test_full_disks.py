@@ -12,8 +12,8 @@ from sprawl.broker.partitions.insync import DISK_FULL_EPOCH, InSync
 from sprawl.broker.partitions.replica import ReplicaEvents
 from sprawl_protocol.messages import FetchRequest
 from sprawl_protocol.records import Record, build_batch, stamp
-from tests.broker.partitions.test_fetcher import Sender, following
-from tests.broker.partitions.test_partition import image, partition, send
+from tests.broker.partitions.building import image, partition, send
+from tests.broker.partitions.following import Sender, following
 from tests.storage.conftest import Faulty, disk_full
 
 ROOM = 7

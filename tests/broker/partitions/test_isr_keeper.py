@@ -25,7 +25,7 @@ from sprawl_protocol.messages import (
     AlterPartitionResponseTopicData,
 )
 from tests.broker.groups.fakes import on_virtual_time
-from tests.broker.partitions.test_partition import partition, send
+from tests.broker.partitions.building import partition, send
 from tests.storage.conftest import TOPIC_ID
 
 FOLLOWER = 2

@@ -10,7 +10,7 @@ from sprawl.base.wire.client import ClientError
 from sprawl.broker.partitions.leader_checks import LeaderChecks
 from sprawl_protocol.errors import ApiError, ErrorCode
 from tests.api_errors import raises_code
-from tests.broker.partitions.test_partition import image, partition, send
+from tests.broker.partitions.building import image, partition, send
 from tests.storage.conftest import TOPIC_ID
 
 

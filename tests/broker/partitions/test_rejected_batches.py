@@ -12,9 +12,9 @@ from sprawl.broker.partitions.rejected_batches import TAKEOVER_GRACE_SECONDS, WA
 from sprawl_protocol.errors import ApiError, ErrorCode
 from tests import unguarded
 from tests.api_errors import raises_code
-from tests.broker.partitions.test_partition import TestClock, image, partition, send
+from tests.broker.partitions.building import TestClock, image, partition, send
 from tests.storage.conftest import Disk, append
-from tests.storage.files.test_producers import batch
+from tests.storage.files.producer_batches import batch
 
 TOO_FEW = ApiError(ErrorCode.NOT_ENOUGH_REPLICAS, "one is in sync")
 

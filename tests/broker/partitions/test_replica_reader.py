@@ -8,8 +8,8 @@ from sprawl.base.wire.client import ClientError
 from sprawl.broker.partitions.replica_reader import ReplicaReader
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import FetchableTopicResponse, FetchResponse, PartitionData
-from tests.broker.partitions.test_fetcher import single_records
-from tests.broker.partitions.test_partition import image, partition
+from tests.broker.partitions.building import image, partition
+from tests.broker.partitions.following import single_records
 
 
 def response(records, error=ErrorCode.NONE):

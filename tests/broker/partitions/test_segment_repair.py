@@ -22,7 +22,7 @@ from sprawl_protocol.records import Record, build_batch, headers, stamp
 from sprawl_protocol.transaction_markers import TransactionMarker, build_marker
 from tests import unguarded
 from tests.protocol.crafting import changed
-from tests.storage.cleanup.test_compaction import compact
+from tests.storage.cleanup.compacting import compact
 from tests.storage.conftest import Disk, append
 from tests.storage.transaction_model import History
 from tools.corruption.damage import FileDamage, damaged

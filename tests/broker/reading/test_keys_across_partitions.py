@@ -18,8 +18,8 @@ from sprawl.admin import cli
 from sprawl.admin.operations.errors import CONFLICT, NOT_FOUND, PARTIAL, UNHEALTHY
 from sprawl.admin.session import Session
 from sprawl_protocol.keys import usual_partitions
+from tests.broker.reading.newest_keys import ID, REGION, values_of
 from tests.broker.reading.producing import avro_record, command, framed, register, send
-from tests.broker.reading.test_newest_keys import ID, REGION, values_of
 from tests.features.tables.readers import by_pyiceberg
 from tests.server.api.asked import asked
 

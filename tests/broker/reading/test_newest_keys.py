@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-from urllib.parse import quote
 
 import pytest
 from confluent_kafka import Producer
@@ -15,16 +14,9 @@ from sprawl.base.schemas.framing import Framed
 from sprawl.base.schemas.json_schema import JsonSchemaCodec
 from sprawl.base.schemas.protobuf import ProtobufCodec
 from sprawl.broker.reading.key_identities import KeyIdentities
+from tests.broker.reading.newest_keys import ID, REGION, values_of
 from tests.broker.reading.producing import QUEUES, avro_record, command, framed, posted, register, send
 from tests.server.api.asked import RESTRICTED, asked
-
-ID = {"name": "id", "type": "int"}
-REGION = {"name": "region", "type": "string", "default": "eu"}
-
-
-async def values_of(api, topic, key, query=""):
-    answer = await api.get(f"/v1/topics/{topic}/keys/{quote(key, safe='')}{query}")
-    return [record["value"] for record in answer["records"]]
 
 
 @pytest.mark.long

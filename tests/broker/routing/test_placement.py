@@ -11,8 +11,7 @@ import pytest
 from sprawl.broker.healing.healing import RingPlacement
 from sprawl_protocol.errors import ErrorCode
 from tests.api_errors import raises_code
-from tests.cluster.controller.placed import at, placed
-from tests.cluster.controller.test_slow_disks import with_slow
+from tests.cluster.controller.placed import at, placed, with_slow
 
 NEW = UUID(int=77)
 

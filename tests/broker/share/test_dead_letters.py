@@ -20,7 +20,7 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import ProduceRequest, ProduceResponse
 from sprawl_protocol.messages.produce import PartitionProduceResponse, TopicProduceResponse
 from sprawl_protocol.records import Record, records_of
-from tests.broker.partitions.test_partition import partition, send
+from tests.broker.partitions.building import partition, send
 from tests.broker.share.states import TOPIC
 
 ALLOWED = TopicConfig.of({"errors.deadletterqueue.group.enable": "true"})

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from sprawl.broker.share.record_states import AcknowledgeType, KeyOrderMode
-from tests.broker.share.test_key_order_model import END, KeyedWorld
+from tests.broker.share.keyed_world import END, KeyedWorld
 from tools.simulate.planting import Mutant, planted
 
 QUEUE = "sprawl.broker.share.delivery_queue:DeliveryQueue"

@@ -7,7 +7,6 @@ from types import SimpleNamespace
 import pytest
 
 from sprawl.base.contract.buckets import ReplicaHold
-from sprawl.base.contract.tiers import LocalRange
 from sprawl.broker.tiers.bucket_admin import plan_partition
 from sprawl.broker.tiers.catalog.catalog import Catalog
 from sprawl.broker.tiers.hold_keeper import next_hold
@@ -17,7 +16,8 @@ from sprawl.broker.tiers.upload.replica_ranges import PartitionCopies
 from sprawl.storage.files.epochs import LeaderEpochs
 from sprawl_protocol.batches import empty_batch
 from sprawl_protocol.records import headers
-from tests.broker.tiers.catalog.test_catalog import TOPIC, record, segment, uploaded
+from tests.broker.tiers.catalog.segments import TOPIC, record, segment, uploaded
+from tests.broker.tiers.gaps import on_disk
 
 KEY = (TOPIC, 0)
 
@@ -28,10 +28,6 @@ def old_catalog(*segments):
     for base, end in segments:
         assert uploaded(catalog, segment(base, end)) is None
     return catalog
-
-
-def on_disk(start, end=140, *, log_start=0, is_leader=False):
-    return LocalRange(log_start, start, end, end, end - start, is_leader, is_tiered=True, uploads=True)
 
 
 @pytest.mark.parametrize(

@@ -7,10 +7,10 @@ import asyncio
 import pytest
 
 from sprawl.base.contract.buckets import BucketStatusQuery
-from sprawl.broker.tiers.catalog.records import RecordKind
 from sprawl.cluster.metadata.capabilities import Capability
 from sprawl_protocol.errors import ApiError, ErrorCode
-from tests.broker.tiers.world import SETTINGS, TieredWorld, tell
+from tests.broker.tiers.gaps import make_gap
+from tests.broker.tiers.world import TieredWorld, tell
 from tools.simulate.clients import TOPIC
 
 
@@ -18,16 +18,6 @@ async def fill(world: TieredWorld, segments: int) -> None:
     world.produce()
     await world.until(lambda: world.catalog().length >= segments)
     await world.stop_producing()
-
-
-async def make_gap(world: TieredWorld, first: int, last: int) -> range:
-    entries = world.catalog().chain[first : last + 1]
-    bucket = world.tiering(1).buckets[SETTINGS["sprawl.tier.url"]]
-    key = (world.leader.topic_id, 0)
-    for entry in entries:
-        write = bucket.write(RecordKind.DELETE_STARTED, key, world.leader.leader_epoch, segment_id=entry.segment.id)
-        assert await world.cluster.members[1].machine.run(write) is None
-    return range(entries[0].segment.base_offset, entries[-1].end_offset)
 
 
 @pytest.mark.long

@@ -8,7 +8,7 @@ from sprawl.base.config.topics import TopicConfig
 from sprawl.broker.tiers.catalog.catalog import Entry, SegmentState
 from sprawl.broker.tiers.upload.archiver import start_after_retention
 from sprawl.storage.cleanup.log_retention import RetentionHold
-from tests.broker.tiers.catalog.test_catalog import segment
+from tests.broker.tiers.catalog.segments import segment
 
 CONFIG = replace(TopicConfig(), cleanup_policy=("compact", "delete"), retention_ms=1000, retention_bytes=-1)
 

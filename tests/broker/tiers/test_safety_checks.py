@@ -29,10 +29,10 @@ from sprawl.broker.tiers.upload.segment_repair import DamagedSegments, TierSegme
 from sprawl.cluster.metadata.image import MetadataImage, PartitionImage
 from sprawl.storage.log.log_reader import ClosedPart
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
-from tests.broker.tiers.test_gaps import on_disk
-from tests.broker.tiers.test_transactions_in_the_tier import put, tell
+from tests.broker.tiers.gaps import on_disk
+from tests.broker.tiers.partition_scenarios import put, tell
 from tests.broker.tiers.tiered_partition import EPOCH, KEY, TOPIC
-from tests.broker.tiers.upload.test_archiver import archiver_of
+from tests.broker.tiers.upload.archivers import archiver_of
 from tools.harness.waiting import eventually
 
 COMPACTED = {"cleanup_policy": "compact", "min_cleanable_dirty_ratio": "0"}

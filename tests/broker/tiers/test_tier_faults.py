@@ -8,17 +8,10 @@ import pytest
 
 from sprawl.broker.tiers.catalog.catalog import SegmentState
 from sprawl.broker.tiers.catalog.segments import ROOT
+from tests.broker.tiers.store_faults import bad_day
 from tests.broker.tiers.world import TieredWorld, tell
-from tools.simulate.objects import StoreFaults
 
 pytestmark = pytest.mark.cpu_bound
-
-
-def bad_day(faults: StoreFaults) -> None:
-    faults.unavailable = faults.lost_answers = faults.late = 0.08
-    faults.truncated = faults.flipped = 0.1
-    faults.lost_deletes = faults.stale_lists = 0.2
-    faults.slow = 0.1
 
 
 @pytest.mark.long

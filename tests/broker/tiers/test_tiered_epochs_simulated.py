@@ -4,8 +4,8 @@ import pytest
 
 from sprawl.broker.tiers.catalog.catalog import Catalog
 from sprawl.broker.tiers.read.reading import TieredRecords
-from tests.broker.tiers.catalog.test_catalog import uploaded
-from tests.broker.tiers.test_gaps_simulated import make_gap
+from tests.broker.tiers.catalog.segments import uploaded
+from tests.broker.tiers.gaps import make_gap
 from tests.broker.tiers.world import tell
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import Callable, Coroutine
 
 import pytest
 
@@ -17,30 +16,10 @@ from sprawl.broker.tiers.upload.segment_repair import TransactionOutcomes
 from sprawl.storage.files.producers import ProducerStates
 from sprawl.storage.files.transactions import AbortedBatches
 from sprawl_protocol.records import Record, build_batch, headers, read_header, stamp
-from tests.broker.tiers.tiered_partition import KEY, TieredPartition, tiered
+from tests.broker.tiers.partition_scenarios import put, tell
+from tests.broker.tiers.tiered_partition import KEY, TieredPartition
 from tests.storage.transaction_model import History, check_compacted, marker, visible
 from tools.simulate.objects import Bucket
-from tools.simulated_runtime import Simulation
-
-Story = Callable[[TieredPartition], Coroutine[None, None, None]]
-
-
-def tell(story: Story, seed: int = 1, bucket: Bucket | None = None, **configs: str) -> None:
-    with Simulation(seed) as world:
-        node = world.node("broker")
-
-        async def on_node() -> None:
-            async with tiered(node.runtime, bucket or Bucket(), **configs) as tier:
-                await story(tier)
-
-        async def main() -> None:
-            await node.run(on_node())
-
-        world.run(main())
-
-
-def put(tier: TieredPartition, key: bytes, value: bytes = b"value", **batch: int) -> int:
-    return tier.append(build_batch([Record(0, 1_000, key, value)], **batch))  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize("seed", range(6))

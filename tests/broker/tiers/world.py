@@ -48,7 +48,7 @@ from sprawl_protocol.messages import (
     ListOffsetsTopic,
 )
 from sprawl_protocol.records import headers, records_of
-from tests.scenarios.test_reassignment_simulated import Operator
+from tests.scenarios.operating import Operator
 from tools.harness.waiting import eventually
 from tools.simulate.clients import TOPIC, Seen, SimulatedProducer, check, read_whole
 from tools.simulate.cluster import SimulatedCluster, SimulatedMember

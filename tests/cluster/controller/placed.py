@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
+from dataclasses import replace
 from uuid import UUID
 
 from sprawl.base.contract.replica_status import ReplicaExtent, ReplicaReport, ReplicaStatus, ReportOutcome
 from sprawl.cluster.controller.elections import Election, ElectionType
 from sprawl.cluster.controller.isr_changes import ANY_EPOCH, IsrChange
 from sprawl.cluster.controller.leadership import LeadershipRules
+from sprawl.cluster.controller.slow_disks import mark_slow
 from sprawl.cluster.controller.unclean_choice import ReplicaSurvey, choose_unclean_leader
 from sprawl.cluster.metadata.delta import apply
+from sprawl.cluster.metadata.features import REGISTERED
 from sprawl.cluster.metadata.image import BrokerImage, MetadataImage, PartitionImage, TopicImage
 from sprawl.cluster.metadata.records import MetadataRecord
 from sprawl_protocol.errors import ApiError
@@ -82,3 +85,9 @@ def unclean_request(image: MetadataImage, reports: Sequence[ReplicaReport] | Non
     except ApiError as error:
         return Election(topic.name, 0, ElectionType.UNCLEAN, error)
     return Election(topic.name, 0, ElectionType.UNCLEAN, choice)
+
+
+def with_slow(slow: set[int], *partitions: PartitionImage) -> MetadataImage:
+    image = placed(*partitions)
+    image = replace(image, brokers={id_: replace(broker, features=REGISTERED) for id_, broker in image.brokers.items()})
+    return then(image, mark_slow(image, slow, dict.fromkeys(slow, 400.0)))

@@ -9,7 +9,7 @@ from sprawl.cluster.controller.controller_client import AnyController
 from sprawl.cluster.controller.topic_changes import WantedTopic
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import CreateTopicsResponse
-from tests.cluster.controller.test_decisions import IMAGE
+from tests.cluster.controller.images import IMAGE
 
 
 async def test_topic_that_is_deleted_before_this_node_sees_it_is_not_awaited_for_ever(monkeypatch):

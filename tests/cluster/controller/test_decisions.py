@@ -10,37 +10,12 @@ import pytest
 from sprawl.cluster.controller import brokers
 from sprawl.cluster.controller.brokers import BrokerRegistration
 from sprawl.cluster.controller.leadership import LeadershipRules
-from sprawl.cluster.metadata.delta import apply
-from sprawl.cluster.metadata.image import BrokerImage, ListenerImage, MetadataImage, TopicImage
+from sprawl.cluster.metadata.image import BrokerImage, MetadataImage, TopicImage
 from sprawl.cluster.metadata.records import MetadataRecord, PartitionRecord, TopicRecord
 from sprawl_protocol.errors import ApiError, ErrorCode
 from tests.api_errors import raises_code
+from tests.cluster.controller.images import FIRST, IMAGE, alive, rules, then
 from tests.cluster.controller.world import Spread
-
-IMAGE = MetadataImage("cluster", offset=10, features={"metadata.version": 29})
-FIRST = BrokerRegistration(
-    id=1,
-    cluster_id="cluster",
-    incarnation=UUID(int=100),
-    listeners=(ListenerImage("PLAINTEXT", "a", 9092, 0),),
-    directories=(UUID(int=200),),
-    rack="r1",
-)
-
-
-def rules(topic: TopicImage) -> LeadershipRules:
-    return LeadershipRules(1, unclean_elections=False)
-
-
-def then(image: MetadataImage, records: list[MetadataRecord]) -> MetadataImage:
-    return apply(image, records, offset=image.offset + len(records))
-
-
-def alive(image: MetadataImage, *registrations: BrokerRegistration) -> MetadataImage:
-    for each in registrations:
-        image = then(image, brokers.register(image, each, rules))
-        image = then(image, brokers.unfence(image, each.id, image.brokers[each.id].epoch, rules))
-    return image
 
 
 def test_a_broker_is_fenced_until_it_is_unfenced() -> None:

@@ -17,8 +17,8 @@ from sprawl.cluster.metadata.records import PartitionRecord, TopicRecord, decode
 from sprawl.cluster.metadata.snapshots import partition_record
 from sprawl_protocol.errors import ApiError, ErrorCode
 from tests.api_errors import raises_code
+from tests.cluster.controller.images import FIRST, IMAGE, alive, then
 from tests.cluster.controller.placed import unclean_request
-from tests.cluster.controller.test_decisions import FIRST, IMAGE, alive, then
 
 TOPIC = UUID(int=7)
 HOMES = {1: UUID(int=200), 2: UUID(int=201), 3: UUID(int=202)}

@@ -14,7 +14,7 @@ from sprawl.cluster.controller.config_changes import ConfigChange, ConfigOperati
 from sprawl.cluster.metadata.capabilities import Capability
 from sprawl.cluster.metadata.image import BrokerImage, ConfigKind, MetadataImage, PartitionImage, TopicImage
 from sprawl_protocol.errors import ApiError
-from tests.test_released_names import released
+from tests.released import released
 
 EXAMPLE_VALUES = {"sprawl.produce.forwarding.ms": "0", "sprawl.traffic.drop.level": "warning"}
 """A valid value other than the default, for each new setting that is not a boolean."""

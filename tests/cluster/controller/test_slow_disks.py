@@ -10,16 +10,9 @@ from sprawl.base.config.broker import BrokerConfig
 from sprawl.cluster.controller import elections, leadership
 from sprawl.cluster.controller.elections import leadership_rules
 from sprawl.cluster.controller.slow_disks import demoted_brokers, demotion_records, mark_slow
-from sprawl.cluster.metadata.features import REGISTERED
-from sprawl.cluster.metadata.image import MetadataImage, PartitionImage
+from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.cluster.metadata.settings import ClusterSettings
-from tests.cluster.controller.placed import at, first, placed, then
-
-
-def with_slow(slow: set[int], *partitions: PartitionImage) -> MetadataImage:
-    image = placed(*partitions)
-    image = replace(image, brokers={id_: replace(broker, features=REGISTERED) for id_, broker in image.brokers.items()})
-    return then(image, mark_slow(image, slow, dict.fromkeys(slow, 400.0)))
+from tests.cluster.controller.placed import at, first, then, with_slow
 
 
 def rules_of(image: MetadataImage, min_isr: int = 2) -> leadership.RulesOf:

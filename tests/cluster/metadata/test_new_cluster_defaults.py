@@ -12,7 +12,7 @@ from sprawl.cluster.metadata.new_cluster_defaults import balancer_mode, initial_
 from sprawl.cluster.metadata.own_settings import setting_records
 from sprawl.cluster.metadata.settings import ClusterSettings
 from tests.cluster.controller.placed import then
-from tests.cluster.metadata.test_pinned_topics import IMAGE, WITH_OLDER_BROKERS
+from tests.cluster.metadata.pinned_images import IMAGE, WITH_OLDER_BROKERS
 
 NEW = then(IMAGE, initial_default_records())
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from uuid import UUID
 
 import pytest
@@ -18,20 +17,14 @@ from sprawl.cluster.controller.topic_changes import (
     create_topic,
     delete_topic,
 )
-from sprawl.cluster.metadata.features import REGISTERED
 from sprawl.cluster.metadata.image import CLUSTER_WIDE, ConfigKind, MetadataImage
 from sprawl.cluster.metadata.metadata_map import all_map_entries
 from sprawl.cluster.metadata.pinned_topics import pinned_topics
 from sprawl_protocol.errors import ErrorCode
 from tests.api_errors import raises_code
-from tests.cluster.controller.placed import at, placed, rules, then
+from tests.cluster.controller.placed import rules, then
 from tests.cluster.controller.world import Spread
-
-WITH_OLDER_BROKERS = placed(at([1, 2, 3], 1, [1, 2, 3]))
-IMAGE = replace(
-    WITH_OLDER_BROKERS,
-    brokers={id_: replace(broker, features=REGISTERED) for id_, broker in WITH_OLDER_BROKERS.brokers.items()},
-)
+from tests.cluster.metadata.pinned_images import IMAGE, WITH_OLDER_BROKERS
 
 
 def context(image: MetadataImage = IMAGE) -> DecisionContext:

@@ -11,8 +11,8 @@ from sprawl.base.objects.errors import AccessDenied, NotFound
 from sprawl.base.security.access import Operation
 from sprawl.broker.tiers.catalog.segments import LOG
 from tests.broker.tiers.world import tell
-from tests.scenarios.test_erasure_simulated import COMPACTED, ERASED, SETTINGS, STAYS, TABLE, holders, produce
-from tests.scenarios.test_undelete_simulated import DISKLESS
+from tests.scenarios.deleted_topics import DISKLESS
+from tests.scenarios.erasure import COMPACTED, ERASED, SETTINGS, STAYS, TABLE, holders, produce
 from tools.simulate.clients import TOPIC
 from tools.simulate.objects import InMemory
 from tools.simulate.planting import Mutant, planted

@@ -6,17 +6,8 @@ import pytest
 
 from sprawl.broker.tiers.catalog.segments import LOG
 from tests.broker.tiers.world import tell
-from tests.scenarios.test_erasure_simulated import (
-    COMPACTED,
-    ERASED,
-    SETTINGS,
-    TABLE,
-    fill,
-    holders,
-    read_oldest,
-    tombstones,
-)
-from tests.scenarios.test_undelete_simulated import DISKLESS, PLAIN
+from tests.scenarios.deleted_topics import DISKLESS, PLAIN
+from tests.scenarios.erasure import COMPACTED, ERASED, SETTINGS, TABLE, fill, holders, read_oldest, tombstones
 from tools.simulate.clients import TOPIC
 from tools.simulate.cluster import DIRECTORY
 from tools.simulate.workloads.erasures import search_key

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
 from dataclasses import replace
 from uuid import UUID
 
@@ -10,61 +9,26 @@ import pytest
 
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.cluster.controller import config_changes
-from sprawl.cluster.controller.config_changes import ConfigChange, ConfigOperation, ConfigTarget
+from sprawl.cluster.controller.config_changes import ConfigTarget
 from sprawl.cluster.controller.topic_changes import (
-    DecisionContext,
     NewPartitions,
     WantedTopic,
     create_partitions,
     create_topic,
 )
 from sprawl.cluster.metadata.delta import apply
-from sprawl.cluster.metadata.features import LINKS, REGISTERED, UNIQUE_PRODUCERS_SINCE
-from sprawl.cluster.metadata.image import BrokerImage, ConfigKind, MetadataImage
+from sprawl.cluster.metadata.features import LINKS, UNIQUE_PRODUCERS_SINCE
+from sprawl.cluster.metadata.image import ConfigKind, MetadataImage
 from sprawl.cluster.metadata.link_settings import LinkSettings, is_reserved_by_link
 from sprawl.cluster.metadata.mirrors import EPOCHS, LINK, PROMOTED, STOPPED, LinkedTopic, MirrorState
-from sprawl.cluster.metadata.records import ConfigRecord, FeatureLevelRecord, MetadataRecord, ProducerIdsRecord
+from sprawl.cluster.metadata.records import ConfigRecord, FeatureLevelRecord, ProducerIdsRecord
 from sprawl.cluster.metadata.snapshots import MetadataSnapshotId, Snapshot, read_snapshot, write_snapshot
 from sprawl.features.links import changes, facts
-from sprawl.features.links.changes import SourceTopic
 from sprawl.features.links.producer_ids import first_producer_id, has_older_ids
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import VotersRecord
 from tests.api_errors import raises_code
-from tests.cluster.controller.world import Spread
-
-SETTINGS = {"bootstrap.servers": "kafka-1:9092"}
-ORDERS = SourceTopic("orders", UUID(int=7), (0, 4), {"cleanup.policy": "compact", "retention.ms": "5"})
-BROKER = BrokerImage(1, (), None, 1, fenced=False, incarnation=UUID(int=1), features=REGISTERED)
-
-
-class Cluster:
-    """One broker, with the link `old`."""
-
-    def __init__(self) -> None:
-        self.image = MetadataImage("here", offset=0, brokers={1: BROKER})
-        self.change(lambda context: changes.create_link(context.image, "old", SETTINGS))
-
-    def context(self) -> DecisionContext:
-        return DecisionContext(self.image, BrokerConfig(), Spread())
-
-    def change(self, decide: Callable[[DecisionContext], list[MetadataRecord]]) -> None:
-        records = decide(self.context())
-        self.image = apply(self.image, records, offset=self.image.offset + len(records))
-
-    def follow(self, topic: SourceTopic, link: str = "old") -> None:
-        self.change(lambda context: changes.follow_topic(context, link, topic))
-
-    def settings(self, topic: str = "orders") -> Mapping[str, str]:
-        return self.image.config(ConfigKind.TOPIC, topic)
-
-    def epochs(self) -> list[int]:
-        return [each.leader_epoch for each in self.image.topics["orders"].partitions]
-
-    def alter(self, name: str, value: str) -> None:
-        change = ConfigChange(name, ConfigOperation.SET, value)
-        target = ConfigTarget(ConfigKind.TOPIC, "orders")
-        self.change(lambda context: config_changes.alter(context.image, BrokerConfig(), target, [change]))
+from tests.features.links.following_cluster import BROKER, ORDERS, SETTINGS, Cluster
 
 
 @pytest.fixture

@@ -13,7 +13,7 @@ from sprawl.base.config.named_files import read_file
 from sprawl.cluster.metadata.link_settings import LinkSettings
 from sprawl.features.links.client_file import link_settings_of
 from sprawl.features.links.login import AwsIdentity, TokenGrant, check_security, login_in
-from tests.base.security.test_key_stores import CA, MINE
+from tests.base.security.sample_certificates import CA, MINE
 
 
 def test_a_link_takes_the_file_of_a_client_with_librdkafka() -> None:

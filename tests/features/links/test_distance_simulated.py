@@ -30,7 +30,7 @@ from sprawl_protocol.messages import (
 )
 from sprawl_protocol.records import Record, build_batch
 from tests.api_errors import raises_code
-from tests.scenarios.test_links_simulated import TwoClusters, leading
+from tests.scenarios.two_clusters import TwoClusters, leading
 from tools.simulate.clients import TOPIC, ClientLinks, create, read_whole
 from tools.simulate.cluster import PORT
 from tools.simulate.link_incidents import eventually

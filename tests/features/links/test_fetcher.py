@@ -24,7 +24,7 @@ from sprawl_protocol.messages import (
     PartitionData,
 )
 from sprawl_protocol.records import Record, build_batch, stamp
-from tests.broker.partitions.test_partition import partition, send
+from tests.broker.partitions.building import partition, send
 from tests.storage.conftest import TOPIC_ID, offsets
 
 

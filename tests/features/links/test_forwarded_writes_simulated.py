@@ -10,8 +10,8 @@ import pytest
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
 from sprawl_protocol.records import Record, build_batch
-from tests.scenarios.test_cluster_simulated import until_whole
-from tests.scenarios.test_links_simulated import TwoClusters, leading
+from tests.scenarios.cluster_state import until_whole
+from tests.scenarios.two_clusters import TwoClusters, leading
 from tools.simulate.clients import TOPIC, Seen, SimulatedProducer, check, create, read_whole
 from tools.simulate.links import forward_writes, order, stored_batches
 from tools.simulated_runtime import Simulation

@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import struct
-import zlib
-
 import lz4.frame
 import pytest
 
@@ -13,13 +10,7 @@ from sprawl_protocol.batches import check_crc, headers
 from sprawl_protocol.compression import Codec, compress
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.records import Record, build_batch, records_of
-
-
-def message(offset: int, value: bytes | None, *, version: int = 1, attributes: int = 0, time: int = 1000) -> bytes:
-    body = struct.pack(">bb", version, attributes) + (struct.pack(">q", time + offset) if version else b"")
-    body += struct.pack(">i", 1) + b"k" + (struct.pack(">i", -1) if value is None else struct.pack(">i", len(value)))
-    body += value or b""
-    return struct.pack(">qiI", offset, len(body) + 4, zlib.crc32(body)) + body
+from tests.features.links.legacy_messages import message
 
 
 def read(old: bytes, first: int = 0) -> list[tuple[int, int, bytes | None]]:

@@ -6,15 +6,12 @@ import asyncio
 import json
 import subprocess
 import sys
-from collections.abc import Callable, Coroutine, Mapping
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from sprawl.base.contract.schemas import RestRequest
-from sprawl.base.objects.store import ObjectStore
-from sprawl.base.runtime import Runtime
 from sprawl.base.security.access import ANONYMOUS
 from sprawl.features.links.producer_ids import RANGE
 from sprawl_protocol.errors import ErrorCode
@@ -24,80 +21,14 @@ from sprawl_protocol.messages import (
     DeleteAclsFilter,
     DeleteAclsRequest,
     InitProducerIdRequest,
-    PartitionProduceData,
-    ProduceRequest,
-    TopicProduceData,
 )
-from sprawl_protocol.records import Record, build_batch
 from tests.api_errors import raises_code
-from tests.broker.tiers.world import POLICY
+from tests.features.links.pair import NOW, Pair, tell
 from tools.simulate.clients import TOPIC, ClientLinks, create
 from tools.simulate.cluster import SimulatedCluster
 from tools.simulate.link_incidents import MovingGroup, eventually
-from tools.simulate.links import log_bounds, order, order_until_done, send
-from tools.simulate.objects import Bucket, InMemory
+from tools.simulate.links import log_bounds, order, order_until_done
 from tools.simulate.transactions import TransactionWriter
-from tools.simulated_runtime import Simulation
-
-NOW = {"topics": [TOPIC], "quiet": 0, "plan": False}
-
-
-class Pair:
-    def __init__(self, world: Simulation, settings: Mapping[str, str], at_source: Mapping[str, str]) -> None:
-        bucket = Bucket()
-
-        async def open_store(url: str, runtime: Runtime) -> ObjectStore:
-            return ObjectStore(InMemory(bucket, runtime), runtime, POLICY)
-
-        self.runtime = world.driver.runtime
-        self.source = SimulatedCluster(world, 1, {**settings, **at_source})
-        self.copy = SimulatedCluster(
-            world, 1, settings, machines="m", cluster_id="Zm9sbG93aW5nLWNsdXN0ZX", open_store=open_store
-        )
-        self.at_source, self.at_copy = ClientLinks(self.runtime, ["n1"]), ClientLinks(self.runtime, ["m1"])
-
-    async def begin(self, topic: Mapping[str, str]) -> None:
-        self.source.start()
-        self.copy.start()
-        await create(self.at_source, partitions=1, replicas=1, min_isr=1, settings=topic)
-
-    async def follow(self, **settings: str) -> None:
-        await order_until_done(self.copy, "create", settings={"bootstrap.servers": "n1:9092", **settings})
-
-    async def ask(self, name: str, **given: Any) -> Any:
-        return await order(self.copy, name, link_name="source", **given)
-
-    async def write(self, links: ClientLinks, count: int = 1) -> int:
-        return await eventually("a record", lambda: send(links, 0, self.runtime.clock.wall_ms(), count))
-
-    async def put(self, links: ClientLinks, value: bytes | None, topic: str = TOPIC, **producer: int) -> None:
-        batch = build_batch([Record(0, self.runtime.clock.wall_ms(), b"key", value)], **producer)
-        data = TopicProduceData(name=topic, partition_data=[PartitionProduceData(records=bytes(batch))])
-        answer: Any = await (await links.any()).request(ProduceRequest(acks=-1, timeout_ms=999, topic_data=[data]), 12)
-        assert not answer.responses[0].partition_responses[0].error_code
-
-    async def until(
-        self, bounds: tuple[int, int], links: ClientLinks | None = None, *, committed: bool = False
-    ) -> None:
-        at = links or self.at_copy
-        await eventually(str(bounds), lambda: log_bounds(at, TOPIC, 0, committed=committed), bounds.__eq__)
-
-
-def tell(
-    story: Callable[[Pair], Coroutine[Any, Any, None]],
-    settings: Mapping[str, str] | None = None,
-    topic: Mapping[str, str] | None = None,
-    at_source: Mapping[str, str] | None = None,
-) -> None:
-    """`at_source`: settings that only the brokers of the source have."""
-    with Simulation(1, strict=False) as world:
-        pair = Pair(world, settings or {}, at_source or {})
-
-        async def whole() -> None:
-            await pair.begin(topic or {})
-            await story(pair)
-
-        world.run(whole(), limit=1000)
 
 
 def test_a_link_that_starts_late_leaves_out_old_records() -> None:

@@ -16,8 +16,9 @@ from sprawl.cluster.metadata.image import ConfigKind
 from sprawl.features.links.feature import LinksFeature
 from sprawl_protocol.errors import ErrorCode
 from tests.api_errors import raises_code
-from tests.features.links.test_operators_simulated import NOW, Pair, tell
-from tests.features.links.test_verify_simulated import (
+from tests.features.links.pair import NOW, Pair, tell
+from tests.features.links.planted import bug
+from tests.features.links.verifying import (
     WITH_ACLS,
     ShareGroup,
     alerts,
@@ -32,15 +33,11 @@ from tools.simulate.clients import TOPIC
 from tools.simulate.link_incidents import LOOKS, MovingGroup, eventually
 from tools.simulate.links import order_until_done
 from tools.simulate.mutants.links import MUTANTS
-from tools.simulate.planting import Mutant, planted
+from tools.simulate.planting import planted
 from tools.simulate.transactions import TransactionWriter
 
 LASTING = 345
 """Seconds after which a finding alerts that mostly ends by itself."""
-
-
-def bug(where: str, old: str, new: str):
-    return planted(Mutant(where, f"sprawl.{where}", old, new))
 
 
 def bug_of_worlds(name: str):

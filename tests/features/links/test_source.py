@@ -31,7 +31,7 @@ from sprawl_protocol.messages import (
     SaslAuthenticateResponse,
     SaslHandshakeResponse,
 )
-from tests.features.links.test_changes import SETTINGS, Cluster
+from tests.features.links.following_cluster import SETTINGS, Cluster
 
 PLAIN = {
     "security.protocol": "SASL_PLAINTEXT",

@@ -18,9 +18,9 @@ from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.records import Record, build_batch
 from tests.api_errors import raises_code
 from tests.broker.tiers.world import SETTINGS as TIER
-from tests.features.links.test_operators_simulated import NOW, Pair, tell
-from tests.features.links.test_planted_faults import bug
-from tests.features.links.test_verify_simulated import (
+from tests.features.links.pair import NOW, Pair, tell
+from tests.features.links.planted import bug
+from tests.features.links.verifying import (
     WITH_ACLS,
     ShareGroup,
     create_topic,

@@ -12,7 +12,7 @@ from sprawl.features.links.verify.ranges import LinkSide, RangeComparison, Recor
 from sprawl_protocol.batches import empty_batch, read_header
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.records import Record, build_batch
-from tests.features.links.test_old_formats import message
+from tests.features.links.legacy_messages import message
 
 
 def batch(offset: int, *values: bytes | None, key: bytes = b"k", **options: Any) -> bytes:

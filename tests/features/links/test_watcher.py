@@ -29,7 +29,7 @@ from sprawl_protocol.messages import (
     MetadataResponsePartition,
     MetadataResponseTopic,
 )
-from tests.features.links.test_changes import ORDERS, SETTINGS, Cluster
+from tests.features.links.following_cluster import ORDERS, SETTINGS, Cluster
 
 
 class Broker:

@@ -14,7 +14,7 @@ from sprawl.cluster.calls.node_calls import CallUser
 from sprawl.features.sql.feature import SqlFeature
 from sprawl.features.sql.routes import CallersTopics
 from sprawl.node.services import Services
-from tests.features.tables.test_node_tables_simulated import produce
+from tests.features.tables.producing import produce
 from tools.simulate.clients import TOPIC, ClientLinks, create
 from tools.simulate.cluster import SimulatedCluster
 from tools.simulated_runtime import Simulation

@@ -10,10 +10,10 @@ import pytest
 
 from sprawl.features.sql.conversation import QueryError
 from sprawl.features.sql.topic_report import QueriedTopic
-from tests.features.sql.test_topic_reading import Author, answer
+from tests.features.sql.authoring import Author, answer
 from tests.features.sql.topics import TimedTopic
 from tests.features.tables.readers import by_pyiceberg
-from tests.features.tables.test_renewed_columns import lines
+from tests.features.tables.rows import lines
 from tests.features.tables.writing import written
 
 

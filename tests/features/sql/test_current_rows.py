@@ -10,13 +10,12 @@ from sprawl.features.sql.conversation import QueryError
 from sprawl.features.tables.conversion import TableMode
 from sprawl.features.tables.writer import table_files, table_writer
 from sprawl.features.tables.writer.table_writer import WriterSettings
-from tests.features.sql.test_topic_reading import Author, answer
+from tests.features.sql.authoring import LATEST, Author, answer, send
 from tests.features.sql.topics import TimedTopic
 from tests.features.tables.readers import by_pyiceberg
-from tests.features.tables.test_upserts import write
+from tests.features.tables.rows import write
 from tools.cdc.model import AvroSerializer, avro_schema, connect_decimal, connect_struct, envelope
 
-LATEST = "SELECT n FROM latest(orders) ORDER BY n"
 FUTURE_MS = 1 << 44
 LOGICAL_TYPES = {
     "balance": (connect_decimal(2), b"\x08\x4a\xb2", "DECIMAL(12,2)", "5434.10"),
@@ -41,12 +40,6 @@ LOGICAL_TYPES = {
         "-1.500000000000000000",
     ),
 }
-
-
-def send(topic, key, number, partition=0, timestamp=1000):
-    topic.partitions[partition].append(
-        [None if number is None else b'{"n": %d}' % number], key=key, timestamp=timestamp
-    )
 
 
 @pytest.mark.parametrize("is_avro", [False, True])

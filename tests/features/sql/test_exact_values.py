@@ -10,12 +10,10 @@ from zipfile import ZipFile
 import pytest
 
 from sprawl.features.tables.conversion import KnownSchema
-from tests.features.sql.test_schema_versions import amount, avro, evolved
-from tests.features.sql.test_topic_reading import Author, answer
+from tests.features.sql.authoring import Author, amount, answer, avro, evolved
 from tests.features.sql.topics import TimedTopic
 from tests.features.tables.readers import by_pyiceberg
-from tests.features.tables.test_renewed_columns import lines
-from tests.features.tables.test_schema_values import framed
+from tests.features.tables.rows import framed, lines
 from tests.features.tables.writing import written
 
 PROTO = """syntax = "proto3"; import "confluent/type/decimal.proto";

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import random
 from pathlib import Path
 from typing import Any
@@ -11,10 +10,10 @@ from zipfile import ZipFile
 import pytest
 
 from sprawl.features.tables.conversion import KnownSchema
-from tests.features.sql.test_topic_reading import Author, answer
+from tests.features.sql.authoring import Author, amount, answer, avro, evolved
 from tests.features.sql.topics import TimedTopic
 from tests.features.tables.readers import by_pyiceberg
-from tests.features.tables.test_schema_values import framed
+from tests.features.tables.rows import framed
 from tests.features.tables.writing import written
 from tools.schema_evolution import FORMATS, is_same
 
@@ -52,26 +51,8 @@ async def test_generated_versions_are_read_as_the_library_of_the_format_does(
                 assert is_same(cell, judged[field]), f"table {mode}, {field}: {cell!r} instead of {judged[field]!r}"
 
 
-def avro(*fields: dict[str, Any], name: str = "Order") -> str:
-    return json.dumps({"type": "record", "name": name, "fields": fields})
-
-
-def amount(kind: Any, **more: Any) -> str:
-    return avro({"name": "amount", "type": kind, **more})
-
-
 def proto(fields: str) -> str:
     return f'syntax = "proto3"; message Order {{ {fields} }}'
-
-
-async def evolved(kind: str, lake: Path, *versions: tuple[str, list[Any]]) -> tuple[TimedTopic, dict[str, KnownSchema]]:
-    """Registers each version, and writes its values into the topic and the table."""
-    topic = TimedTopic([])
-    schemas = {}
-    for number, (text, values) in enumerate(versions, 1):
-        schemas[str(number)] = KnownSchema(str(number), kind, text)
-        await written([framed(kind, text, value, number) for value in values], lake, topic=topic, schemas=schemas)
-    return topic, schemas
 
 
 async def test_other_engines_find_a_widened_field_in_one_column(tmp_path: Path) -> None:

@@ -13,7 +13,7 @@ from sprawl.base.schemas.settings import registry_settings
 from sprawl.features.tables.feature import TablesFeature
 from sprawl.features.tables.writer.known_schemas import SchemaVersions
 from tests.base.schemas.simulated_registry import ADDRESS, SimulatedRegistry, play
-from tests.features.validation.test_guarded_topics import CONTENT, JSON, framed, shop_with
+from tests.features.validation.shop import CONTENT, JSON, framed, shop_with
 
 OLD = json.dumps({"type": "record", "name": "shop.Order", "fields": [{"name": "amount", "type": "int"}]})
 NEW = OLD.replace('"name": "amount"', '"name": "total", "aliases": ["amount"]')

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine
-from contextlib import suppress
 from typing import Any
 from uuid import UUID
 
@@ -30,13 +29,9 @@ from sprawl_protocol.messages import (
     IncrementalAlterConfigsRequestAlterableConfig,
     IncrementalAlterConfigsRequestAlterConfigsResource,
     IncrementalAlterConfigsResponse,
-    PartitionProduceData,
-    ProduceRequest,
-    ProduceResponse,
-    TopicProduceData,
 )
-from sprawl_protocol.records import Record, build_batch
 from tests import unguarded
+from tests.features.tables.producing import produce
 from tools.simulate.clients import TOPIC, ClientLinks, create
 from tools.simulate.cluster import SimulatedCluster
 from tools.simulate.objects import Bucket, Faulty, InMemory, StoreFaults
@@ -160,19 +155,6 @@ async def delete(links: ClientLinks) -> None:
                 return
         except (ClientError, OSError):
             pass
-        await asyncio.sleep(0.1)
-
-
-async def produce(links: ClientLinks, partition: int, value: bytes) -> None:
-    data = PartitionProduceData(index=partition, records=bytes(build_batch([Record(0, 0, None, value)])))
-    request = ProduceRequest(acks=-1, topic_data=[TopicProduceData(name=TOPIC, partition_data=[data])])
-    while True:
-        with suppress(ClientError, OSError):
-            leader = (await links.leaders(TOPIC)).get(partition)
-            if leader is not None:
-                answer = await (await links.to(leader)).request(request, version=8, expect=ProduceResponse)
-                if not answer.responses[0].partition_responses[0].error_code:
-                    return
         await asyncio.sleep(0.1)
 
 

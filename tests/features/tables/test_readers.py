@@ -18,11 +18,10 @@ from sprawl.features.tables.writer.table_writer import WriterSettings
 from sprawl.features.tables.writer.topic_reader import LostRecords, TopicReader
 from sprawl_protocol.errors import ErrorCode
 from tests.api_errors import raises_code
-from tests.features.sql.test_current_rows import LATEST, send
-from tests.features.sql.test_topic_reading import Author, answer
+from tests.features.sql.authoring import LATEST, Author, answer, send
 from tests.features.sql.topics import TimedTopic
 from tests.features.tables.readers import by_duckdb, by_pyiceberg, duck
-from tests.features.tables.test_upserts import write
+from tests.features.tables.rows import write
 from tests.features.tables.writing import written
 from tools.cdc.model import connect_struct, envelope
 from tools.simulate.tables import SimulatedTopic

@@ -16,12 +16,9 @@ from sprawl.features.tables.iceberg.table_metadata import FITTED, REST_COUNTS
 from sprawl.features.tables.iceberg.table_store import TableDirectory
 from tests import unguarded
 from tests.features.tables.readers import by_duckdb, by_pyiceberg, duck
+from tests.features.tables.rows import lines
 from tests.features.tables.writing import written
 from tools.simulate.tables import SimulatedTopic, rows_of
-
-
-def lines(*values: Any) -> list[bytes | None]:
-    return [json.dumps(each).encode() for each in values]
 
 
 async def test_a_sum_is_right_if_whole_numbers_came_first(tmp_path: Path) -> None:

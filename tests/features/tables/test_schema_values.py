@@ -30,6 +30,7 @@ from sprawl.features.tables.writer.table_writer import TableWriter, WriterSettin
 from sprawl.features.tables.writer.topic_reader import TopicReader
 from tests import unguarded
 from tests.features.tables.readers import by_duckdb, by_pyiceberg
+from tests.features.tables.rows import framed
 from tests.features.tables.writing import written
 from tools.simulate.objects import Bucket, InMemory
 from tools.simulate.tables import SimulatedTopic
@@ -108,11 +109,6 @@ PROTO_VALUE = {
 }
 
 JSON_SCHEMA = '{"type": "object", "properties": {"id": {"type": "integer"}}}'
-
-
-def framed(kind: str, text: str, value: Any, number: int = 1) -> bytes:
-    indexes, data = compiled(Schema(kind, text, (), None), {}).encode(value, "")  # type: ignore[union-attr]
-    return b"\0" + number.to_bytes(4) + indexes + data
 
 
 def convert(*batches: tuple[str, Any, Any]) -> ConvertedValues:

@@ -13,7 +13,7 @@ from sprawl.features.tables.iceberg.table_metadata import Position
 from sprawl.features.tables.query_source import table_content
 from sprawl.features.tables.table_columns import INVALID_RECORDS, NEW_TABLE, OFFSET_ID, PARTITION_ID
 from tests import unguarded
-from tests.base.runtime.test_cooperative import turns_of
+from tests.base.runtime.loop_iterations import turns_of
 from tools.simulate.objects import Bucket, InMemory
 from tools.simulated_runtime import Simulation
 

@@ -9,31 +9,26 @@ from zlib import crc32
 import pytest
 from pyarrow import parquet
 
-from sprawl.base.runtime.real import RealRuntime
 from sprawl.cluster.metadata.features import SUPPORTED
-from sprawl.features.tables.conversion import TableMode
 from sprawl.features.tables.converter.row_keys import _keys_of
 from sprawl.features.tables.iceberg.table_metadata import Position
-from sprawl.features.tables.iceberg.table_store import TableDirectory, location
 from sprawl.features.tables.table_columns import NO_KEY
 from sprawl.features.tables.writer import key_scanner
 from sprawl.features.tables.writer.commit_schedule import CommitSchedule, UnwrittenBatch
-from sprawl.features.tables.writer.table_writer import LayoutConflict, TableWriter, WriterSettings
-from sprawl.features.tables.writer.topic_reader import LostRecords, TopicReader
+from sprawl.features.tables.writer.table_writer import LayoutConflict, WriterSettings
+from sprawl.features.tables.writer.topic_reader import LostRecords
 from sprawl_protocol.errors import ErrorCode
-from tests import unguarded
 from tests.api_errors import raises_code
 from tests.cluster.controller.judged import judge
-from tests.features.sql.test_topic_reading import Author, answer
+from tests.features.sql.authoring import Author, answer
 from tests.features.sql.topics import TimedTopic
+from tests.features.tables.erasing import tell
 from tests.features.tables.readers import by_duckdb, by_pyiceberg
-from tests.features.tables.test_erasure import tell
-from tests.features.tables.writing import ConverterHere, schemas_here
+from tests.features.tables.rows import UPSERT, write
 from tools.cdc.model import EventFormat, SourceTable
 from tools.simulate.planting import Mutant, planted
 from tools.simulate.tables import SimulatedPartition, rows_of
 
-UPSERT = WriterSettings(TableMode.UPSERT, 1.0)
 MODE = "sprawl.table.mode"
 
 
@@ -41,19 +36,6 @@ def produce(topic, records):
     for record in records:
         partition = topic.partitions[crc32(record.key or b"") % len(topic.partitions)]
         partition.append([record.value], key=record.key, timestamp=record.timestamp)
-
-
-async def write(topic, directory, settings=UPSERT, schemas=None):
-    runtime = RealRuntime()
-    store = TableDirectory(str(directory), runtime)
-    lake = unguarded.lake(store, location(store.url), runtime)
-    registry = schemas_here(schemas or {}, runtime)
-    try:
-        await TableWriter(TopicReader(topic, "orders"), lake, ConverterHere(), runtime, settings, registry).run(
-            once=True
-        )
-    finally:
-        runtime.close()
 
 
 async def current_rows(world):

@@ -17,8 +17,8 @@ from sprawl.node.collectors import client_metrics_export
 from sprawl.node.collectors.client_metrics import count_left_out
 from sprawl.node.collectors.client_metrics_export import ClientMetricsExport
 from tests.broker.client_metrics.payloads import LAG, RECORDS, gauge, total
-from tests.node.collectors.test_client_metrics import pushed
-from tests.node.collectors.test_otel import Receiver
+from tests.node.collectors.otel_receiver import Receiver
+from tests.node.collectors.pushed_metrics import pushed
 
 
 async def test_pushed_metrics_are_forwarded_whole(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -10,23 +10,11 @@ import pytest
 from opentelemetry.proto.collector.metrics.v1.metrics_service_pb2 import ExportMetricsServiceRequest
 from opentelemetry.proto.metrics.v1.metrics_pb2 import AggregationTemporality, Metric
 
-from sprawl.base.reporting.http import HttpPage, HttpRequest, StatusServer
+from sprawl.base.reporting.http import HttpRequest, StatusServer
 from sprawl.base.reporting.metrics import Registry
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.node.collectors.otel import OtelExport, attributes, interval, protocol, wanted
-
-
-class Receiver:
-    def __init__(self) -> None:
-        self.got: list[HttpRequest] = []
-        self.status = 200
-
-    def serves(self, path: str) -> bool:
-        return True
-
-    async def answer(self, request: HttpRequest) -> HttpPage:
-        self.got.append(request)
-        return HttpPage(self.status, "application/x-protobuf", b"")
+from tests.node.collectors.otel_receiver import Receiver
 
 
 @pytest.mark.parametrize(

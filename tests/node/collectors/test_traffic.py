@@ -33,8 +33,8 @@ from sprawl_protocol.messages import (
     TopicProduceResponse,
 )
 from sprawl_protocol.records import Record, build_batch
-from tests.broker.handlers.test_fetch_waits import Router
-from tests.broker.partitions.test_partition import TestClock, partition, send
+from tests.broker.handlers.fetching import Router
+from tests.broker.partitions.building import TestClock, partition, send
 from tests.unguarded import fetch_handlers
 
 TOPIC_ID = UUID(int=7)

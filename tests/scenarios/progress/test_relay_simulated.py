@@ -10,8 +10,8 @@ from sprawl.base.wire.memory import RequestMemory, ResponseMemory
 from sprawl.broker.any_node.relay import NodeRelays
 from sprawl.broker.pending.read_scheduler import ReadScheduler
 from sprawl_protocol.errors import ErrorCode
+from tests.scenarios.one_address import SessionConsumer, ThroughOneAddress, offsets_in
 from tests.scenarios.progress.traffic import check_progress
-from tests.scenarios.test_any_node_simulated import SessionConsumer, ThroughOneAddress, offsets_in
 from tools.simulate.cluster import SimulatedCluster
 from tools.simulated_runtime.fabric import Bottleneck
 

@@ -9,7 +9,7 @@ from sprawl.admin.operations.cluster.backup import backup_row
 from sprawl.admin.operations.doctor.checks import diagnose
 from sprawl.base.contract.diagnosis import Level
 from sprawl.base.contract.loads import NodeBackup
-from tests.admin.test_doctor import WELL
+from tests.admin.healthy_cluster import WELL
 from tests.node.alerts.staged import holding
 from tests.server.api.asked import asked
 from tools.harness.waiting import eventually

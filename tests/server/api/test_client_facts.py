@@ -15,8 +15,7 @@ from sprawl.broker.groups.history import HistoryRecord
 from sprawl.broker.groups.records import decode
 from sprawl_protocol import messages as m
 from tests.server.api.asked import RESTRICTED, Asked, asked
-from tests.server.api.test_group_lags import ConsumerMember
-from tests.server.api.test_verdicts import behind, deny
+from tests.server.api.group_members import ConsumerMember, behind, deny
 
 
 async def fetch(api: Asked, offset: int, session_id: int = 0, epoch: int = -1) -> int:

@@ -12,8 +12,9 @@ from sprawl.admin.operations.groups.seeking import seek
 from sprawl.admin.operations.topics.topics import create_topic, plan_purge, purge_topics, undo_notes
 from sprawl.base.contract.topics import NewTopic
 from sprawl.cluster.metadata.image import ConfigKind
+from tests.server.api.acls import restrict
+from tests.server.api.admin_session import SessionWithApi
 from tests.server.api.asked import RESTRICTED, asked
-from tests.server.api.test_undo import SessionWithApi
 from tools.harness.waiting import eventually
 
 DELETED = "/v1/deleted-topics"
@@ -174,14 +175,6 @@ async def test_offsets_survive_a_coordinator_that_missed_the_deletion(tmp_path: 
         assert (await undelete(api, "orders", name="old"))[0] == 200
         assert await session.offsets("billing") == {("orders", 0): 1, ("old", 0): 5}
         assert await session.offsets("audit") == {("old", 0): 6}
-
-
-async def restrict(api, rights) -> None:
-    rule = {"resource_type": "cluster", "resource": "kafka-cluster", "pattern": "literal", "host": "*"}
-    rule |= {"permission": "allow", "principal": "User:ANONYMOUS", "operation": "alter"}
-    assert (await api.ask("POST", "/v1/acls", rule))[0] == 201
-    for name, operations in rights.items():
-        await api.allow("User:ANONYMOUS", name, *operations)
 
 
 @pytest.mark.parametrize(

@@ -16,7 +16,7 @@ from sprawl.base.contract.diagnosis import (
 from sprawl.base.reporting.disk_filling import DAY
 from sprawl.base.reporting.slow_disk import SlowDisk
 from sprawl.base.runtime.real import RealRuntime
-from tests.admin.operations.test_incidents import facts
+from tests.admin.operations.incident_facts import facts
 from tests.node.alerts.staged import holding
 from tests.server.api.asked import asked
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from tests.server.api.asked import RESTRICTED, asked
-from tests.server.api.test_verdicts import deny
+from tests.server.api.group_members import deny
 
 
 async def test_forecast_api_is_empty_before_first_load_report(tmp_path: Path) -> None:

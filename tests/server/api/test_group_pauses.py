@@ -2,8 +2,8 @@
 
 from sprawl.cluster.metadata import capabilities
 from tests.server.api.asked import RESTRICTED, asked
-from tests.server.api.test_queues import LONG_MS, acknowledge, produce, queue, receive
-from tests.server.api.test_verdicts import ConsumerMember, StreamsMember, behind, deny
+from tests.server.api.group_members import ConsumerMember, StreamsMember, behind, deny
+from tests.server.api.queues import LONG_MS, acknowledge, produce, queue, receive
 from tools.harness.waiting import eventually
 
 PAUSE = "/v1/groups/billing/pause"

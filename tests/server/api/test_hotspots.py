@@ -24,7 +24,7 @@ from sprawl_protocol.compression import Codec
 from sprawl_protocol.messages import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
 from sprawl_protocol.records import Record, build_batch
 from tests.server.api.asked import RESTRICTED, Asked, asked
-from tests.server.api.test_verdicts import deny
+from tests.server.api.group_members import deny
 
 
 @asynccontextmanager

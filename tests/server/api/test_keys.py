@@ -16,7 +16,7 @@ from sprawl.features.erasure.operations import _search_files
 from sprawl.server.api import record_search
 from sprawl_protocol.keys import partition_of
 from tests.server.api.asked import RESTRICTED, Asked, asked
-from tests.server.api.test_sql import keyed
+from tests.server.api.keyed_records import keyed
 
 
 async def values(api: Asked, path: str) -> list[Any]:

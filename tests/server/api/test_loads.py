@@ -21,7 +21,7 @@ from sprawl.base.contract.diagnosis import (
 )
 from sprawl.base.contract.loads import LOAD, TRAFFIC, LoadRow, NodeLoad, WaitCause, WaitingRequest
 from sprawl.base.reporting.node_load import LoopUse, is_overloaded
-from tests.admin.operations.test_incidents import facts
+from tests.admin.operations.incident_facts import facts
 from tests.server.api.asked import asked
 
 SHOP = SimpleNamespace(client_id="shop", principal="User:app", client_host="10.0.0.5", connection_id=1)

@@ -11,8 +11,8 @@ import pytest
 from sprawl.base.reporting.http import MAX_ANSWERS
 from sprawl.broker.quotas.long_requests import LongRequestBudget, WorkKind
 from tests.broker.tiers.world import TieredWorld, tell
-from tests.scenarios.test_erasure_simulated import COMPACTED, produce
-from tests.scenarios.test_undelete_simulated import PLAIN
+from tests.scenarios.deleted_topics import PLAIN
+from tests.scenarios.erasure import COMPACTED, produce
 from tools.simulate import cluster
 from tools.simulate.clients import TOPIC
 from tools.simulate.http_api import HTTP_SETTINGS, SimulatedHttpExchange, send_request, serving_http

@@ -4,10 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -15,44 +12,8 @@ from sprawl.base.contract.queues import ReceiptsCall
 from sprawl.base.security.cluster_secrets import ClusterSecrets
 from sprawl.broker.share.receipts import Receipt, ReceiptSigner
 from sprawl_protocol.primitives import NO_ID
-from tests.server.api.asked import RESTRICTED, Asked, asked
-
-RECEIVE = "/v1/groups/invoices/receive"
-ACKNOWLEDGE = "/v1/groups/invoices/acknowledge"
-LONG_MS = 30_000
-SETTINGS = {
-    "share_coordinator_state_topic_num_partitions": "1",
-    "transaction_state_log_num_partitions": "1",
-    "group_share_min_record_lock_duration_ms": "1000",
-}
-
-
-@asynccontextmanager
-async def queue(tmp_path: Path, group: dict[str, str] | None = None, **settings: str) -> AsyncIterator[Asked]:
-    async with asyncio.timeout(120), asked(tmp_path, **SETTINGS, **settings) as api:
-        await api.world.create("orders")
-        own = {"share.auto.offset.reset": "earliest", "share.key.order.mode": "strict", **(group or {})}
-        assert (await api.ask("PATCH", "/v1/groups/invoices/configs", own))[0] < 300
-        yield api
-
-
-async def produce(api: Asked, keys: str, topic: str = "orders", **fields: Any) -> None:
-    records = [{"key": key, "value": f"{key}{number}", **fields} for number, key in enumerate(keys)]
-    status, answer = await api.ask("POST", f"/v1/topics/{topic}/records", {"records": records})
-    assert status == 200, answer
-
-
-async def receive(api: Asked, **fields: Any) -> dict[str, Any]:
-    """Returns the records by value."""
-    status, answer = await api.ask("POST", RECEIVE, {"topics": ["orders"], **fields})
-    assert status == 200, answer
-    assert answer["unavailable"] == []
-    return {record["value"]: record for record in answer["records"]}
-
-
-async def acknowledge(api: Asked, **records: list[dict[str, Any]]) -> tuple[int, Any]:
-    receipts = {kind: [record["receipt"] for record in some] for kind, some in records.items()}
-    return await api.ask("POST", ACKNOWLEDGE, receipts)
+from tests.server.api.asked import RESTRICTED
+from tests.server.api.queues import ACKNOWLEDGE, LONG_MS, RECEIVE, acknowledge, produce, queue, receive
 
 
 async def test_keys_keep_their_order_and_a_waiting_worker_gets_the_next_record(tmp_path: Path) -> None:

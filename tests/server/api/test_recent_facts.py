@@ -9,7 +9,7 @@ from sprawl.admin.http.asking import RecentFacts
 from sprawl.admin.http.declarations import Caller
 from sprawl.admin.operations.doctor.facts import Facts
 from sprawl.base.security.access import ANONYMOUS
-from tests.admin.test_doctor import WELL
+from tests.admin.healthy_cluster import WELL
 
 HERE = Caller(ANONYMOUS, "127.0.0.1")
 

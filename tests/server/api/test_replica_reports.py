@@ -9,7 +9,7 @@ from sprawl.cluster.metadata.image import LOST
 from sprawl.cluster.metadata.records import PartitionChangeRecord
 from sprawl_protocol.primitives import NO_ID
 from tests.server.api.asked import RESTRICTED, asked
-from tests.server.api.test_verdicts import deny
+from tests.server.api.group_members import deny
 
 
 async def test_loss_of_a_damaged_replica_reaches_those_who_may_describe_its_topic(tmp_path: Path) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -11,6 +10,7 @@ from sprawl.base.schemas.compiled import CompiledSchemas
 from sprawl.base.schemas.errors import UnknownSchema
 from sprawl.features.tables.feature import TablesFeature
 from tests.server.api.asked import RESTRICTED, Asked, asked
+from tests.server.api.keyed_records import keyed
 
 pytestmark = pytest.mark.long
 
@@ -58,11 +58,6 @@ async def test_hidden_fields_are_hidden_before_the_query_begins(tmp_path: Path) 
         assert found["notes"][0].endswith("; masked fields are hidden.")
         status, found = await api.ask("POST", "/v1/sql", {"query": "SELECT card::INT FROM customers"})
         assert (status, "41" in found["detail"]) == (400, False)
-
-
-async def keyed(api: Asked, topic: str, *records: tuple[str | None, Any], **more: Any) -> None:
-    body = [{"key": key, "value": value and {"json": value}, **more} for key, value in records]
-    assert (await api.ask("POST", f"/v1/topics/{topic}/records", {"records": body}))[0] == 200
 
 
 async def test_a_join_with_the_latest_records_counts_each_key_once(tmp_path: Path) -> None:

@@ -11,8 +11,8 @@ from sprawl.base.security.access import Principal
 from sprawl.cluster.calls.node_calls import CallUser
 from sprawl.cluster.controller.wanted_replicas import all_wanted
 from sprawl_protocol.errors import ApiError, ErrorCode
+from tests.server.api.acls import restrict
 from tests.server.api.asked import RESTRICTED, asked
-from tests.server.api.test_deleted_topics import restrict
 
 GROWTH = "/v1/topic-growth"
 

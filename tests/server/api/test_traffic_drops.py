@@ -9,7 +9,7 @@ import pytest
 from sprawl.intelligence.feature import IntelligenceFeature
 from sprawl.intelligence.traffic_drops import TrafficDropWatch
 from tests.server.api.asked import RESTRICTED, Asked, asked
-from tests.server.api.test_verdicts import deny
+from tests.server.api.group_members import deny
 
 
 async def play(api: Asked, watch: TrafficDropWatch, first_minute: int, minutes: str) -> None:

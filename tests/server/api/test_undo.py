@@ -5,33 +5,17 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from msgspec import convert
 
 from sprawl.admin.operations.errors import NOT_FOUND, PARTIAL, ClusterRefusedError
-from sprawl.admin.operations.groups.groups import committed, delete_groups
+from sprawl.admin.operations.groups.groups import delete_groups
 from sprawl.admin.operations.groups.seeking import Aim, plan_seek, seek, targets, undo_seek
 from sprawl.admin.operations.offsets import LATEST
 from sprawl.admin.operations.topics.topics import create_topic, delete_topics, plan_delete, plan_purge, trim
-from sprawl.admin.session import Session, Target
 from sprawl.base.contract.topics import NewTopic
 from sprawl.cluster.metadata.image import ConfigKind
 from sprawl_protocol.errors import ErrorCode
-from tests.server.api.asked import Asked, asked
-
-
-class SessionWithApi(Session):
-    def __init__(self, api: Asked) -> None:
-        super().__init__(api.world.client, Target((), 60.0), api.world.runtime)
-        self.api = api
-
-    async def http(self, method, path, *, answer=object):
-        status, content = await self.api.ask(method, path)
-        assert status < 300, content
-        return convert(content, answer)
-
-    async def offsets(self, group):
-        commits = await committed(self, await self.coordinator(group), [group])
-        return {part: commit.committed_offset for part, commit in commits.get(group, {}).items()}
+from tests.server.api.admin_session import SessionWithApi
+from tests.server.api.asked import asked
 
 
 async def test_protected_topic_keeps_its_records(tmp_path: Path) -> None:

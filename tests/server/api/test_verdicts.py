@@ -22,18 +22,12 @@ from sprawl.base.reporting.alerts import AlertState
 from sprawl.base.security.access import ANONYMOUS
 from sprawl.base.wire.dispatch import RequestContext
 from tests.node.alerts.staged import alert_of, verdict_of
-from tests.server.api.asked import RESTRICTED, Asked, asked
-from tests.server.api.test_group_lags import ClassicMember, ConsumerMember, StreamsMember, lags
+from tests.server.api.asked import RESTRICTED, asked
+from tests.server.api.group_members import ClassicMember, ConsumerMember, StreamsMember, behind, deny, lags
 
 HOT = verdict_of(VerdictKind.HOT_KEY, cause="one key", key="tenant-7")
 HELD = replace(HOT, kind=VerdictKind.OPEN_TRANSACTION, key=None, transactional_id="etl", command="txn describe etl")
 HELD = replace(HELD, causes=(VerdictCause(HELD.kind, "waits", command=HELD.command),))
-
-
-async def deny(api: Asked, kind: str, name: str, operation: str) -> None:
-    rule = {"resource_type": kind, "resource": name, "pattern": "literal", "host": "*", "principal": "User:ANONYMOUS"}
-    for permission, denied in (("allow", "all"), ("deny", operation)):
-        assert (await api.ask("POST", "/v1/acls", {**rule, "operation": denied, "permission": permission}))[0] == 201
 
 
 async def test_the_doctor_shows_a_verdict_once_with_its_command(tmp_path: Path) -> None:
@@ -72,13 +66,6 @@ async def test_a_masked_key_is_hidden(tmp_path: Path) -> None:
         await deny(api, "topic", "orders", "alter")
         (verdict,) = await api.get("/v1/verdicts")
         assert (verdict["key"], verdict["message"]) == (None, "one key")
-
-
-async def behind(api: Asked, committed: int) -> None:
-    await api.world.create("orders")
-    await api.world.produce("orders", 10)
-    await api.world.coordinated("billing")
-    await api.world.commit("billing", "orders", committed)
 
 
 async def test_deleted_records_are_no_lag(tmp_path: Path) -> None:

@@ -7,7 +7,7 @@ import json
 import pytest
 
 from sprawl.base.runtime.durations import duration_text
-from tests.server.console.test_sql_result import computed
+from tests.server.console.scripts import computed
 
 pytestmark = pytest.mark.needs("node")
 

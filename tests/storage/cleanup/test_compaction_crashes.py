@@ -19,7 +19,7 @@ from sprawl.storage.log.segment_replacement import SegmentReplacement
 from sprawl.storage.manager import LogManager, StorageSettings
 from sprawl_protocol.records import Record, build_batch, headers, records_of
 from tests import unguarded
-from tests.storage.log.test_truncation_crashes import at_every_step
+from tests.storage.log.crashing import at_every_step
 from tools.simulated_runtime import SimulatedNode, Simulation
 from tools.simulated_runtime.node import NodeDownError
 from tools.simulated_runtime.tripwire import Tripwire

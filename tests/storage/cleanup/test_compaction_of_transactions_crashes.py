@@ -20,7 +20,7 @@ from sprawl.storage.log.log import Log
 from sprawl.storage.manager import LogManager, StorageSettings
 from sprawl_protocol.records import headers
 from tests import unguarded
-from tests.storage.log.test_truncation_crashes import at_every_step
+from tests.storage.log.crashing import at_every_step
 from tests.storage.transaction_model import History, Seen, check_compacted, read_committed, visible
 from tools.simulated_runtime import SimulatedNode, Simulation
 from tools.simulated_runtime.node import NodeDownError

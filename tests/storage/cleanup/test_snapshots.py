@@ -13,7 +13,7 @@ from sprawl.storage.log.log import Log
 from sprawl_protocol.batches import empty_batch
 from sprawl_protocol.records import Record, build_batch, headers, read_header
 from tests import unguarded
-from tests.storage.cleanup.test_compaction import QUICK, RUNTIME, Pair, contents
+from tests.storage.cleanup.compacting import QUICK, RUNTIME, Pair, contents
 from tests.storage.conftest import TOPIC_ID, Disk, config
 
 LIVE: Pair = (b"live", b"value")

@@ -12,20 +12,12 @@ from sprawl.storage.files.producer_state import Batch
 from sprawl.storage.files.producers import MAX_PRODUCERS, REMEMBERED_BATCHES, ProducerStates
 from sprawl_protocol.batches import TRANSACTIONAL
 from sprawl_protocol.errors import ApiError, ErrorCode
-from sprawl_protocol.records import BatchHeader, Record, build_batch, read_header
+from sprawl_protocol.records import BatchHeader
 from sprawl_protocol.transaction_markers import TransactionMarker
 from tests.storage.conftest import producer_facts
+from tests.storage.files.producer_batches import batch
 
 LAST_SEQUENCE = 2**31 - 1
-
-
-def batch(
-    sequence: int, *, offset: int = 0, count: int = 1, producer: int = 9, epoch: int = 0, time: int = 1_000
-) -> BatchHeader:
-    records = [Record(0, time, None, b"")] * count
-    header = read_header(build_batch(records, producer_id=producer, producer_epoch=epoch, base_sequence=sequence), 0)
-    header.base_offset = offset
-    return header
 
 
 def states(*batches: BatchHeader) -> ProducerStates:

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from sprawl.storage.files.volume import SLICE_BYTES, SlicePolicy, Volume
-from tests.storage.log.test_write_ahead import machine
+from tests.storage.log.write_ahead_machine import machine
 
 __all__ = ["machine"]
 

@@ -20,9 +20,9 @@ from sprawl.storage.manager import INDEX_DIRECTORY
 from sprawl_protocol.errors import ErrorCode, ProtocolError
 from tests import unguarded
 from tests.api_errors import raises_code
-from tests.storage.cleanup.test_compaction import QUICK
+from tests.storage.cleanup.compacting import QUICK
 from tests.storage.conftest import TOPIC_ID, append, offsets, written
-from tests.storage.log.test_write_ahead import LAPS, RECEIPTS, Machine
+from tests.storage.log.write_ahead_machine import LAPS, RECEIPTS, Machine
 from tools.harness.waiting import eventually
 from tools.simulated_runtime import Simulation
 from tools.simulated_runtime.files import SimulatedFile, SimulatedFileSystem

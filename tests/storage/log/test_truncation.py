@@ -14,7 +14,7 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import Record, build_batch, headers
 from tests.api_errors import raises_code
 from tests.storage.conftest import SETTINGS, TOPIC_ID, Disk, Faulty, append, broken_disk, config, offsets, written
-from tests.storage.log.test_replicated_log import replicate
+from tests.storage.log.replicating import replicate
 from tools.simulated_runtime import SimulatedNode, Simulation
 
 TINY = SETTINGS.__class__(1_000, 0, 300_000, 86_400_000)

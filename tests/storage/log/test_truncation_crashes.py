@@ -6,7 +6,6 @@ matching leader epochs, producer states and aborted transactions.
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from dataclasses import dataclass, field
 from uuid import UUID
 
@@ -22,6 +21,7 @@ from sprawl.storage.manager import LogManager, StorageSettings
 from sprawl_protocol.records import BatchHeader, Record, build_batch, headers, read_header, stamp
 from sprawl_protocol.transaction_markers import TransactionMarker, build_marker
 from tests.storage.conftest import producer_facts
+from tests.storage.log.crashing import at_every_step
 from tools.simulated_runtime import SimulatedNode, Simulation
 from tools.simulated_runtime.node import NodeDownError
 from tools.simulated_runtime.tripwire import Tripwire
@@ -271,17 +271,6 @@ async def lives(node: SimulatedNode, wire: Tripwire, book: Book, course: Course,
         (node.crash if power else node.kill)()
     node.boot()
     await node.run(check(node.runtime, book, course, power))
-
-
-def at_every_step(run: Callable[[int], bool]) -> int:
-    for at in range(1_000):
-        try:
-            if run(at):
-                return at
-        except BaseException as error:
-            error.add_note(f"it died before step {at}")
-            raise
-    raise AssertionError("it never ends")
 
 
 @pytest.mark.parametrize("course", COURSES, ids=lambda course: course.name)

@@ -9,9 +9,9 @@ import pytest
 from sprawl.broker.groups.consumer.members import MemberState
 from sprawl_protocol.errors import ApiError, ErrorCode
 from tests.api_errors import raises_code
+from tests.broker.groups.consumer.classic_member import ClassicMember
+from tests.broker.groups.consumer.coordinator import SETTINGS, Consumers, member_of
 from tests.broker.groups.consumer.members import Coordinated, Member, at, image_of, run_until_stable
-from tests.broker.groups.consumer.test_classic_members import ClassicMember
-from tests.broker.groups.consumer.test_shell import SETTINGS, Consumers, member_of
 from tests.broker.groups.fakes import GROUP, on_virtual_time
 from tests.broker.groups.streams.members import Application, StreamThread
 

@@ -21,10 +21,10 @@ from sprawl_protocol.messages import (
     OffsetFetchRequestTopics,
     OffsetFetchResponse,
 )
-from tests.scenarios.test_groups_failover_simulated import GROUP, SETTINGS, Consumer
-from tests.scenarios.test_reassignment_simulated import Operator
+from tests.scenarios.group_scene import GROUP, SETTINGS, Consumer
+from tests.scenarios.operating import Operator
 from tests.server.api.asked import Asked, asked
-from tests.server.api.test_group_lags import ClassicMember, ConsumerMember, StreamsMember
+from tests.server.api.group_members import ClassicMember, ConsumerMember, StreamsMember
 from tools.simulate.clients import TOPIC, create
 from tools.simulate.cluster import SimulatedCluster
 from tools.simulated_runtime import Simulation

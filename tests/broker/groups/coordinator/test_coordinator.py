@@ -22,18 +22,10 @@ from sprawl.broker.groups.streams.members import StreamsHeartbeat
 from sprawl.broker.groups.streams.topology import StreamsSubtopology, StreamsTopology
 from sprawl.broker.internal_topics.keyed_log import KeyedRecord
 from sprawl_protocol.errors import ApiError, ErrorCode
+from tests.broker.groups.coordinator.pausing import T0, refusal_of
 from tests.broker.groups.fakes import GROUP, QUICK, Coordinating, FakeLog, on_virtual_time, settle
 
-T0 = TopicNamePartition("t", 0)
 GONE, ANEW = UUID(int=1), UUID(int=2)
-
-
-async def refusal_of(work: object) -> ErrorCode:
-    try:
-        await work  # type: ignore[misc]
-    except ApiError as refusal:
-        return refusal.code
-    return ErrorCode.NONE
 
 
 @on_virtual_time

@@ -6,8 +6,8 @@ from sprawl.base.contract.pauses import PauseOptions
 from sprawl.broker.groups.offsets import CommittedOffset, TopicNamePartition
 from sprawl_protocol.errors import ApiError, ErrorCode
 from tests.api_errors import raises_code
-from tests.broker.groups.consumer.test_shell import Consumers, member_of
-from tests.broker.groups.coordinator.test_pauses import ALL, Pausing
+from tests.broker.groups.consumer.coordinator import Consumers, member_of
+from tests.broker.groups.coordinator.pausing import ALL, Pausing
 from tests.broker.groups.fakes import GROUP, Coordinating, on_virtual_time, settle
 
 

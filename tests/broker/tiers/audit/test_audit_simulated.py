@@ -13,8 +13,7 @@ from sprawl.base.objects.contract import ALWAYS, ListedObject
 from sprawl.base.objects.marker import MARKER
 from sprawl.broker.tiers.audit.audit import AuditDepth, BucketAudit
 from sprawl.broker.tiers.catalog.segments import LOG
-from tests.broker.tiers.backup.test_whole_backup_simulated import QUIET
-from tests.broker.tiers.restore.test_restore_simulated import lose_disk_and_restore
+from tests.broker.tiers.backups import QUIET, lose_disk_and_restore
 from tests.broker.tiers.world import TieredWorld, tell, write
 from tools.simulate import objects
 from tools.simulate.planting import Mutant, planted

@@ -20,7 +20,7 @@ from sprawl.broker.tiers.catalog.counters import TierCounters
 from sprawl.broker.tiers.catalog.segments import is_due
 from sprawl.broker.tiers.upload.segment_repair import DamagedSegments
 from tests import unguarded
-from tests.broker.tiers.catalog.test_catalog import TOPIC, segment
+from tests.broker.tiers.catalog.segments import TOPIC, segment
 from tools.simulated_runtime import Simulation
 
 

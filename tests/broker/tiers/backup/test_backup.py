@@ -20,7 +20,7 @@ from sprawl.broker.tiers.backup.backup import (
     Section,
     TierBody,
 )
-from tests.broker.tiers.catalog.test_catalog import segment
+from tests.broker.tiers.catalog.segments import segment
 
 TOPIC = BackedTopic("orders", UUID(int=7), (3, 0), 3, {"retention.ms": "5"})
 CLUSTER = ClusterBody((TOPIC,), {4: {"": {"log.retention.ms": "7"}, "1": {}}}, 4000)

@@ -10,7 +10,7 @@ from sprawl.base.contract.loads import NodeBackup
 from sprawl.base.contract.tiers import Trouble
 from sprawl.broker.tiers.audit.audit import BucketReport, verify
 from sprawl.broker.tiers.backup.backup_age import ArrivalTimes
-from tests.broker.tiers.restore.test_restore_simulated import lose_disk_and_restore
+from tests.broker.tiers.backups import lose_disk_and_restore
 from tests.broker.tiers.world import TieredWorld, tell
 from tools.simulate.clients import TOPIC, read_whole
 

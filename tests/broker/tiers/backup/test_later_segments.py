@@ -8,8 +8,8 @@ from sprawl.broker.tiers.backup.backup_pages import list_backed
 from sprawl.broker.tiers.backup.later_segments import find_later_segments
 from sprawl.broker.tiers.catalog.manifest import Manifest, Origin
 from sprawl.broker.tiers.catalog.segments import MANIFEST, TierSegment, object_name
-from tests.broker.tiers.catalog.test_catalog import segment
-from tests.broker.tiers.restore.test_restore import KEY, backup
+from tests.broker.tiers.catalog.segments import segment
+from tests.broker.tiers.restore.sample_backup import KEY, backup
 from tools.simulate.objects import Bucket, InMemory
 from tools.simulated_runtime import Simulation
 

@@ -10,15 +10,9 @@ import pytest
 from sprawl.base.config.definitions import ConfigError
 from sprawl.cluster.metadata.image import ConfigKind
 from sprawl.cluster.metadata.kept_settings import CONFIRM_COMMAND, UNCONFIRMED
-from tests.broker.tiers.restore.test_restore_simulated import lose_disk_and_restore
+from tests.broker.tiers.backups import QUIET, lose_disk_and_restore
 from tests.broker.tiers.world import SECOND, tell, write
 from tools.simulate.clients import TOPIC
-
-QUIET = {
-    "sprawl.tier.backup.age.ms": "8000",
-    "broker.heartbeat.interval.ms": "2000",
-    "remote.log.manager.task.interval.ms": "1000",
-}
 
 
 def test_restore_from_a_backup_without_defaults_deletes_nothing_until_they_are_confirmed():

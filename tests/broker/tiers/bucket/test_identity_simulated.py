@@ -20,7 +20,8 @@ from sprawl.cluster.calls.node_calls import CallUser
 from sprawl.cluster.metadata.capabilities import Capability
 from sprawl_protocol.errors import ApiError, ErrorCode
 from tests.api_errors import raises_code
-from tests.broker.tiers.restore.test_restore_simulated import DISKLESS, lose_disk_and_restore
+from tests.broker.diskless.diskless_cluster import DISKLESS
+from tests.broker.tiers.backups import lose_disk_and_restore
 from tests.broker.tiers.world import SECOND, tell, write
 from tools.simulate.clients import TOPIC, check, read_whole
 from tools.simulate.cluster import CLUSTER_ID, DIRECTORY

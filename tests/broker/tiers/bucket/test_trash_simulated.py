@@ -16,7 +16,7 @@ from sprawl.broker.tiers.restore.trash_reading import read_trash, trash_rows, tr
 from sprawl.broker.tiers.service import TierService
 from sprawl.cluster.metadata.image import ConfigKind
 from sprawl_protocol.records import Record, build_batch, read_header, records_of
-from tests.broker.tiers.restore.test_restore_simulated import lose_disk_and_restore
+from tests.broker.tiers.backups import lose_disk_and_restore
 from tests.broker.tiers.world import tell, write
 from tools.simulate.clients import TOPIC
 

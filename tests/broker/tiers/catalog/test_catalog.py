@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import itertools
 from dataclasses import replace
-from uuid import UUID
 
 import pytest
 from hypothesis import given
@@ -12,46 +11,8 @@ from hypothesis import strategies as st
 
 from sprawl.broker.tiers.catalog.catalog import Catalog, SegmentState
 from sprawl.broker.tiers.catalog.records import RecordKind, TierRecord
-from sprawl.broker.tiers.catalog.segments import TierSegment, object_name, parse_object_name
-
-TOPIC = UUID(int=7)
-
-
-def segment(base: int, end: int, id_: str = "", epochs: tuple[tuple[int, int], ...] | None = None) -> TierSegment:
-    return TierSegment(id_ or f"id{base}", base, end, 100, 1_000, epochs or ((1, base),), 5)
-
-
-def record(
-    kind: str,
-    of: TierSegment | str | None = None,
-    *,
-    epoch: int = 1,
-    time: int = 0,
-    offset: int = -1,
-    replaces: str = "",
-    dated: int = -1,
-) -> TierRecord:
-    whole = of if isinstance(of, TierSegment) else None
-    return TierRecord(
-        RecordKind(kind),
-        TOPIC,
-        0,
-        epoch,
-        1,
-        time,
-        f"{kind}{epoch}{of}",
-        whole,
-        of if isinstance(of, str) else "",
-        offset,
-        replaces,
-        dated,
-    )
-
-
-def uploaded(catalog: Catalog, of: TierSegment, epoch: int = 1) -> str | None:
-    return catalog.apply(record("copy-started", of, epoch=epoch)) or catalog.apply(
-        record("copy-finished", of, epoch=epoch)
-    )
+from sprawl.broker.tiers.catalog.segments import object_name, parse_object_name
+from tests.broker.tiers.catalog.segments import TOPIC, record, segment, uploaded
 
 
 def test_a_journal_section_must_have_the_newest_records() -> None:

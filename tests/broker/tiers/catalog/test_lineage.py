@@ -7,7 +7,7 @@ import pytest
 from sprawl.base.config.topics import TopicConfig
 from sprawl.broker.tiers.catalog.catalog import Catalog
 from sprawl.broker.tiers.upload.archiver import divergence, start_after_retention
-from tests.broker.tiers.catalog.test_catalog import segment, uploaded
+from tests.broker.tiers.catalog.segments import segment, uploaded
 
 
 @pytest.mark.parametrize(

@@ -23,10 +23,10 @@ from sprawl.cluster.metadata.image import TIER_TOPIC
 from sprawl.node.wiring.stops_feature import StopsFeature
 from sprawl.storage.files.log_bounds import BOUNDS_DIRECTORY
 from sprawl.storage.manager import INDEX_DIRECTORY
-from tests.broker.tiers.region.test_second_region_simulated import restored, until_equal
-from tests.broker.tiers.restore.test_restore_simulated import backup_stands_still, lose_disk_and_restore
+from tests.broker.tiers.backups import backup_stands_still, lose_disk_and_restore
+from tests.broker.tiers.region.replica_region import restored, until_equal
 from tests.broker.tiers.world import SECOND, TieredWorld, tell
-from tests.scenarios.test_stops_simulated import ask, until
+from tests.scenarios.cluster_state import ask, until
 from tools.simulate.cluster import DIRECTORY
 
 SETTINGS = {"sprawl.tier.page.segments": "4", "sprawl.tier.backup.interval.ms": "2000"}

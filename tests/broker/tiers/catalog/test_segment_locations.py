@@ -8,7 +8,7 @@ from sprawl.base.runtime import File
 from sprawl.broker.tiers.catalog.catalog import Entry, SegmentState
 from sprawl.broker.tiers.catalog.segment_locations import locate_segments
 from sprawl.storage.files.segment import Segment
-from tests.broker.tiers.catalog.test_catalog import segment
+from tests.broker.tiers.catalog.segments import segment
 
 
 def disk(base: int, end: int) -> Segment:

@@ -13,7 +13,7 @@ from sprawl.broker.tiers.catalog.catalogs import Catalogs
 from sprawl.broker.tiers.catalog.records import TierRecord
 from sprawl.broker.tiers.catalog.snapshot import SnapshotPart, split
 from sprawl.broker.tiers.catalog.topic import SnapshotLoader
-from tests.broker.tiers.catalog.test_catalog import record, segment
+from tests.broker.tiers.catalog.segments import record, segment
 
 KEYS = [(UUID(int=number), number % 3) for number in range(1, 5)]
 

@@ -29,8 +29,8 @@ from sprawl_protocol.messages import (
 )
 from sprawl_protocol.records import Record, build_batch, read_header
 from tests.broker.handlers.wired import ask
-from tests.broker.partitions.test_partition import image, partition
-from tests.broker.tiers.catalog.test_catalog import record
+from tests.broker.partitions.building import image, partition
+from tests.broker.tiers.catalog.segments import record
 
 
 def dependencies(quorum: Any, serve: Any, clock: Any) -> TopicDependencies:

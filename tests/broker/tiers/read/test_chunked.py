@@ -7,7 +7,7 @@ import pytest
 from sprawl.base.objects.contract import Content
 from sprawl.broker.tiers.catalog.manifest import BadSegment
 from sprawl.broker.tiers.read.chunked import ChunkNotLoaded, read_chunks
-from tests.broker.tiers.catalog.test_manifest import CHUNK, batches, built
+from tests.broker.tiers.catalog.manifests import CHUNK, batches, built
 
 LAYOUTS = [[10] * 50, [3000, 10, 10, 2500, 10], [900] * 7, [1], [5000], [932, 1, 1]]
 

@@ -6,7 +6,7 @@ import asyncio
 from pathlib import Path
 
 from sprawl.broker.tiers.read.hot_segments import HotSegmentCache, HotSegments
-from tests.broker.tiers.read.test_fetching import KEY, Tier
+from tests.broker.tiers.read.stored_segments import KEY, Tier
 
 
 class Moment:

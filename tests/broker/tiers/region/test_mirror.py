@@ -7,7 +7,7 @@ from dataclasses import replace
 from sprawl.broker.tiers.catalog.catalogs import Catalogs
 from sprawl.broker.tiers.catalog.segments import epochs_of
 from sprawl.broker.tiers.region.mirror import Mirror, RegionLag
-from tests.broker.tiers.catalog.test_catalog import TOPIC, record, segment
+from tests.broker.tiers.catalog.segments import TOPIC, record, segment
 
 KEY = (TOPIC, 0)
 

@@ -8,15 +8,12 @@ import pytest
 
 from sprawl.base.objects.marker import MARKER, Marker
 from sprawl.base.objects.store import ObjectStore
-from sprawl.base.objects.streaming import list_all
-from sprawl.broker.tiers.backup.backup_reading import read_backup
 from sprawl.broker.tiers.catalog.segments import ROOT
 from sprawl.broker.tiers.region.mirror import RegionLag
 from sprawl.broker.tiers.region.second_region import SecondRegion
-from sprawl.broker.tiers.restore.restore import RestoredPartition, plan_restore
-from tests.broker.tiers.test_tier_faults import bad_day
+from tests.broker.tiers.region.replica_region import restored, segments, until_equal
+from tests.broker.tiers.store_faults import bad_day
 from tests.broker.tiers.world import SECOND, TieredWorld, tell
-from tools.simulate.clients import TOPIC
 from tools.simulate.objects import InMemory
 
 SETTINGS = {"sprawl.tier.backup.interval.ms": "500", "sprawl.tier.replica.url": SECOND}
@@ -31,34 +28,6 @@ def regions(world: TieredWorld) -> list[SecondRegion]:
 def behind(world: TieredWorld) -> RegionLag:
     told = [each.lag for each in regions(world)]
     return RegionLag(sum(b.segments for b in told), sum(b.bytes for b in told), max(b.seconds for b in told))
-
-
-async def restored(world: TieredWorld) -> RestoredPartition | None:
-    """Returns the partition as a cluster restored now from the second bucket would have it; None while there is no
-    backup."""
-    runtime = world.world.driver.runtime
-    if not any(name.endswith("/cluster.json") for name in world.second_bucket.names()):
-        return None
-    store = ObjectStore(InMemory(world.second_bucket, runtime), runtime)
-    plan = plan_restore(await read_backup(store), {each.key: each async for each in list_all(store, "")})
-    assert plan.damages == []
-    found = [topic.partitions[0] for topic in plan.topics if topic.topic.name == TOPIC]
-    if not found:
-        return None
-    ends = [each.end_offset for each in found[0].segments]
-    assert [each.segment.base_offset for each in found[0].segments][1:] == ends[:-1], "one follows another"
-    return found[0]
-
-
-def segments(names: list[str]) -> list[str]:
-    return [name for name in names if name.startswith(ROOT)]
-
-
-async def until_equal(world: TieredWorld) -> None:
-    """The second bucket has the first one's segments, and no others, byte for byte."""
-    await world.until(lambda: segments(world.second_bucket.names()) == segments(world.bucket.names()))
-    for name in segments(world.bucket.names()):
-        assert world.second_bucket.objects[name][0] == world.bucket.objects[name][0]
 
 
 @pytest.mark.long

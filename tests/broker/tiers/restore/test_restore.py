@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from uuid import UUID
 
 import pytest
 
 from sprawl.base.objects.contract import ListedObject
 from sprawl.broker.diskless.tails import LeftRecords
-from sprawl.broker.tiers.backup.backup import BackedPartition, BackedSegment, BackedTopic, ClusterBody, LogExtent
+from sprawl.broker.tiers.backup.backup import BackedSegment, LogExtent
 from sprawl.broker.tiers.backup.backup_reading import Backup
 from sprawl.broker.tiers.catalog.catalog import Catalog
 from sprawl.broker.tiers.catalog.segments import LOG, MANIFEST, TierSegment, object_name
@@ -22,21 +21,10 @@ from sprawl.broker.tiers.restore.restore import (
     tier_records,
     without_damaged_segments,
 )
-from tests.broker.tiers.catalog.test_catalog import segment
+from tests.broker.tiers.catalog.segments import segment
+from tests.broker.tiers.restore.sample_backup import KEY, TOPIC, backup
 
-TOPIC = UUID(int=7)
-KEY = (TOPIC, 0)
 CHAIN = [segment(0, 10), segment(10, 20, epochs=((1, 10), (3, 15))), segment(20, 30, epochs=((3, 20),))]
-
-
-def backup(chain: list[TierSegment], extent: LogExtent | None, *, end: int | None = None) -> Backup:
-    backed = [BackedSegment(each, each.end_offset) for each in chain]
-    if end is not None:
-        backed[-1] = replace(backed[-1], end_offset=end)
-    topics = (BackedTopic("orders", TOPIC, (3,), 1, {}), BackedTopic("__sprawl_events", UUID(int=9), (1,), 1, {}))
-    tier = {KEY: BackedPartition(KEY, 4, tuple(backed))} if chain else {}
-    extents = {} if extent is None else {KEY: extent}
-    return Backup("c", 0, ClusterBody(topics, {}, 0), tier, extents, {})
 
 
 def sizes(*segments: TierSegment) -> dict[str, ListedObject]:

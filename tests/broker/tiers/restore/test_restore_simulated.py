@@ -3,52 +3,27 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
-from contextlib import closing, contextmanager
-from unittest import mock
+from contextlib import closing
 
 import pytest
 
-from sprawl.admin.cluster_restore import RestoreRequest, restore
 from sprawl.admin.operations.errors import ClusterRefusedError
 from sprawl.base.config.identity import SECRET_FILE, establish, open_kept_twice
 from sprawl.broker.tiers.catalog.segments import MANIFEST
 from sprawl.broker.tiers.catalog.topic import catalog_partition_for
-from sprawl.broker.tiers.upload.backups import Backups
 from sprawl.cluster.metadata.image import TIER_TOPIC, ConfigKind
 from sprawl_protocol.messages import CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic
-from tests.broker.diskless.test_diskless_simulated import DISKLESS, SETTINGS
-from tests.broker.tiers.upload.test_backups_simulated import backup
+from tests.broker.diskless.diskless_cluster import DISKLESS, SETTINGS
+from tests.broker.tiers.backups import RARELY, backup, backup_stands_still, lose_disk_and_restore
 from tests.broker.tiers.world import TieredWorld, tell, write
 from tools.simulate.clients import TOPIC, check, read_whole
 from tools.simulate.cluster import DIRECTORY
-
-RARELY = {"sprawl.tier.backup.interval.ms": "600000"}
-
-
-@contextmanager
-def backup_stands_still() -> Iterator[None]:
-    with mock.patch.object(Backups, "round", mock.AsyncMock()):
-        yield
 
 
 async def add_partitions(world: TieredWorld, count: int) -> None:
     topic = CreatePartitionsTopic(name=TOPIC, count=count, assignments=None)
     request = CreatePartitionsRequest(topics=[topic], timeout_ms=2000)
     assert (await world.operator.ask(request, CreatePartitionsResponse)).results[0].error_code == 0
-
-
-async def lose_disk_and_restore(world: TieredWorld):
-    member = world.cluster.members[1]
-    member.crash()
-    member.machine.disk.wipe()
-    runtime = member.machine.boot()
-    runtime.files.make_dirs(DIRECTORY)
-    store = await world.open_store("s3://shared/prefix", runtime)
-    request = RestoreRequest(DIRECTORY, 1, (), "", accept_loss=False, execute=True, force=True)
-    report = await member.machine.run(restore(store, runtime, request))
-    member.start()
-    return report
 
 
 def test_diskless_partitions_that_the_backup_lacks_are_restored() -> None:

@@ -35,8 +35,7 @@ from sprawl_protocol.messages import (
     DeleteTopicsResponse,
     DeleteTopicState,
 )
-from tests.broker.tiers.restore.test_restore_simulated import RARELY, backup_stands_still, lose_disk_and_restore
-from tests.broker.tiers.upload.test_backups_simulated import OFTEN, backup
+from tests.broker.tiers.backups import OFTEN, RARELY, backup, backup_stands_still, lose_disk_and_restore
 from tests.broker.tiers.world import TIERED, TieredWorld, tell
 from tools.simulate.clients import TOPIC
 

@@ -9,21 +9,15 @@ from typing import cast
 import pytest
 
 from sprawl.base.objects.errors import AccessDenied
-from sprawl.base.runtime import Runtime
-from sprawl.broker.tiers.backup.backup_age import BackupAges
 from sprawl.broker.tiers.catalog.catalog import SegmentState
 from sprawl.broker.tiers.catalog.catalogs import Catalogs
 from sprawl.broker.tiers.catalog.counters import TierCounters
 from sprawl.broker.tiers.catalog.records import RecordKind, TierRecord
 from sprawl.broker.tiers.catalog.segments import TierSegment
 from sprawl.broker.tiers.catalog.topic import TierTopic
-from sprawl.broker.tiers.upload.archiver import Archiver
-from sprawl.broker.tiers.upload.gap_repair import GapRepair
-from sprawl.broker.tiers.upload.segment_repair import TierSegmentRepair
-from sprawl.broker.tiers.upload.uploads import Uploads
 from sprawl_protocol.records import Record, build_batch
-from tests import unguarded
-from tests.broker.tiers.tiered_partition import KEY, TieredPartition, tiered
+from tests.broker.tiers.tiered_partition import KEY, tiered
+from tests.broker.tiers.upload.archivers import archiver_of
 from tools.simulate.objects import Bucket
 from tools.simulated_runtime import Simulation
 
@@ -46,26 +40,6 @@ class LateTopic:
             self._catalogs.apply(each)
         self._unread.clear()
         return await waiting
-
-
-def archiver_of(
-    tier: TieredPartition, topic: TierTopic, runtime: Runtime, counters: TierCounters, grace_ms: int = 60_000
-) -> Archiver:
-    bucket = unguarded.tier_bucket(
-        "cluster", 1, tier.store, topic, tier.catalogs, runtime, counters, grace_ms, tier.in_tier.former
-    )
-    dependencies = unguarded.archiver_dependencies(
-        bucket,
-        Uploads(bucket, lambda _: (1, {}), 700),
-        cast(TierSegmentRepair, SimpleNamespace(due=lambda key: False)),
-        cast(GapRepair, SimpleNamespace(due=lambda partition: False, gaps_of=lambda partition: [])),
-        tier.compaction,
-        asyncio.Semaphore(1),
-        retention_seconds=1.0,
-        upload_seconds=10.0,
-        ages=BackupAges(lambda: [tier.partition], tier.catalogs, runtime.clock, 1.0, None, str),
-    )
-    return Archiver(tier.partition, dependencies)
 
 
 def test_a_finished_copy_stays_whose_writer_learns_of_it_late() -> None:

@@ -24,17 +24,13 @@ from sprawl_protocol.messages import (
     OffsetCommitRequestTopic,
     OffsetCommitResponse,
 )
-from tests.broker.tiers.test_tier_faults import bad_day
+from tests.broker.tiers.backups import OFTEN, backup
+from tests.broker.tiers.store_faults import bad_day
 from tests.broker.tiers.world import TieredWorld, tell
 from tools.simulate.clients import TOPIC
 from tools.simulate.objects import InMemory
 
-OFTEN = {"sprawl.tier.backup.interval.ms": "500"}
 CLOCKS_DIFFER_MS = 1000
-
-
-async def backup(world: TieredWorld) -> Backup:
-    return await read_backup(await world.open_store("s3://shared/prefix", world.world.driver.runtime))
 
 
 def told(found: Backup, world: TieredWorld) -> list[tuple[str, int]]:

@@ -9,10 +9,10 @@ import pytest
 from sprawl.base.objects.errors import StoreUnavailable
 from sprawl.broker.tiers.catalog.catalog import SegmentState
 from sprawl.broker.tiers.upload.compacting import TierCompaction
-from tests.broker.tiers.test_tier_faults import bad_day
+from tests.broker.tiers.store_faults import bad_day
 from tests.broker.tiers.world import TieredWorld, tell
-from tests.scenarios.test_compaction_simulated import Table
-from tests.scenarios.test_erasure_simulated import holders, produce
+from tests.scenarios.compacted_topic import Table
+from tests.scenarios.erasure import holders, produce
 from tools.simulate.clients import TOPIC
 from tools.simulate.planting import Mutant, planted
 from tools.simulate.reading import read_log

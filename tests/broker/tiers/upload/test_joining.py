@@ -11,9 +11,9 @@ from sprawl.base.config.topics import TopicConfig
 from sprawl.broker.tiers.catalog.catalog import Entry, SegmentState
 from sprawl.broker.tiers.catalog.segments import LOG, TierSegment, object_name
 from sprawl.broker.tiers.upload.joining import JoinLimits, segments_to_join
-from tests.broker.diskless.test_diskless_simulated import DISKLESS, SETTINGS, restore_from_bucket
-from tests.broker.tiers.restore.test_restore_simulated import backup_stands_still
-from tests.broker.tiers.test_tier_faults import bad_day
+from tests.broker.diskless.diskless_cluster import DISKLESS, SETTINGS, restore_from_bucket
+from tests.broker.tiers.backups import backup_stands_still
+from tests.broker.tiers.store_faults import bad_day
 from tests.broker.tiers.world import TieredWorld, tell
 from tools.simulate.clients import TOPIC
 from tools.simulate.losses import NamedLosses

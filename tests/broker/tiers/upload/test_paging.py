@@ -17,7 +17,7 @@ from sprawl.broker.tiers.catalog.segments import TierSegment, objects_of
 from sprawl.broker.tiers.catalog.snapshot import SnapshotPart, join, split
 from sprawl.broker.tiers.region.mirror import Mirror
 from sprawl.broker.tiers.upload.paging import entries_to_page
-from tests.broker.tiers.catalog.test_catalog import TOPIC, record, segment
+from tests.broker.tiers.catalog.segments import TOPIC, record, segment
 from tools.simulate.objects import Bucket, InMemory
 from tools.simulated_runtime import Simulation
 

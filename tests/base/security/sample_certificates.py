@@ -1,0 +1,8 @@
+"""A certificate authority, and a certificate that it has signed."""
+
+from __future__ import annotations
+
+from tools.certificates import Authority
+
+CA = Authority()
+MINE = CA.sign("broker")
