@@ -11,6 +11,7 @@ import gc
 import inspect
 import logging
 import os
+import pkgutil
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, suppress
 from importlib import import_module
@@ -22,6 +23,11 @@ from hypothesis.internal.conjecture import providers
 
 from sprawl.base.runtime import collector
 from tools.harness.sprawl_server import SprawlServer
+
+# pytest explains a failed assertion only in test modules, unless the packages of their helpers are registered.
+pytest.register_assert_rewrite(
+    *(f"tests.{module.name}" for module in pkgutil.iter_modules([str(Path(__file__).parent)]) if module.ispkg)
+)
 
 settings.register_profile(
     "search", deadline=None, suppress_health_check=[HealthCheck.too_slow], derandomize=False, print_blob=True

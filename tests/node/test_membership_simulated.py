@@ -19,6 +19,7 @@ from sprawl_protocol.messages import (
     MetadataResponse,
     PartitionIndex,
 )
+from tests.simulated_cluster import run_cluster
 from tools.simulate.cluster import PORT, SimulatedCluster, SimulatedMember, connected
 from tools.simulated_runtime import Simulation
 
@@ -67,30 +68,27 @@ async def followers(world: Simulation) -> tuple[int, list[int]]:
     return leader, [node for node in (1, 2, 3) if node != leader]
 
 
-def play(world: Simulation, cluster: SimulatedCluster, trouble: Callable[[], Coroutine[Any, Any, None]]) -> None:
-    """`trouble`, in a cluster that has been well for a while."""
+def play(trouble: Callable[[SimulatedCluster], Coroutine[Any, Any, None]], seed: int) -> None:
+    """Runs `trouble` in a cluster that has been healthy for a while."""
 
-    async def story() -> None:
-        cluster.start()
+    async def story(cluster: SimulatedCluster) -> None:
         await asyncio.sleep(8)
-        assert await brokers_seen(world, "n1") == {1, 2, 3}
-        await trouble()
-        cluster.stop()
+        assert await brokers_seen(cluster.world, "n1") == {1, 2, 3}
+        await trouble(cluster)
 
-    world.run(story(), limit=200)
+    run_cluster(story, 3, SLOW, seed=seed, limit=200)
 
 
 @pytest.mark.parametrize("seed", range(6))
 def test_a_killed_node_is_fenced_within_two_seconds(seed: int) -> None:
-    async def trouble() -> None:
+    async def trouble(cluster: SimulatedCluster) -> None:
+        world = cluster.world
         leader, (victim, _) = await followers(world)
         cluster.members[victim].kill()
         took = await fenced_after(world, f"n{leader}", victim, 20)
         assert took < 2, f"fenced after {took:.2f} s"
 
-    with Simulation(seed, strict=False) as world:
-        cluster = SimulatedCluster(world, 3, SLOW)
-        play(world, cluster, trouble)
+    play(trouble, seed=seed)
 
 
 @pytest.mark.long
@@ -98,7 +96,8 @@ def test_a_killed_node_is_fenced_within_two_seconds(seed: int) -> None:
 def test_a_node_whose_machine_lost_its_network_is_fenced_after_a_session(seed: int) -> None:
     """The node may as well be paused, because nothing proves that its process is gone."""
 
-    async def trouble() -> None:
+    async def trouble(cluster: SimulatedCluster) -> None:
+        world = cluster.world
         leader, (victim, _) = await followers(world)
         world.links.isolate(f"n{victim}")
         took = await fenced_after(world, f"n{leader}", victim, 20)
@@ -107,15 +106,14 @@ def test_a_node_whose_machine_lost_its_network_is_fenced_after_a_session(seed: i
         await asyncio.sleep(6)
         assert victim in await brokers_seen(world, f"n{leader}")
 
-    with Simulation(seed, strict=False) as world:
-        cluster = SimulatedCluster(world, 3, SLOW)
-        play(world, cluster, trouble)
+    play(trouble, seed=seed)
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("of_controller", [False, True])
 def test_a_node_that_is_paused_for_less_than_a_session_is_not_fenced(of_controller: bool) -> None:
-    async def trouble() -> None:
+    async def trouble(cluster: SimulatedCluster) -> None:
+        world = cluster.world
         leader, (victim, other) = await followers(world)
         paused = leader if of_controller else victim
         process = cluster.members[paused].machine.process
@@ -124,14 +122,13 @@ def test_a_node_that_is_paused_for_less_than_a_session_is_not_fenced(of_controll
         process.loop.resume()
         assert await fenced_after(world, f"n{other}", paused, 15) == float("inf")
 
-    with Simulation(4, strict=False) as world:
-        cluster = SimulatedCluster(world, 3, SLOW)
-        play(world, cluster, trouble)
+    play(trouble, seed=4)
 
 
 @pytest.mark.long
 def test_a_busy_node_whose_connections_were_reset_is_not_fenced() -> None:
-    async def trouble() -> None:
+    async def trouble(cluster: SimulatedCluster) -> None:
+        world = cluster.world
         leader, (victim, _) = await followers(world)
         process = cluster.members[victim].machine.process
         process.loop.pause()
@@ -140,49 +137,42 @@ def test_a_busy_node_whose_connections_were_reset_is_not_fenced() -> None:
         process.loop.resume()
         assert await fenced_after(world, f"n{leader}", victim, 15) == float("inf")
 
-    with Simulation(4, strict=False) as world:
-        cluster = SimulatedCluster(world, 3, SLOW)
-        play(world, cluster, trouble)
+    play(trouble, seed=4)
 
 
 def test_a_node_on_its_own_never_fences_itself() -> None:
-    async def story() -> None:
+    async def story(cluster: SimulatedCluster) -> None:
         (only,) = cluster.members.values()
         only.start()
         await asyncio.sleep(5)
         only.machine.process.loop.pause()
         await asyncio.sleep(60)
         only.machine.process.loop.resume()
-        assert await fenced_after(world, "n1", 1, 15) == float("inf")
-        cluster.stop()
+        assert await fenced_after(cluster.world, "n1", 1, 15) == float("inf")
 
-    with Simulation(6, strict=False) as world:
-        cluster = SimulatedCluster(world, 1, SLOW)
-        world.run(story(), limit=100)
+    run_cluster(story, 1, SLOW, seed=6, limit=100, start=False)
 
 
 def test_a_killed_controller_is_fenced_soon_after_the_next_one_is_elected() -> None:
-    async def trouble() -> None:
+    async def trouble(cluster: SimulatedCluster) -> None:
+        world = cluster.world
         leader, (other, _) = await followers(world)
         cluster.members[leader].kill()
         took = await fenced_after(world, f"n{other}", leader, 20)
         assert took < 6, f"fenced after {took:.2f} s; a session is 9 s"
 
-    with Simulation(3, strict=False) as world:
-        cluster = SimulatedCluster(world, 3, SLOW)
-        play(world, cluster, trouble)
+    play(trouble, seed=3)
 
 
 @pytest.mark.long
 def test_a_node_that_only_loses_udp_is_not_fenced() -> None:
-    async def trouble() -> None:
+    async def trouble(cluster: SimulatedCluster) -> None:
+        world = cluster.world
         leader, (victim, _) = await followers(world)
         world.links.isolate(f"n{victim}", tcp=False)
         assert await fenced_after(world, f"n{leader}", victim, 30) == float("inf")
 
-    with Simulation(1, strict=False) as world:
-        cluster = SimulatedCluster(world, 3, SLOW)
-        play(world, cluster, trouble)
+    play(trouble, seed=1)
 
 
 @pytest.mark.long
@@ -192,7 +182,8 @@ def test_a_node_that_gossip_accuses_is_not_fenced_while_its_heartbeats_arrive(
     """The third node cannot reach it at all, says so, and is right as far as it knows."""
     caplog.set_level(logging.INFO)
 
-    async def trouble() -> None:
+    async def trouble(cluster: SimulatedCluster) -> None:
+        world = cluster.world
         leader, (victim, accuser) = await followers(world)
         world.links.isolate(f"n{victim}", tcp=False)
         world.links.block(f"n{victim}", f"n{accuser}")
@@ -200,9 +191,7 @@ def test_a_node_that_gossip_accuses_is_not_fenced_while_its_heartbeats_arrive(
         assert await fenced_after(world, f"n{leader}", victim, 30) == float("inf")
         assert any(f"broker {victim} (n{victim}:9092) suspected" in each.getMessage() for each in caplog.records)
 
-    with Simulation(2, strict=False) as world:
-        cluster = SimulatedCluster(world, 3, SLOW)
-        play(world, cluster, trouble)
+    play(trouble, seed=2)
 
 
 @pytest.mark.long
@@ -211,7 +200,8 @@ def test_a_node_that_refuses_connections_is_not_fenced_while_its_heartbeats_arri
 ) -> None:
     caplog.set_level(logging.INFO)
 
-    async def trouble() -> None:
+    async def trouble(cluster: SimulatedCluster) -> None:
+        world = cluster.world
         leader, (victim, _) = await followers(world)
         world.links.isolate(f"n{victim}", tcp=False)
         del world.network.listening[f"n{victim}", PORT]  # no new connections; it goes on with those it has
@@ -219,36 +209,32 @@ def test_a_node_that_refuses_connections_is_not_fenced_while_its_heartbeats_arri
         assert await fenced_after(world, f"n{leader}", victim, 30) == float("inf")
         assert any(f"broker {victim}: its process has exited" in each.getMessage() for each in caplog.records)
 
-    with Simulation(2, strict=False) as world:
-        cluster = SimulatedCluster(world, 3, SLOW)
-        play(world, cluster, trouble)
+    play(trouble, seed=2)
 
 
 def test_without_its_udp_port_a_node_goes_on_and_says_what_that_costs(caplog: pytest.LogCaptureFixture) -> None:
     async def occupy(member: SimulatedMember) -> None:
         await member.machine.runtime.network.datagram(member.name, PORT)
 
-    async def story() -> None:
+    async def story(cluster: SimulatedCluster) -> None:
         for member in cluster.members.values():
             await member.machine.run(occupy(member))
         cluster.start()
         await asyncio.sleep(8)
-        leader, (victim, _) = await followers(world)
+        leader, (victim, _) = await followers(cluster.world)
         cluster.members[victim].kill()
-        took = await fenced_after(world, f"n{leader}", victim, 20)
+        took = await fenced_after(cluster.world, f"n{leader}", victim, 20)
         assert 8 < took < 10, f"fenced after {took:.2f} s; a session is 9 s"
-        cluster.stop()
 
-    with Simulation(1, strict=False) as world:
-        cluster = SimulatedCluster(world, 3, SLOW)
-        world.run(story(), limit=200)
+    run_cluster(story, 3, SLOW, limit=200, start=False)
     said = [each.getMessage() for each in caplog.records if each.getMessage().startswith("UDP port 9092")]
     assert len(said) == 3
     assert "only detected by missed heartbeats" in said[0]
 
 
 def test_a_node_on_its_own_has_no_socket_for_gossip_until_there_is_another() -> None:
-    async def story() -> None:
+    async def story(cluster: SimulatedCluster) -> None:
+        world = cluster.world
         first, second = cluster.members.values()
         first.config["sprawl.seeds"] = ""
         first.start()
@@ -260,18 +246,16 @@ def test_a_node_on_its_own_has_no_socket_for_gossip_until_there_is_another() -> 
         second.kill()
         took = await fenced_after(world, "n1", 2, 20)
         assert took < 2, f"fenced after {took:.2f} s"
-        cluster.stop()
 
-    with Simulation(5, strict=False) as world:
-        cluster = SimulatedCluster(world, 2, SLOW)
-        world.run(story(), limit=100)
+    run_cluster(story, 2, SLOW, seed=5, limit=100, start=False)
 
 
 @pytest.mark.parametrize("controller_survives", [False, True])
 def test_refused_connections_give_no_lease(controller_survives: bool) -> None:
     """A firewall that rejects packets looks the same as two dead voters."""
 
-    async def trouble() -> None:
+    async def trouble(cluster: SimulatedCluster) -> None:
+        world = cluster.world
         leader, (first, second) = await followers(world)
         survivor, *victims = (leader, first, second) if controller_survives else (first, leader, second)
         for each in victims:
@@ -283,13 +267,12 @@ def test_refused_connections_give_no_lease(controller_survives: bool) -> None:
             await asyncio.sleep(0.1)
             assert not node.holds_lease
 
-    with Simulation(8, strict=False) as world:
-        cluster = SimulatedCluster(world, 3, SLOW)
-        play(world, cluster, trouble)
+    play(trouble, seed=8)
 
 
 def test_a_node_that_is_cut_off_from_living_voters_does_not_count_on_its_leadership() -> None:
-    async def trouble() -> None:
+    async def trouble(cluster: SimulatedCluster) -> None:
+        world = cluster.world
         _, (cut_off, _) = await followers(world)
         world.links.isolate(f"n{cut_off}")
         await asyncio.sleep(3)
@@ -298,6 +281,4 @@ def test_a_node_that_is_cut_off_from_living_voters_does_not_count_on_its_leaders
         assert not node.holds_lease
         world.links.heal()
 
-    with Simulation(9, strict=False) as world:
-        cluster = SimulatedCluster(world, 3, SLOW)
-        play(world, cluster, trouble)
+    play(trouble, seed=9)

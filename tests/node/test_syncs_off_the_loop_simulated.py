@@ -10,11 +10,10 @@ from sprawl.cluster.metadata.voters import load_quorum_state
 from sprawl.cluster.raft.raft import Raft
 from sprawl.node.node import BrokerNode
 from sprawl.storage.manager import LogManager
+from tests.simulated_cluster import run_cluster
 from tools.simulate import write_ahead
-from tools.simulate.cluster import SimulatedCluster
 from tools.simulate.run import simulate
 from tools.simulate.world import WorldPlan
-from tools.simulated_runtime import Simulation
 from tools.simulated_runtime.files import SimulatedFileSystem
 from tools.simulated_runtime.keyvalue import SimulatedState, SimulatedStore
 from tools.simulated_runtime.runtime import SimulatedRuntime
@@ -96,14 +95,19 @@ def test_votes_are_on_both_disks_before_they_count(monkeypatch):
         await asyncio.sleep(0.02 * int(runtime._process.node.name[1:]) ** 2)
         return await in_disk_thread(runtime, work)
 
-    def counted(raft, voter, asked, answer, now):
-        if answer.granted and not asked.pre_vote:
-            for node_id in (raft.me.node_id, voter.node_id):
-                on_disk = cluster.members[node_id].node.services.quorum._state._state
-                stored_epochs.append(load_quorum_state(on_disk).epoch - answer.epoch)
-        on_vote_response(raft, voter, asked, answer, now)
+    async def resign(replica):
+        if replica.leading:
+            replica.decide(lambda raft, now: raft.resign("for a test", now))
 
-    async def elections():
+    async def scenario(cluster):
+        def counted(raft, voter, asked, answer, now):
+            if answer.granted and not asked.pre_vote:
+                for node_id in (raft.me.node_id, voter.node_id):
+                    on_disk = cluster.members[node_id].node.services.quorum._state._state
+                    stored_epochs.append(load_quorum_state(on_disk).epoch - answer.epoch)
+            on_vote_response(raft, voter, asked, answer, now)
+
+        monkeypatch.setattr(Raft, "on_vote_response", counted)
         cluster.start()
         await asyncio.sleep(5)
         monkeypatch.setattr(SimulatedRuntime, "in_disk_thread", late)
@@ -111,15 +115,7 @@ def test_votes_are_on_both_disks_before_they_count(monkeypatch):
             for member in cluster.members.values():
                 await member.machine.run(resign(member.node.services.quorum._replica))
             await asyncio.sleep(3)
-        cluster.stop()
 
-    async def resign(replica):
-        if replica.leading:
-            replica.decide(lambda raft, now: raft.resign("for a test", now))
-
-    monkeypatch.setattr(Raft, "on_vote_response", counted)
-    with Simulation(3, strict=False) as world:
-        cluster = SimulatedCluster(world, 3)
-        world.run(elections(), limit=60)
+    run_cluster(scenario, 3, seed=3, limit=60, start=False)
     assert stored_epochs
     assert min(stored_epochs) >= 0

@@ -7,10 +7,10 @@ import pytest
 from sprawl.base.contract.loads import TrafficQuery
 from sprawl.node.wiring.monitoring_feature import MonitoringFeature
 from tests.scenarios.cluster_state import is_ready, quorum_of
+from tests.simulated_cluster import run_cluster
 from tools.harness.waiting import eventually
 from tools.simulate.clients import TOPIC, ClientLinks, create
 from tools.simulate.cluster import SimulatedCluster, SimulatedMember
-from tools.simulated_runtime import Simulation
 
 
 def monitoring_of(member: SimulatedMember) -> MonitoringFeature:
@@ -22,11 +22,11 @@ def monitoring_of(member: SimulatedMember) -> MonitoringFeature:
 @pytest.mark.long
 @pytest.mark.parametrize("topic", [None, TOPIC])
 def test_past_traffic_outlives_each_node_in_turn(topic: str | None) -> None:
-    async def story() -> None:
+    async def story(cluster: SimulatedCluster) -> None:
         members = list(cluster.members.values())
         cluster.start()
         await eventually(lambda: all(map(is_ready, members)) and len(quorum_of(members[0]).voters) == 3)
-        await create(ClientLinks(world.driver.runtime, ["n1"]), partitions=1, replicas=3, min_isr=2)
+        await create(ClientLinks(cluster.world.driver.runtime, ["n1"]), partitions=1, replicas=3, min_isr=2)
         await eventually(lambda: all(TOPIC in quorum_of(member).image.topics for member in members))
         end = monitoring_of(members[0]).traffic_sums.sampled_until()
         for member in members:
@@ -44,8 +44,5 @@ def test_past_traffic_outlives_each_node_in_turn(topic: str | None) -> None:
             await eventually(lambda: all(map(is_ready, members)))
             rates, _ = await dying.machine.run(monitoring_of(dying).traffic_sums.rates(query, None))
             assert rates == expected
-        cluster.stop()
 
-    with Simulation(1, strict=False) as world:
-        cluster = SimulatedCluster(world, 3)
-        world.run(story(), limit=400)
+    run_cluster(story, 3, limit=400, start=False)

@@ -12,11 +12,11 @@ from sprawl.cluster.controller.elections import Election, ElectionType
 from sprawl.cluster.controller.slow_disks import demoted_brokers
 from sprawl.cluster.metadata.image import PartitionImage
 from sprawl.node.services import Services
+from tests.simulated_cluster import run_cluster
 from tools.harness.waiting import eventually
 from tools.simulate import clients
 from tools.simulate.clients import TOPIC, ClientLinks, Seen, SimulatedProducer, check, create, read_whole
 from tools.simulate.cluster import SimulatedCluster, SimulatedMember
-from tools.simulated_runtime import Simulation
 
 SETTINGS = {"leader.imbalance.check.interval.seconds": "5", "sprawl.forecast.enable": "false"}
 
@@ -103,8 +103,7 @@ def play(
 ) -> None:
     """Runs `trouble` in a cluster that is well. Afterwards, all acknowledged records must be there."""
 
-    async def story() -> None:
-        cluster.start()
+    async def scenario(cluster: SimulatedCluster) -> None:
         busy = BusyCluster(cluster)
         await create(busy.links, partitions=3, replicas=3, min_isr=min_isr)
         names = [member.name for member in busy.members]
@@ -121,10 +120,12 @@ def play(
         for index, seen in enumerate(busy.seen if producing else ()):
             check(index, seen, await read_whole(busy.links, index, max(seen.acknowledged.values()) + 1))
         assert not [member.endings for member in busy.members if member.endings]
-        cluster.stop()
 
-    with Simulation(seed, strict=False) as world:
-        cluster = SimulatedCluster(world, nodes, {**SETTINGS, **settings})
-        for member in cluster.members.values() if machine_of else ():
-            member.config["sprawl.host"] = machine_of(member.node_id)
-        world.run(story(), limit=600)
+    run_cluster(
+        scenario,
+        nodes,
+        {**SETTINGS, **settings},
+        settings_of=lambda node: {"sprawl.host": machine_of(node)} if machine_of else {},
+        seed=seed,
+        limit=600,
+    )

@@ -12,13 +12,13 @@ from sprawl.storage.salvage import salvage_logs
 from sprawl_protocol.messages import ElectLeadersRequest, ElectLeadersResponse
 from sprawl_protocol.records import headers
 from tests.scenarios.operating import Operator
+from tests.simulated_cluster import run_cluster
 from tools.crash_points.model import read_all
 from tools.simulate.clients import TOPIC, Seen, SimulatedProducer, check, read_whole
-from tools.simulate.cluster import DIRECTORY, SimulatedCluster
+from tools.simulate.cluster import DIRECTORY
 from tools.simulate.invariants import Invariants
 from tools.simulate.tier import SimulatedTier
 from tools.simulate.transactions import TransactionWriter
-from tools.simulated_runtime import Simulation
 
 FOLDER = f"{DIRECTORY}/{TOPIC}-0"
 
@@ -26,16 +26,15 @@ FOLDER = f"{DIRECTORY}/{TOPIC}-0"
 class DamageScene:
     """Three brokers and one partition with several segments, whose preferred leader is broker 1."""
 
-    def __init__(self, world, tier=None):
-        self.world = world
-        self.tier = tier
-        self.cluster = SimulatedCluster(world, 3, {"sprawl.scrub.interval.ms": "2000"}, tier=tier)
+    def __init__(self, cluster):
+        self.world = cluster.world
+        self.tier = cluster.tier
+        self.cluster = cluster
         self.members = self.cluster.members
-        self.operator = Operator(world, self.cluster)
+        self.operator = Operator(self.world, self.cluster)
         self.invariants = Invariants(self.cluster)
 
     async def begin(self, replicas, settings):
-        self.cluster.start()
         await self.until_healthy()
         await self.operator.make_topic(*replicas)
         for name, value in {"internal.segment.bytes": "1024", "min.insync.replicas": "1", **settings}.items():
@@ -143,11 +142,10 @@ async def until(condition):
 
 
 def play(steps, replicas=(1, 2, 3), **settings):
-    async def run(scene):
+    async def scenario(cluster):
+        scene = DamageScene(cluster)
         await scene.begin(replicas, {name.replace("_", "."): value for name, value in settings.items()})
         await steps(scene)
-        scene.cluster.stop()
 
     tier = SimulatedTier() if settings.get("remote_storage_enable") else None
-    with Simulation(1, strict=False) as world:
-        world.run(run(DamageScene(world, tier)), limit=200)
+    run_cluster(scenario, 3, {"sprawl.scrub.interval.ms": "2000"}, limit=200, tier=tier)

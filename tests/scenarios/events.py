@@ -12,8 +12,8 @@ from sprawl.base.wire.client import ClientError
 from sprawl_protocol.messages import FetchPartition, FetchRequest, FetchResponse, FetchTopic
 from sprawl_protocol.records import headers, records_of
 from tests.scenarios.operating import Operator
+from tests.simulated_cluster import run_cluster
 from tools.simulate.cluster import SimulatedCluster
-from tools.simulated_runtime import Simulation
 
 EVENTS = "__sprawl_events"
 ShimOutput = list[dict[str, Any]]
@@ -46,17 +46,14 @@ async def until_told(operator: Operator, holds: Callable[[ShimOutput], bool]) ->
 
 
 def tell(story: Story, seed: int = 7, nodes: int = 3, settings: dict[str, str] | None = None) -> None:
-    with Simulation(seed, strict=False) as world:
-        cluster = SimulatedCluster(world, nodes, {"leader.imbalance.check.interval.seconds": "5", **(settings or {})})
+    async def scenario(cluster: SimulatedCluster) -> None:
+        operator = Operator(cluster.world, cluster)
+        await operator.make_topic(1, 2, 3)
+        await operator.until(lambda now: now.leader_id == 1 and len(now.isr_nodes) == 3)
+        while await operator.voters() != [1, 2, 3]:
+            await asyncio.sleep(0.1)
+        await story(operator, cluster)
 
-        async def whole() -> None:
-            cluster.start()
-            operator = Operator(world, cluster)
-            await operator.make_topic(1, 2, 3)
-            await operator.until(lambda now: now.leader_id == 1 and len(now.isr_nodes) == 3)
-            while await operator.voters() != [1, 2, 3]:
-                await asyncio.sleep(0.1)
-            await story(operator, cluster)
-            cluster.stop()
-
-        world.run(whole(), limit=300)
+    run_cluster(
+        scenario, nodes, {"leader.imbalance.check.interval.seconds": "5", **(settings or {})}, seed=seed, limit=300
+    )

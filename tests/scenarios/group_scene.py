@@ -34,6 +34,7 @@ from sprawl_protocol.messages import (
     TopicRequest,
 )
 from tests.scenarios.operating import Operator
+from tests.simulated_cluster import run_cluster
 from tools.simulate.clients import TOPIC, ClientLinks
 from tools.simulate.cluster import SimulatedCluster
 from tools.simulate.cluster import SimulatedMember as Machine
@@ -249,13 +250,10 @@ class Scene:
 
 
 def tell(story: Callable[[Scene], Coroutine[None, None, None]], seed: int = 3, routing: str = "direct") -> None:
-    with Simulation(seed, strict=False) as world:
-        cluster = SimulatedCluster(world, 3, {**SETTINGS, "sprawl.routing": routing})
+    async def scenario(cluster: SimulatedCluster) -> None:
+        scene = Scene(cluster.world, cluster)
+        await scene.begin()
+        await story(scene)
+        await scene.end()
 
-        async def whole() -> None:
-            scene = Scene(world, cluster)
-            await scene.begin()
-            await story(scene)
-            await scene.end()
-
-        world.run(whole(), limit=300)
+    run_cluster(scenario, 3, {**SETTINGS, "sprawl.routing": routing}, seed=seed, limit=300, start=False)

@@ -153,9 +153,9 @@ _PAUSE = 0.01
 Deed = Callable[[Operator, SimulatedCluster], Coroutine[Any, Any, None]]
 
 
-async def under_load(world: Simulation, cluster: SimulatedCluster, replicas: list[int], deed: Deed) -> None:
-    """Produce while `deed` is done, and after it; then read everything and judge."""
-    cluster.start()
+async def under_load(cluster: SimulatedCluster, replicas: list[int], deed: Deed) -> None:
+    """Produces during and after `deed`, and then checks all records."""
+    world = cluster.world
     operator = Operator(world, cluster)
     runtime, seen = world.driver.runtime, Seen()
     while len((await operator.ask(DescribeClusterRequest(), DescribeClusterResponse)).brokers) < len(cluster.members):
@@ -170,4 +170,3 @@ async def under_load(world: Simulation, cluster: SimulatedCluster, replicas: lis
     producing.cancel()
     await asyncio.gather(producing, return_exceptions=True)
     check(0, seen, await read_whole(operator.links, 0, max(seen.acknowledged.values()) + 1))
-    cluster.stop()

@@ -21,23 +21,20 @@ from sprawl_protocol.messages import (
 )
 from tests.broker.handlers.access_world import filled
 from tests.scenarios.one_address import MUCH, SessionConsumer, ThroughOneAddress, offsets_in
+from tests.simulated_cluster import run_cluster
 from tools.simulate.clients import TOPIC
 from tools.simulate.cluster import SimulatedCluster
-from tools.simulated_runtime import Simulation
 
 
 def tell(story: Callable[[ThroughOneAddress], Coroutine[None, None, None]], first: tuple[int, ...] = (1,)) -> None:
     """`first`: the replicas of partition 0."""
 
-    async def whole() -> None:
-        through = ThroughOneAddress(world, cluster)
+    async def scenario(cluster: SimulatedCluster) -> None:
+        through = ThroughOneAddress(cluster.world, cluster)
         await through.start(first)
         await story(through)
-        cluster.stop()
 
-    with Simulation(5, strict=False) as world:
-        cluster = SimulatedCluster(world, 3, {"sprawl.routing": "any"})
-        world.run(whole(), limit=120)
+    run_cluster(scenario, 3, {"sprawl.routing": "any"}, seed=5, limit=120, start=False)
 
 
 @pytest.fixture(params=["relay", "0.4.0", "older nodes"])

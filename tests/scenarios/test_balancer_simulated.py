@@ -32,6 +32,7 @@ from sprawl_protocol.messages import (
 )
 from tests.scenarios.healing_events import events
 from tests.scenarios.operating import Operator
+from tests.simulated_cluster import run_cluster
 from tools.simulate.cluster import SimulatedCluster, SimulatedMember
 from tools.simulate.planting import Mutant, planted
 from tools.simulated_runtime import Simulation
@@ -52,9 +53,8 @@ def foreseen(image: MetadataImage, now: float, soon: float) -> Outlook:
 
 
 class Story:
-    def __init__(self, world: Simulation, **settings: str) -> None:
-        given = {name.replace("_", "."): value for name, value in settings.items()}
-        self.cluster = SimulatedCluster(world, 3, {**QUICK, **given})
+    def __init__(self, cluster: SimulatedCluster) -> None:
+        self.cluster = cluster
         self.load = (0.1, 0.1)
 
     async def begin(self, world: Simulation) -> None:
@@ -113,16 +113,15 @@ class Story:
 
 
 def tell(story: Callable[[Story], Coroutine[Any, Any, None]], **settings: str) -> None:
-    with Simulation(7, strict=False) as world:
-        one = Story(world, **settings)
+    overrides = {name.replace("_", "."): value for name, value in settings.items()}
 
-        async def whole() -> None:
-            await one.begin(world)
-            await story(one)
-            one.cluster.stop()
-
-        world.run(whole(), limit=240)
+    async def scenario(cluster: SimulatedCluster) -> None:
+        one = Story(cluster)
+        await one.begin(cluster.world)
+        await story(one)
         assert not any(member.endings for member in one.cluster.members.values())
+
+    run_cluster(scenario, 3, QUICK | overrides, seed=7, limit=240, start=False)
 
 
 def test_leaders_move_before_the_peak_and_stay_where_they_went() -> None:

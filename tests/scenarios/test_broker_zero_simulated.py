@@ -7,31 +7,29 @@ from sprawl_protocol.messages import ListOffsetsRequest, OffsetForLeaderEpochReq
 from tests.broker.handlers.access_world import codes, filled
 from tests.scenarios.cluster_state import commit, quorum_of
 from tests.scenarios.operating import Operator
+from tests.simulated_cluster import run_cluster
 from tools.harness.waiting import eventually
 from tools.simulate.clients import TOPIC
-from tools.simulate.cluster import PORT, SimulatedCluster
+from tools.simulate.cluster import PORT
 from tools.simulate.invariants import Invariants
 from tools.simulate.transactions import TransactionWriter, read_committed
-from tools.simulated_runtime import Simulation
 
 pytestmark = pytest.mark.long
 
 
 def play(steps):
-    async def run():
-        cluster.start()
-        await eventually(lambda: not Invariants(cluster).ailing())
-        operator = Operator(world, cluster)
-        await operator.make_topic(0, 1, 2)
-        await steps(operator, cluster)
-        cluster.stop()
 
-    with Simulation(1, strict=False) as world:
-        cluster = SimulatedCluster(world, 0)
+    async def scenario(cluster):
         for node in range(3):
             seeds = ",".join(f"n{other}:{PORT}" for other in range(3) if other != node)
             cluster.add(node, 0, {"sprawl.seeds": seeds, "leader.imbalance.check.interval.seconds": "1"})
-        world.run(run(), limit=200)
+        cluster.start()
+        await eventually(lambda: not Invariants(cluster).ailing())
+        operator = Operator(cluster.world, cluster)
+        await operator.make_topic(0, 1, 2)
+        await steps(operator, cluster)
+
+    run_cluster(scenario, 0, limit=200, start=False)
 
 
 @pytest.mark.parametrize("is_clean", [True, False], ids=["clean stop", "kill"])

@@ -22,6 +22,7 @@ from sprawl_protocol.messages import (
     PartitionIndex,
 )
 from tests.scenarios.cluster_state import until_whole
+from tests.simulated_cluster import run_cluster
 from tools.simulate.clients import ClientLinks, Seen, SimulatedProducer, check, create, read_whole
 from tools.simulate.cluster import SimulatedCluster, SimulatedMember, connected
 from tools.simulated_runtime import Simulation
@@ -37,9 +38,8 @@ async def metadata(world: Simulation, names: list[str], topic: str) -> MetadataR
 
 
 def test_three_nodes_form_a_cluster_and_agree_on_a_topic() -> None:
-    async def story() -> None:
-        cluster.start()
-        client = await connected(world.driver.runtime, ["n2"])
+    async def story(cluster: SimulatedCluster) -> None:
+        client = await connected(cluster.world.driver.runtime, ["n2"])
         while len((await client.request(MetadataRequest(topics=[]), version=12, expect=MetadataResponse)).brokers) < 3:
             await asyncio.sleep(0.1)  # whoever is not there yet leads nothing
         made = await client.request(
@@ -50,16 +50,13 @@ def test_three_nodes_form_a_cluster_and_agree_on_a_topic() -> None:
         )
         assert made.topics[0].error_code == 0, (ErrorCode(made.topics[0].error_code), made.topics[0].error_message)
         await asyncio.sleep(1)
-        seen = [await metadata(world, [f"n{node}"], "orders") for node in (1, 2, 3)]
+        seen = [await metadata(cluster.world, [f"n{node}"], "orders") for node in (1, 2, 3)]
         for answer in seen:
             assert {broker.node_id for broker in answer.brokers} == {1, 2, 3}
             assert [sorted(each.isr_nodes) for each in answer.topics[0].partitions] == [[1, 2, 3]] * 6
             assert {each.leader_id for each in answer.topics[0].partitions} == {1, 2, 3}
-        cluster.stop()
 
-    with Simulation(1, strict=False) as world:
-        cluster = SimulatedCluster(world, 3)
-        world.run(story(), limit=60)
+    run_cluster(story, 3, limit=60)
 
 
 PARTITIONS = 3
@@ -68,9 +65,9 @@ PAUSE = 0.03
 Trouble = Callable[[Simulation, SimulatedCluster], Coroutine[Any, Any, None]]
 
 
-async def under_load(world: Simulation, cluster: SimulatedCluster, trouble: Trouble, seconds: float) -> None:
+async def under_load(cluster: SimulatedCluster, trouble: Trouble, seconds: float) -> None:
     """Produce to every partition while there is trouble, let all come back, read everything, and judge."""
-    cluster.start()
+    world = cluster.world
     names = [member.name for member in cluster.members.values()]
     runtime = world.driver.runtime
     links = ClientLinks(runtime, names)
@@ -95,7 +92,6 @@ async def under_load(world: Simulation, cluster: SimulatedCluster, trouble: Trou
     for partition, known in enumerate(seen):
         found = await read_whole(links, partition, max(known.acknowledged.values()) + 1)
         check(partition, known, found)
-    cluster.stop()
 
 
 async def calm(world: Simulation, cluster: SimulatedCluster) -> None:
@@ -142,9 +138,7 @@ async def splits(world: Simulation, cluster: SimulatedCluster) -> None:
 @pytest.mark.long
 @pytest.mark.parametrize(("trouble", "seed"), [(kills, 0), (power_failures, 1), (splits, 0)])
 def test_nothing_acknowledged_is_lost_or_doubled(trouble: Trouble, seed: int) -> None:
-    with Simulation(seed, strict=False) as world:
-        cluster = SimulatedCluster(world, 3)
-        world.run(under_load(world, cluster, trouble, seconds=30), limit=300)
+    run_cluster(lambda cluster: under_load(cluster, trouble, seconds=30), 3, seed=seed, limit=300)
 
 
 async def voters_of(world: Simulation, names: list[str]) -> list[int]:
@@ -166,43 +160,34 @@ async def voters_of(world: Simulation, names: list[str]) -> list[int]:
 
 @pytest.mark.parametrize(("nodes", "voters"), [(2, 1), (3, 3), (5, 3)])
 def test_the_quorum_has_as_many_voters_as_the_cluster_has_nodes_for(nodes: int, voters: int) -> None:
-    async def story() -> None:
-        cluster.start()
+    async def story(cluster: SimulatedCluster) -> None:
         await asyncio.sleep(10)
-        found = [await voters_of(world, [member.name]) for member in cluster.members.values()]
+        found = [await voters_of(cluster.world, [member.name]) for member in cluster.members.values()]
         assert all(each == found[0] for each in found)
         assert len(found[0]) == voters
-        cluster.stop()
 
-    with Simulation(3, strict=False) as world:
-        cluster = SimulatedCluster(world, nodes)
-        world.run(story(), limit=100)
+    run_cluster(story, nodes, seed=3, limit=100)
 
 
 @pytest.mark.long
 def test_a_voter_that_is_gone_for_good_is_replaced() -> None:
-    async def story() -> None:
-        cluster.start()
+    async def story(cluster: SimulatedCluster) -> None:
         await asyncio.sleep(10)
-        before = await voters_of(world, ["n1"])
+        before = await voters_of(cluster.world, ["n1"])
         cluster.members[before[0]].kill()
         await asyncio.sleep(20)
         rest = [member.name for member in cluster.up]
-        after = await voters_of(world, rest)
+        after = await voters_of(cluster.world, rest)
         assert len(after) == 3
         assert before[0] not in after
-        cluster.stop()
 
-    with Simulation(4, strict=False) as world:
-        cluster = SimulatedCluster(world, 4, {"sprawl.quorum.voter.grace.ms": "5000"})
-        world.run(story(), limit=100)
+    run_cluster(story, 4, {"sprawl.quorum.voter.grace.ms": "5000"}, seed=4, limit=100)
 
 
 def test_a_running_node_finds_the_others_at_their_new_addresses() -> None:
     """Otherwise it would need their records to learn where to fetch these records."""
 
-    async def story() -> None:
-        cluster.start()
+    async def story(cluster: SimulatedCluster) -> None:
         await asyncio.sleep(10)
         moved = [cluster.members[1], cluster.members[2]]
         for each in moved:
@@ -214,34 +199,28 @@ def test_a_running_node_finds_the_others_at_their_new_addresses() -> None:
         for stayed in ("n3", "n4"):  # a voter and an observer
             async with asyncio.timeout(30):
                 while (
-                    sorted(each.port for each in (await metadata(world, [stayed], "orders")).brokers)[2:] != [9093] * 2
+                    sorted(each.port for each in (await metadata(cluster.world, [stayed], "orders")).brokers)[2:]
+                    != [9093] * 2
                 ):
                     await asyncio.sleep(1)
-        cluster.stop()
 
-    with Simulation(6, strict=False) as world:
-        cluster = SimulatedCluster(world, 4)
-        world.run(story(), limit=100)
+    run_cluster(story, 4, seed=6, limit=100)
 
 
 def test_a_controller_whose_disk_is_full_gives_way() -> None:
     """Otherwise it would refuse every change and fence no broker."""
 
-    async def story() -> None:
-        cluster.start()
+    async def story(cluster: SimulatedCluster) -> None:
         await asyncio.sleep(10)
-        links = ClientLinks(world.driver.runtime, [member.name for member in cluster.members.values()])
+        links = ClientLinks(cluster.world.driver.runtime, [member.name for member in cluster.members.values()])
         old = next(each for each in cluster.up if _controls(each))
         old.machine.disk.capacity = old.machine.disk.used
         async with asyncio.timeout(30):
             await create(links, partitions=3, replicas=3, min_isr=2)
         await asyncio.sleep(5)
         assert [each for each in cluster.up if _controls(each)] != [old]
-        cluster.stop()
 
-    with Simulation(5, strict=False) as world:
-        cluster = SimulatedCluster(world, 3)
-        world.run(story(), limit=100)
+    run_cluster(story, 3, seed=5, limit=100)
 
 
 def _controls(member: SimulatedMember) -> bool:
@@ -253,6 +232,4 @@ def _controls(member: SimulatedMember) -> bool:
 def test_any_node_answers_for_all(trouble: Trouble, seconds: float) -> None:
     """Every client is told that each broker is where it came in: it speaks to one node, and reaches all partitions."""
 
-    with Simulation(7, strict=False) as world:
-        cluster = SimulatedCluster(world, 3, {"sprawl.routing": "any"})
-        world.run(under_load(world, cluster, trouble, seconds), limit=300)
+    run_cluster(lambda cluster: under_load(cluster, trouble, seconds), 3, {"sprawl.routing": "any"}, seed=7, limit=300)

@@ -9,10 +9,10 @@ import pytest
 
 from tests.scenarios.compacted_topic import Table
 from tests.scenarios.operating import Operator
+from tests.simulated_cluster import run_cluster
 from tools.simulate.clients import TOPIC
 from tools.simulate.cluster import SimulatedCluster
 from tools.simulate.transactions import TransactionWriter
-from tools.simulated_runtime import Simulation
 
 SETTINGS = {
     "log.cleanup.policy": "compact",
@@ -27,100 +27,85 @@ SETTINGS = {
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(2))
 def test_the_newest_record_of_each_key_outlives_its_nodes(seed: int) -> None:
-    with Simulation(seed, strict=False) as world:
-        cluster = SimulatedCluster(world, 3, SETTINGS)
-
-        async def story() -> None:
-            cluster.start()
-            operator = Operator(world, cluster)
-            await operator.make_topic(1, 2, 3)
-            await operator.set(2, TOPIC, "internal.segment.bytes", "60000")
+    async def story(cluster: SimulatedCluster) -> None:
+        operator = Operator(cluster.world, cluster)
+        await operator.make_topic(1, 2, 3)
+        await operator.set(2, TOPIC, "internal.segment.bytes", "60000")
+        await operator.until(lambda now: len(now.isr_nodes) == 3)
+        table = Table(operator, cluster)
+        for step in range(6):
+            await table.write(60)
+            await asyncio.sleep(2.0)
+            await table.check()
+            victim = cluster.members[(await operator.partition()).leader_id if step % 2 else 1 + step % 3]
+            (victim.crash if step in (1, 2) else victim.kill)()
+            if step == 3:
+                victim.machine.boot()
+                victim.machine.disk.wipe()
+                cluster.prepare(victim)
+            await table.write(5)
+            victim.restart()
             await operator.until(lambda now: len(now.isr_nodes) == 3)
-            table = Table(operator, cluster)
-            for step in range(6):
-                await table.write(60)
-                await asyncio.sleep(2.0)
-                await table.check()
-                victim = cluster.members[(await operator.partition()).leader_id if step % 2 else 1 + step % 3]
-                (victim.crash if step in (1, 2) else victim.kill)()
-                if step == 3:
-                    victim.machine.boot()
-                    victim.machine.disk.wipe()
-                    cluster.prepare(victim)
-                await table.write(5)
-                victim.restart()
-                await operator.until(lambda now: len(now.isr_nodes) == 3)
-            await asyncio.sleep(5.0)
-            assert await table.check() < table.next * 20 / 4, "most of it was compacted"
-            cluster.stop()
+        await asyncio.sleep(5.0)
+        assert await table.check() < table.next * 20 / 4, "most of it was compacted"
 
-        world.run(story(), limit=600)
+    run_cluster(story, 3, SETTINGS, seed=seed, limit=600)
 
 
 @pytest.mark.long
 def test_tombstone_and_marker_wait_for_a_replica_that_is_away() -> None:
-    with Simulation(1, strict=False) as world:
-        cluster = SimulatedCluster(world, 3, SETTINGS)
+    async def story(cluster: SimulatedCluster) -> None:
+        operator = Operator(cluster.world, cluster)
+        await operator.make_topic(1, 2, 3)
+        await operator.set(2, TOPIC, "internal.segment.bytes", "10000")
+        await operator.until(lambda now: len(now.isr_nodes) == 3)
+        table = Table(operator, cluster)
 
-        async def story() -> None:
-            cluster.start()
-            operator = Operator(world, cluster)
-            await operator.make_topic(1, 2, 3)
-            await operator.set(2, TOPIC, "internal.segment.bytes", "10000")
-            await operator.until(lambda now: len(now.isr_nodes) == 3)
-            table = Table(operator, cluster)
+        async def compact_often() -> None:
+            for _ in range(5):
+                await table.write(3)
+                await asyncio.sleep(1.5)
 
-            async def compact_often() -> None:
-                for _ in range(5):
-                    await table.write(3)
-                    await asyncio.sleep(1.5)
+        await table.write_to(b"deleted")
+        writer = TransactionWriter(cluster.world.driver.runtime, ["n2", "n3"], "aborting", keyed=True)
+        await writer.start()
+        await writer.write(0, b"1")
+        cluster.members[1].kill()
+        await writer.end(commit=False)
+        await table.delete(b"deleted")
+        await compact_often()
+        cluster.members[1].restart()
+        await operator.until(lambda now: len(now.isr_nodes) == 3)
+        await compact_often()
+        if (leader := (await operator.partition()).leader_id) != 1:
+            cluster.members[leader].kill()
+        await operator.until(lambda now: now.leader_id == 1)
+        assert not {b"deleted", b"1"} & {key for _, key, _ in await table.read()}
+        await table.check()
 
-            await table.write_to(b"deleted")
-            writer = TransactionWriter(world.driver.runtime, ["n2", "n3"], "aborting", keyed=True)
-            await writer.start()
-            await writer.write(0, b"1")
-            cluster.members[1].kill()
-            await writer.end(commit=False)
-            await table.delete(b"deleted")
-            await compact_often()
-            cluster.members[1].restart()
-            await operator.until(lambda now: len(now.isr_nodes) == 3)
-            await compact_often()
-            if (leader := (await operator.partition()).leader_id) != 1:
-                cluster.members[leader].kill()
-            await operator.until(lambda now: now.leader_id == 1)
-            assert not {b"deleted", b"1"} & {key for _, key, _ in await table.read()}
-            await table.check()
-            cluster.stop()
-
-        world.run(story(), limit=600)
+    run_cluster(story, 3, SETTINGS, limit=600)
 
 
 def test_the_cleaner_goes_by_settings_changed_while_it_runs() -> None:
-    with Simulation(1) as world:
-        cluster = SimulatedCluster(world, 1, {**SETTINGS, "min.insync.replicas": "1"})
+    async def story(cluster: SimulatedCluster) -> None:
+        operator = Operator(cluster.world, cluster)
+        await operator.make_topic(1)
+        await operator.set(2, TOPIC, "internal.segment.bytes", "60000")
+        table = Table(operator, cluster)
+        await table.write(60)
+        await asyncio.sleep(5.0)
+        compacted = await table.check()
+        assert compacted < table.next * 20
 
-        async def story() -> None:
-            cluster.start()
-            operator = Operator(world, cluster)
-            await operator.make_topic(1)
-            await operator.set(2, TOPIC, "internal.segment.bytes", "60000")
-            table = Table(operator, cluster)
-            await table.write(60)
-            await asyncio.sleep(5.0)
-            compacted = await table.check()
-            assert compacted < table.next * 20
+        await operator.set(4, "", "log.cleaner.backoff.ms", "100000000")
+        await asyncio.sleep(5.0)
+        before = await table.check()
+        await table.write(60)
+        await asyncio.sleep(5.0)
+        assert await table.check() == before + 60 * 20, "the cleaner pauses for longer now"
 
-            await operator.set(4, "", "log.cleaner.backoff.ms", "100000000")
-            await asyncio.sleep(5.0)
-            before = await table.check()
-            await table.write(60)
-            await asyncio.sleep(5.0)
-            assert await table.check() == before + 60 * 20, "the cleaner pauses for longer now"
+        await operator.set(4, "", "log.cleaner.backoff.ms", "300")
+        await asyncio.sleep(5.0)
+        assert await table.check() < before + 60 * 20, "it need not sit out that pause"
 
-            await operator.set(4, "", "log.cleaner.backoff.ms", "300")
-            await asyncio.sleep(5.0)
-            assert await table.check() < before + 60 * 20, "it need not sit out that pause"
-            cluster.stop()
-
-        world.run(story(), limit=60)
+    run_cluster(story, 1, {**SETTINGS, "min.insync.replicas": "1"}, limit=60, strict=True)

@@ -22,10 +22,9 @@ from sprawl_protocol.messages import (
 from sprawl_protocol.records import headers, records_of
 from tests.scenarios.group_scene import GROUP, OFFSETS, Consumer
 from tests.scenarios.operating import Operator
-from tools.simulate.cluster import SimulatedCluster
+from tests.simulated_cluster import run_cluster
 from tools.simulate.pairs.stage import services_of
 from tools.simulate.planting import Mutant, planted
-from tools.simulated_runtime import Simulation
 
 pytestmark = pytest.mark.long
 
@@ -131,16 +130,12 @@ class OffsetsScene:
 
 
 def simulate(story, settings):
-    with Simulation(3, strict=False) as world:
-        cluster = SimulatedCluster(world, 3, SETTINGS | settings)
+    async def scenario(cluster):
+        scene = OffsetsScene(cluster.world, cluster)
+        await scene.begin()
+        await story(scene)
 
-        async def run():
-            scene = OffsetsScene(world, cluster)
-            await scene.begin()
-            await story(scene)
-            cluster.stop()
-
-        world.run(run(), limit=300)
+    run_cluster(scenario, 3, SETTINGS | settings, seed=3, limit=300, start=False)
 
 
 @pytest.mark.parametrize("cleaner", ["true", "false"])

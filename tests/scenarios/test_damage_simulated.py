@@ -18,8 +18,8 @@ from sprawl_protocol.messages import (
 from tests.scenarios.damage_scene import FOLDER, play, until
 from tests.scenarios.healing_events import events
 from tests.scenarios.operating import Operator
-from tools.simulate.cluster import DIRECTORY, SimulatedCluster
-from tools.simulated_runtime import Simulation
+from tests.simulated_cluster import run_cluster
+from tools.simulate.cluster import DIRECTORY
 
 pytestmark = pytest.mark.long
 
@@ -187,9 +187,8 @@ def test_log_that_was_compacted_keeps_its_old_segments_until_it_is_fetched_again
 
 
 def test_coordinator_does_not_serve_the_remains_of_a_damaged_partition():
-    async def run(world):
-        cluster = SimulatedCluster(world, 1, {"offsets.topic.num.partitions": "1"})
-        cluster.start()
+    async def run(cluster):
+        world = cluster.world
         member = cluster.members[1]
         operator = Operator(world, cluster)
 
@@ -206,7 +205,5 @@ def test_coordinator_does_not_serve_the_remains_of_a_damaged_partition():
         await until(lambda: member.ready)
 
         assert (await fetch_offsets()).error_code == ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
-        cluster.stop()
 
-    with Simulation(1, strict=False) as world:
-        world.run(run(world), limit=100)
+    run_cluster(run, 1, {"offsets.topic.num.partitions": "1"}, limit=100)

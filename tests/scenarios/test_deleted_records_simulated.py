@@ -17,9 +17,9 @@ from sprawl_protocol.messages import (
     ListOffsetsTopic,
 )
 from tests.scenarios.operating import Operator
+from tests.simulated_cluster import run_cluster
 from tools.simulate.clients import TOPIC, Seen, SimulatedProducer
 from tools.simulate.cluster import SimulatedCluster
-from tools.simulated_runtime import Simulation
 
 _TO_THE_END = -1
 _EARLIEST = -2
@@ -44,14 +44,13 @@ async def beginning(operator: Operator) -> int:
 
 @pytest.mark.parametrize("timeout_ms", [5000, 0])
 def test_deleted_records_do_not_come_back_with_the_next_leader(timeout_ms: int) -> None:
-    async def story() -> None:
-        cluster.start()
-        operator, seen = Operator(world, cluster), Seen()
+    async def story(cluster: SimulatedCluster) -> None:
+        operator, seen = Operator(cluster.world, cluster), Seen()
         await operator.make_topic(1, 2, 3)
         await operator.until(lambda now: len(now.isr_nodes) == 3)
         while await operator.voters() != [1, 2, 3]:  # else there may be no quorum without the first
             await asyncio.sleep(0.1)
-        producer = SimulatedProducer(world.driver.runtime, operator.names, 0, seen)
+        producer = SimulatedProducer(cluster.world.driver.runtime, operator.names, 0, seen)
         while len(seen.acknowledged) < 10:
             await producer._step()
         deleted = await delete_all(operator, timeout_ms)
@@ -59,8 +58,5 @@ def test_deleted_records_do_not_come_back_with_the_next_leader(timeout_ms: int) 
         cluster.members[1].kill()
         await operator.until(lambda now: now.leader_id in (2, 3))
         assert await beginning(operator) == deleted
-        cluster.stop()
 
-    with Simulation(15, strict=False) as world:
-        cluster = SimulatedCluster(world, 3)
-        world.run(story(), limit=60)
+    run_cluster(story, 3, seed=15, limit=60)

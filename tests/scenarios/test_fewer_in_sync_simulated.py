@@ -10,9 +10,9 @@ import pytest
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import FetchPartition, FetchRequest, FetchResponse, FetchTopic
 from tests.scenarios.operating import Operator, under_load
+from tests.simulated_cluster import run_cluster
 from tools.simulate.clients import TOPIC, read_whole
 from tools.simulate.cluster import SimulatedCluster, SimulatedMember
-from tools.simulated_runtime import Simulation
 
 pytestmark = pytest.mark.long
 
@@ -56,9 +56,7 @@ async def make_do_with_one(operator: Operator, cluster: SimulatedCluster) -> Non
 
 
 def test_one_replica_goes_on_alone_and_the_other_does_not_lead_without_its_records() -> None:
-    with Simulation(14, strict=False) as world:
-        cluster = SimulatedCluster(world, 4)
-        world.run(under_load(world, cluster, [1, 4], make_do_with_one), limit=120)
+    run_cluster(lambda cluster: under_load(cluster, [1, 4], make_do_with_one), 4, seed=14, limit=120)
 
 
 async def leader_alone(operator: Operator, cluster: SimulatedCluster) -> None:
@@ -75,10 +73,13 @@ async def leader_alone(operator: Operator, cluster: SimulatedCluster) -> None:
 
 def test_a_leader_that_thinks_one_is_enough_commits_nothing_alone_if_the_controller_thinks_otherwise() -> None:
     """This happens in the middle of a rolling restart with other settings."""
-    with Simulation(16, strict=False) as world:
-        cluster = SimulatedCluster(world, 4, {"min.insync.replicas": "2"})
-        cluster.members[4].config["min.insync.replicas"] = "1"
-        world.run(under_load(world, cluster, [4, 1], leader_alone), limit=120)
+    run_cluster(
+        lambda cluster: under_load(cluster, [4, 1], leader_alone),
+        4,
+        settings_of=lambda node: {"min.insync.replicas": "1" if node == 4 else "2"},
+        seed=16,
+        limit=120,
+    )
 
 
 async def fetch_at(operator, offset):
@@ -114,6 +115,4 @@ def test_restarted_leader_without_enough_replicas_serves_committed_records_and_c
         assert high_watermark(leader) == committed
         follower.start()
 
-    with Simulation(14, strict=False) as world:
-        cluster = SimulatedCluster(world, 4)
-        world.run(under_load(world, cluster, [1, 4], restart_alone), limit=120)
+    run_cluster(lambda cluster: under_load(cluster, [1, 4], restart_alone), 4, seed=14, limit=120)

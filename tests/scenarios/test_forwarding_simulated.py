@@ -23,13 +23,13 @@ from sprawl_protocol.messages import (
     TopicProduceData,
 )
 from sprawl_protocol.records import Record, build_batch
+from tests.simulated_cluster import run_cluster
 from tools.simulate.clients import TOPIC, ClientLinks, create
-from tools.simulate.cluster import PORT, SimulatedCluster
+from tools.simulate.cluster import PORT
 from tools.simulate.pairs.stage import services_of
 from tools.simulate.reading import read_numbers
 from tools.simulate.run import simulate
 from tools.simulate.world import WorldPlan
-from tools.simulated_runtime import Simulation
 
 REDIRECTED = ErrorCode.NOT_LEADER_OR_FOLLOWER
 
@@ -37,10 +37,10 @@ REDIRECTED = ErrorCode.NOT_LEADER_OR_FOLLOWER
 class MovingTopic:
     """Three brokers, of which the first leads partition 0 and the second partition 1."""
 
-    def __init__(self, world, settings):
-        self.world = world
-        self.cluster = SimulatedCluster(world, 3, {"sprawl.forecast.enable": "false", **settings})
-        self.links = ClientLinks(world.driver.runtime, ["n2"])
+    def __init__(self, cluster):
+        self.world = cluster.world
+        self.cluster = cluster
+        self.links = ClientLinks(cluster.world.driver.runtime, ["n2"])
 
     async def start(self):
         self.cluster.start()
@@ -64,14 +64,13 @@ class MovingTopic:
 
 
 def run(scenario, **settings):
-    async def story():
+
+    async def run(cluster):
+        topic = MovingTopic(cluster)
         await topic.start()
         await scenario(topic)
-        topic.cluster.stop()
 
-    with Simulation(1, strict=False) as world:
-        topic = MovingTopic(world, settings)
-        world.run(story())
+    run_cluster(run, 3, {"sprawl.forecast.enable": "false", **settings}, start=False)
 
 
 def request(number=0, acks=-1, partitions=(0,), **producer):

@@ -7,14 +7,14 @@ import asyncio
 import pytest
 
 from tests.scenarios.cluster_state import all_go_on, controller, leads, parts_of, preferred_leaders_lead
+from tests.simulated_cluster import run_cluster
 from tools.simulate.clients import TOPIC, ClientLinks, Seen, SimulatedProducer, check, create, read_whole
 from tools.simulate.cluster import SimulatedCluster, SimulatedMember
-from tools.simulated_runtime import Simulation
 
 
 def test_a_deposed_controller_on_a_full_disk_waits_to_cut_what_was_never_committed() -> None:
-    async def story() -> None:
-        cluster.start()
+    async def story(cluster: SimulatedCluster) -> None:
+        world = cluster.world
         links = ClientLinks(world.driver.runtime, [member.name for member in cluster.members.values()])
         await create(links, partitions=1, replicas=3, min_isr=2)
         old = await controller(cluster)
@@ -36,11 +36,8 @@ def test_a_deposed_controller_on_a_full_disk_waits_to_cut_what_was_never_committ
         await create(links, partitions=1, replicas=3, min_isr=2, topic="later")
         while "later" not in parts_of(old).image().topics:
             await asyncio.sleep(0.1)
-        cluster.stop()
 
-    with Simulation(3, strict=False) as world:
-        cluster = SimulatedCluster(world, 3, {"broker.session.timeout.ms": "1000"})
-        world.run(story(), limit=120)
+    run_cluster(story, 3, {"broker.session.timeout.ms": "1000"}, seed=3, limit=120)
 
 
 def quorum_end(member: SimulatedMember) -> int:
@@ -50,9 +47,8 @@ def quorum_end(member: SimulatedMember) -> int:
 
 @pytest.mark.long
 def test_producers_go_on_while_one_of_three_disks_is_full() -> None:
-    async def story() -> None:
-        cluster.start()
-        runtime, names = world.driver.runtime, [member.name for member in cluster.members.values()]
+    async def story(cluster: SimulatedCluster) -> None:
+        runtime, names = cluster.world.driver.runtime, [member.name for member in cluster.members.values()]
         links = ClientLinks(runtime, names)
         await create(links, partitions=3, replicas=3, min_isr=2)
         seen = [Seen() for _ in range(3)]
@@ -82,18 +78,14 @@ def test_producers_go_on_while_one_of_three_disks_is_full() -> None:
         await asyncio.gather(*running, return_exceptions=True)
         for index in range(3):
             check(index, seen[index], await read_whole(links, index, max(seen[index].acknowledged.values()) + 1))
-        cluster.stop()
 
-    with Simulation(3, strict=False) as world:
-        cluster = SimulatedCluster(world, 3, {"leader.imbalance.check.interval.seconds": "5"})
-        world.run(story(), limit=300)
+    run_cluster(story, 3, {"leader.imbalance.check.interval.seconds": "5"}, seed=3, limit=300)
 
 
 @pytest.mark.long
 def test_leadership_stays_where_it_is_if_all_disks_are_full() -> None:
-    async def story() -> None:
-        cluster.start()
-        runtime, names = world.driver.runtime, [member.name for member in cluster.members.values()]
+    async def story(cluster: SimulatedCluster) -> None:
+        runtime, names = cluster.world.driver.runtime, [member.name for member in cluster.members.values()]
         links = ClientLinks(runtime, names)
         await create(links, partitions=1, replicas=3, min_isr=2)
         seen = Seen()
@@ -114,8 +106,5 @@ def test_leadership_stays_where_it_is_if_all_disks_are_full() -> None:
         running.cancel()
         await asyncio.gather(running, return_exceptions=True)
         check(0, seen, await read_whole(links, 0, max(seen.acknowledged.values()) + 1))
-        cluster.stop()
 
-    with Simulation(3, strict=False) as world:
-        cluster = SimulatedCluster(world, 3, {"leader.imbalance.check.interval.seconds": "5"})
-        world.run(story(), limit=300)
+    run_cluster(story, 3, {"leader.imbalance.check.interval.seconds": "5"}, seed=3, limit=300)

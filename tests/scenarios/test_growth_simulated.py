@@ -15,21 +15,21 @@ from sprawl.cluster.metadata.growth_minimum import GROWTH_MINIMA
 from sprawl.server.data_directory import moving_node
 from sprawl.server.first_member import move_below
 from tests.scenarios.cluster_state import is_ready, quorum_of
+from tests.simulated_cluster import run_cluster
 from tools.harness.waiting import eventually
 from tools.simulate.clients import TOPIC, ClientLinks, Seen, SimulatedProducer, check, create, read_whole
 from tools.simulate.cluster import DIRECTORY, SimulatedCluster
 from tools.simulate.planting import Mutant, planted
-from tools.simulated_runtime import Simulation
 from tools.simulated_runtime.tripwire import Tripwire
 
 
 class YoungCluster:
     """One node, with a producer on a topic that names no number of replicas."""
 
-    def __init__(self, world: Simulation) -> None:
-        self.cluster = SimulatedCluster(world, 1)
+    def __init__(self, cluster: SimulatedCluster) -> None:
+        self.cluster = cluster
         self.first = self.cluster.members[1]
-        self.runtime = world.driver.runtime
+        self.runtime = cluster.world.driver.runtime
         self.names = [self.first.name]
         self.seen = Seen()
 
@@ -56,16 +56,13 @@ class YoungCluster:
 
 
 def tell(story: Callable[[YoungCluster], Awaitable[None]]) -> None:
-    async def main() -> None:
-        await young.begin()
-        try:
-            await story(young)
-        finally:
-            young.cluster.stop()
 
-    with Simulation(1, strict=False) as world:
-        young = YoungCluster(world)
-        world.run(main(), limit=600)
+    async def scenario(cluster: SimulatedCluster) -> None:
+        young = YoungCluster(cluster)
+        await young.begin()
+        await story(young)
+
+    run_cluster(scenario, 1, limit=600, start=False)
 
 
 def test_topics_without_a_number_grow_with_the_machines_and_outlive_the_first() -> None:

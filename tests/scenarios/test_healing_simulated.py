@@ -6,8 +6,8 @@ import pytest
 
 from tests.scenarios.healing_events import events
 from tests.scenarios.operating import Deed, Operator, under_load
+from tests.simulated_cluster import run_cluster
 from tools.simulate.cluster import SimulatedCluster
-from tools.simulated_runtime import Simulation
 
 QUICK = {"sprawl.rebuild.grace.ms": "4000", "sprawl.weight.ramp.step.ms": "500"}
 
@@ -32,7 +32,8 @@ async def one_is_drained(operator: Operator, cluster: SimulatedCluster) -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("deed", [one_stays_away, one_is_drained], ids=lambda deed: getattr(deed, "__name__", ""))
 def test_a_node_that_goes_is_replaced(deed: Deed) -> None:
-    with Simulation(5, strict=False) as world:
-        cluster = SimulatedCluster(world, 4, QUICK)
-        world.run(under_load(world, cluster, [1, 2, 3], deed), limit=200)
+    async def scenario(cluster: SimulatedCluster) -> None:
+        await under_load(cluster, [1, 2, 3], deed)
         assert not any(member.endings for member in cluster.members.values())
+
+    run_cluster(scenario, 4, QUICK, seed=5, limit=200)

@@ -23,11 +23,11 @@ from sprawl_protocol.messages import (
 from tests.broker.tiers.world import POLICY
 from tests.broker.tiers.world import SETTINGS as TIER
 from tests.scenarios.two_clusters import TwoClusters, leading, tell
+from tests.simulated_cluster import run_cluster
 from tools.simulate.clients import TOPIC, ClientLinks, Seen, SimulatedProducer, create
 from tools.simulate.cluster import SimulatedCluster
 from tools.simulate.links import following_cluster, log_bounds
 from tools.simulate.objects import Bucket, InMemory
-from tools.simulated_runtime import Simulation
 
 
 @pytest.mark.long
@@ -63,41 +63,38 @@ async def until_bounds(links: ClientLinks, wanted: tuple[int, int]) -> None:
 
 def test_a_diskless_cluster_follows_a_topic_whose_first_records_are_deleted() -> None:
     """Its journal begins at offset 0, and has no gaps."""
-    with Simulation(3, strict=False) as world:
+
+    async def scenario(source: SimulatedCluster) -> None:
+        world = source.world
         bucket = Bucket()
 
         async def open_store(url: str, runtime: Runtime) -> ObjectStore:
             return ObjectStore(InMemory(bucket, runtime), runtime, POLICY)
 
-        source = SimulatedCluster(world, 1)
         settings = {**TIER, "diskless.storage.system.enable": "true", "log.diskless.enable": "true"}
         copy = following_cluster(world, source, 1, settings, open_store=open_store)
         at_source, at_copy = ClientLinks(world.driver.runtime, ["n1"]), ClientLinks(world.driver.runtime, ["m1"])
+        source.start()
+        await create(at_source, partitions=1, replicas=1, min_isr=1)
+        seen = Seen()
+        producing = asyncio.create_task(SimulatedProducer(world.driver.runtime, ["n1"], 0, seen).run())
+        while len(seen.acknowledged) < 100:
+            await asyncio.sleep(0.1)
+        producing.cancel()
+        wanted = DeleteRecordsTopic(name=TOPIC, partitions=[DeleteRecordsPartition(offset=50)])
+        client = await at_source.to((await at_source.leaders(TOPIC))[0])
+        await client.request(DeleteRecordsRequest(topics=[wanted]), expect=DeleteRecordsResponse)
+        copy.start()
+        await leading(copy, at_copy)
+        bounds = await log_bounds(at_source, TOPIC, 0)
+        assert bounds[0] == 50
+        await until_bounds(at_copy, bounds)
+        copy.members[1].restart()  # raises the leader epoch
+        await until_bounds(at_copy, bounds)
+        gone = DeleteTopicsRequest(topics=[DeleteTopicState(name=TOPIC)], topic_names=[TOPIC], timeout_ms=2000)
+        client = await at_copy.to((await at_copy.leaders(TOPIC))[0])
+        assert not (await client.request(gone, expect=DeleteTopicsResponse)).responses[0].error_code
+        await asyncio.sleep(1)
+        await until_bounds(at_copy, bounds)  # the link creates it again, with the same id
 
-        async def story() -> None:
-            source.start()
-            await create(at_source, partitions=1, replicas=1, min_isr=1)
-            seen = Seen()
-            producing = asyncio.create_task(SimulatedProducer(world.driver.runtime, ["n1"], 0, seen).run())
-            while len(seen.acknowledged) < 100:
-                await asyncio.sleep(0.1)
-            producing.cancel()
-            wanted = DeleteRecordsTopic(name=TOPIC, partitions=[DeleteRecordsPartition(offset=50)])
-            client = await at_source.to((await at_source.leaders(TOPIC))[0])
-            await client.request(DeleteRecordsRequest(topics=[wanted]), expect=DeleteRecordsResponse)
-            copy.start()
-            await leading(copy, at_copy)
-            bounds = await log_bounds(at_source, TOPIC, 0)
-            assert bounds[0] == 50
-            await until_bounds(at_copy, bounds)
-            copy.members[1].restart()  # raises the leader epoch
-            await until_bounds(at_copy, bounds)
-            gone = DeleteTopicsRequest(topics=[DeleteTopicState(name=TOPIC)], topic_names=[TOPIC], timeout_ms=2000)
-            client = await at_copy.to((await at_copy.leaders(TOPIC))[0])
-            assert not (await client.request(gone, expect=DeleteTopicsResponse)).responses[0].error_code
-            await asyncio.sleep(1)
-            await until_bounds(at_copy, bounds)  # the link creates it again, with the same id
-            source.stop()
-            copy.stop()
-
-        world.run(story(), limit=150)
+    run_cluster(scenario, 1, seed=3, limit=150, start=False)

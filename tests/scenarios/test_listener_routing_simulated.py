@@ -24,9 +24,9 @@ from sprawl_protocol.messages import (
 )
 from sprawl_protocol.records import Record, build_batch
 from tests.scenarios.operating import Operator
+from tests.simulated_cluster import run_cluster
 from tools.simulate.clients import TOPIC
 from tools.simulate.cluster import SimulatedCluster
-from tools.simulated_runtime import Simulation
 
 PORTS = {"plaintext": 9092, "outside": 9094}
 
@@ -61,16 +61,20 @@ async def fetch(client: KafkaClient) -> tuple[bool, int]:
     ],
 )
 def test_each_listener_has_its_own_routing(settings: dict[str, str], direct: str, any_node: str) -> None:
-    async def connect(name: str, listener: str) -> KafkaClient:
-        return await KafkaClient(world.driver.runtime).connect(name, PORTS[listener])
 
     async def brokers(client: KafkaClient) -> set[tuple[str, int]]:
         answer = await client.request(MetadataRequest(topics=[]), expect=MetadataResponse)
         return {(broker.host, broker.port) for broker in answer.brokers}
 
-    async def story() -> None:
+    by_rack = {"replica.selector.class": ReplicaSelector.RACK_AWARE.value}
+
+    async def scenario(cluster: SimulatedCluster) -> None:
+        async def connect(name: str, listener: str) -> KafkaClient:
+            return await KafkaClient(cluster.world.driver.runtime).connect(name, PORTS[listener])
+
+        cluster.members[2].config["broker.rack"] = "second"
         cluster.start()
-        operator = Operator(world, cluster)
+        operator = Operator(cluster.world, cluster)
         await operator.make_topic(1, 2)
         await operator.until(lambda now: len(now.isr_nodes) == 2)
         one_address, straight = await connect("n3", any_node), await connect("n3", direct)
@@ -81,13 +85,8 @@ def test_each_listener_has_its_own_routing(settings: dict[str, str], direct: str
         assert await fetch(one_address) == (True, -1)
         assert await fetch(await connect("n1", any_node)) == (True, -1)
         assert await fetch(await connect("n1", direct)) == (False, 2)
-        cluster.stop()
 
-    with Simulation(5, strict=False) as world:
-        by_rack = {"replica.selector.class": ReplicaSelector.RACK_AWARE.value}
-        cluster = SimulatedCluster(world, 3, settings | by_rack, settings_of=two_listeners)
-        cluster.members[2].config["broker.rack"] = "second"
-        world.run(story(), limit=60)
+    run_cluster(scenario, 3, settings | by_rack, settings_of=two_listeners, seed=5, limit=60, start=False)
 
 
 def test_nodes_behind_one_address_need_no_machine_name_that_resolves() -> None:
@@ -99,20 +98,16 @@ def test_nodes_behind_one_address_need_no_machine_name_that_resolves() -> None:
             "sprawl.peer.host": f"n{node}",
         }
 
-    async def story() -> None:
-        cluster.start()
-        operator = Operator(world, cluster)
+    async def story(cluster: SimulatedCluster) -> None:
+        operator = Operator(cluster.world, cluster)
         await operator.make_topic(1, 2)
         await operator.until(lambda now: len(now.isr_nodes) == 2)
         node = cluster.members[3].node
         assert node is not None and node.image is not None
         broker = node.image.brokers[2]
         assert (host_label(broker), peer_address(broker)) == ("machine-2", ("n2", 9092))
-        cluster.stop()
 
-    with Simulation(5, strict=False) as world:
-        cluster = SimulatedCluster(world, 3, {"sprawl.routing": "any"}, settings_of=in_a_pod)
-        world.run(story(), limit=60)
+    run_cluster(story, 3, {"sprawl.routing": "any"}, settings_of=in_a_pod, seed=5, limit=60)
 
 
 def test_a_wrong_routing_of_a_listener_is_refused_with_its_key() -> None:

@@ -35,9 +35,9 @@ from sprawl_protocol.messages import (
 )
 from sprawl_protocol.records import Record, build_batch, records_of
 from tests.scenarios.operating import Operator
+from tests.simulated_cluster import run_cluster
 from tools.simulate.clients import TOPIC
 from tools.simulate.cluster import DIRECTORY, SimulatedCluster
-from tools.simulated_runtime import Simulation
 
 SIZE = 6000
 """Bytes that are produced a second; two followers fetch them."""
@@ -125,9 +125,8 @@ async def busiest(cluster: SimulatedCluster, holds: Callable[[float], bool]) -> 
 
 @pytest.mark.long
 def test_the_controller_knows_what_all_carry_and_so_does_the_next() -> None:
-    async def story() -> None:
-        cluster.start()
-        operator = Operator(world, cluster)
+    async def story(cluster: SimulatedCluster) -> None:
+        operator = Operator(cluster.world, cluster)
         await operator.make_topic(1, 2, 3)
         load = asyncio.create_task(produce(operator))
         async with asyncio.timeout(300):
@@ -151,19 +150,15 @@ def test_the_controller_knows_what_all_carry_and_so_does_the_next() -> None:
                 assert member.node.services.feature(IntelligenceFeature).load_monitor.outlook() is None, (
                     "only the controller looks ahead"
                 )
-        cluster.stop()
-
-    with Simulation(5, strict=False) as world:
-        cluster = SimulatedCluster(world, 3)
-        world.run(story(), limit=600)
         assert not any(member.endings for member in cluster.members.values())
+
+    run_cluster(story, 3, seed=5, limit=600)
 
 
 @pytest.mark.long
 def test_a_node_alone_forecasts_by_the_model_once_its_traffic_lasts() -> None:
-    async def story() -> None:
-        cluster.start()
-        operator = Operator(world, cluster)
+    async def story(cluster: SimulatedCluster) -> None:
+        operator = Operator(cluster.world, cluster)
         await operator.make_topic(1)
         node = cluster.members[1].node
         assert node is not None and node.services is not None
@@ -178,12 +173,9 @@ def test_a_node_alone_forecasts_by_the_model_once_its_traffic_lasts() -> None:
         assert expected.by == "model"
         assert 0.6 * SIZE < expected.median.min() <= expected.median.max() < 1.2 * SIZE
         load.cancel()
-        cluster.stop()
-
-    with Simulation(7, strict=False) as world:
-        cluster = SimulatedCluster(world, 1)
-        world.run(story(), limit=1200)
         assert not any(member.endings for member in cluster.members.values())
+
+    run_cluster(story, 1, seed=7, limit=1200)
 
 
 def minutes_in(cluster: SimulatedCluster, path: str) -> list[int]:
@@ -194,9 +186,8 @@ def minutes_in(cluster: SimulatedCluster, path: str) -> list[int]:
 
 
 def test_a_node_alone_knows_its_load_after_a_restart_and_brings_it_into_a_cluster() -> None:
-    async def story() -> None:
-        cluster.start()
-        operator = Operator(world, cluster)
+    async def story(cluster: SimulatedCluster) -> None:
+        operator = Operator(cluster.world, cluster)
         await operator.make_topic(1)
         load = asyncio.create_task(produce(operator))
         async with asyncio.timeout(200):
@@ -221,12 +212,9 @@ def test_a_node_alone_knows_its_load_after_a_restart_and_brings_it_into_a_cluste
         told = minutes_in(cluster, f"{DIRECTORY}/{LOAD_TOPIC}-0/{0:020}.log")
         assert told[: len(before)] == before
         assert len(told) > len(before)
-        cluster.stop()
-
-    with Simulation(7, strict=False) as world:
-        cluster = SimulatedCluster(world, 1)
-        world.run(story(), limit=900)
         assert not any(member.endings for member in cluster.members.values())
+
+    run_cluster(story, 1, seed=7, limit=900)
 
 
 @pytest.mark.long
@@ -245,21 +233,17 @@ def test_reports_and_outlooks_are_computed_off_the_event_loop(monkeypatch: pytes
 
         monkeypatch.setattr(owner, name, recording)
 
-    async def story() -> None:
-        cluster.start()
-        operator = Operator(world, cluster)
+    async def story(cluster: SimulatedCluster) -> None:
+        operator = Operator(cluster.world, cluster)
         await operator.make_topic(1, 2, 3)
         producer = asyncio.create_task(produce(operator))
         await busiest(cluster, lambda load: load > 0)
         member = cluster.members[controller(cluster)]
         assert await member.machine.run(member.node.services.feature(IntelligenceFeature).balancer._recent_outlook())
         producer.cancel()
-        cluster.stop()
 
     for step in steps:
         record_calls(*step)
-    with Simulation(5, strict=False) as world:
-        cluster = SimulatedCluster(world, 3)
-        world.run(story(), limit=300)
+    run_cluster(story, 3, seed=5, limit=300)
     assert [name for name, is_on_loop in calls if is_on_loop] == []
     assert len(calls) == len(steps)

@@ -33,12 +33,13 @@ from sprawl.server.recovery.plan import RecoveryPlan
 from sprawl.server.recovery.stopped_nodes import RecoveryRefusedError
 from sprawl_protocol import messages
 from tests.scenarios.cluster_state import commit, is_ready, quorum_of
+from tests.simulated_cluster import run_cluster
 from tools.harness.waiting import eventually
 from tools.simulate.clients import TOPIC, ClientLinks, Seen, SimulatedProducer, check, create, read_whole
 from tools.simulate.cluster import CLUSTER_ID, DIRECTORY, SimulatedCluster, SimulatedMember
 from tools.simulate.tier import DISKLESS_TOPIC_SETTINGS, TOPIC_SETTINGS, SimulatedTier
 from tools.simulate.transactions import TransactionError, TransactionWriter, read_committed
-from tools.simulated_runtime import NodeDownError, Simulation
+from tools.simulated_runtime import NodeDownError
 from tools.simulated_runtime.tripwire import Tripwire
 
 PARTITIONS = 4
@@ -48,15 +49,9 @@ SECOND_DIRECTORY = "/second"
 class Disaster:
     """Node 1 survives. With `neighbour`, node 2 is on its machine, and so on its disk."""
 
-    def __init__(self, world: Simulation, nodes: int = 3, *, neighbour: bool = False, tiered: bool = False) -> None:
-        self.world = world
-        self.cluster = SimulatedCluster(
-            world,
-            nodes,
-            {"sprawl.rebuild.grace.ms": "20000", "sprawl.quorum.voters.max": "5"},
-            tier=SimulatedTier() if tiered else None,
-            settings_of=lambda node: {"sprawl.host": f"machine-{1 if neighbour and node == 2 else node}"},
-        )
+    def __init__(self, cluster: SimulatedCluster, *, neighbour: bool) -> None:
+        self.world = cluster.world
+        self.cluster = cluster
         self.members = self.cluster.members
         self.survivor = self.members[1]
         self.here = [self.survivor, self.members[2]] if neighbour else [self.survivor]
@@ -148,15 +143,30 @@ class Disaster:
             check(index, seen, await read_whole(self.links, index, max(seen.acknowledged.values()) + 1))
 
 
-def tell(story: Callable[[Disaster], Awaitable[None]], seed: int = 1, nodes: int = 3, **options: bool) -> None:
-    async def main() -> None:
+def tell(
+    story: Callable[[Disaster], Awaitable[None]],
+    seed: int = 1,
+    nodes: int = 3,
+    *,
+    neighbour: bool = False,
+    tiered: bool = False,
+) -> None:
+
+    async def scenario(cluster: SimulatedCluster) -> None:
+        disaster = Disaster(cluster, neighbour=neighbour)
         await story(disaster)
         await disaster.stop_producers()
-        disaster.cluster.stop()
 
-    with Simulation(seed, strict=False) as world:
-        disaster = Disaster(world, nodes, **options)
-        world.run(main(), limit=400)
+    run_cluster(
+        scenario,
+        nodes,
+        {"sprawl.rebuild.grace.ms": "20000", "sprawl.quorum.voters.max": "5"},
+        tier=SimulatedTier() if tiered else None,
+        settings_of=lambda node: {"sprawl.host": f"machine-{1 if neighbour and node == 2 else node}"},
+        seed=seed,
+        limit=400,
+        start=False,
+    )
 
 
 @pytest.mark.long

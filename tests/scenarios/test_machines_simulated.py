@@ -8,11 +8,11 @@ from contextlib import asynccontextmanager
 
 import pytest
 
+from tests.simulated_cluster import run_cluster
 from tools.simulate.clients import ClientLinks, Seen, SimulatedProducer, check, create, read_whole
 from tools.simulate.cluster import SimulatedCluster
 from tools.simulate.invariants import Invariants
 from tools.simulate.machines import MachineLayout, members_by, until_spread
-from tools.simulated_runtime import Simulation
 
 pytestmark = pytest.mark.long
 
@@ -24,10 +24,10 @@ THREE_RACKS = MachineLayout((1,) * 9, racks=True)
 class Site:
     """A cluster with default timeouts, and an idempotent producer for each partition."""
 
-    def __init__(self, world: Simulation, layout: MachineLayout) -> None:
-        self.runtime = world.driver.runtime
+    def __init__(self, cluster: SimulatedCluster, layout: MachineLayout) -> None:
+        self.runtime = cluster.world.driver.runtime
         self.layout = layout
-        self.cluster = SimulatedCluster(world, layout.founders, settings_of=layout.settings_of)
+        self.cluster = cluster
         self.invariants = Invariants(self.cluster)
         self.names = [f"n{node_id}" for node_id in range(1, sum(layout.sizes) + 1)]
         self.seen = [Seen() for _ in range(PARTITIONS)]
@@ -52,7 +52,6 @@ class Site:
         links = ClientLinks(self.runtime, self.names)
         for index, seen in enumerate(self.seen):
             check(index, seen, await read_whole(links, index, max(seen.acknowledged.values()) + 1))
-        self.cluster.stop()
 
     async def until_spread(self) -> None:
         await until_spread(self.cluster, self.invariants)
@@ -76,7 +75,9 @@ class Site:
     ("layout", "unit"), [(THREE_MACHINES, "sprawl.host"), (THREE_RACKS, "broker.rack")], ids=["machine", "rack"]
 )
 def test_records_and_new_topics_are_taken_within_20_s_after_any_power_cut(layout: MachineLayout, unit: str) -> None:
-    async def story() -> None:
+
+    async def scenario(cluster: SimulatedCluster) -> None:
+        site = Site(cluster, layout)
         async with site.under_load():
             for name, members in members_by(site.cluster, unit).items():
                 for member in members:
@@ -91,15 +92,14 @@ def test_records_and_new_topics_are_taken_within_20_s_after_any_power_cut(layout
                     site.names.append(member.name)
                 await site.until_spread()  # the new topic, too
 
-    with Simulation(1, strict=False) as world:
-        site = Site(world, layout)
-        world.run(story(), limit=600)
+    run_cluster(scenario, layout.founders, settings_of=layout.settings_of, limit=600, start=False)
 
 
 def test_rolling_restart_by_machines_keeps_producers_waiting_only_for_a_moment() -> None:
     """A producer raises at any error that clients do not retry. By default, clients retry others for two minutes."""
 
-    async def story() -> None:
+    async def scenario(cluster: SimulatedCluster) -> None:
+        site = Site(cluster, THREE_MACHINES)
         async with site.under_load():
             for members in members_by(site.cluster, "sprawl.host").values():
                 await asyncio.gather(*(member.stop() for member in members))
@@ -109,6 +109,6 @@ def test_rolling_restart_by_machines_keeps_producers_waiting_only_for_a_moment()
                 await site.until_spread()
         assert site.longest_wait() < 2
 
-    with Simulation(2, strict=False) as world:
-        site = Site(world, THREE_MACHINES)
-        world.run(story(), limit=600)
+    run_cluster(
+        scenario, THREE_MACHINES.founders, settings_of=THREE_MACHINES.settings_of, seed=2, limit=600, start=False
+    )

@@ -9,9 +9,9 @@ import pytest
 
 from sprawl.storage.files.directories import STRAY
 from sprawl_protocol.records import headers
+from tests.simulated_cluster import run_cluster
 from tools.harness.waiting import eventually
 from tools.simulate.cluster import DIRECTORY, SimulatedCluster, SimulatedMember
-from tools.simulated_runtime import Simulation
 
 METADATA = f"{DIRECTORY}/__cluster_metadata-0"
 
@@ -47,8 +47,7 @@ def is_voter(member: SimulatedMember) -> bool:
 @pytest.mark.parametrize("harm", [gone, damaged, ends_early])
 def test_one_of_three_is_filled_by_the_others_and_then_votes_as_before(harm: Callable[[SimulatedMember], None]) -> None:
 
-    async def story() -> None:
-        cluster.start()
+    async def story(cluster: SimulatedCluster) -> None:
         members = list(cluster.members.values())
         await eventually(lambda: all(is_voter(each) for each in members))
         await eventually(lambda: all(len(each.node.services.quorum.voters) == 3 for each in members if each.node))  # type: ignore[union-attr]
@@ -62,8 +61,5 @@ def test_one_of_three_is_filled_by_the_others_and_then_votes_as_before(harm: Cal
         assert aside, "it noticed, and did not vote with what it had"
         others[0].kill()
         await eventually(lambda: any(each.node.services.quorum.leading for each in (struck, others[1]) if each.node))  # type: ignore[union-attr]
-        cluster.stop()
 
-    with Simulation(seed=11, strict=False) as world:
-        cluster = SimulatedCluster(world, 3, {})
-        world.run(story(), limit=300)
+    run_cluster(story, 3, {}, seed=11, limit=300)

@@ -24,6 +24,7 @@ from sprawl_protocol.messages import (
 )
 from sprawl_protocol.records import Record, build_batch
 from tests.scenarios.operating import Operator
+from tests.simulated_cluster import run_cluster
 from tools.simulate.clients import TOPIC
 from tools.simulate.cluster import SimulatedCluster
 from tools.simulated_runtime import Simulation
@@ -67,20 +68,13 @@ class Reading:
 
 
 def tell(story: Story, settings: dict[str, str]) -> None:
-    with Simulation(5, strict=False) as world:
-        cluster = SimulatedCluster(world, 3, settings)
-        for node, member in cluster.members.items():
-            member.config["broker.rack"] = f"rack-{node}"
+    async def scenario(cluster: SimulatedCluster) -> None:
+        reading = Reading(cluster.world, cluster)
+        await reading.operator.make_topic(1, 2, 3)
+        await reading.operator.until(lambda now: now.leader_id == 1 and len(now.isr_nodes) == 3)
+        await story(reading)
 
-        async def whole() -> None:
-            cluster.start()
-            reading = Reading(world, cluster)
-            await reading.operator.make_topic(1, 2, 3)
-            await reading.operator.until(lambda now: now.leader_id == 1 and len(now.isr_nodes) == 3)
-            await story(reading)
-            cluster.stop()
-
-        world.run(whole(), limit=60)
+    run_cluster(scenario, 3, settings, settings_of=lambda node: {"broker.rack": f"rack-{node}"}, seed=5, limit=60)
 
 
 def test_a_consumer_is_sent_to_the_replica_in_its_rack_and_reads_there() -> None:

@@ -7,14 +7,13 @@ import asyncio
 import pytest
 
 from tests.scenarios.cluster_state import controller, parts_of
+from tests.simulated_cluster import run_cluster
 from tools.simulate.clients import ClientLinks, create
 from tools.simulate.cluster import SimulatedCluster
-from tools.simulated_runtime import Simulation
 
 
 def test_two_of_four_nodes_that_stop_shortly_after_each_other_leave_a_controller() -> None:
-    async def story() -> None:
-        cluster.start()
+    async def story(cluster: SimulatedCluster) -> None:
         leader = await controller(cluster)
         quorum = parts_of(leader).quorum
         while len(quorum.voters) < 3 or sum(each.active for each in quorum.image.brokers.values()) < 4:
@@ -28,12 +27,9 @@ def test_two_of_four_nodes_that_stop_shortly_after_each_other_leave_a_controller
             await asyncio.sleep(2)
         others = [each.name for each in members if each not in stopping]
         async with asyncio.timeout(15):
-            await create(ClientLinks(world.driver.runtime, others), partitions=1, replicas=2, min_isr=1)
-        cluster.stop()
+            await create(ClientLinks(cluster.world.driver.runtime, others), partitions=1, replicas=2, min_isr=1)
 
-    with Simulation(3, strict=False) as world:
-        cluster = SimulatedCluster(world, 4)
-        world.run(story(), limit=120)
+    run_cluster(story, 4, seed=3, limit=120)
 
 
 @pytest.mark.long
@@ -41,8 +37,7 @@ def test_two_of_four_nodes_that_stop_shortly_after_each_other_leave_a_controller
 def test_controllers_that_stop_as_soon_as_they_lead_leave_a_controller(seed: int) -> None:
     """A new controller does not know yet which nodes have all metadata, and has to wait for their fetches."""
 
-    async def story() -> None:
-        cluster.start()
+    async def story(cluster: SimulatedCluster) -> None:
         quorum = parts_of(await controller(cluster)).quorum
         while len(quorum.voters) < 3 or sum(each.active for each in quorum.image.brokers.values()) < 6:
             await asyncio.sleep(0.1)
@@ -53,18 +48,14 @@ def test_controllers_that_stop_as_soon_as_they_lead_leave_a_controller(seed: int
             running.remove(leaders[0])
             assert leaders[0].node is not None
             await leaders[0].machine.run(leaders[0].node.stop())
-        links = ClientLinks(world.driver.runtime, [each.name for each in running])
+        links = ClientLinks(cluster.world.driver.runtime, [each.name for each in running])
         await create(links, partitions=1, replicas=3, min_isr=1)
-        cluster.stop()
 
-    with Simulation(seed, strict=False) as world:
-        cluster = SimulatedCluster(world, 6)
-        world.run(story(), limit=40)
+    run_cluster(story, 6, seed=seed, limit=40)
 
 
 def test_the_controller_of_two_nodes_leaves_the_other_one_in_charge() -> None:
-    async def story() -> None:
-        cluster.start()
+    async def story(cluster: SimulatedCluster) -> None:
         leader = await controller(cluster)
         while sum(each.active for each in parts_of(leader).quorum.image.brokers.values()) < 2:
             await asyncio.sleep(0.1)
@@ -73,9 +64,6 @@ def test_the_controller_of_two_nodes_leaves_the_other_one_in_charge() -> None:
         await asyncio.sleep(3)
         (other,) = (each.name for each in cluster.members.values() if each is not leader)
         async with asyncio.timeout(15):
-            await create(ClientLinks(world.driver.runtime, [other]), partitions=1, replicas=1, min_isr=1)
-        cluster.stop()
+            await create(ClientLinks(cluster.world.driver.runtime, [other]), partitions=1, replicas=1, min_isr=1)
 
-    with Simulation(3, strict=False) as world:
-        cluster = SimulatedCluster(world, 2)
-        world.run(story(), limit=120)
+    run_cluster(story, 2, seed=3, limit=120)

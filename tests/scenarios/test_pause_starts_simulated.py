@@ -24,12 +24,11 @@ from sprawl_protocol import messages
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages.parts import TopicPartition
 from sprawl_protocol.records import Record, build_batch
+from tests.simulated_cluster import run_cluster
 from tools.harness.waiting import eventually
 from tools.simulate.clients import TOPIC, ClientLinks, create
-from tools.simulate.cluster import SimulatedCluster
 from tools.simulate.group_link import GroupLink
 from tools.simulate.planting import Mutant, planted
-from tools.simulated_runtime import Simulation
 
 GROUP = "billing"
 CLIENT = "rdkafka"
@@ -157,9 +156,9 @@ class ConsumerProtocolClient(ScriptedClient):
 
 
 class PauseScene:
-    def __init__(self, world, settings):
-        self.world = world
-        self.cluster = SimulatedCluster(world, 3, SETTINGS | settings)
+    def __init__(self, cluster):
+        self.world = cluster.world
+        self.cluster = cluster
         self.names = [broker.name for broker in self.cluster.members.values()]
         self.tool = ScriptedClient(self, "lag-exporter")
         self.twin = ScriptedClient(self, CLIENT)
@@ -167,7 +166,6 @@ class PauseScene:
         self._heartbeats = None
 
     async def play(self, script, kind, partitions):
-        self.cluster.start()
         await eventually(lambda: all(broker.ready for broker in self.cluster.members.values()))
         await create(self.tool.links, partitions=partitions, replicas=3, min_isr=2)
         await self.tool.produce(OLD_RECORDS)
@@ -178,7 +176,6 @@ class PauseScene:
             await script(self)
         finally:
             self._heartbeats.cancel()
-            self.cluster.stop()
 
     def start_member(self, kind, client_id):
         async def heartbeats(member):
@@ -402,8 +399,7 @@ async def brokers_of_release_0_6_remain(scene):
 
 
 def play(script, kind=ClassicClient, partitions=1, **settings):
-    with Simulation(1) as world:
-        world.run(PauseScene(world, settings).play(script, kind, partitions))
+    run_cluster(lambda cluster: PauseScene(cluster).play(script, kind, partitions), 3, SETTINGS | settings, strict=True)
 
 
 @pytest.mark.parametrize("kind", [ClassicClient, pytest.param(ConsumerProtocolClient, marks=pytest.mark.long)])

@@ -15,12 +15,12 @@ from sprawl_protocol.messages import (
     ReassignableTopic,
 )
 from tests.scenarios.operating import Operator
+from tests.simulated_cluster import run_cluster
 from tools.simulate.clients import read_whole
 from tools.simulate.cluster import SimulatedCluster
 from tools.simulate.paces import ClientPace
 from tools.simulate.workload import ClientStage
 from tools.simulate.workloads.leader_acks import TOPIC, LeaderAcks
-from tools.simulated_runtime import Simulation
 
 MOVES = 8
 
@@ -37,7 +37,10 @@ async def reassign(operator: Operator, replicas: list[int]) -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("how", ["election", "move"])
 def test_a_planned_change_of_the_leader_costs_no_record_with_acks_1(how: str) -> None:
-    async def story() -> None:
+
+    async def scenario(cluster: SimulatedCluster) -> None:
+        world = cluster.world
+        world.links.default.latency = 0.005
         cluster.start()
         operator = Operator(world, cluster)
         runtime = world.driver.runtime
@@ -64,9 +67,5 @@ def test_a_planned_change_of_the_leader_costs_no_record_with_acks_1(how: str) ->
         lost = {offset: value for offset, value in acknowledged.items() if found.get(offset) != value}
         assert not lost, f"{len(lost)} of {len(acknowledged)}"
         assert longest < 2, "moves must stay quick"
-        cluster.stop()
 
-    with Simulation(2, strict=False) as world:
-        world.links.default.latency = 0.005
-        cluster = SimulatedCluster(world, 4)
-        world.run(story(), limit=300)
+    run_cluster(scenario, 4, seed=2, limit=300, start=False)

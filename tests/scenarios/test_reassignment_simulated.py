@@ -20,9 +20,9 @@ from sprawl_protocol.messages import (
     UnregisterBrokerResponse,
 )
 from tests.scenarios.operating import Deed, Operator, under_load
+from tests.simulated_cluster import run_cluster
 from tools.simulate.clients import TOPIC
 from tools.simulate.cluster import SimulatedCluster
-from tools.simulated_runtime import Simulation
 
 
 async def move_away(operator: Operator, cluster: SimulatedCluster) -> None:
@@ -107,18 +107,17 @@ async def give_slowly(operator: Operator, cluster: SimulatedCluster) -> None:
 )
 @pytest.mark.parametrize("routing", ["direct", "any"])
 def test_a_partition_is_moved_under_load(deed: Deed, routing: str) -> None:
-    with Simulation(11, strict=False) as world:
-        cluster = SimulatedCluster(world, 4, {"sprawl.routing": routing})
-        world.run(under_load(world, cluster, [1, 2], deed), limit=200)
+    async def scenario(cluster: SimulatedCluster) -> None:
+        await under_load(cluster, [1, 2], deed)
         assert not any(member.endings for member in cluster.members.values())
+
+    run_cluster(scenario, 4, {"sprawl.routing": routing}, seed=11, limit=200)
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("deed", [move_slowly, give_slowly], ids=lambda deed: getattr(deed, "__name__", ""))
 def test_a_copy_is_throttled(deed: Deed) -> None:
-    with Simulation(11, strict=False) as world:
-        cluster = SimulatedCluster(world, 4)
-        world.run(under_load(world, cluster, [1, 2], deed), limit=200)
+    run_cluster(lambda cluster: under_load(cluster, [1, 2], deed), 4, seed=11, limit=200)
 
 
 async def moves_and_kills(operator: Operator, cluster: SimulatedCluster) -> None:
@@ -138,9 +137,7 @@ async def moves_and_kills(operator: Operator, cluster: SimulatedCluster) -> None
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(21, 23))
 def test_moves_in_the_midst_of_failures_lose_nothing(seed: int) -> None:
-    with Simulation(seed, strict=False) as world:
-        cluster = SimulatedCluster(world, 4)
-        world.run(under_load(world, cluster, [1, 2, 3], moves_and_kills), limit=300)
+    run_cluster(lambda cluster: under_load(cluster, [1, 2, 3], moves_and_kills), 4, seed=seed, limit=300)
 
 
 async def _kill_the_first(operator: Operator, cluster: SimulatedCluster) -> None:
@@ -164,23 +161,24 @@ async def leader_returns(operator: Operator, cluster: SimulatedCluster) -> None:
 
 
 def test_the_preferred_leader_is_called_back_after_a_kill() -> None:
-    with Simulation(12, strict=False) as world:
-        cluster = SimulatedCluster(world, 3)
-        world.run(under_load(world, cluster, [1, 2, 3], leader_is_called_back), limit=100)
+    run_cluster(lambda cluster: under_load(cluster, [1, 2, 3], leader_is_called_back), 3, seed=12, limit=100)
 
 
 @pytest.mark.long
 def test_the_preferred_leader_returns_by_itself_after_a_kill() -> None:
-    with Simulation(13, strict=False) as world:
-        cluster = SimulatedCluster(world, 3, {"leader.imbalance.check.interval.seconds": "5"})
-        world.run(under_load(world, cluster, [1, 2, 3], leader_returns), limit=100)
+    run_cluster(
+        lambda cluster: under_load(cluster, [1, 2, 3], leader_returns),
+        3,
+        {"leader.imbalance.check.interval.seconds": "5"},
+        seed=13,
+        limit=100,
+    )
 
 
 @pytest.mark.long
 def test_voters_are_added_and_removed_and_a_broker_is_unregistered() -> None:
-    async def story() -> None:
-        cluster.start()
-        operator = Operator(world, cluster)
+    async def story(cluster: SimulatedCluster) -> None:
+        operator = Operator(cluster.world, cluster)
         await asyncio.sleep(10)
         quorum = await operator.quorum()
         assert await operator.voters() == [1, 2, 3]
@@ -221,7 +219,6 @@ def test_voters_are_added_and_removed_and_a_broker_is_unregistered() -> None:
         assert again.error_code == ErrorCode.BROKER_ID_NOT_REGISTERED
         answer = await operator.ask(DescribeClusterRequest(include_fenced_brokers=True), DescribeClusterResponse)
         assert sorted(each.broker_id for each in answer.brokers) == now
-        cluster.stop()
 
     async def remove_the_leader(operator: Operator) -> None:
         before = await operator.quorum()
@@ -235,6 +232,4 @@ def test_voters_are_added_and_removed_and_a_broker_is_unregistered() -> None:
             await asyncio.sleep(0.01)
         assert operator.now() - removed < 0.5, "the leader hands over; nobody waits until it is missed"
 
-    with Simulation(14, strict=False) as world:
-        cluster = SimulatedCluster(world, 4)
-        world.run(story(), limit=100)
+    run_cluster(story, 4, seed=14, limit=100)

@@ -12,8 +12,8 @@ from sprawl.intelligence.scaling import steps
 from sprawl_protocol.messages import DescribeClusterRequest, DescribeClusterResponse
 from tests.scenarios.healing_events import events
 from tests.scenarios.operating import Operator
+from tests.simulated_cluster import run_cluster
 from tools.simulate.cluster import SimulatedCluster
-from tools.simulated_runtime import Simulation
 
 SETTINGS = {
     "sprawl.autoscale.command": "grow --to={nodes} 'as said'",
@@ -30,8 +30,8 @@ def test_the_command_is_called_until_the_node_is_there(monkeypatch: pytest.Monke
         calls.append((arguments, json.loads(given)["nodes"]))
         return int(len(calls) == 1)
 
-    async def story(world: Simulation) -> None:
-        cluster = SimulatedCluster(world, 2, SETTINGS)
+    async def story(cluster: SimulatedCluster) -> None:
+        world = cluster.world
         for member in cluster.members.values():
             member.machine.commands = command
         cluster.start()
@@ -45,7 +45,5 @@ def test_the_command_is_called_until_the_node_is_there(monkeypatch: pytest.Monke
         assert calls == [(["grow", "--to=3", "as said"], 3)] * 2
         told = await events(operator, "scale")
         assert [each["outcome"] for each in told] == ["failed with exit code 1", "done"]
-        cluster.stop()
 
-    with Simulation(9, strict=False) as world:
-        world.run(story(world), limit=300)
+    run_cluster(story, 2, SETTINGS, seed=9, limit=300, start=False)

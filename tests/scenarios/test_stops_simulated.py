@@ -20,18 +20,18 @@ from sprawl_protocol.messages import (
 )
 from tests.scenarios.cluster_state import ask, until
 from tests.scenarios.operating import Deed, Operator, under_load
+from tests.simulated_cluster import run_cluster
 from tools.harness.waiting import eventually
 from tools.simulate.clients import TOPIC
 from tools.simulate.cluster import DIRECTORY, SimulatedCluster, SimulatedMember
 from tools.simulate.planting import Mutant, planted
-from tools.simulated_runtime import Simulation
 
 SETTINGS = {"min.insync.replicas": "2", "sprawl.rebuild.bytes.per.second": "100000"}
 
 
 @pytest.fixture(autouse=True)
 def few_records(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("tests.scenarios.test_reassignment_simulated._PAUSE", 0.1)
+    monkeypatch.setattr("tests.scenarios.operating._PAUSE", 0.1)
 
 
 def image_of(member: SimulatedMember) -> MetadataImage:
@@ -50,9 +50,13 @@ def play(deed: Deed, nodes: int, replicas: list[int], voters: int = 3) -> None:
             await asyncio.sleep(0.1)
         await deed(operator, cluster)
 
-    with Simulation(3, strict=False) as world:
-        cluster = SimulatedCluster(world, nodes, {**SETTINGS, "sprawl.quorum.voters.max": str(voters)})
-        world.run(under_load(world, cluster, replicas, with_all_voters), limit=80)
+    run_cluster(
+        lambda cluster: under_load(cluster, replicas, with_all_voters),
+        nodes,
+        {**SETTINGS, "sprawl.quorum.voters.max": str(voters)},
+        seed=3,
+        limit=80,
+    )
 
 
 async def replace_all_disks(operator: Operator, cluster: SimulatedCluster) -> None:
@@ -180,15 +184,11 @@ def test_a_drain_ends_with_unregister() -> None:
 
 
 def grow_from_one_host(steps):
-    async def run():
-        cluster.start()
+    async def scenario(cluster):
         await until(cluster.members[1], StopsFeature.is_available)
-        await steps(Operator(world, cluster), cluster)
-        cluster.stop()
+        await steps(Operator(cluster.world, cluster), cluster)
 
-    with Simulation(1, strict=False) as world:
-        cluster = SimulatedCluster(world, 1)
-        world.run(run(), limit=120)
+    run_cluster(scenario, 1, limit=120)
 
 
 def test_joining_host_gets_no_grant_while_a_single_host_may_stop():

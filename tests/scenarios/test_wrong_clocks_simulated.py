@@ -7,9 +7,9 @@ import asyncio
 import pytest
 
 from tests.scenarios.cluster_state import all_go_on, controller, preferred_leaders_lead
+from tests.simulated_cluster import run_cluster
 from tools.simulate.clients import TOPIC, ClientLinks, Seen, SimulatedProducer, check, create, read_whole
 from tools.simulate.cluster import SimulatedCluster
-from tools.simulated_runtime import Simulation
 
 DAY_MS = 86_400_000
 SETTINGS = {"log.retention.check.interval.ms": "500", "leader.imbalance.check.interval.seconds": "5"}
@@ -19,10 +19,9 @@ SETTINGS = {"log.retention.check.interval.ms": "500", "leader.imbalance.check.in
 @pytest.mark.parametrize("jump_ms", [400 * DAY_MS, -DAY_MS // 12], ids=["400 days ahead", "2 hours behind"])
 @pytest.mark.parametrize("how", ["while it runs", "at its start"])
 def test_a_wrong_clock_deletes_nothing_and_hands_over_leaders(jump_ms: int, how: str) -> None:
-    async def story() -> None:
-        cluster.start()
+    async def story(cluster: SimulatedCluster) -> None:
         machines = [member.machine for member in cluster.members.values()]
-        runtime, names = world.driver.runtime, [each.name for each in machines]
+        runtime, names = cluster.world.driver.runtime, [each.name for each in machines]
         links = ClientLinks(runtime, names)
         await create(links, partitions=3, replicas=3, min_isr=2)
         seen = [Seen() for _ in range(3)]
@@ -61,19 +60,15 @@ def test_a_wrong_clock_deletes_nothing_and_hands_over_leaders(jump_ms: int, how:
         await asyncio.gather(*running, return_exceptions=True)
         for index in range(3):
             check(index, seen[index], await read_whole(links, index, max(seen[index].acknowledged.values()) + 1))
-        cluster.stop()
 
-    with Simulation(3, strict=False) as world:
-        cluster = SimulatedCluster(world, 3, SETTINGS)
-        world.run(story(), limit=300)
+    run_cluster(story, 3, SETTINGS, seed=3, limit=300)
 
 
 @pytest.mark.long
 def test_a_node_alone_keeps_its_records_when_its_clock_jumps() -> None:
-    async def story() -> None:
-        cluster.start()
+    async def story(cluster: SimulatedCluster) -> None:
         (only,) = cluster.members.values()
-        runtime = world.driver.runtime
+        runtime = cluster.world.driver.runtime
         links = ClientLinks(runtime, [only.name])
         await create(links, partitions=1, replicas=1, min_isr=1)
         seen = Seen()
@@ -91,11 +86,8 @@ def test_a_node_alone_keeps_its_records_when_its_clock_jumps() -> None:
         running.cancel()
         await asyncio.gather(running, return_exceptions=True)
         check(0, seen, await read_whole(links, 0, max(seen.acknowledged.values()) + 1))
-        cluster.stop()
 
-    with Simulation(3, strict=False) as world:
-        cluster = SimulatedCluster(world, 1, SETTINGS)
-        world.run(story(), limit=300)
+    run_cluster(story, 1, SETTINGS, seed=3, limit=300)
 
 
 @pytest.mark.parametrize(
@@ -104,10 +96,9 @@ def test_a_node_alone_keeps_its_records_when_its_clock_jumps() -> None:
 def test_a_node_alone_tells_when_it_will_believe_a_jump(
     days: int, running: bool, left: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    async def story() -> None:
-        cluster.start()
+    async def story(cluster: SimulatedCluster) -> None:
         (only,) = cluster.members.values()
-        await create(ClientLinks(world.driver.runtime, [only.name]), partitions=1, replicas=1, min_isr=1)
+        await create(ClientLinks(cluster.world.driver.runtime, [only.name]), partitions=1, replicas=1, min_isr=1)
         if not running:
             only.kill()
         only.machine.jump_clock(days * DAY_MS)
@@ -116,18 +107,14 @@ def test_a_node_alone_tells_when_it_will_believe_a_jump(
         while f"has advanced by {days} days" not in caplog.text:
             await asyncio.sleep(0.1)
         assert f"correct it within {left}" in caplog.text
-        cluster.stop()
 
-    with Simulation(3, strict=False) as world:
-        cluster = SimulatedCluster(world, 1, SETTINGS)
-        world.run(story(), limit=60)
+    run_cluster(story, 1, SETTINGS, seed=3, limit=60)
 
 
 @pytest.mark.long
 def test_of_two_clocks_that_differ_neither_deletes_anything() -> None:
-    async def story() -> None:
-        cluster.start()
-        runtime, names = world.driver.runtime, [member.name for member in cluster.members.values()]
+    async def story(cluster: SimulatedCluster) -> None:
+        runtime, names = cluster.world.driver.runtime, [member.name for member in cluster.members.values()]
         links = ClientLinks(runtime, names)
         await create(links, partitions=2, replicas=2, min_isr=1)
         seen = [Seen(), Seen()]
@@ -158,21 +145,16 @@ def test_of_two_clocks_that_differ_neither_deletes_anything() -> None:
             await asyncio.sleep(0.1)
         await asyncio.sleep(60)
         assert voter.machine.clock.in_doubt, "also if this node has not heard from the other one since its start"
-        cluster.stop()
 
-    with Simulation(3, strict=False) as world:
-        cluster = SimulatedCluster(world, 2, SETTINGS)
-        world.run(story(), limit=180)
+    run_cluster(story, 2, SETTINGS, seed=3, limit=180)
 
 
 def test_nodes_trust_their_clocks_if_udp_does_not_reach_others() -> None:
-    async def story() -> None:
+
+    async def scenario(cluster: SimulatedCluster) -> None:
+        cluster.world.links.isolate("n1", tcp=False)
         cluster.start()
         while any(each.machine.clock.in_doubt for each in cluster.members.values()):
             await asyncio.sleep(1)
-        cluster.stop()
 
-    with Simulation(3, strict=False) as world:
-        cluster = SimulatedCluster(world, 2, SETTINGS)
-        world.links.isolate("n1", tcp=False)
-        world.run(story(), limit=60)
+    run_cluster(scenario, 2, SETTINGS, seed=3, limit=60, start=False)

@@ -18,6 +18,7 @@ from sprawl_protocol.messages import (
     TopicRequest,
     WriteTxnMarkersRequest,
 )
+from tests.simulated_cluster import run_cluster
 from tools.simulate.clients import ClientLinks, create
 from tools.simulate.cluster import SimulatedCluster, SimulatedMember
 from tools.simulate.transactions import TransactionWriter, read_committed
@@ -73,20 +74,16 @@ def tell(
     routing: str = "direct",
     settings: dict[str, str] | None = None,
 ) -> None:
-    with Simulation(seed, strict=False) as world:
-        cluster = SimulatedCluster(world, 3, {"sprawl.routing": routing, **(settings or {})})
+    async def scenario(cluster: SimulatedCluster) -> None:
+        scene = Scene(cluster.world, cluster)
+        cluster.start()
+        await create(scene.links, partitions=3, replicas=3, min_isr=2)
+        for member in cluster.members.values():
+            assert member.node is not None
+            member.node.intercept(scene.intercept)
+        await story(scene)
 
-        async def whole() -> None:
-            scene = Scene(world, cluster)
-            cluster.start()
-            await create(scene.links, partitions=3, replicas=3, min_isr=2)
-            for member in cluster.members.values():
-                assert member.node is not None
-                member.node.intercept(scene.intercept)
-            await story(scene)
-            cluster.stop()
-
-        world.run(whole(), limit=300)
+    run_cluster(scenario, 3, {"sprawl.routing": routing, **(settings or {})}, seed=seed, limit=300, start=False)
 
 
 async def disturb(scene: Scene) -> None:

@@ -7,19 +7,19 @@ from collections.abc import Callable, Coroutine
 from typing import Any
 
 from tests.scenarios.cluster_state import until_whole
+from tests.simulated_cluster import run_cluster
 from tools.simulate.clients import TOPIC, ClientLinks, Seen, SimulatedProducer, create
 from tools.simulate.cluster import SimulatedCluster, SimulatedMember
 from tools.simulate.links import following_cluster, stored_batches
-from tools.simulated_runtime import Simulation
 
 Story = Callable[["TwoClusters"], Coroutine[Any, Any, None]]
 
 
 class TwoClusters:
-    def __init__(self, world: Simulation, nodes: int) -> None:
-        self.world = world
-        self.source = SimulatedCluster(world, nodes, {"default.replication.factor": str(nodes)})
-        self.copy = following_cluster(world, self.source, nodes)
+    def __init__(self, source: SimulatedCluster) -> None:
+        self.world = world = source.world
+        self.source = source
+        self.copy = following_cluster(world, source, len(source.members))
         runtime = world.driver.runtime
         self.at_source, self.at_copy = (
             ClientLinks(runtime, [member.name for member in each.members.values()]) for each in (self.source, self.copy)
@@ -51,16 +51,12 @@ async def leading(cluster: SimulatedCluster, links: ClientLinks) -> SimulatedMem
 
 
 def tell(story: Story, nodes: int = 3, seed: int = 5) -> None:
-    with Simulation(seed, strict=False) as world:
-        both = TwoClusters(world, nodes)
+    async def scenario(cluster: SimulatedCluster) -> None:
+        both = TwoClusters(cluster)
+        both.source.start()
+        await create(both.at_source, partitions=1, replicas=nodes, min_isr=min(nodes, 2))
+        both.copy.start()
+        await both.produce_while(story)
+        await both.until_equal()
 
-        async def whole() -> None:
-            both.source.start()
-            await create(both.at_source, partitions=1, replicas=nodes, min_isr=min(nodes, 2))
-            both.copy.start()
-            await both.produce_while(story)
-            await both.until_equal()
-            both.source.stop()
-            both.copy.stop()
-
-        world.run(whole(), limit=600)
+    run_cluster(scenario, nodes, {"default.replication.factor": str(nodes)}, seed=seed, limit=600, start=False)

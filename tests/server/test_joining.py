@@ -14,15 +14,15 @@ from sprawl.base.security.cluster_secrets import ClusterSecrets
 from sprawl.server import joining
 from sprawl.server.data_directory import must_join, with_ids_of_directories
 from tests.scenarios.cluster_state import controller
+from tests.simulated_cluster import run_cluster
 from tools.simulate.cluster import CLUSTER_ID, DIRECTORY, SimulatedCluster
-from tools.simulated_runtime import Simulation
 
 
 def test_machines_that_join_together_get_different_ids_through_any_node() -> None:
-    async def story() -> None:
+    async def story(cluster: SimulatedCluster) -> None:
         def ask(seed: str, nodes: int, key: bytes = b"", **settings: str):
             config = BrokerConfig.of({"sprawl.seeds": f"{seed}:9092", **settings})
-            return joining.ask_seeds(config, world.driver.runtime, ClusterSecrets(key or secret), nodes)
+            return joining.ask_seeds(config, cluster.world.driver.runtime, ClusterSecrets(key or secret), nodes)
 
         (secret,) = secrets_in(cluster.members[1].machine.runtime.files.read_bytes(f"{DIRECTORY}/{SECRET_FILE}"), "")
         early = asyncio.gather(ask("n1", 3), ask("n2", 3), ask("n3", 3))
@@ -36,11 +36,8 @@ def test_machines_that_join_together_get_different_ids_through_any_node() -> Non
         assert await ask(seed, 3, **{"node.id": "7"}) == (CLUSTER_ID, 7)
         with pytest.raises(ConfigError, match="and this machine have different cluster secrets"):
             await ask(seed, 3, b"x" * 32)
-        cluster.stop()
 
-    with Simulation(1, strict=False) as world:
-        cluster = SimulatedCluster(world, 3)
-        world.run(story(), limit=120)
+    run_cluster(story, 3, limit=120, start=False)
 
 
 def test_later_starts_use_the_ids_of_the_first_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

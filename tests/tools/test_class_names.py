@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tools.class_names import repeated
+from tools.lint.class_names import repeated
 
 
 def test_repeated_names_are_found_in_code_and_not_in_docstrings(tmp_path: Path) -> None:

@@ -14,6 +14,7 @@ import pytest
 from sprawl.base.wire.client import KafkaClient
 from sprawl.broker.quotas.long_requests import WorkKind
 from sprawl.node.services import Services
+from tests.simulated_cluster import run_cluster
 from tools.simulate.__main__ import command_of, report
 from tools.simulate.catching import caught_by, revealing_world
 from tools.simulate.cluster import PORT, SimulatedCluster
@@ -64,19 +65,17 @@ def test_planted_bug_is_caught_in_a_world_with_the_client_that_triggers_it(name:
 def progress_error_after(fault: Callable[[Services], Coroutine[Any, Any, None]]) -> str:
     """Runs `fault` on a single broker, and returns the message of the failed progress check."""
 
-    async def check() -> None:
-        cluster = SimulatedCluster(simulation, 1, {"sprawl.routing": "any"})
-        cluster.start()
+    async def check(cluster: SimulatedCluster) -> None:
         member = cluster.members[1]
         await asyncio.sleep(5)
         await member.machine.run(fault(services_of(member)))
 
-        progress = ProgressCheck(simulation, lambda: [cluster])
+        progress = ProgressCheck(cluster.world, lambda: [cluster])
         progress.start()
         await progress.finish()
 
-    with Simulation(1) as simulation, tracked_relays(), pytest.raises(ProgressError) as raised:
-        simulation.run(check())
+    with tracked_relays(), pytest.raises(ProgressError) as raised:
+        run_cluster(check, 1, {"sprawl.routing": "any"}, strict=True)
     return str(raised.value)
 
 

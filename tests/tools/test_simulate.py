@@ -13,6 +13,7 @@ import pytest
 
 from sprawl.cluster.metadata.records import NoOpRecord, encode
 from sprawl.node.wiring.stamps_feature import stale_directory
+from tests.simulated_cluster import run_cluster
 from tools.simulate.__main__ import command_of, report
 from tools.simulate.catching import caught_by, revealing_world
 from tools.simulate.cluster import SimulatedCluster
@@ -215,13 +216,10 @@ def test_shrinking_ends_after_so_many_runs() -> None:
 
 
 def test_no_disk_is_wiped_while_a_replica_is_missing() -> None:
-    with Simulation(1, strict=False) as world:
-        cluster = SimulatedCluster(world, 3)
+    async def story(cluster: SimulatedCluster) -> None:
         disks = {node_id: member.machine.disk.names for node_id, member in cluster.members.items()}
         damage = DiskDamage(cluster, whole=lambda: False)
-
-        async def story() -> bool:
-            return await asyncio.wait_for(damage.wipe(random.Random(1), 2.0), 30)
-
-        assert not world.run(story(), limit=60)
+        assert not await asyncio.wait_for(damage.wipe(random.Random(1), 2.0), 30)
         assert {node_id: member.machine.disk.names for node_id, member in cluster.members.items()} == disks
+
+    run_cluster(story, limit=60, start=False)

@@ -4,7 +4,7 @@ from collections import defaultdict
 
 import pytest
 
-from tools.stored_settings import trespasses
+from tools.lint.stored_settings import trespasses
 
 
 @pytest.mark.parametrize(

@@ -21,9 +21,9 @@ from sprawl_protocol.messages import (
 )
 from sprawl_protocol.records import Record, build_batch
 from tests.broker.handlers.wired import Denying, ask
+from tests.simulated_cluster import run_cluster
 from tools.simulate.clients import TOPIC, ClientLinks, create
 from tools.simulate.cluster import SimulatedCluster
-from tools.simulated_runtime import Simulation
 
 
 def asking(*topics: tuple[str, list[int]]) -> DescribeProducersRequest:
@@ -66,18 +66,14 @@ def writers(answer: PartitionResponse) -> list[tuple[int, int, int, int]]:
 
 def tell(routing: str, replicas: int, story: Callable[[ClientLinks, list[str]], Coroutine[Any, Any, None]]) -> None:
     """Runs `story` on three nodes with a topic of three partitions."""
-    with Simulation(61, strict=False) as world:
-        cluster = SimulatedCluster(world, 3, {"sprawl.routing": routing})
 
-        async def whole() -> None:
-            cluster.start()
-            names = [member.name for member in cluster.members.values()]
-            links = ClientLinks(world.driver.runtime, names)
-            await create(links, partitions=3, replicas=replicas, min_isr=1)
-            await story(links, names)
-            cluster.stop()
+    async def scenario(cluster: SimulatedCluster) -> None:
+        names = [member.name for member in cluster.members.values()]
+        links = ClientLinks(cluster.world.driver.runtime, names)
+        await create(links, partitions=3, replicas=replicas, min_isr=1)
+        await story(links, names)
 
-        world.run(whole(), limit=100)
+    run_cluster(scenario, 3, {"sprawl.routing": routing}, seed=61, limit=100)
 
 
 def test_describe_producers_is_answered_by_replicas_and_redirected_by_other_brokers() -> None:

@@ -13,9 +13,8 @@ from sprawl.base.security.access import ANONYMOUS
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.registry.service import RegistryCaller
 from sprawl_protocol.errors import ApiError
-from tools.simulate.cluster import SimulatedCluster
+from tests.simulated_cluster import run_cluster
 from tools.simulate.planting import Mutant, planted
-from tools.simulated_runtime import Simulation
 
 
 async def ask(broker, request):
@@ -24,8 +23,7 @@ async def ask(broker, request):
 
 
 def look_up_on_stale_broker(settings):
-    async def story():
-        cluster.start()
+    async def story(cluster):
         brokers = list(cluster.members.values())
         while not all(broker.ready and len(broker.node.services.quorum.voters) == 3 for broker in brokers):
             await asyncio.sleep(0.1)
@@ -33,7 +31,7 @@ def look_up_on_stale_broker(settings):
         for broker in brokers:
             assert (await ask(broker, RestRequest("GET", "/schemas/ids/1"))).status == 404
 
-        world.links.isolate(stale.name)
+        cluster.world.links.isolate(stale.name)
         quorum = current.node.services.quorum
         await current.machine.run(quorum.until(lambda image: image.brokers[stale.node_id].fenced))
         body = json.dumps({"schema": '"string"'})
@@ -43,13 +41,10 @@ def look_up_on_stale_broker(settings):
             response = await ask(stale, lookup)
             raise AssertionError(f"the stale broker returned {response.status}")
 
-        world.links.heal()
+        cluster.world.links.heal()
         assert (await ask(stale, lookup)).status == 200
-        cluster.stop()
 
-    with Simulation(1, strict=False) as world:
-        cluster = SimulatedCluster(world, 3, {"broker.session.timeout.ms": "1000", **settings})
-        world.run(story(), limit=120)
+    run_cluster(story, 3, {"broker.session.timeout.ms": "1000", **settings}, limit=120)
 
 
 @pytest.mark.parametrize(

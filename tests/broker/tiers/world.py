@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Coroutine
 
 from crc32c import crc32c
 
@@ -49,6 +48,7 @@ from sprawl_protocol.messages import (
 )
 from sprawl_protocol.records import headers, records_of
 from tests.scenarios.operating import Operator
+from tests.simulated_cluster import run_cluster
 from tools.harness.waiting import eventually
 from tools.simulate.clients import TOPIC, Seen, SimulatedProducer, check, read_whole
 from tools.simulate.cluster import SimulatedCluster, SimulatedMember
@@ -79,13 +79,15 @@ POLICY = Policy(deadline=10.0, attempt=3.0, part_bytes=1000)
 
 
 class TieredWorld:
-    def __init__(self, world: Simulation, nodes: int, settings: dict[str, str]) -> None:
-        self.world = world
+    world: Simulation
+    cluster: SimulatedCluster
+    """Set by `tell`, because the cluster needs `open_store` when it is created."""
+
+    def __init__(self) -> None:
         self.bucket = Bucket()
         self.faults = StoreFaults()
         self.second_bucket = Bucket("second")
         self.second_faults = StoreFaults()
-        self.cluster = SimulatedCluster(world, nodes, {**SETTINGS, **settings}, open_store=self.open_store)
         self.seen = Seen()
         self._producing: asyncio.Task[None] | None = None
 
@@ -336,12 +338,6 @@ def _partition_of(member: SimulatedMember) -> Partition | None:
     return None if services is None else services.records.partitions.find(TOPIC, 0)
 
 
-@contextmanager
-def tiered_world(seed: int, nodes: int = 1, settings: dict[str, str] | None = None) -> Iterator[TieredWorld]:
-    with Simulation(seed, strict=False) as world:
-        yield TieredWorld(world, nodes, settings or {})
-
-
 def tell(
     seed: int,
     story: Callable[[TieredWorld], Coroutine[None, None, None]],
@@ -349,10 +345,12 @@ def tell(
     settings: dict[str, str] | None = None,
     limit: float = 300,
 ) -> None:
-    with tiered_world(seed, nodes, settings) as made:
+    tiered = TieredWorld()
 
-        async def whole() -> None:
-            await story(made)
-            made.cluster.stop()
+    async def scenario(cluster: SimulatedCluster) -> None:
+        tiered.cluster = cluster
+        tiered.world = cluster.world
+        await story(tiered)
 
-        made.world.run(whole(), limit=limit)
+    settings = {**SETTINGS, **(settings or {})}
+    run_cluster(scenario, nodes, settings, seed=seed, limit=limit, start=False, open_store=tiered.open_store)

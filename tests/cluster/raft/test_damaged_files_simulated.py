@@ -12,10 +12,10 @@ from sprawl.cluster.raft.metadata_log import MetadataLog
 from sprawl.cluster.raft.quorum import MetadataQuorum
 from sprawl.cluster.raft.replica import SnapshotPolicy
 from sprawl_protocol.errors import ApiError
+from tests.simulated_cluster import run_cluster
 from tools.harness.waiting import eventually
 from tools.simulate.clients import ClientLinks, create
 from tools.simulate.cluster import DIRECTORY, SimulatedCluster, SimulatedMember
-from tools.simulated_runtime import Simulation
 from tools.simulated_runtime.disk import SimulatedDisk
 
 pytestmark = pytest.mark.long
@@ -56,23 +56,19 @@ async def repaired_paths(member: SimulatedMember) -> list[str]:
 def run(story: Callable[[SimulatedCluster, SimulatedMember], Awaitable[None]], nodes: int = 1) -> None:
     """Passes the cluster and its controller to `story`. The log has several snapshots, and records after them."""
 
-    async def main() -> None:
-        cluster.start()
+    async def scenario(cluster: SimulatedCluster) -> None:
         await eventually(lambda: all(member.ready for member in cluster.members.values()))
         await asyncio.sleep(10)
         controller = next(member for member in cluster.up if quorum_of(member).leading)
-        links = ClientLinks(world.driver.runtime, [controller.name])
+        links = ClientLinks(cluster.world.driver.runtime, [controller.name])
         for topic in sorted(TOPICS):
             await controller.machine.run(quorum_of(controller)._snapshots._write())
             await create(links, partitions=1, replicas=1, min_isr=1, topic=topic)
         await controller.machine.run(controller.node.services.logs.overwrite_write_ahead())  # type: ignore[union-attr]
         await story(cluster, controller)
         assert not any(member.endings for member in cluster.members.values())
-        cluster.stop()
 
-    with Simulation(1, strict=False) as world:
-        cluster = SimulatedCluster(world, nodes)
-        world.run(main(), limit=600)
+    run_cluster(scenario, nodes, limit=600)
 
 
 @pytest.mark.parametrize("harm", HARMS)

@@ -4,17 +4,16 @@ from __future__ import annotations
 
 import asyncio
 
+from tests.simulated_cluster import run_cluster
 from tools.simulate.clients import ClientLinks, create
 from tools.simulate.cluster import DIRECTORY, SimulatedCluster
-from tools.simulated_runtime import Simulation
 
 SETTINGS = {"metadata.log.max.record.bytes.between.snapshots": "300", "log.retention.check.interval.ms": "1000"}
 
 
 def test_old_segments_are_deleted_and_the_node_starts_without_them() -> None:
-    async def story(world: Simulation) -> None:
-        cluster = SimulatedCluster(world, 1, SETTINGS)
-        cluster.start()
+    async def story(cluster: SimulatedCluster) -> None:
+        world = cluster.world
         member = cluster.members[1]
         links = ClientLinks(world.driver.runtime, [member.name])
         for number in range(20):
@@ -28,7 +27,5 @@ def test_old_segments_are_deleted_and_the_node_starts_without_them() -> None:
         member.restart()
         await asyncio.sleep(10)
         assert len(await links.leaders("topic-0")) == 3
-        cluster.stop()
 
-    with Simulation(1, strict=False) as world:
-        world.run(story(world))
+    run_cluster(story, 1, SETTINGS)

@@ -10,25 +10,26 @@ from sprawl.base.runtime import Runtime
 from sprawl_protocol.messages import PartitionProduceData, ProduceRequest, TopicProduceData
 from sprawl_protocol.records import Record, build_batch
 from tests.broker.tiers.world import POLICY
+from tests.simulated_cluster import run_cluster
 from tools.simulate.clients import TOPIC, ClientLinks, create
 from tools.simulate.cluster import SimulatedCluster
 from tools.simulate.link_incidents import eventually
 from tools.simulate.links import log_bounds, order, order_until_done, send
 from tools.simulate.objects import Bucket, InMemory
-from tools.simulated_runtime import Simulation
 
 NOW = {"topics": [TOPIC], "quiet": 0, "plan": False}
 
 
 class Pair:
-    def __init__(self, world: Simulation, settings: Mapping[str, str], at_source: Mapping[str, str]) -> None:
+    def __init__(self, source: SimulatedCluster, settings: Mapping[str, str]) -> None:
+        world = source.world
         bucket = Bucket()
 
         async def open_store(url: str, runtime: Runtime) -> ObjectStore:
             return ObjectStore(InMemory(bucket, runtime), runtime, POLICY)
 
         self.runtime = world.driver.runtime
-        self.source = SimulatedCluster(world, 1, {**settings, **at_source})
+        self.source = source
         self.copy = SimulatedCluster(
             world, 1, settings, machines="m", cluster_id="Zm9sbG93aW5nLWNsdXN0ZX", open_store=open_store
         )
@@ -68,11 +69,10 @@ def tell(
     at_source: Mapping[str, str] | None = None,
 ) -> None:
     """`at_source`: settings that only the brokers of the source have."""
-    with Simulation(1, strict=False) as world:
-        pair = Pair(world, settings or {}, at_source or {})
 
-        async def whole() -> None:
-            await pair.begin(topic or {})
-            await story(pair)
+    async def scenario(cluster: SimulatedCluster) -> None:
+        pair = Pair(cluster, settings or {})
+        await pair.begin(topic or {})
+        await story(pair)
 
-        world.run(whole(), limit=1000)
+    run_cluster(scenario, 1, {**(settings or {}), **(at_source or {})}, limit=1000, start=False)

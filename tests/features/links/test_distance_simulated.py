@@ -31,11 +31,11 @@ from sprawl_protocol.messages import (
 from sprawl_protocol.records import Record, build_batch
 from tests.api_errors import raises_code
 from tests.scenarios.two_clusters import TwoClusters, leading
+from tests.simulated_cluster import run_cluster
 from tools.simulate.clients import TOPIC, ClientLinks, create, read_whole
-from tools.simulate.cluster import PORT
+from tools.simulate.cluster import PORT, SimulatedCluster
 from tools.simulate.link_incidents import eventually
 from tools.simulate.links import log_bounds, order, order_until_done, set_distance
-from tools.simulated_runtime import Simulation
 
 ROUND_TRIP = 0.03
 PLAIN = -1
@@ -43,9 +43,9 @@ LINK = "source"
 
 
 class DistantClusters(TwoClusters):
-    def __init__(self, world: Simulation) -> None:
-        super().__init__(world, 1)
-        self.runtime = world.driver.runtime
+    def __init__(self, source: SimulatedCluster) -> None:
+        super().__init__(source)
+        self.runtime = source.world.driver.runtime
 
     @property
     def service(self):
@@ -86,22 +86,18 @@ class DistantClusters(TwoClusters):
 
 
 def tell(story: Callable[[DistantClusters], Coroutine[Any, Any, None]]) -> None:
-    with Simulation(3, strict=False) as world:
-        both = DistantClusters(world)
+    async def scenario(cluster: SimulatedCluster) -> None:
+        both = DistantClusters(cluster)
+        both.source.start()
+        await create(both.at_source, partitions=1, replicas=1, min_isr=1)
+        both.copy.start()
+        set_distance(both.source, both.copy, ROUND_TRIP)
+        await leading(both.copy, both.at_copy)
+        await order_until_done(both.copy, "alter", settings={"writes": "forward"})
+        await asyncio.sleep(1)
+        await story(both)
 
-        async def whole() -> None:
-            both.source.start()
-            await create(both.at_source, partitions=1, replicas=1, min_isr=1)
-            both.copy.start()
-            set_distance(both.source, both.copy, ROUND_TRIP)
-            await leading(both.copy, both.at_copy)
-            await order_until_done(both.copy, "alter", settings={"writes": "forward"})
-            await asyncio.sleep(1)
-            await story(both)
-            both.source.stop()
-            both.copy.stop()
-
-        world.run(whole(), limit=300)
+    run_cluster(scenario, 1, {"default.replication.factor": "1"}, seed=3, limit=300, start=False)
 
 
 async def carry_out(links: ClientLinks, request: Request) -> None:

@@ -17,10 +17,11 @@ from sprawl.features.links.homes.promoting_leader import HOLD_SECONDS
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
 from sprawl_protocol.records import Record, build_batch
+from tests.simulated_cluster import run_cluster
 from tools.simulate.clients import TOPIC, ClientLinks, Seen, SimulatedProducer, check, create, read_whole
 from tools.simulate.cluster import SimulatedCluster, SimulatedMember
 from tools.simulate.links import following_cluster, log_bounds, order, stored_batches, without_producer
-from tools.simulated_runtime import SimulatedRuntime, Simulation
+from tools.simulated_runtime import SimulatedRuntime
 
 LINK = "source"
 
@@ -28,9 +29,11 @@ LINK = "source"
 class Moved:
     """A cluster whose topic was promoted, with its former source."""
 
-    def __init__(self, world: Simulation, nodes: int) -> None:
+    def __init__(self, source: SimulatedCluster) -> None:
+        world = source.world
+        nodes = len(source.members)
         self.runtime: SimulatedRuntime = world.driver.runtime
-        self.source = SimulatedCluster(world, nodes, {"default.replication.factor": str(nodes)})
+        self.source = source
         self.copy = following_cluster(world, self.source, nodes)
         self.at_source, self.at_copy = (
             ClientLinks(self.runtime, [member.name for member in each.members.values()])
@@ -94,16 +97,12 @@ class Moved:
 
 
 def tell(story: Callable[[Moved], Coroutine[Any, Any, None]], nodes: int = 1, seed: int = 1) -> None:
-    with Simulation(seed, strict=False) as world:
-        moved = Moved(world, nodes)
+    async def scenario(cluster: SimulatedCluster) -> None:
+        moved = Moved(cluster)
+        await moved.move()
+        await story(moved)
 
-        async def whole() -> None:
-            await moved.move()
-            await story(moved)
-            moved.source.stop()
-            moved.copy.stop()
-
-        world.run(whole(), limit=120)
+    run_cluster(scenario, nodes, {"default.replication.factor": str(nodes)}, seed=seed, limit=120, start=False)
 
 
 @pytest.mark.long
@@ -212,37 +211,33 @@ def test_writing_back_goes_on_if_a_batch_that_reached_only_the_former_source_is_
 
 @pytest.mark.long
 def test_a_topic_returns_and_is_promoted_again_while_its_producer_goes_on() -> None:
-    with Simulation(9, strict=False) as world:
-        moved, seen = Moved(world, 3), Seen()
-
-        async def story() -> None:
-            await moved.move()
-            names = [member.name for member in moved.copy.members.values()]
-            producing = asyncio.create_task(SimulatedProducer(moved.runtime, names, 0, seen, pause=0.002).run())
-            counts = []
-            for name in ("return", "promote", "return"):
-                await asyncio.sleep(3)
-                counts.append(len(seen.acknowledged))
-                wanted = {"topics": [TOPIC], "quiet": 0, "plan": False}
-                assert await order(moved.copy, name, link_name=LINK, **wanted) == [
-                    {"topic": TOPIC, "problem": "", "note": ""}
-                ]
-            await moved.send(moved.at_source, b"-1")
+    async def scenario(cluster: SimulatedCluster) -> None:
+        moved, seen = Moved(cluster), Seen()
+        await moved.move()
+        names = [member.name for member in moved.copy.members.values()]
+        producing = asyncio.create_task(SimulatedProducer(moved.runtime, names, 0, seen, pause=0.002).run())
+        counts = []
+        for name in ("return", "promote", "return"):
             await asyncio.sleep(3)
-            member = moved.copy.up[0]
-            member.kill()
-            await asyncio.sleep(12)
-            member.restart()
-            producing.cancel()
-            await asyncio.gather(producing, return_exceptions=True)
-            assert len(seen.acknowledged) > counts[-1] > counts[0] > 200
-            await moved.until_equal()
-            first, end = seen.acknowledged[0], max(seen.acknowledged.values()) + 1
-            found = await read_whole(moved.at_source, 0, end)
-            check(0, seen, [each for each in found if each[0] >= first and each[1] >= 0])
-            times = [entry[1] for entry in seen.journal if entry[0] == "ack"][: counts[-1]]
-            assert max(later - earlier for earlier, later in pairwise(times)) < 1
-            moved.source.stop()
-            moved.copy.stop()
+            counts.append(len(seen.acknowledged))
+            wanted = {"topics": [TOPIC], "quiet": 0, "plan": False}
+            assert await order(moved.copy, name, link_name=LINK, **wanted) == [
+                {"topic": TOPIC, "problem": "", "note": ""}
+            ]
+        await moved.send(moved.at_source, b"-1")
+        await asyncio.sleep(3)
+        member = moved.copy.up[0]
+        member.kill()
+        await asyncio.sleep(12)
+        member.restart()
+        producing.cancel()
+        await asyncio.gather(producing, return_exceptions=True)
+        assert len(seen.acknowledged) > counts[-1] > counts[0] > 200
+        await moved.until_equal()
+        first, end = seen.acknowledged[0], max(seen.acknowledged.values()) + 1
+        found = await read_whole(moved.at_source, 0, end)
+        check(0, seen, [each for each in found if each[0] >= first and each[1] >= 0])
+        times = [entry[1] for entry in seen.journal if entry[0] == "ack"][: counts[-1]]
+        assert max(later - earlier for earlier, later in pairwise(times)) < 1
 
-        world.run(story(), limit=600)
+    run_cluster(scenario, 3, {"default.replication.factor": "3"}, seed=9, limit=600, start=False)

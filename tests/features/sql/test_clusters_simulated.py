@@ -15,9 +15,9 @@ from sprawl.features.sql.feature import SqlFeature
 from sprawl.features.sql.routes import CallersTopics
 from sprawl.node.services import Services
 from tests.features.tables.producing import produce
+from tests.simulated_cluster import run_cluster
 from tools.simulate.clients import TOPIC, ClientLinks, create
 from tools.simulate.cluster import SimulatedCluster
-from tools.simulated_runtime import Simulation
 
 
 def topics_of(services: Services) -> CallersTopics:
@@ -33,9 +33,9 @@ async def answered(services: Services) -> tuple[list[Any], list[int]]:
     return [n for (n,) in json.loads(bytes(found.rows.rows))], list(found.topics[0].missing_partitions)
 
 
-async def scenario(world: Simulation, cluster: SimulatedCluster) -> None:
+async def scenario(cluster: SimulatedCluster) -> None:
+    world = cluster.world
     links = ClientLinks(world.driver.runtime, list(map("n{}".format, cluster.members)))
-    cluster.start()
     await asyncio.sleep(10)  # a topic gets its leaders among the nodes that are there
     await create(links, partitions=3, replicas=1, min_isr=1)
     for partition in range(3):
@@ -61,5 +61,4 @@ async def scenario(world: Simulation, cluster: SimulatedCluster) -> None:
 
 @pytest.mark.long
 def test_records_of_all_leaders_are_in_the_answer_of_any_node() -> None:
-    with Simulation(seed=1) as world:
-        world.run(scenario(world, SimulatedCluster(world, 3)), limit=200)
+    run_cluster(scenario, limit=200, strict=True)

@@ -32,19 +32,19 @@ from sprawl_protocol.messages import (
 )
 from tests import unguarded
 from tests.features.tables.producing import produce
+from tests.simulated_cluster import run_cluster
 from tools.simulate.clients import TOPIC, ClientLinks, create
 from tools.simulate.cluster import SimulatedCluster
 from tools.simulate.objects import Bucket, Faulty, InMemory, StoreFaults
 from tools.simulate.tables import rows_of
-from tools.simulated_runtime import Simulation
 
 SETTINGS = {"sprawl.table.mode": "json", "sprawl.table.target.lag.ms": "1000"}
 
 
-async def scenario(world: Simulation, cluster: SimulatedCluster, store: ObjectStore, faults: StoreFaults) -> None:
+async def scenario(cluster: SimulatedCluster, store: ObjectStore, faults: StoreFaults) -> None:
+    world = cluster.world
     runtime = world.driver.runtime
     links = ClientLinks(runtime, list(map("n{}".format, cluster.members)))
-    cluster.start()
     await create(links, partitions=2, replicas=3, min_isr=2, settings=SETTINGS)
     table = unguarded.lake_table(store, f"topics/{TOPIC}", "", runtime)
     await produce(links, 0, b'{"n": 1}')
@@ -59,10 +59,10 @@ async def scenario(world: Simulation, cluster: SimulatedCluster, store: ObjectSt
     await until_written(table, store, {1, 2})
 
 
-async def deletion(world: Simulation, cluster: SimulatedCluster, store: ObjectStore, faults: StoreFaults) -> None:
+async def deletion(cluster: SimulatedCluster, store: ObjectStore, faults: StoreFaults) -> None:
     """The only replica of the topic is on a node that is down when the topic is deleted."""
+    world = cluster.world
     links = ClientLinks(world.driver.runtime, list(map("n{}".format, cluster.members)))
-    cluster.start()
     await create(links, partitions=1, replicas=1, min_isr=1, settings=SETTINGS)
     await produce(links, 0, b'{"n": 1}')
     await until_written(unguarded.lake_table(store, f"topics/{TOPIC}", "", world.driver.runtime), store, {1})
@@ -73,12 +73,10 @@ async def deletion(world: Simulation, cluster: SimulatedCluster, store: ObjectSt
         await asyncio.sleep(1)
 
 
-async def deletion_without_store(
-    world: Simulation, cluster: SimulatedCluster, store: ObjectStore, faults: StoreFaults
-) -> None:
+async def deletion_without_store(cluster: SimulatedCluster, store: ObjectStore, faults: StoreFaults) -> None:
     """The store is down when the topic is deleted, and all nodes restart before it is back."""
+    world = cluster.world
     links = ClientLinks(world.driver.runtime, list(map("n{}".format, cluster.members)))
-    cluster.start()
     await create(links, partitions=1, replicas=3, min_isr=1, settings=SETTINGS)
     await produce(links, 0, b'{"n": 1}')
     await until_written(unguarded.lake_table(store, f"topics/{TOPIC}", "", world.driver.runtime), store, {1})
@@ -95,12 +93,10 @@ async def deletion_without_store(
         await asyncio.sleep(1)
 
 
-async def queries_at_once(
-    world: Simulation, cluster: SimulatedCluster, store: ObjectStore, faults: StoreFaults
-) -> None:
+async def queries_at_once(cluster: SimulatedCluster, store: ObjectStore, faults: StoreFaults) -> None:
     """The first table of a cluster, and a later one, have their records in the first query, on any node."""
+    world = cluster.world
     links = ClientLinks(world.driver.runtime, list(map("n{}".format, cluster.members)))
-    cluster.start()
     for _ in range(2):
         await create(links, partitions=1, replicas=1, min_isr=1, settings={"sprawl.table.mode": "json"})
         await produce(links, 0, b'{"n": 1}')
@@ -123,9 +119,9 @@ async def _caught_up(services: Services) -> None:
     await tables.catch_up(TOPIC)
 
 
-async def old_records(world: Simulation, cluster: SimulatedCluster, store: ObjectStore, faults: StoreFaults) -> None:
+async def old_records(cluster: SimulatedCluster, store: ObjectStore, faults: StoreFaults) -> None:
+    world = cluster.world
     links = ClientLinks(world.driver.runtime, list(map("n{}".format, cluster.members)))
-    cluster.start()
     await asyncio.sleep(5)  # until leaders can be on all nodes
     await create(links, partitions=6, replicas=3, min_isr=1)
     expected = set(range(60))
@@ -177,10 +173,11 @@ def test_another_node_takes_care_of_the_table(story: Callable[..., Coroutine[Any
         assert url == "s3://lake/prod"
         return ObjectStore(Faulty(InMemory(bucket, runtime), faults, runtime), runtime)
 
-    with Simulation(seed=1) as world:
-        cluster = SimulatedCluster(world, 3, {"sprawl.table.url": "s3://lake/prod"}, open_store=opened)
-        store = ObjectStore(InMemory(bucket, world.driver.runtime), world.driver.runtime)
-        world.run(story(world, cluster, store, faults), limit=200)
+    async def scenario(cluster: SimulatedCluster) -> None:
+        store = ObjectStore(InMemory(bucket, cluster.world.driver.runtime), cluster.world.driver.runtime)
+        await story(cluster, store, faults)
+
+    run_cluster(scenario, 3, {"sprawl.table.url": "s3://lake/prod"}, open_store=opened, limit=200, strict=True)
 
 
 @pytest.mark.parametrize("damaged", [False, True])
@@ -210,8 +207,10 @@ def test_table_writer_reads_old_records_from_segment_files(damaged: bool, monkey
     monkeypatch.setattr(node_requests, "_BYTES_IN_FILE", 4000)
     monkeypatch.setattr(NodeRequests, "find_in_file", find_noted)
     monkeypatch.setattr(batches_in_file, "read_part", read_part)
-    with Simulation(seed=1) as world:
-        cluster = SimulatedCluster(world, 3, {"sprawl.table.url": "s3://lake/prod"}, open_store=opened)
-        store = ObjectStore(InMemory(bucket, world.driver.runtime), world.driver.runtime)
-        world.run(old_records(world, cluster, store, StoreFaults()), limit=200)
+
+    async def scenario(cluster: SimulatedCluster) -> None:
+        store = ObjectStore(InMemory(bucket, cluster.world.driver.runtime), cluster.world.driver.runtime)
+        await old_records(cluster, store, StoreFaults())
+
+    run_cluster(scenario, 3, {"sprawl.table.url": "s3://lake/prod"}, open_store=opened, limit=200, strict=True)
     assert led == {False, True}, "also those of partitions that other nodes lead"

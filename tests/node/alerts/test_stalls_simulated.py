@@ -10,11 +10,10 @@ from sprawl.broker.partitions.replica import Replica
 from sprawl_protocol.messages import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
 from sprawl_protocol.records import Record, build_batch
 from tests.node.collectors.cluster_watches import watch_brokers
+from tests.simulated_cluster import run_cluster
 from tools.simulate import clients
 from tools.simulate.clients import TOPIC, ClientLinks, create
-from tools.simulate.cluster import SimulatedCluster
 from tools.simulate.limping import hang
-from tools.simulated_runtime import Simulation
 
 
 def stall_alerts(watch):
@@ -28,10 +27,9 @@ def test_hung_disk_or_stuck_high_watermark_raises_the_alert_until_it_recovers(mo
     watches = watch_brokers(monkeypatch)
     monkeypatch.setattr(clients, "CLIENT_TIMEOUT", 120.0)
 
-    async def story():
-        cluster.start()
+    async def scenario(cluster):
         await asyncio.sleep(10)
-        links = ClientLinks(world.driver.runtime, ["n1"], "shop")
+        links = ClientLinks(cluster.world.driver.runtime, ["n1"], "shop")
         await create(links, partitions=1, replicas=brokers, min_isr=brokers)
         await asyncio.sleep(5)
         leader = (await links.leaders(TOPIC))[0]
@@ -62,8 +60,6 @@ def test_hung_disk_or_stuck_high_watermark_raises_the_alert_until_it_recovers(mo
         await asyncio.sleep(45)
         assert not any(map(stall_alerts, watches.values()))
         assert f'sprawl_oldest_request_seconds{{waits_for="{reason}"}} 0' in watch._registry.render()
-        cluster.stop()
 
-    with Simulation(1, strict=False) as world, pytest.MonkeyPatch.context() as bug:
-        cluster = SimulatedCluster(world, brokers, {"sprawl.forecast.enable": "false"})
-        world.run(story())
+    with pytest.MonkeyPatch.context() as bug:
+        run_cluster(scenario, brokers, {"sprawl.forecast.enable": "false"})

@@ -25,9 +25,9 @@ from tests.scenarios.group_scene import GROUP, SETTINGS, Consumer
 from tests.scenarios.operating import Operator
 from tests.server.api.asked import Asked, asked
 from tests.server.api.group_members import ClassicMember, ConsumerMember, StreamsMember
+from tests.simulated_cluster import run_cluster
 from tools.simulate.clients import TOPIC, create
 from tools.simulate.cluster import SimulatedCluster
-from tools.simulated_runtime import Simulation
 
 NONE = -1
 KINDS = [ClassicMember, ConsumerMember, StreamsMember]
@@ -137,8 +137,8 @@ async def test_manual_assignment_gets_offsets_for_added_partitions_only_if_it_co
 
 
 def test_added_partitions_get_offsets_after_coordinator_failover() -> None:
-    async def scene(world: Simulation, cluster: SimulatedCluster) -> None:
-        cluster.start()
+    async def scene(cluster: SimulatedCluster) -> None:
+        world = cluster.world
         operator, consumer = Operator(world, cluster), Consumer(world, cluster)
         await create(operator.links, partitions=2, replicas=2, min_isr=1)
         while await operator.voters() != [1, 2, 3]:
@@ -150,6 +150,4 @@ def test_added_partitions_get_offsets_after_coordinator_failover() -> None:
             await asyncio.sleep(0.1)
         assert offsets_in(await consumer.ask(fetch(GROUP, TOPIC), OffsetFetchResponse, 8)) == [7, 7, 0, 0]
 
-    with Simulation(1) as world:
-        cluster = SimulatedCluster(world, 3, SETTINGS)
-        world.run(scene(world, cluster), limit=120)
+    run_cluster(scene, 3, SETTINGS, limit=120, strict=True)

@@ -18,6 +18,7 @@ from sprawl_protocol import messages as m
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.records import Record, build_batch
 from tests.node.collectors.cluster_watches import watch_brokers
+from tests.simulated_cluster import run_cluster
 from tools.simulate.clients import ClientLinks, create
 from tools.simulate.cluster import SimulatedCluster
 from tools.simulate.planting import Mutant, planted
@@ -271,8 +272,8 @@ class Outcome(NamedTuple):
 def staged(monkeypatch: pytest.MonkeyPatch) -> Outcome:
     watches = watch_brokers(monkeypatch)
 
-    async def scene(world: Simulation, cluster: SimulatedCluster) -> Outcome:
-        cluster.start()
+    async def scene(cluster: SimulatedCluster) -> Outcome:
+        world = cluster.world
         links = ClientLinks(world.driver.runtime, ["n1"])
         for topic, (partitions, settings) in TOPICS.items():
             await create(links, partitions=partitions, replicas=3, min_isr=2, topic=topic, settings=settings)
@@ -296,11 +297,9 @@ def staged(monkeypatch: pytest.MonkeyPatch) -> Outcome:
         verdicts = {verdict.group: verdict for verdict in watches[coordinator].health.verdicts}
         alerts = {state.alert.subject: state.alert for watch in watches.values() for state in watch.alerts.firing}
         events = await cluster.members[1].machine.run(services.metadata.events.past(200))
-        cluster.stop()
         return Outcome(verdicts, alerts, events, stage.jump)
 
-    with Simulation(1, strict=False) as world:
-        return world.run(scene(world, SimulatedCluster(world, 3, SETTINGS)), limit=400)
+    return run_cluster(scene, 3, SETTINGS, limit=400)
 
 
 def test_troubles_are_named_on_three_nodes(monkeypatch: pytest.MonkeyPatch) -> None:
