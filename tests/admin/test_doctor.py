@@ -287,7 +287,7 @@ def test_the_doctor_waits_until_all_is_well(monkeypatch: pytest.MonkeyPatch) -> 
     sick = replace(WELL, fenced=(3,))
     answers: list[Facts | ClusterRefusedError] = [sick, ClusterRefusedError("restarting"), sick, WELL]
 
-    async def facts_of(_: object) -> Facts:
+    async def facts_of(_: object, **__: object) -> Facts:
         answer = answers.pop(0)
         if isinstance(answer, ClusterRefusedError):
             raise answer
@@ -410,7 +410,7 @@ def test_every_kind_of_problem_has_a_headline():
 
 
 def test_a_bad_finding_is_exit_code_7(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def facts_of(_: object) -> Facts:
+    async def facts_of(_: object, **__: object) -> Facts:
         return replace(WELL, lags={"billing": 200_000})
 
     monkeypatch.setattr(examination, "facts_of", facts_of)

@@ -26,7 +26,7 @@ from sprawl.admin.operations.cluster.quorum import is_majority_offline, known_vo
 from sprawl.admin.operations.doctor.examination import facts_of
 from sprawl.admin.operations.doctor.facts import Facts
 from sprawl.admin.operations.errors import DENIED, USAGE, ClusterRefusedError
-from sprawl.admin.operations.groups.group_lags import GroupLagSummary, lags_of, read_by_groups
+from sprawl.admin.operations.groups.group_lags import GroupLagSummary, Read, lags_of, read_by_groups
 from sprawl.admin.operations.groups.groups import marker_ends
 from sprawl.admin.operations.layout import Placed, layout, leaders
 from sprawl.admin.operations.listings import list_groups, registered_brokers
@@ -188,7 +188,7 @@ class Survey:
         self.layout = CachedQuery(self._fetch_layout, 1, pace)
         self.ends = CachedQuery(self._fetch_ends, 1, pace)
         self.begins = CachedQuery(self._fetch_begins, 10, lambda: 3 * pace())
-        self.groups = CachedQuery(read_by_groups, 1, pace)
+        self.groups = CachedQuery(self._fetch_groups, 1, pace)
         self.group_names = CachedQuery(list_groups, 10, pace)
         self.facts = CachedQuery(self._fetch_facts, 10, lambda: 3 * pace())
         """Input of the doctor."""
@@ -260,6 +260,9 @@ class Survey:
 
     async def _fetch_begins(self, session: Session) -> Mapping[Partition, int]:
         return await known_offsets(session, leaders(await self.layout.get(session)), EARLIEST)
+
+    async def _fetch_groups(self, session: Session) -> list[Read]:
+        return await read_by_groups(session, {verdict.group for verdict in await self.verdicts.peek(session) or ()})
 
     async def _fetch_facts(self, session: Session) -> Facts:
         placed, lags = await asyncio.gather(self.layout.get(session), self.group_lags(session))

@@ -137,7 +137,7 @@ class RebalanceOutcome(StrEnum):
     INTERRUPTED = "interrupted"
 
 
-class Rebalance(Struct, frozen=True):
+class Rebalance(Struct, frozen=True, gc=False):
     generation: Annotated[int, "Generation that the rebalance produced, or would have produced."] = field(name="id")
     began_ms: Annotated[int, "Milliseconds since 1970."] = field(name="began")
     took_ms: Annotated[

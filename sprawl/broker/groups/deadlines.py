@@ -46,6 +46,9 @@ class Deadlines:
         self.wake_at = inf
         """A time before which no alarm is due; infinity if no alarm is set."""
 
+    def __len__(self) -> int:
+        return len(self._times)
+
     def set(self, alarm: Alarm, at_ms: float) -> None:
         self._times[alarm] = at_ms
         if at_ms < self.wake_at:

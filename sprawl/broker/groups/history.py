@@ -14,14 +14,14 @@ from sprawl.base.contract.client_facts import ClientName
 from sprawl.base.contract.verdicts import GroupMemberChange
 
 
-class DelayPeak(Struct, frozen=True, array_like=True, order=True):
+class DelayPeak(Struct, frozen=True, gc=False, array_like=True, order=True):
     """A delay from which the group has recovered."""
 
     seconds: int
     ended_ms: int
 
 
-class TopicHistory(Struct, frozen=True, omit_defaults=True):
+class TopicHistory(Struct, frozen=True, gc=False, omit_defaults=True):
     began_ms: int
     """Start of the first run; before that, the time of the first poll."""
     runs: int = 0
@@ -47,7 +47,7 @@ class MemberPace(Struct, frozen=True):
     measured_ms: int
 
 
-class GroupHistory(Struct, frozen=True, omit_defaults=True):
+class GroupHistory(Struct, frozen=True, gc=False, omit_defaults=True):
     topics: dict[str, TopicHistory] = {}
     clients: tuple[ClientName, ...] = ()
     """The latest consumers."""

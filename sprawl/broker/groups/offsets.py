@@ -8,13 +8,14 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Set
-from dataclasses import dataclass, field, replace
 from enum import IntEnum
 from typing import Final
 from uuid import UUID
 
 from msgspec import Struct
+from msgspec.structs import astuple
 
+from sprawl.base.contract.fields import with_fields
 from sprawl.broker.groups.classic.classic import ClassicGroup
 from sprawl.broker.groups.classic.rebalance import GroupState
 
@@ -31,8 +32,9 @@ class OffsetOrigin(IntEnum):
     """A client committed it, and a link has since seen the same offset at its source."""
 
 
-@dataclass(frozen=True, slots=True)
-class CommittedOffset:
+class CommittedOffset(Struct, frozen=True, gc=False, eq=False):
+    """A broker may have millions, so the garbage collector does not track them."""
+
     offset: int
     leader_epoch: int
     metadata: str
@@ -41,7 +43,11 @@ class CommittedOffset:
     """Set only if the client chose a retention time (OffsetCommit up to version 4)."""
     topic_id: UUID = UNKNOWN_TOPIC_ID
     """ID of the topic at the time of the commit. A new topic of the same name starts without offsets."""
-    origin: OffsetOrigin = field(default=OffsetOrigin.CLIENT, compare=False)
+    origin: OffsetOrigin = OffsetOrigin.CLIENT
+
+    def __eq__(self, other: object) -> bool:
+        """Ignores the origin."""
+        return isinstance(other, CommittedOffset) and astuple(self)[:-1] == astuple(other)[:-1]
 
     def is_repeat_of(self, previous: CommittedOffset) -> bool:
         """Returns True if the two commits differ only in their timestamps."""
@@ -66,11 +72,14 @@ class TopicNamePartition(Struct, frozen=True, gc=False):
 class GroupOffsets:
     """The committed offsets of one group."""
 
-    __slots__ = ("_count", "_topics", "last_change", "last_commit")
+    __slots__ = ("_count", "_topics", "first_committed_ms", "last_change", "last_commit", "last_committed_ms")
 
     def __init__(self) -> None:
         self._topics: dict[str, dict[int, CommittedOffset]] = {}
         self._count = 0
+        self.first_committed_ms = 0
+        """Time of the oldest commit that this coordinator has loaded or written."""
+        self.last_committed_ms = 0
         self.last_commit: object = None
         """A token that is replaced on every change."""
         self.last_change: object = None
@@ -105,6 +114,11 @@ class GroupOffsets:
         topic_offsets = self._topics.setdefault(topic, {})
         previous = topic_offsets.get(partition)
         self._count += previous is None
+        committed_ms = committed.committed_ms
+        if committed_ms > self.last_committed_ms:
+            self.last_committed_ms = committed_ms
+        if committed_ms < self.first_committed_ms or not self.first_committed_ms:
+            self.first_committed_ms = committed_ms
         self.last_commit = object()
         if previous is None or not committed.is_repeat_of(previous):
             self.last_change = self.last_commit
@@ -170,7 +184,7 @@ class TransactionalOffsets:
         either is empty."""
 
     def put(self, producer_id: int, group_id: str, partition: TopicNamePartition, offset: CommittedOffset) -> None:
-        self._by_producer[producer_id][(group_id, partition)] = replace(offset, origin=OffsetOrigin.TRANSACTION)
+        self._by_producer[producer_id][(group_id, partition)] = with_fields(offset, origin=OffsetOrigin.TRANSACTION)
         producers = self._by_group[group_id].setdefault(partition, [])
         if producer_id in producers:
             producers.remove(producer_id)

@@ -6,7 +6,6 @@ reason and duration, which the log does not store.
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Iterable, Sequence
 from typing import Final
 
@@ -25,7 +24,7 @@ class RebalanceHistory:
     __slots__ = ("_members", "_rebalances", "_started_ms")
 
     def __init__(self) -> None:
-        self._rebalances: deque[Rebalance] = deque(maxlen=KEPT)
+        self._rebalances: list[Rebalance] = []
         self._members: dict[str, RebalanceMember] = {}
         """Members of the last generation. Static members are keyed by instance ID, because their member IDs change."""
         self._started_ms = 0.0
@@ -38,7 +37,7 @@ class RebalanceHistory:
     def begins(self, generation: int, reason: str, now: Instant) -> None:
         self._end(RebalanceOutcome.INTERRUPTED, now)
         self._started_ms = now.monotonic_ms
-        self._rebalances.append(Rebalance(generation, now.wall_ms, reason=reason[:_MAX_REASON_LENGTH]))
+        self._append(Rebalance(generation, now.wall_ms, reason=reason[:_MAX_REASON_LENGTH]))
 
     def formed(self, generation: int, members: Iterable[GroupMember | StoredMember]) -> None:
         """Records the members of the new generation."""
@@ -57,7 +56,11 @@ class RebalanceHistory:
         if not self._rebalances and stored.generation > 1:
             self._replace_members(stored.members)  # the log no longer shows which of them joined with it
         rebalance = Rebalance(stored.generation, stored.since_ms, outcome=RebalanceOutcome.DONE)
-        self._rebalances.append(self._with_member_changes(rebalance, stored.members))
+        self._append(self._with_member_changes(rebalance, stored.members))
+
+    def _append(self, rebalance: Rebalance) -> None:
+        """Uses a list, because an empty deque takes 0.7 KB and a broker may have 50,000 groups."""
+        self._rebalances = [*self._rebalances[1 - KEPT :], rebalance]
 
     @property
     def _is_open(self) -> bool:

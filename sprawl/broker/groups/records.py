@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from functools import lru_cache
+from sys import intern
 from typing import Final, TypeVar
 from uuid import UUID
 
@@ -220,7 +221,7 @@ def decode(key: bytes, value: bytes | None) -> GroupsRecord | None:
     if kind in _OFFSET_KEYS:
         offset_key = OffsetCommitKey.restore(key, kind)
         committed = None if value is None else _decode_offset(value)
-        return OffsetRecord(offset_key.group, offset_key.topic, offset_key.partition, committed)
+        return OffsetRecord(offset_key.group, intern(offset_key.topic), offset_key.partition, committed)
     if kind == _GROUP_KEY:
         group_key = GroupMetadataKey.restore(key, kind)
         return GroupRecord(group_key.group, None if value is None else _decode_group(value))
@@ -264,6 +265,12 @@ def _encode_offset(committed: CommittedOffset) -> bytes:
     return value.stored(_OFFSET_VALUE_WRITTEN if committed.expires_ms is None else _OFFSET_VALUE_WITH_EXPIRY)
 
 
+@lru_cache(maxsize=4096)
+def _shared_topic_id(topic_id: UUID) -> UUID:
+    """Returns one object for equal IDs, because an ID takes as much memory as the rest of an offset."""
+    return topic_id
+
+
 def _decode_offset(value: bytes) -> CommittedOffset:
     stored = OffsetCommitValue.restore(value)
     return CommittedOffset(
@@ -272,7 +279,7 @@ def _decode_offset(value: bytes) -> CommittedOffset:
         metadata=stored.metadata,
         committed_ms=stored.commit_timestamp,
         expires_ms=None if stored.expire_timestamp < 0 else stored.expire_timestamp,
-        topic_id=stored.topic_id,
+        topic_id=_shared_topic_id(stored.topic_id),
         origin=OffsetOrigin.LINK if stored.copied else OffsetOrigin.SENT if stored.sent else OffsetOrigin.CLIENT,
     )
 

@@ -113,6 +113,10 @@ def group_settings(image: MetadataImage, group: str) -> OwnGroupSettings:
     return image.config(ConfigKind.GROUP, group).parsed(OwnGroupSettings.parse)
 
 
+def groups_with_settings(image: MetadataImage) -> list[str]:
+    return [group for group, stored in image.configs.get(ConfigKind.GROUP, NO_RESOURCES).items() if stored]
+
+
 def topics_that_set(image: MetadataImage, key: str) -> Iterator[tuple[TopicImage, OwnTopicSettings]]:
     """Yields the topics that override a setting, without parsing the settings of other topics."""
     for name, stored in image.configs.get(ConfigKind.TOPIC, NO_RESOURCES).items():

@@ -11,9 +11,10 @@ follows the source like a copied offset, so a restart never reverts a reset at t
 from __future__ import annotations
 
 from collections.abc import Container, Iterable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Final
 
+from sprawl.base.contract.fields import with_fields
 from sprawl.broker.groups.offsets import CommittedOffset, GroupOffsets, OffsetOrigin, TopicNamePartition
 from sprawl.broker.share.record_states import RecordStateBatch
 
@@ -54,7 +55,7 @@ def offsets_to_copy(
                 continue
         if present is not None and here.had_members and end < min(present.offset, committed.offset):
             continue  # the group has consumed in both clusters since their logs diverged
-        wanted = committed if committed.offset <= end else replace(committed, offset=end, leader_epoch=-1)
+        wanted = committed if committed.offset <= end else with_fields(committed, offset=end, leader_epoch=-1)
         if present is None or not _is_same(present, wanted):
             copied[at] = wanted
     return copied
@@ -87,7 +88,7 @@ def _is_own(present: CommittedOffset, at_source: CommittedOffset, end: int) -> b
 def offsets_to_mark(at_source: SourceOffsets, here: SourceOffsets) -> dict[TopicNamePartition, CommittedOffset]:
     """Returns the group's own offsets that the source also has, marked so that they are not copied back again."""
     return {
-        at: replace(own, origin=OffsetOrigin.SENT)
+        at: with_fields(own, origin=OffsetOrigin.SENT)
         for at, own in here.items()
         if own.origin is OffsetOrigin.CLIENT and at in at_source and at_source[at].offset == own.offset
     }
@@ -147,9 +148,9 @@ def offsets_to_send(
         moved_back = at in here_before and own.offset < here_before[at].offset
         if there is None:
             if at not in here_before or own.offset != here_before[at].offset:  # otherwise it was deleted there
-                sent[at] = replace(own, offset=offset)
+                sent[at] = with_fields(own, offset=offset)
         elif offset > there.offset or (moved_back and offset < there.offset):
-            sent[at] = replace(own, offset=offset)
+            sent[at] = with_fields(own, offset=offset)
     return sent
 
 

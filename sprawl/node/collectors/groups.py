@@ -43,7 +43,7 @@ class GroupLagMetrics:
         """By group. The leader is asked once more, because the group may have jumped to the end."""
         self._timelines: dict[PartitionKey, Timeline] = {}
         self.members: Sequence[tuple[str, int]] = []
-        """All groups, each with the number of its members."""
+        """The monitored groups, each with the number of its members."""
         self._ends_before: dict[tuple[str, PartitionKey], int] = {}
         """Log ends when a group was first seen without a commit there."""
         self._committing: set[str] = set()
@@ -51,6 +51,7 @@ class GroupLagMetrics:
         self.lags: list[PartitionLag] = []
         """Result of the last measurement, without the resting groups."""
         self.resting: Set[str] = frozenset()
+        self._omitted = 0
         self._by_group: dict[str, list[PartitionLag]] = {}
         """The last lags of all groups."""
         self.unknown: Mapping[str, Set[PartitionKey]] = {}
@@ -78,6 +79,11 @@ class GroupLagMetrics:
             ("consumergroup",),
             lambda: [((group,), members) for group, members in self.members],
         )
+        registry.gauge(
+            "sprawl_consumergroups_unmonitored",
+            "One-off groups without members that have no lag metrics, because the broker coordinates too many.",
+            lambda: self._omitted,
+        )
 
     @property
     def count(self) -> int:
@@ -85,10 +91,11 @@ class GroupLagMetrics:
         return sum(map(len, self._by_group.values()))
 
     async def measure(self) -> list[PartitionLag]:
-        """Measures the lag of all groups coordinated by this node."""
+        """Measures the lag of the monitored groups that this broker coordinates."""
         found = await self._consumer_lag.measure_changes()
         resting = self.resting = found.resting
         self._measured_at = found.at
+        self._omitted = found.omitted
         asked = set(found.ends).union(*found.unknown.values())
         for key in self._timelines.keys() - asked:
             del self._timelines[key]

@@ -26,9 +26,9 @@ from sprawl.base.reporting.metrics import Registry
 from sprawl.base.reporting.node_load import LoopUse
 from sprawl.base.runtime import Runtime
 from sprawl.base.runtime.cooperative import finish_cooperatively
+from sprawl.base.runtime.pauses import wait_for_event
 from sprawl.base.runtime.tasks import cancel_all, restarting
 from sprawl.base.wire.dispatch import Handler
-from sprawl.broker.groups.health.facts import PartitionLag
 from sprawl.cluster.gossip.members import GossipMember, State
 from sprawl.node.collectors.cluster import ClusterMetrics
 from sprawl.node.collectors.disk_use import limited_logs
@@ -58,6 +58,8 @@ log = logging.getLogger("sprawl.monitoring.watch")
 
 POLL_SECONDS: Final = 10.0
 _SECONDS_BETWEEN_JUDGEMENTS: Final = 1.0
+_ON_DEMAND_SECONDS: Final = 3.0
+"""Maximum wait for the diagnosis of an unmonitored group. `sprawl-admin` waits 5 s for the response."""
 _MANY_LAGS: Final = 5000
 """Total partitions of all groups at which a poll takes about a quarter of a second."""
 _LAGS_PER_GROUP: Final = 2
@@ -114,6 +116,8 @@ class Watch:
         self._installed = False
         self._rests = False
         self._judging = asyncio.Lock()
+        self._next_judgement = asyncio.Event()
+        """Is set at the end of the next poll of groups that starts."""
         self._tasks: list[asyncio.Task[None]] = []
         self._starting: asyncio.Task[None] | None = None
         registry.gauge(
@@ -179,6 +183,7 @@ class Watch:
             max_delay_ms=services.config.sprawl_group_max_delay_ms,
         )
         services.diagnosis.member_changes = self.health.member_changes
+        services.diagnosis.diagnose_on_demand = self._diagnose_on_demand
         self.transactions = TransactionMetrics(
             registry,
             services.transactions.service.coordinator,
@@ -224,7 +229,7 @@ class Watch:
             self._report(self._evaluate(partial(self._rules.of_start, self)))
         if self._installed:
             self._tasks.append(restarting(self._run, "watch"))
-            self._tasks.append(restarting(self._judge_after_pauses, "verdicts after pauses"))
+            self._tasks.append(restarting(self._judge_on_demand, "verdicts on demand"))
             for feature in self.services.optional.values():
                 self._tasks += [restarting(work, name) for name, work in feature.monitoring_tasks().items()]
             self._tasks.append(restarting(self.services.monitoring.traffic_sums.run, "past traffic"))
@@ -272,26 +277,34 @@ class Watch:
         """Measures the groups. A large broker skips every second poll, so that this takes less than 5% of its core."""
         is_large = self.lag.count + _LAGS_PER_GROUP * len(self.lag.members) > _MANY_LAGS
         self._rests = is_large and not self._rests
-        if self._rests:
-            return
-        lags = await self._judge_groups()
+        if not self._rests:
+            await self._judge_groups()
+
+    async def _judge_groups(self) -> None:
+        async with self._judging:
+            judged = self._next_judgement
+            self._next_judgement = asyncio.Event()
+            lags = await self.lag.measure()
+            await self.health.judge([group for group, _ in self.lag.members], lags, self.lag.unknown, self.lag.resting)
+        self._unread.wanted_keys = self.health.wanted_keys
+        self.services.diagnosis.verdicts = self.health.verdicts
         self.services.monitoring.history.observe_lags(
             self._runtime.clock.wall_ms(),
             ((lag.group, lag.topic, lag.partition, lag.records, lag.seconds) for lag in lags),
             {group: len(partitions) for group, partitions in self.lag.unknown.items()},
             self.lag.resting,
         )
+        judged.set()
 
-    async def _judge_groups(self) -> Sequence[PartitionLag]:
-        async with self._judging:
-            lags = await self.lag.measure()
-            await self.health.judge([group for group, _ in self.lag.members], lags, self.lag.unknown, self.lag.resting)
-        self._unread.wanted_keys = self.health.wanted_keys
-        self.services.diagnosis.verdicts = self.health.verdicts
-        return lags
+    async def _diagnose_on_demand(self, group_id: str) -> None:
+        """Waits for a poll that includes the group, unless the group is monitored already."""
+        groups = self.services.groups
+        if groups.consumer_lag.monitored.request(group_id, self._runtime.clock.agreed_ms()):
+            groups.pauses.changed.set()
+            await wait_for_event(self._next_judgement, _ON_DEMAND_SECONDS)
 
-    async def _judge_after_pauses(self) -> None:
-        """Diagnoses groups again after a pause or a resume, because an operator checks the verdict right away."""
+    async def _judge_on_demand(self) -> None:
+        """Diagnoses groups between two polls, after a pause, a resume, or a request about an unmonitored group."""
         changed = self.services.groups.pauses.changed
         while True:
             await changed.wait()

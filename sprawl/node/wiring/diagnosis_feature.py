@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 
 from sprawl.base.contract.alerts import ALERTS, Alert
 from sprawl.base.contract.calls import NoQuery
@@ -35,6 +35,8 @@ class DiagnosisFeature(NodeFeature):
         self.alerts: Sequence[AlertState] = ()
         self.verdicts: Sequence[Verdict] = ()
         self.member_changes: Callable[[str], list[GroupMemberChange]] = lambda _: []
+        self.diagnose_on_demand: Callable[[str], Awaitable[None]] | None = None
+        """Adds a group to `verdicts` if it is not monitored."""
         metadata.calls.serve(MEMBER_CHANGES, self._member_changes)
         metadata.calls.serve(ALERTS, self._firing)
         metadata.calls.serve(VERDICTS, self._visible_verdicts)
@@ -53,6 +55,9 @@ class DiagnosisFeature(NodeFeature):
 
         def may(operation: Operation, resource: Resource) -> bool:
             return self._authorizer.authorize(requester, operation, resource, quiet=True)
+
+        if query.group is not None and self.diagnose_on_demand and may(Operation.DESCRIBE, group(query.group)):
+            await self.diagnose_on_demand(query.group)
 
         visible = []
         has_old_rights = self._old_rights.apply_to(requester)

@@ -78,7 +78,7 @@ class GroupsFeature(NodeFeature):
             self._share_group_begins_at,
             records.partitions.find,
             metadata.topic_dependencies,
-            runtime.clock.monotonic,
+            runtime.clock,
         )
         files, directory = runtime.files, node.logs.directory
         self.retention_waits = RetentionWaits(

@@ -67,7 +67,10 @@ class GroupRoutes(HttpRoutes):
     async def list_verdicts(
         self, call: ApiCall, group: Annotated[str, "Return only the diagnoses of this group. Default: all groups."] = ""
     ) -> list[Verdict]:
-        """Health of each group in each of its topics, with the cause and a fix for any problem."""
+        """Health of each group in each of its topics, with the cause and a fix for any problem.
+
+        A broker with very many one-off groups omits most of them, unless `group` selects one.
+        """
         cluster = self._cluster.of(call.caller)
         verdicts = await cluster.verdicts(group or None)
         call.silent.update(cluster.missed)

@@ -37,7 +37,7 @@ class HistoryRoutes(HttpRoutes):
 
     @route("GET", "/v1/lags")
     async def list_lags(self, call: ApiCall) -> list[TotalLag]:
-        """Latest measured lag of all groups."""
+        """Latest measured lag of all monitored groups. A broker with very many one-off groups omits most of them."""
         answers = await self._cluster.calls.ask(LAGS, NoQuery(), call.caller)
         call.silent.update(answers.silent)
         lags = {lag.group: lag for lag in answers.rows()}

@@ -9,13 +9,12 @@ from sprawl.broker.groups.records import decode
 from sprawl.broker.tiers.backup.backup_reading import read_backup
 from sprawl.node.alerts.catalog import NodeConditions
 from sprawl.node.collectors.watch import Watch
-from sprawl_protocol import messages as m
+from tests.broker.groups.commits import commit
 from tests.broker.tiers import world as tiered
 from tests.broker.tiers.world import tell
 from tests.scenarios.erasure import produce
 from tools.simulate.clients import TOPIC
 from tools.simulate.cluster import OpenNode
-from tools.simulate.group_link import GroupLink
 
 DOLLARS_PER_WRITE, DOLLARS_PER_READ = 5e-6, 4e-7
 """Prices of S3 Standard. A listing counts as a write."""
@@ -26,15 +25,6 @@ MONTH = 30 * 86_400
 def default_settings(monkeypatch):
     needed = ("remote.log.storage.system.enable", "sprawl.tier.url")
     monkeypatch.setattr(tiered, "SETTINGS", {name: tiered.SETTINGS[name] for name in needed})
-
-
-async def commit(world, groups, offset):
-    partitions = [m.OffsetCommitRequestPartition(partition_index=0, committed_offset=offset)]
-    topics = [m.OffsetCommitRequestTopic(name=TOPIC, partitions=partitions)]
-    for group in groups:
-        request = m.OffsetCommitRequest(group_id=group, generation_id_or_member_epoch=-1, topics=topics)
-        while await GroupLink(world.operator.links, group).ask(request, m.OffsetCommitResponse, 5) is None:
-            pass
 
 
 async def dollars_a_month(world, groups, seconds):

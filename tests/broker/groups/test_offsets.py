@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from uuid import UUID
 
+from sprawl.base.contract.fields import with_fields
 from sprawl.broker.groups.classic.classic import ClassicGroup
 from sprawl.broker.groups.offsets import CommittedOffset, GroupOffsets, TopicNamePartition
 from sprawl.broker.groups.requests import Instant
@@ -71,14 +72,14 @@ def test_offsets_do_not_expire_while_subscriptions_are_unknown() -> None:
 
 def test_client_retention_time_overrides_the_default() -> None:
     simple = ClassicGroup("g", LIMITS, Instant(0.0, 0))
-    offsets = offsets_of(soon=replace(RECENT, expires_ms=1_600_000), late=replace(OLD, expires_ms=9_000_000))
+    offsets = offsets_of(soon=with_fields(RECENT, expires_ms=1_600_000), late=with_fields(OLD, expires_ms=9_000_000))
     assert expired(offsets, simple, 1_599_999) == set()
     assert expired(offsets, simple, 1_600_000) == {"soon"}
 
 
 def test_offset_does_not_apply_to_a_recreated_topic() -> None:
     former, successor = UUID(int=1), UUID(int=2)
-    offsets = offsets_of(t=replace(OLD, topic_id=former))
+    offsets = offsets_of(t=with_fields(OLD, topic_id=former))
     assert offsets.get("t", 0, former) is not None
     assert offsets.get("t", 0) is not None
     assert offsets.get("t", 0, successor) is None

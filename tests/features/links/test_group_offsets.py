@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 import pytest
 
+from sprawl.base.contract.fields import with_fields
 from sprawl.broker.groups.offsets import CommittedOffset, GroupOffsets, OffsetOrigin, TopicNamePartition
 from sprawl.broker.share.record_states import RecordState, RecordStateBatch
 from sprawl.features.links.group_offsets import (
@@ -32,7 +31,7 @@ def here(
 ) -> GroupHere:
     known = GroupOffsets()
     for offset in offsets:
-        known.put("orders", 0, replace(committed(offset), origin=origin))
+        known.put("orders", 0, with_fields(committed(offset), origin=origin))
     return GroupHere(members, had_members, known)
 
 
@@ -67,7 +66,7 @@ def test_a_group_that_has_read_here_keeps_its_offsets_while_it_rests() -> None:
 @pytest.mark.parametrize("origin", [OffsetOrigin.LINK, OffsetOrigin.SENT])
 def test_an_offset_that_the_source_once_had_follows_it_and_never_goes_back(origin: OffsetOrigin) -> None:
     assert copied(10, None, here(70, had_members=True, origin=origin)) == 10
-    own = {AT: replace(committed(70), origin=origin)}
+    own = {AT: with_fields(committed(70), origin=origin)}
     for there in ({}, {AT: committed(10)}):
         assert not offsets_to_send(there, there, own, {}, {("orders", 0): 100})
 
@@ -85,7 +84,7 @@ def test_an_unchanged_offset_is_renewed_before_it_expires() -> None:
     told = {AT: committed(40, at_ms=DAY_MS)}
     ends = {("orders", 0): 100}
     assert offsets_to_copy(told, told, here(40), ends) == told
-    assert offsets_to_copy({AT: replace(told[AT], committed_ms=DAY_MS - 1)}, told, here(40), ends) == {}
+    assert offsets_to_copy({AT: with_fields(told[AT], committed_ms=DAY_MS - 1)}, told, here(40), ends) == {}
 
 
 def test_a_consumer_without_a_membership_keeps_its_progress_here() -> None:
@@ -111,7 +110,7 @@ def test_a_reset_at_the_source_stays_new_while_the_end_is_unknown() -> None:
 
 def test_a_setback_lasts_until_the_group_commits_here_or_has_caught_up() -> None:
     def copy(offset: int):
-        return {AT: replace(committed(offset), origin=OffsetOrigin.LINK)}
+        return {AT: with_fields(committed(offset), origin=OffsetOrigin.LINK)}
 
     ends = {("orders", 0): 100}
     assert setbacks({}, {AT: committed(70)}, copy(40), ends) == {AT: 70}
@@ -141,7 +140,7 @@ def test_only_a_change_at_the_source_sets_a_share_group_back_that_has_read_here(
 
 
 def test_offsets_of_transactions_do_not_go_back() -> None:
-    own = {AT: replace(committed(70), origin=OffsetOrigin.TRANSACTION)}
+    own = {AT: with_fields(committed(70), origin=OffsetOrigin.TRANSACTION)}
     there = {AT: committed(50)}
     assert not offsets_to_send(there, there, own, there, {("orders", 0): 100})
 

@@ -7,6 +7,10 @@ from pathlib import Path
 
 import pytest
 
+from sprawl.admin.operations.doctor.examination import examine
+from sprawl.admin.operations.groups import group_lags as group_lags_module
+from sprawl.admin.operations.groups.group_lags import group_lags
+from sprawl.admin.session import Session, Target
 from sprawl_protocol.messages import (
     ShareGroupHeartbeatRequest,
     ShareGroupHeartbeatResponse,
@@ -91,3 +95,22 @@ async def test_old_records_of_a_partition_without_a_commit_have_no_age(tmp_path:
         first, second = await ages()
         assert first == 0
         assert second is not None and second >= 0, "nobody has read this record"
+
+
+async def test_doctor_reports_the_empty_groups_that_it_omits(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(group_lags_module, "MAX_EMPTY_GROUPS", 1)
+    async with asked(tmp_path) as api:
+        await api.world.create("orders", partitions=1)
+        await api.world.produce("orders", ALL, 0)
+        for group in ("console-consumer-1", "console-consumer-2", "shipping"):
+            await api.world.coordinated(group)
+            await api.world.commit(group, "orders", COMMITTED)
+        session = Session(api.world.client, Target((), 60.0), api.world.runtime)
+
+        assert [group.lag for group in await group_lags(session)] == [None, None, ALL - COMMITTED]
+        (omitted,) = (finding for finding in await examine(session, None, (), 0) if finding.check == "lag")
+        assert omitted.kind == "omitted-groups"
+        assert "2 one-off groups" in omitted.cause
+
+        (complete,) = (finding for finding in await examine(session, 1, (), 0) if finding.check == "lag")
+        assert len(complete.subjects) == 3

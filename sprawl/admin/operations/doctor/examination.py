@@ -24,7 +24,7 @@ from sprawl.admin.operations.doctor.machines import judge_forwarding, judge_stop
 from sprawl.admin.operations.doctor.outages import DISKLESS, TIERED
 from sprawl.admin.operations.errors import DENIED, UNREACHABLE, ClusterRefusedError
 from sprawl.admin.operations.groups.group_lags import GroupLagSummary, group_lags
-from sprawl.admin.operations.groups.groups import DEAD, EMPTY, marker_ends
+from sprawl.admin.operations.groups.groups import DEAD, EMPTY
 from sprawl.admin.operations.layout import Placed, layout
 from sprawl.admin.operations.listings import list_brokers, secret_file, start_command
 from sprawl.admin.operations.machines import NoSuchPlaceError, machines_of, members_of
@@ -64,7 +64,7 @@ async def examine(
     """
 
     async def poll() -> list[Finding]:
-        return diagnose(await facts_of(cluster), max_lag=max_lag)
+        return diagnose(await facts_of(cluster, all_groups=max_lag is not None), max_lag=max_lag)
 
     return await _until_healthy(poll, bad, seconds, checks)
 
@@ -117,8 +117,11 @@ async def facts_of(
     settings: Mapping[str, Mapping[str, str]] | None = None,
     *,
     quick: bool = False,
+    all_groups: bool = False,
 ) -> Facts:
     """Collects the facts. Callers may pass `placed`, `lags` and `settings`. `quick` skips the slow checks.
+
+    `all_groups` reads the lag of every empty group, however many there are.
 
     Raises `ClusterRefusedError` if the brokers and partitions cannot be read."""
     if placed is None:
@@ -214,8 +217,13 @@ async def facts_of(
         DoctorCheck.DAMAGE, damaged_logs(cluster, [place for place in placed if place.leader not in silent]), []
     )
     if lags is None:
-        lags = [] if silent else await attempt(DoctorCheck.LAG, group_lags(cluster, marker_ends(facts.verdicts)), [])
-    behind = list(lags)
+        lags = (
+            []
+            if silent
+            else await attempt(DoctorCheck.LAG, group_lags(cluster, facts.verdicts, complete=all_groups), [])
+        )
+    all_lags = list(lags)
+    behind = [group for group in all_lags if not group.is_omitted]
     blind = None
     if answering and not silent:
         rules = blind_host_rules(cluster, answering[0], has_acls=access.checked)
@@ -233,6 +241,7 @@ async def facts_of(
         damaged=tuple(damaged),
         lags={group.name: group.minimum for group in behind},
         deserted={group.name for group in behind if group.state in (EMPTY, DEAD)},
+        omitted_groups=len(all_lags) - len(behind),
     )
     return await with_reports(facts)
 

@@ -55,6 +55,8 @@ class Facts:
     blind_host_rules: BlindHostRules | None = None
     deserted: Collection[str] = ()
     """Groups without members."""
+    omitted_groups: int = 0
+    """Number of empty groups that are not in `lags`."""
     verdicts: Sequence[Verdict] = ()
     traffic_drops: Sequence[TrafficDrop] = ()
     features: Sequence[FeatureLevel] = ()

@@ -25,6 +25,13 @@ FAR_BEHIND: Final = ProblemKind("far-behind", DoctorCheck.LAG, Level.WARNING, _P
 DESERTED: Final = ProblemKind(
     "deserted", DoctorCheck.LAG, Level.ADVICE, _PAGE, "Groups without members have a backlog: {names}"
 )
+OMITTED_GROUPS: Final = ProblemKind(
+    "omitted-groups",
+    DoctorCheck.LAG,
+    Level.ADVICE,
+    "how-to/consumer-behind.md#one-off-groups",
+    "Some empty groups were not checked",
+)
 MAX_LAG: Final = 100_000
 """Records. A larger lag is worth a warning if the group has no verdict, as in a cluster without HTTP."""
 
@@ -55,6 +62,11 @@ def check_lags(facts: Facts, limit: int | None) -> Iterator[Finding]:
         cause = f"the lag is more than {maximum:,} records, and no consumer is running"
         command = f"sprawl-admin group delete {shlex.quote(deserted[0].name)}"
         yield DESERTED.about(deserted, cause, "start its consumers, or delete it if it is not used", command)
+    if facts.omitted_groups:
+        cause = (
+            f"the lag of {facts.omitted_groups:,} one-off groups without members was not read, because they are so many"
+        )
+        yield OMITTED_GROUPS.about([], cause, "check all groups", f"sprawl-admin cluster doctor --max-lag {MAX_LAG}")
     for group, lag in behind.items():
         if group not in facts.deserted:
             cause = f"the lag is {lag:,} records, above the limit of {maximum:,}"

@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from itertools import filterfalse, islice
 from typing import Final
 
 from sprawl.admin.operations.cluster_queries import ClusterQueries
@@ -31,7 +32,12 @@ from sprawl.admin.operations.layout import layout, leaders
 from sprawl.admin.operations.listings import groups_by_coordinator
 from sprawl.admin.operations.offsets import EARLIEST, LATEST, Partition, by_topic, known_offsets
 from sprawl.base.contract.verdicts import Verdict
+from sprawl.base.runtime.cooperative import cooperatively
+from sprawl.broker.groups.one_off_ids import has_one_off_id
+from sprawl_protocol.messages import ListedGroup
 
+MAX_EMPTY_GROUPS: Final = 1000
+"""Number of empty groups per coordinator whose offsets an overview reads, besides those with a diagnosis."""
 _AT_ONCE: Final = 500
 _WITH_COMMITS: Final = ("", "classic", "consumer", "streams")
 
@@ -47,6 +53,8 @@ class GroupLagSummary:
     """Records; None: the group reads nothing, or the lag of some partitions is unknown."""
     minimum: int = 0
     """Records in the partitions whose lag is known."""
+    is_omitted: bool = False
+    """True if the group's offsets were not read, because its coordinator has too many empty groups."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,6 +75,7 @@ class Read:
     assigned: frozenset[Partition] = frozenset()
     starts: Mapping[Partition, int] = field(default_factory=dict)
     """Start offsets of a share group; -1 where no member has read."""
+    is_omitted: bool = False
 
     @property
     def topics(self) -> set[str]:
@@ -79,18 +88,23 @@ class Read:
         return new_partitions(self.protocol, self.members, self.assigned, self.commits.keys(), partitions)
 
 
-async def group_lags(cluster: ClusterQueries, markers: MarkerEnds | None = None) -> list[GroupLagSummary]:
-    """Returns each group's lag. It fetches `markers` unless the caller passes them."""
-    groups = await read_by_groups(cluster)
+async def group_lags(
+    cluster: ClusterQueries, verdicts: Sequence[Verdict] | None = None, *, complete: bool = False
+) -> list[GroupLagSummary]:
+    """Returns each group's lag. It fetches `verdicts` unless the caller passes them.
+
+    Unless `complete`, it omits the lag of most one-off groups if there are very many.
+    """
+    if verdicts is None:
+        verdicts = await known_verdicts(cluster)
+    groups = await read_by_groups(cluster, None if complete else {verdict.group for verdict in verdicts})
     topics = {topic for group in groups for topic, _ in (*group.commits, *group.assigned)}
     placed = leaders([partition for partition in await layout(cluster) if partition.topic in topics]) if topics else {}
     partitions = by_topic(placed)
     begins, ends = await asyncio.gather(
         known_offsets(cluster, placed, EARLIEST), known_offsets(cluster, placed, LATEST)
     )
-    if markers is None:
-        markers = marker_ends(await known_verdicts(cluster))
-    return lags_of(groups, partitions, begins, ends, markers)
+    return lags_of(groups, partitions, begins, ends, marker_ends(verdicts))
 
 
 async def known_verdicts(cluster: ClusterQueries) -> list[Verdict]:
@@ -111,12 +125,12 @@ def lags_of(
     """Sums up each group's lag. `begins` and `ends` have the log offsets from the leaders that responded."""
     found = []
     for group in groups:
-        lags = list(_lags(group, partitions, begins, ends, markers))
+        lags = [] if group.is_omitted else list(_lags(group, partitions, begins, ends, markers))
         known = [lag for lag in lags if lag is not None]
         whole = sum(known) if lags and len(known) == len(lags) else None
         found.append(
             GroupLagSummary(
-                group.name, group.state, group.type, group.coordinator, len(lags), whole, minimum=sum(known)
+                group.name, group.state, group.type, group.coordinator, len(lags), whole, sum(known), group.is_omitted
             )
         )
     return found
@@ -138,10 +152,24 @@ def _lags(
     yield from read.left.values()
 
 
-async def read_by_groups(cluster: ClusterQueries) -> list[Read]:
-    """All groups, by name."""
+def _omitted(groups: Iterable[ListedGroup], diagnosed: Container[str]) -> set[str]:
+    """Returns the empty groups beyond `MAX_EMPTY_GROUPS`. Those with the ID of a one-off group are omitted first."""
+    empty = [group.group_id for group in groups if group.group_state == EMPTY and group.group_id not in diagnosed]
+    if len(empty) <= MAX_EMPTY_GROUPS:
+        return set()
+    named = islice(filterfalse(has_one_off_id, empty), MAX_EMPTY_GROUPS)
+    return set(empty).difference(islice(dict.fromkeys([*named, *empty[:MAX_EMPTY_GROUPS]]), MAX_EMPTY_GROUPS))
+
+
+async def read_by_groups(cluster: ClusterQueries, diagnosed: Container[str] | None = None) -> list[Read]:
+    """Returns all groups, by name.
+
+    With `diagnosed`, it reads the offsets of those groups and of all with members, but only of some other empty ones.
+    """
     reads: dict[str, Read] = {}
-    async for broker, groups in groups_by_coordinator(cluster):
+    async for broker, listed in groups_by_coordinator(cluster):
+        omitted = set[str]() if diagnosed is None else _omitted(listed, diagnosed)
+        groups = [group for group in listed if group.group_id not in omitted]
         names = [group.group_id for group in groups if group.group_type.lower() in _WITH_COMMITS]
         commits: dict[str, dict[Partition, int]] = {}
         for at in range(0, len(names), _AT_ONCE):
@@ -171,7 +199,7 @@ async def read_by_groups(cluster: ClusterQueries) -> list[Read]:
                         for topic, some in member.assigned.items()
                         for index in some
                     )
-        for group in groups:
+        async for group in cooperatively(listed):
             name = group.group_id
             reads[name] = Read(
                 name,
@@ -184,5 +212,6 @@ async def read_by_groups(cluster: ClusterQueries) -> list[Read]:
                 0 if group.group_state in (EMPTY, DEAD) else sizes.get(name),
                 assigned.get(name, frozenset()),
                 start_offsets.get(name, {}),
+                name in omitted,
             )
     return [reads[name] for name in sorted(reads)]

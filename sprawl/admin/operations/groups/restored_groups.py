@@ -56,7 +56,7 @@ def restore_groups(
             elif isinstance(record, OffsetRecord) and record.committed and (record.topic, record.partition) in logs:
                 then = _at_moment(backup.histories[f"{GROUPS}{index}"], key, record.committed, moment_ms)
                 chosen = _choose(restored, record, then, logs[record.topic, record.partition], newest=newest)
-                record = with_fields(record, committed=replace(chosen, committed_ms=now_ms, expires_ms=None))
+                record = with_fields(record, committed=with_fields(chosen, committed_ms=now_ms, expires_ms=None))
             else:  # consumer protocol members rejoin, and offsets of missing topics are dropped
                 restored.unreadable += record is None
                 continue
@@ -87,7 +87,7 @@ def _at_moment(
         ):
             offsets.append(record.committed)
         else:
-            offsets.append(replace(last, offset=0, leader_epoch=-1, metadata=""))
+            offsets.append(with_fields(last, offset=0, leader_epoch=-1, metadata=""))
     return min(offsets, key=lambda committed: committed.offset), bool(before) or offsets[0].committed_ms <= moment_ms
 
 
@@ -112,4 +112,4 @@ def _choose(
 def _within(committed: CommittedOffset, minimum: int, maximum: int) -> CommittedOffset:
     """Limits an offset to its log. A changed offset loses its leader epoch, which is unknown."""
     offset = min(max(committed.offset, minimum), maximum)
-    return committed if offset == committed.offset else replace(committed, offset=offset, leader_epoch=-1)
+    return committed if offset == committed.offset else with_fields(committed, offset=offset, leader_epoch=-1)

@@ -66,6 +66,7 @@ from sprawl.base.contract.fields import with_fields
 from sprawl.base.contract.groups import LagPoint, LagRow, PlannedOffset, Rebalance, RebalanceOutcome
 from sprawl.base.contract.pauses import PauseOptions
 from sprawl.base.contract.verdicts import GroupMemberChange, MemberChangeKind, Verdict, VerdictKind
+from sprawl.base.runtime.cooperative import cooperatively
 
 _VERDICTS_SHOWN: Final = 2
 _VERDICT_LABELS: Final = {
@@ -104,10 +105,16 @@ class GroupsView(View):
         )
         reads, worst = {group.name: group for group in groups}, worst_verdicts(verdicts or ())
         ranks = {name: rank for rank, name in enumerate(worst)}
-        lags.sort(key=lambda lag: ranks.get(lag.name, len(ranks)))
-        return ViewContent(
-            tuple(_group_row(lag, reads[lag.name], worst.get(lag.name)) for lag in lags if lag.name in reads)
-        )
+        lags.sort(key=lambda lag: (ranks.get(lag.name, len(ranks)), lag.is_omitted))
+        rows = [
+            _group_row(lag, reads[lag.name], worst.get(lag.name))
+            async for lag in cooperatively(lags)
+            if lag.name in reads
+        ]
+        if omitted := sum(lag.is_omitted for lag in lags):
+            note = f"The lag of {counted(omitted, 'empty group')} is not shown. Open a group to measure its lag."
+            return ViewContent(tuple(rows), (Note("omitted", note),))
+        return ViewContent(tuple(rows))
 
     def open(self, row: Row) -> View:
         return GroupOffsetsView(row.key, share=row.source.type == SHARE)

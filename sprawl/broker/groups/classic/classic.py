@@ -15,12 +15,14 @@ a generation share a protocol; an assignment is sent only after it is in the log
 from __future__ import annotations
 
 import logging
+from math import inf
 from typing import ClassVar, Final
 
 from sprawl.broker.groups.classic.rebalance import (
     CAN_REBALANCE,
     Assigned,
     BecameEmpty,
+    GroupOutbox,
     GroupRebalance,
     GroupState,
     Replaced,
@@ -56,13 +58,33 @@ class ClassicGroup:
     group_type: ClassVar = "classic"
     """The type in ListGroups."""
 
+    __slots__ = ("_limits", "_rebalance")
+
     def __init__(self, group_id: str, limits: GroupLimits, now: Instant, roster: GroupRoster | None = None) -> None:
         self._limits = limits
         self._rebalance = GroupRebalance(group_id, limits, now, roster)
-        self._static_members = StaticMembers(self._rebalance)
-        self._roster = self._rebalance.roster
-        self._deadlines = self._rebalance.deadlines
-        self._outbox = self._rebalance.outbox
+
+    @property
+    def _static_members(self) -> StaticMembers:
+        return StaticMembers(self._rebalance)
+
+    @property
+    def _roster(self) -> GroupRoster:
+        return self._rebalance.roster
+
+    @property
+    def _deadlines(self) -> Deadlines:
+        return self._rebalance.deadlines
+
+    @property
+    def _outbox(self) -> GroupOutbox:
+        return self._rebalance.outbox
+
+    def shrink(self) -> None:
+        """Frees the memory that only members need, if the group is empty and has nothing pending."""
+        workspace = self._rebalance.workspace
+        if workspace is not None and workspace.is_unused:
+            self._rebalance.workspace = None
 
     @classmethod
     def restore(
@@ -110,7 +132,7 @@ class ClassicGroup:
 
     @property
     def is_empty(self) -> bool:
-        return self.state is GroupState.EMPTY
+        return self._rebalance.state is GroupState.EMPTY
 
     @property
     def generation(self) -> int:
@@ -149,7 +171,8 @@ class ClassicGroup:
     @property
     def wake_at_ms(self) -> float:
         """Monotonic time before which `tick` has nothing to do; infinity if no deadline is set."""
-        return self._deadlines.wake_at
+        workspace = self._rebalance.workspace
+        return inf if workspace is None else workspace.deadlines.wake_at
 
     @property
     def deadlines(self) -> Deadlines:
@@ -157,25 +180,22 @@ class ClassicGroup:
 
     @property
     def members(self) -> tuple[GroupMember, ...]:
-        return tuple(self._roster)
+        return () if self._rebalance.workspace is None else tuple(self._roster)
 
     @property
     def leader(self) -> str | None:
-        return self._roster.leader
+        return None if self._rebalance.workspace is None else self._roster.leader
 
     @property
     def pending_members(self) -> frozenset[str]:
-        return frozenset(self._roster.pending)
+        return frozenset(() if self._rebalance.workspace is None else self._roster.pending)
 
     @property
     def is_blank(self) -> bool:
         """True if the group can be dropped, because it is empty, not in the log, and has nothing pending."""
-        return (
-            self.state is GroupState.EMPTY
-            and self.stored is None
-            and not self._roster.pending
-            and not any(self._outbox.pending_writes())
-        )
+        workspace = self._rebalance.workspace
+        has_work = workspace is not None and (bool(workspace.roster.pending) or any(workspace.outbox.pending_writes()))
+        return self.state is GroupState.EMPTY and self.stored is None and not has_work
 
     def awaits_sync(self, member_id: str) -> bool:
         """Returns True if the member has not asked for its assignment of this generation."""

@@ -55,6 +55,22 @@ def named(names: Sequence[str], maximum: int = 10) -> str:
     return ", ".join(names[:maximum]) + (f" and {more} more" if more > 0 else "")
 
 
+class GroupWorkspace:
+    """The state that a group needs only while it has members, deadlines or pending writes. It takes 2 KB."""
+
+    __slots__ = ("deadlines", "outbox", "pending_sync", "roster")
+
+    def __init__(self, roster: GroupRoster) -> None:
+        self.roster: Final = roster
+        self.pending_sync: set[str] = set()
+        self.deadlines: Final = Deadlines()
+        self.outbox: Final = GroupOutbox()
+
+    @property
+    def is_unused(self) -> bool:
+        return not (len(self.roster) or self.roster.pending or len(self.deadlines) or any(self.outbox.pending_writes()))
+
+
 class GroupRebalance:
     def __init__(self, group_id: str, limits: GroupLimits, now: Instant, roster: GroupRoster | None) -> None:
         self.group_id: Final = group_id
@@ -68,14 +84,32 @@ class GroupRebalance:
         """The group's last record in the log, from which another coordinator would restore it."""
         self.rebalance_history = RebalanceHistory()
         self._limits = limits
-        self.roster: Final = roster or GroupRoster()
-        self.pending_sync: set[str] = set()
-        self.deadlines: Final = Deadlines()
-        self.outbox: Final = GroupOutbox()
+        self.workspace = GroupWorkspace(roster) if roster else None
+        """None while the group is empty and idle. The properties below create it on demand."""
         self.previous_state = GroupState.DEAD
         self.has_new_members = False
         self._initial_delay_ms = 0
         self._initial_remaining_ms = 0
+
+    @property
+    def roster(self) -> GroupRoster:
+        return (self.workspace or self._new_workspace()).roster
+
+    @property
+    def pending_sync(self) -> set[str]:
+        return (self.workspace or self._new_workspace()).pending_sync
+
+    @property
+    def deadlines(self) -> Deadlines:
+        return (self.workspace or self._new_workspace()).deadlines
+
+    @property
+    def outbox(self) -> GroupOutbox:
+        return (self.workspace or self._new_workspace()).outbox
+
+    def _new_workspace(self) -> GroupWorkspace:
+        self.workspace = GroupWorkspace(GroupRoster())
+        return self.workspace
 
     @property
     def is_consumer_group(self) -> bool:
@@ -168,7 +202,8 @@ class GroupRebalance:
             self.answer_join(member, self.joined(member))
             self.expect_heartbeat(member, now)
             member.is_new, member.former_epoch = False, None
-        self.pending_sync = {member.member_id for member in self.roster}
+        self.pending_sync.clear()
+        self.pending_sync.update(member.member_id for member in self.roster)
         self.deadlines.set(SYNC_PHASE, now.monotonic_ms + self.roster.rebalance_timeout_ms)
 
     def joined(self, member: GroupMember) -> JoinResult:

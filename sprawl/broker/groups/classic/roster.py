@@ -9,10 +9,13 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
+from typing import Final
 
 from sprawl.broker.groups.requests import JoinedMember, JoinRequest, StoredGroup, StoredMember, Strategy, Ticket
 from sprawl.broker.groups.subscription import CONSUMER_PROTOCOL_TYPE, topics_of
 from sprawl_protocol.errors import ApiError, ErrorCode
+
+_NO_TOPICS: Final[frozenset[str]] = frozenset()
 
 
 @dataclass(slots=True)
@@ -262,7 +265,7 @@ def subscribed_topics(roster: GroupRoster, generation: Generation) -> frozenset[
     if generation.protocol_type != CONSUMER_PROTOCOL_TYPE:
         return None
     if not len(roster):
-        return frozenset()
+        return _NO_TOPICS
     if generation.protocol_name is None:
         return None
     topics: set[str] = set()

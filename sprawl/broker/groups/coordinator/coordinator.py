@@ -347,6 +347,22 @@ class GroupCoordinator:
         group = self._led.shard_of(group_id).groups.get(group_id)
         return None if group is None else _listing(group_id, group)
 
+    def find_shard(self, group_id: str) -> GroupCoordinatorShard | None:
+        """Returns the group's shard, or None unless the group exists and this broker coordinates it."""
+        try:
+            shard = self._led.shard_of(group_id)
+        except ApiError:
+            return None
+        return shard if group_id in shard.groups and not group_id.startswith(PROGRESS_GROUP) else None
+
+    def find_listing(self, group_id: str) -> GroupListing | None:
+        """Returns the entry that `iter_groups` has for the group, if any."""
+        shard = self.find_shard(group_id)
+        return None if shard is None else _listing(group_id, shard.groups[group_id])
+
+    def loaded_shards(self) -> list[GroupCoordinatorShard]:
+        return [shard for _, shard in self._led.loaded()]
+
     def list_groups(self) -> tuple[list[GroupListing], ErrorCode]:
         """Returns the complete result of `iter_groups` in one step."""
         groups, error = self.iter_groups()

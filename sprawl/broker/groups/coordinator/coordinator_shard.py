@@ -513,7 +513,19 @@ class GroupCoordinatorShard:
         await self._write_generated(generate)
         return results
 
-    # Histories for verdicts
+    # Lag monitoring
+
+    def with_members(self, group_ids: Iterable[str]) -> list[str]:
+        groups = self._shard.groups
+        return [group_id for group_id in group_ids if group_id in groups and not groups[group_id].is_empty]
+
+    def with_commits_since(self, group_ids: Iterable[str], since_ms: int) -> list[str]:
+        return self._shard.with_commits_since(group_ids, since_ms)
+
+    def commit_times(self, group_id: str) -> tuple[int, int]:
+        """Returns the times of the group's oldest known commit and of its latest one, or zeros without offsets."""
+        offsets = self._shard.offsets(group_id)
+        return offsets.first_committed_ms, offsets.last_committed_ms
 
     def history(self, group_id: str) -> GroupHistory | None:
         return self._shard.verdict_histories.get(group_id)
@@ -626,6 +638,7 @@ class GroupCoordinatorShard:
         for write in decisions.writes:
             record = GroupRecord(group.group_id, write.group)
             self._writer.write_encoded(partial(encode, record), partial(self._group_written, group, write.id))
+        group.shrink()
         self._update_timer(group)
         self._shard.remove_if_blank(group.group_id)
 

@@ -10,12 +10,12 @@ from __future__ import annotations
 import logging
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
-from dataclasses import replace
 from itertools import chain, islice
 from typing import Any, Final, TypeVar
 from uuid import UUID
 
 from sprawl.base.config.delays import PROGRESS_GROUP
+from sprawl.base.contract.fields import with_fields
 from sprawl.broker.coordinators.snapshot import SnapshotParts
 from sprawl.broker.groups.classic.classic import ClassicGroup
 from sprawl.broker.groups.classic.rebalance import GroupState
@@ -204,6 +204,12 @@ class Shard:
         """Returns the group's offsets, or an empty object if it has none. The caller must not change them."""
         return self._offsets.get(group_id) or GroupOffsets()
 
+    def with_commits_since(self, group_ids: Iterable[str], since_ms: int) -> list[str]:
+        find = self._offsets.get
+        return [
+            name for name in group_ids if (offsets := find(name)) is not None and offsets.last_committed_ms >= since_ms
+        ]
+
     def saved(self, group_id: str, reason: SaveReason) -> dict[SavedPartition, CommittedOffset]:
         return {place: offset for place, offset in self._saved.get(group_id, {}).items() if place.reason is reason}
 
@@ -376,7 +382,7 @@ class Shard:
             current = self.offsets(group_id).get(key.topic, key.partition, new.topic_id)
             previous = current or CommittedOffset(NO_OFFSET, -1, "", new.committed_ms)
             place = SavedPartition(SaveReason.SEEK, new.topic_id, key.partition)
-            saved[place] = replace(previous, committed_ms=new.committed_ms, expires_ms=None)
+            saved[place] = with_fields(previous, committed_ms=new.committed_ms, expires_ms=None)
         return [SavedOffsetRecord(group_id, place, offset) for place, offset in saved.items()]
 
     def expired_seek_records(self, group_id: str, now: Instant, retention_ms: int, maximum: int) -> list[GroupsRecord]:
@@ -548,7 +554,7 @@ class Shard:
             live = image.topics_by_id.get(place.topic_id)
             tombstone = SavedOffsetRecord(group_id, place, None)
             if live is not None and commits and self.offsets(group_id).get(live.name, place.partition, live.id) is None:
-                restored = replace(saved, topic_id=live.id, committed_ms=now.wall_ms, expires_ms=None)
+                restored = with_fields(saved, topic_id=live.id, committed_ms=now.wall_ms, expires_ms=None)
                 yield OffsetRecord(group_id, live.name, place.partition, restored), tombstone
             elif find_kept(image, place.topic_id) is None:
                 yield (tombstone,)

@@ -16,10 +16,10 @@ Every new group writes member starts, so they have a compact format (`sprawl/bro
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import replace
 from itertools import islice
 from typing import Final
 
+from sprawl.base.contract.fields import with_fields
 from sprawl.base.contract.pauses import StartOffset
 from sprawl.broker.groups.classic.classic import ClassicGroup
 from sprawl.broker.groups.coordinator.pauses import has_resumed, unpausable_reason
@@ -158,7 +158,7 @@ class GroupStartOffsets:
         for partition in partitions:
             start = self._paused_start(partition)
             if start is not None and self._group_id not in self._shard.pauses:
-                position = None if self.is_obsolete(partition) else replace(start, metadata=self._generation())
+                position = None if self.is_obsolete(partition) else with_fields(start, metadata=self._generation())
                 yield self._record(SaveReason.MEMBER_START, partition, position)
                 yield self._record(SaveReason.PAUSED_START, partition, None)
 

@@ -28,7 +28,7 @@ from sprawl.base.contract.diagnosis import Level, Subject, brokers_named, counte
 from sprawl.base.contract.fields import with_fields
 from sprawl.base.contract.verdicts import MemberChangeKind, SuspectOffsets, Verdict, VerdictCause, VerdictKind
 from sprawl.base.runtime.durations import duration_text
-from sprawl.broker.groups.health.departures import failed_at, has_generated_id, is_console_tool
+from sprawl.broker.groups.health.departures import failed_at, is_console_tool
 from sprawl.broker.groups.health.facts import BEHIND_SECONDS, NEAR_OFFSETS, GroupFacts, MemberFacts, PartitionLag
 from sprawl.broker.groups.health.known_causes import KnownCauses
 from sprawl.broker.groups.health.member_stays import MemberStays, slow_window
@@ -41,6 +41,7 @@ from sprawl.broker.groups.health.progress import (
     members_for,
 )
 from sprawl.broker.groups.health.symptom import FAULTS, TopicSymptom
+from sprawl.broker.groups.one_off_ids import has_generated_id
 
 _POLL_SECONDS: Final = 15.0
 """Maximum delay between a commit and the poll that detects it."""

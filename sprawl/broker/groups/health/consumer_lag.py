@@ -24,9 +24,11 @@ from msgspec import Struct
 
 from sprawl.base.client.topic_client import EARLIEST, LATEST, Leader, offsets_of
 from sprawl.base.contract.fields import with_fields
+from sprawl.base.runtime import Clock
 from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.groups.coordinator.coordinator import GroupCoordinator, GroupListing
+from sprawl.broker.groups.health.monitored import MonitoredGroups
 from sprawl.broker.groups.health.resting import OFFSETS_PER_POLL, IdleGroupSelector, TopicEnds
 from sprawl.broker.groups.offsets import GroupOffsets
 from sprawl.broker.groups.share.group import ShareGroup
@@ -83,6 +85,8 @@ class LagMeasurement:
     """Log starts of the partitions in which a group has lag."""
     resting: Set[str] = frozenset()
     """Idle groups, which appear only in `members`. Their last measurement still applies (`resting.py`)."""
+    omitted: int = 0
+    """Number of groups that are not monitored (`monitored.py`)."""
 
 
 class FinishedRecords:
@@ -119,7 +123,7 @@ class ConsumerLag:
         begins_at: Callable[[str], int | None],
         find: Callable[[str, int], Partition | None],
         dependencies: TopicDependencies,
-        now: Callable[[], float],
+        clock: Clock,
     ) -> None:
         """Starts with no lag measurement.
 
@@ -130,38 +134,49 @@ class ConsumerLag:
         self._shares = shares
         self._find = find
         self._cluster = NodeChannel(dependencies, "readers", _REQUEST_TIMEOUT_S)
-        self._now = now
+        self._clock = clock
+        self._now = clock.monotonic
+        self.monitored: Final = MonitoredGroups(coordinator)
+        self._polled_groups: Sequence[GroupListing] | None = None
         self._latest: LagMeasurement | None = None
         self._finished = FinishedRecords()
         self._resting = IdleGroupSelector()
 
     async def measure_changes(self) -> LagMeasurement:
-        """Measures lag, skipping idle groups. Only one caller may use it, and must keep the earlier measurements."""
+        """Measures the monitored groups, except idle ones.
+
+        Only one caller may use it, and must keep the earlier measurements.
+        """
+        groups = self._polled_groups = await self.monitored.update(self._cluster.image, self._clock.agreed_ms())
         unused: dict[str, GroupOffsets] = {}
-        async for group in cooperatively(self._coordinator.iter_groups()[0], _GROUPS_PER_ITERATION):
+        async for group in cooperatively(groups, _GROUPS_PER_ITERATION):
             with contextlib.suppress(ApiError):  # moved away, or deleted, meanwhile
                 if not group.members and (offsets := await self._coordinator.offsets(group.group_id, stable=False)):
                     unused[group.group_id] = offsets
         if sum(map(len, unused.values())) <= OFFSETS_PER_POLL:
             self._resting = IdleGroupSelector()
-            return await self.measure()
+            return replace(await self.measure(groups), omitted=self.monitored.omitted)
         known = self._cluster.image.topics
         names = {name: None for offsets in unused.values() for name in offsets.topics() if name in known}
         keys = {name: [(name, index) for index in range(len(known[name].partitions))] for name in names}
         ends = await self.ends(key for topic_keys in keys.values() for key in topic_keys)
         topics = {name: TopicEnds(known[name].id, tuple(map(ends.get, keys[name]))) for name in names}
-        measured = await self.measure(self._resting.choose(unused, topics, self._now()))
+        measured = await self.measure(groups, self._resting.choose(unused, topics, self._now()))
         behind = {read.group async for read in cooperatively(measured.reads) if read.offset != measured.ends[read.key]}
         self._resting.mark_measured(behind.union(measured.unknown))
-        return replace(measured, ends={**ends, **measured.ends})
+        return replace(measured, ends={**ends, **measured.ends}, omitted=self.monitored.omitted)
 
-    async def measure(self, resting: Set[str] = frozenset()) -> LagMeasurement:
-        """Reads all groups coordinated by this node, and the log ends of their partitions."""
+    async def measure(
+        self, groups: Iterable[GroupListing] | None = None, resting: Set[str] = frozenset()
+    ) -> LagMeasurement:
+        """Reads the offsets of these groups, or of all that this broker coordinates, and their partitions' log ends."""
+        if groups is None:
+            groups, _ = self._coordinator.iter_groups()
         members: list[tuple[str, int]] = []
         share_groups: list[str] = []
         reads: list[NextRead] = []
         uncommitted: list[tuple[str, PartitionKey, int | None]] = []
-        async for group in cooperatively(self._coordinator.iter_groups()[0], _GROUPS_PER_ITERATION):
+        async for group in cooperatively(groups, _GROUPS_PER_ITERATION):
             with contextlib.suppress(ApiError):  # moved away, or deleted, meanwhile
                 members.append((group.group_id, group.members))
                 if group.group_id in resting:
@@ -253,11 +268,11 @@ class ConsumerLag:
     async def lags(self, age: float) -> dict[tuple[UUID, int], int]:
         """Returns the largest lag of any group that has begun, by topic ID and partition.
 
-        Reuses a measurement younger than `age` seconds. Leaves out idle groups.
+        Reuses a measurement younger than `age` seconds. Leaves out idle groups, and those that are not monitored.
         """
         latest = self._latest
         if latest is None or self._now() - latest.at >= age:
-            latest = await self.measure(self._resting.idle)
+            latest = await self.measure(self._polled_groups, self._resting.idle)
         topics = self._cluster.image.topics
         lags: dict[tuple[UUID, int], int] = {}
         async for read in cooperatively(latest.reads):

@@ -6,7 +6,6 @@ If it fails on a record, it leaves without committing a record that it has recei
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
 from operator import itemgetter
 from typing import Final
@@ -14,24 +13,18 @@ from typing import Final
 from sprawl.base.contract.verdicts import MemberChangeKind
 from sprawl.broker.groups.health.facts import PartitionLag
 from sprawl.broker.groups.history import TopicHistory
+from sprawl.broker.groups.one_off_ids import has_generated_id, is_console_name
 
 _FINAL_COMMIT_MS: Final = 500
 """A commit this shortly before the leave is part of the close. Records past it were only fetched ahead."""
 _KEPT_UP_MS: Final = 150_000
 _CONNECT_TASK: Final = "connector-consumer-"
 """Start of the client ID of a sink task. A task is always a service, and commits even when it fails."""
-_CONSOLE_TOOL: Final = re.compile(r"(consumer-)?(console|perf)-(share-)?consumer\b|(kcat|kafkacat|sprawl-admin)$")
-_GENERATED: Final = re.compile(r"(?<![0-9a-z])[0-9a-f]{8,}(?![0-9a-z])", re.IGNORECASE)
 
 
 def is_console_tool(group: str, history: TopicHistory) -> bool:
     client = "" if history.departure is None else history.departure.client
-    return bool(_CONSOLE_TOOL.match(group) or _CONSOLE_TOOL.match(client))
-
-
-def has_generated_id(group: str) -> bool:
-    """Returns True for an ID with a UUID, a random number or a timestamp. Its application returns under another ID."""
-    return not group.startswith("connect-") and _GENERATED.search(group) is not None
+    return is_console_name(group) or is_console_name(client)
 
 
 def failed_at(group: str, history: TopicHistory, lags: Sequence[PartitionLag]) -> PartitionLag | None:

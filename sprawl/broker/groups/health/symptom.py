@@ -33,6 +33,21 @@ _PEAK_RETENTION_FACTOR: Final = 8
 FAULTS: Final = (MemberChangeKind.TIMED_OUT, MemberChangeKind.STOPPED_POLLING)
 
 
+def is_service(history: TopicHistory, last_used_ms: int) -> bool:
+    """Returns True if the group has read the topic for at least an hour, or in several runs."""
+    has_lived_long = last_used_ms - history.began_ms >= _MIN_SERVICE_RUN_MS
+    return history.is_established and (has_lived_long or history.runs >= _RECURRING_RUNS)
+
+
+def expects_consumers(history: TopicHistory) -> bool:
+    """Returns True if the group's consumers are running, have failed, or usually return."""
+    if history.has_moved:
+        return False
+    if history.departure is None:
+        return history.is_established or history.runs > 0
+    return history.is_established or history.departure.kind in FAULTS
+
+
 class TopicSymptom:
     def __init__(self, history: TopicHistory) -> None:
         self.history = history
@@ -90,12 +105,8 @@ class TopicSymptom:
         return began_ms > max(stopped_ms - _SWITCH_OVERLAP_MS, self.history.began_ms + _SAME_START_MS)
 
     def is_retired(self, facts: GroupFacts) -> bool:
-        history = self.history
-        if history.has_moved:
-            return True
-        if self.is_running or history.is_established or (facts.has_own_limit and facts.limit_seconds is not None):
-            return False
-        return history.departure is None or history.departure.kind not in FAULTS
+        has_own_limit = facts.has_own_limit and facts.limit_seconds is not None
+        return self.history.has_moved or not (has_own_limit or expects_consumers(self.history))
 
     # Delay and limit
 

@@ -539,3 +539,16 @@ async def test_first_member_hook_runs_only_while_a_classic_group_is_empty() -> N
         calls.clear()
         await it.stable(member_id=member.member_id)
         assert calls == []
+
+
+@on_virtual_time
+async def test_empty_group_frees_its_workspace_and_can_be_joined_again() -> None:
+    async with Coordinating() as it:
+        for generation in (1, 3):
+            member = await it.join()
+            assert member.generation == generation
+            await it.coordinator.leave(GROUP, (LeavingMember(member.member_id),))
+
+            group = it.coordinator.classic_group(GROUP)
+            assert (group.members, group.leader, group.pending_members) == ((), None, frozenset())
+            assert group._rebalance.workspace is None

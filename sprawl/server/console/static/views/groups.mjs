@@ -48,6 +48,12 @@ const COLUMNS = [
   { title: "Delay", by: (row) => row.lag?.seconds, kind: "number", of: (row) => duration(row.lag?.seconds) },
 ];
 
+const FEW_UNMEASURED = 20; // new groups, and those without offsets, have no lag either
+
+const Unmeasured = ({ groups }) =>
+  groups > FEW_UNMEASURED &&
+  html`<p class="stale" role="status">The lag of ${plural(groups, "empty group")} is not shown. Open a group to measure its lag.</p>`;
+
 export function Groups() {
   const live = useLive("/v1/groups", 10);
   const lags = useLive("/v1/lags", 10);
@@ -68,6 +74,7 @@ export function Groups() {
       </select>
     </div>
     <${Silent} brokers=${silentOf(lags.data)} />
+    <${Unmeasured} groups=${lags.data && live.data?.filter((group) => group.state === "Empty" && !byGroup.has(group.id)).length} />
     <${Loaded} live=${live} what="groups">
       ${(groups) => {
         const rows = groups
