@@ -6,7 +6,7 @@ import asyncio
 import random
 from collections import Counter
 from collections.abc import Sequence
-from contextlib import nullcontext, suppress
+from contextlib import suppress
 from dataclasses import replace
 
 import pytest
@@ -137,12 +137,9 @@ def test_the_same_seed_takes_the_same_course_whatever_was_simulated_before():
     assert (first.digest, first.events) == (second.digest, second.events)
 
 
-def test_every_mutant_fits_the_code_and_its_world_and_leaves_no_trace():
+def test_every_mutant_has_a_valid_world_and_a_unique_name():
     for mutant in MUTANTS:
         story_of(revealing_world(mutant, 0))
-        for _ in range(2):  # the code is as it was, or the bug could not be planted again
-            with planted(mutant.beside) if mutant.beside else nullcontext(), planted(mutant):
-                pass
     assert len({mutant.name for mutant in MUTANTS}) == len(MUTANTS)
 
 

@@ -380,6 +380,11 @@ class Invariants:
         ]
         return max(images, key=lambda image: image.offset, default=None)
 
+    def newest_known_image(self) -> MetadataImage:
+        """Returns the newest metadata that any broker has committed, even if that broker is down now."""
+        assert self._recorded is not None, "no broker has committed any metadata yet"
+        return self._recorded
+
     def leaders(self) -> list[int]:
         """The nodes that lead something, and the one that leads the quorum."""
         image = self.newest_image()

@@ -1,8 +1,7 @@
-"""Plants a bug in the running program: one function is compiled anew with a few words of its source changed.
+"""Plants a bug in the running program, by recompiling one function with a piece of its code replaced.
 
-In: where, what words, and what instead. Out: nothing; the function is another from then on, in this process. It fails
-loudly if the function is gone or does not read as it did: a planted bug that isn't there would pass for one that is
-harmless.
+Comments and docstrings are ignored, so that editing them cannot affect a planted bug. If the function is gone, or its
+code no longer contains the piece exactly once, planting fails, because a missing bug would look harmless.
 """
 
 from __future__ import annotations
@@ -11,8 +10,10 @@ import ast
 import asyncio
 import importlib
 import inspect
+import io
 import linecache
 import textwrap
+import tokenize
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass, field
@@ -26,7 +27,7 @@ _misfits: dict[str, str] = {}
 
 
 class StaleMutantError(Exception):
-    """The program has changed: the mutant must be written anew."""
+    """The program has changed, so the planted bug no longer fits it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,21 +50,21 @@ class Mutant:
 
 @contextmanager
 def planted(mutant: Mutant) -> Iterator[None]:
-    """Raises `StaleMutantError`. The code within the function is exchanged, so it does not matter who holds it."""
+    """Replaces the function's code object, so that existing references get the bug too. Raises `StaleMutantError`."""
     with planted(mutant.also) if mutant.also is not None else nullcontext():
-        function = _found(mutant)
-        source = textwrap.dedent(inspect.getsource(function))
+        function = _target_function(mutant)
+        source = _code_only(textwrap.dedent(inspect.getsource(function)))
         if source.count(mutant.old) != 1:
             raise StaleMutantError(f"{mutant.name}: {mutant.where} has {mutant.old!r} {source.count(mutant.old)} times")
         namespace: dict[str, Any] = {}
         changed = f"from __future__ import annotations\n{source.replace(mutant.old, mutant.new)}"
         file = f"<mutant {mutant.name} of {mutant.where}>"
         linecache.cache[file] = (len(changed), None, changed.splitlines(keepends=True), file)  # for a second change
-        code = compile(_watched(changed), file, "exec")
+        code = compile(_reporting_misfits(changed), file, "exec")
         function.__globals__.setdefault("asyncio", asyncio)  # changes use it, also in modules that do not
-        function.__globals__["_note_misfit"] = _note_misfit
+        function.__globals__["_record_misfit"] = _record_misfit
         exec(code, dict(function.__globals__), namespace)
-        original, function.__code__ = function.__code__, _plain(namespace[function.__name__]).__code__
+        original, function.__code__ = function.__code__, _unwrapped(namespace[function.__name__]).__code__
         try:
             yield
         finally:
@@ -73,36 +74,57 @@ def planted(mutant: Mutant) -> Iterator[None]:
             raise StaleMutantError(f"{mutant.name}: the change does not fit {mutant.where}: {misfit}")
 
 
-def _watched(source: str) -> ast.Module:
-    """Lets the function report names that are gone. Such an error fails a world too, but is not the planted bug."""
+def _code_only(source: str) -> str:
+    """Removes comments and docstrings, and the lines that contain nothing else."""
+    lines = dict(enumerate(source.splitlines(), 1))
+    for token in tokenize.generate_tokens(io.StringIO(source).readline):
+        if token.type == tokenize.COMMENT:
+            number, column = token.start
+            lines[number] = lines[number][:column].rstrip()
+            if not lines[number]:
+                del lines[number]
+
+    for node in ast.walk(ast.parse(source)):
+        is_definition = isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef)
+        if is_definition and ast.get_docstring(node) is not None:
+            docstring = node.body[0]
+            for number in range(docstring.lineno, docstring.end_lineno + 1):
+                del lines[number]
+            if len(node.body) == 1:
+                lines[docstring.lineno] = " " * docstring.col_offset + "pass"
+    return "".join(f"{line}\n" for _, line in sorted(lines.items()))
+
+
+def _reporting_misfits(source: str) -> ast.Module:
+    """Makes the function record its use of a missing name, which also fails a run but is not the planted bug."""
     module = ast.parse(source)
-    (guard,) = ast.parse("try: pass\nexcept (AttributeError, NameError) as _error: _note_misfit(_error); raise").body
+    (guard,) = ast.parse("try: pass\nexcept (AttributeError, NameError) as _error: _record_misfit(_error); raise").body
     function = module.body[-1]
     guard.body = function.body
     function.body = [guard]
     return module
 
 
-def _note_misfit(error: AttributeError | NameError) -> None:
+def _record_misfit(error: AttributeError | NameError) -> None:
     trace = error.__traceback__
     is_of_none = isinstance(error, AttributeError) and error.obj is None
     if trace is not None and trace.tb_next is None and not is_of_none:
         _misfits[trace.tb_frame.f_code.co_filename] = str(error)
 
 
-def _found(mutant: Mutant) -> FunctionType:
+def _target_function(mutant: Mutant) -> FunctionType:
     module, _, path = mutant.where.partition(":")
     *classes, name = path.split(".")
     try:
         owner: Any = importlib.import_module(module)
         for each in classes:
             owner = getattr(owner, each)
-        return _plain(vars(owner)[name])
+        return _unwrapped(vars(owner)[name])
     except (ImportError, AttributeError, KeyError) as problem:
         raise StaleMutantError(f"{mutant.name}: there is no {mutant.where}") from problem
 
 
-def _plain(found: Any) -> FunctionType:
+def _unwrapped(found: Any) -> FunctionType:
     if isinstance(found, property):
         found = found.fget
     found = inspect.unwrap(found)  # a decorator's wrapper has the same code with and without the bug

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from abc import ABC, abstractmethod
+from collections import defaultdict
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, ClassVar, Final
+from uuid import UUID
 
 from sprawl.base.runtime.tasks import cancel_all
+from sprawl.cluster.metadata.deleted_topics import deleted_topics, find_deleted
 from tools.history.ledger import HistoryError
 from tools.simulate.clients import ClientLinks, Seen, create
 from tools.simulate.cluster import SimulatedCluster
@@ -43,8 +46,9 @@ class ClientStage:
     """Seconds for which a replaced leader may still answer."""
     loses_replicas: bool = False
     """True if a replica may lose records that it had."""
-    loses_kept_logs: bool = False
-    """True if a node may lose the logs of a deleted topic."""
+    has_random_disk_faults: bool = False
+    """True if a fault may take the logs of a deleted topic from any broker at any time. Scripted faults call
+    `record_lost_logs` instead, which excuses less."""
     offsets_expire: bool = False
 
     def __post_init__(self) -> None:
@@ -53,6 +57,8 @@ class ClientStage:
         self.topics: dict[str, int] = {}
         """The number of partitions of each topic that stays until the end."""
         self._diskless: set[str] = set()
+        self._lost_logs: defaultdict[UUID, set[int]] = defaultdict(set)
+        """By topic, the brokers whose logs the story has destroyed."""
         self.seen = [Seen() for _ in range(self.partitions)]
         """Journals of the producers of `RECORDS`."""
 
@@ -76,6 +82,22 @@ class ClientStage:
 
     def is_diskless(self, topic: str) -> bool:
         return topic in self._diskless
+
+    def record_lost_logs(self, broker: int, *, only_deleted: bool = False) -> None:
+        """Records that the story destroys this broker's logs of the topics that exist now, or are deleted but kept."""
+        image = self.invariants.newest_known_image()
+        for topic in (*deleted_topics(image), *(() if only_deleted else image.topics.values())):
+            self._lost_logs[topic.id].add(broker)
+
+    def may_have_lost(self, topic_id: UUID) -> bool:
+        """Returns True if the story has destroyed all complete replicas of one of a deleted topic's partitions."""
+        if self.has_random_disk_faults:
+            return True
+        deleted = find_deleted(self.invariants.newest_known_image(), topic_id)
+        brokers = self._lost_logs[topic_id]
+        if deleted is None or not brokers:
+            return False
+        return any(brokers.issuperset(partition.complete) for partition in deleted.partitions())
 
 
 class Workload(ABC):

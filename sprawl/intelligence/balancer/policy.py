@@ -174,7 +174,7 @@ class BalancingPolicy:
         yield
 
     def _unrelieved(self, draft: _PlanDraft, measured: Mapping[Goal, Projection]) -> set[int]:
-        """Returns the source brokers whose load the plan would lower by less than the required minimum."""
+        """Returns the source brokers whose load the plan would lower by less than `_MIN_PLAN_RELIEF`."""
         unrelieved = set()
         for move in draft.moves:
             if move.goal in measured:

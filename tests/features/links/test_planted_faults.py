@@ -17,7 +17,6 @@ from sprawl.features.links.feature import LinksFeature
 from sprawl_protocol.errors import ErrorCode
 from tests.api_errors import raises_code
 from tests.features.links.pair import NOW, Pair, tell
-from tests.features.links.planted import bug
 from tests.features.links.verifying import (
     WITH_ACLS,
     ShareGroup,
@@ -33,7 +32,7 @@ from tools.simulate.clients import TOPIC
 from tools.simulate.link_incidents import LOOKS, MovingGroup, eventually
 from tools.simulate.links import order_until_done
 from tools.simulate.mutants.links import MUTANTS
-from tools.simulate.planting import planted
+from tools.simulate.planting import Mutant, planted
 from tools.simulate.transactions import TransactionWriter
 
 LASTING = 345
@@ -73,7 +72,9 @@ def test_a_group_without_its_settings() -> None:
         assert "share.isolation.level is read_committed at the source, and not set here" in finding
         assert await alerts(pair, LASTING) == [FindingKind.GROUP_DIFFERS]
 
-    with bug("features.links.group_settings:follow_group_settings", "if changes else", "if False else"):
+    with planted(
+        Mutant("", "sprawl.features.links.group_settings:follow_group_settings", "if changes else", "if False else")
+    ):
         tell(story)
 
 
@@ -111,7 +112,7 @@ def test_a_group_without_members_is_set_back() -> None:
         assert f"was rewound here to the source's offsets, and would read records again: {TOPIC}-0 from 100" in finding
         assert await alerts(pair, LASTING) == [FindingKind.GROUP_DIFFERS]
 
-    with bug("features.links.group_offsets:offsets_to_copy", "or reads_here", "or False"):
+    with planted(Mutant("", "sprawl.features.links.group_offsets:offsets_to_copy", "or reads_here", "or False")):
         tell(story)
 
 
@@ -119,12 +120,19 @@ def test_a_link_follows_its_own_cluster() -> None:
     async def story(pair: Pair) -> None:
         await followed(pair)
         with (
-            bug(
-                "features.links.source:SourceCluster._other_cluster",
-                "if self._image is",
-                "return ''\n    if self._image is",
+            planted(
+                Mutant(
+                    "",
+                    "sprawl.features.links.source:SourceCluster._other_cluster",
+                    "if self._image is",
+                    "return ''\n    if self._image is",
+                )
             ),
-            bug("features.links.source:SourceCluster._open", "self._candidates(broker)", "[('m1', 9092)]"),
+            planted(
+                Mutant(
+                    "", "sprawl.features.links.source:SourceCluster._open", "self._candidates(broker)", "[('m1', 9092)]"
+                )
+            ),
         ):
             pair.source.members[1].kill()
             await asyncio.sleep(LOOKS)
@@ -146,10 +154,13 @@ def test_a_setting_is_dropped(name: str, value: str) -> None:
         assert finding.startswith(f"setting-differs setting {name}: is {value} at the source")
         assert await alerts(pair) == [FindingKind.SETTING_DIFFERS]
 
-    with bug(
-        "features.links.watcher:LinkWatcher._decide",
-        "settings_to_copy(settings, self._inherited(context.broker))",
-        "{}",
+    with planted(
+        Mutant(
+            "",
+            "sprawl.features.links.watcher:LinkWatcher._decide",
+            "settings_to_copy(settings, self._inherited(context.broker))",
+            "{}",
+        )
     ):
         tell(story, topic={name: value})
 
@@ -163,7 +174,7 @@ def test_a_topic_never_comes() -> None:
         assert not await alerts(pair)
         assert await alerts(pair, LASTING) == [FindingKind.TOPIC_PENDING]
 
-    with bug("features.links.watcher:topics_to_follow", "if topic.name and", "if False and"):
+    with planted(Mutant("", "sprawl.features.links.watcher:topics_to_follow", "if topic.name and", "if False and")):
         tell(story)
 
 
@@ -182,7 +193,7 @@ def test_a_topic_never_comes() -> None:
 def test_a_partition_stands(where: str, old: str, new: str) -> None:
     async def story(pair: Pair) -> None:
         await followed(pair)
-        with bug(where, old, new):
+        with planted(Mutant("", f"sprawl.{where}", old, new)):
             await pair.ask("alter", settings={"bytes.per.second": "1000000"})
             await asyncio.sleep(1)
             await pair.write(pair.at_source, 5)
@@ -204,7 +215,9 @@ def test_the_way_back_stands() -> None:
         assert await is_lagging(pair)
         assert services_of(pair).feature(LinksFeature).service.missing_records() == {"source": 5}
 
-    with bug("features.links.writes.back_writer:BackWriter._begin", "if written.is_due", "if False"):
+    with planted(
+        Mutant("", "sprawl.features.links.writes.back_writer:BackWriter._begin", "if written.is_due", "if False")
+    ):
         tell(story)
 
 
@@ -217,7 +230,11 @@ def test_an_error_that_lasts_alerts_with_its_name() -> None:
         assert finding.startswith("unchecked group movers: the source returned COORDINATOR_LOAD_IN_PROGRESS")
         assert await alerts(pair, LASTING) == [FindingKind.UNCHECKED]
 
-    with bug("features.links.source_groups:_offsets_in", "if error not in", "error = 14\n    if error not in"):
+    with planted(
+        Mutant(
+            "", "sprawl.features.links.source_groups:_offsets_in", "if error not in", "error = 14\n    if error not in"
+        )
+    ):
         tell(story)
 
 
@@ -226,9 +243,14 @@ def test_a_new_share_group_waits_while_the_source_does_not_tell_its_start_offset
         await followed(pair)
         prepare = partial(services_of(pair).feature(LinksFeature).service.before_first_member, "workers")
         with (
-            bug("features.links.source_groups:list_groups", "in answer.groups", "in ()"),
-            bug(
-                "features.links.source_groups:_starts_in", "    if group.e", "    group.error_code = 15\n    if group.e"
+            planted(Mutant("", "sprawl.features.links.source_groups:list_groups", "in answer.groups", "in ()")),
+            planted(
+                Mutant(
+                    "",
+                    "sprawl.features.links.source_groups:_starts_in",
+                    "    if group.e",
+                    "    group.error_code = 15\n    if group.e",
+                )
             ),
         ):
             await ShareGroup(pair.at_source).seek(30)
@@ -249,7 +271,9 @@ def test_a_new_group_waits_for_its_topic() -> None:
         await pair.write(pair.at_source, 100)
         await MovingGroup(pair.at_source).commit(40)
         group = MovingGroup(pair.at_copy)
-        with bug("features.links.watcher:LinkWatcher._follow", "for topic in topics", "for topic in ()"):
+        with planted(
+            Mutant("", "sprawl.features.links.watcher:LinkWatcher._follow", "for topic in topics", "for topic in ()")
+        ):
             await pair.follow()
             await asyncio.sleep(1)
             joining = asyncio.create_task(group.beat(0))

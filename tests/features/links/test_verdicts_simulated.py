@@ -19,7 +19,6 @@ from sprawl_protocol.records import Record, build_batch
 from tests.api_errors import raises_code
 from tests.broker.tiers.world import SETTINGS as TIER
 from tests.features.links.pair import NOW, Pair, tell
-from tests.features.links.planted import bug
 from tests.features.links.verifying import (
     WITH_ACLS,
     ShareGroup,
@@ -36,6 +35,7 @@ from tests.node.alerts.staged import holding
 from tools.simulate.clients import TOPIC, ClientLinks
 from tools.simulate.link_incidents import LOOKS, MovingGroup, eventually
 from tools.simulate.links import delete_records, log_bounds, order_until_done
+from tools.simulate.planting import Mutant, planted
 from tools.simulate.transactions import TransactionWriter
 
 COMPACTED = {"cleanup.policy": "compact", "max.compaction.lag.ms": "2000"}
@@ -113,7 +113,9 @@ def test_positions_stay_here_if_their_topic_is_deleted_at_the_source() -> None:
         await MovingGroup(pair.at_source).commit(40)
         await followed(pair)
         await asyncio.sleep(LOOKS)
-        with bug("features.links.changes:leave_topics", "elif name not in known", "elif False"):  # the watcher is late
+        with planted(
+            Mutant("", "sprawl.features.links.changes:leave_topics", "elif name not in known", "elif False")
+        ):  # the watcher is late
             await delete_topic(pair.at_source)
             await asyncio.sleep(LOOKS)
         assert await MovingGroup(pair.at_copy).offset() == 40
@@ -287,7 +289,9 @@ def test_a_compacted_copy_is_stale_once_the_source_has_lost_records() -> None:
         await pair.follow()
         await pair.until((0, 2))
         lost = "Truncate(1) if end.offset == 2 else Append()"
-        with bug("features.links.mirror_steps:next_step", "    return Append()", f"    return {lost}"):
+        with planted(
+            Mutant("", "sprawl.features.links.mirror_steps:next_step", "    return Append()", f"    return {lost}")
+        ):
             await put(pair, pair.at_source, b"x", b"other")
             await pair.until((0, 3))
         assert "it may lack keys" in str(await mattering(pair))
@@ -322,10 +326,13 @@ def test_a_difference_in_the_middle_outlasts_a_restart_and_the_loss_of_the_sourc
 def test_only_a_new_copy_ends_the_difference_of_a_mirror() -> None:
     async def story(pair: Pair) -> None:
         await followed(pair)
-        with bug(
-            "features.links.verify.ranges:RangeComparison._compare",
-            "self._position = end",
-            "self.difference = 5, RecordMismatch.VALUE",
+        with planted(
+            Mutant(
+                "",
+                "sprawl.features.links.verify.ranges:RangeComparison._compare",
+                "self._position = end",
+                "self.difference = 5, RecordMismatch.VALUE",
+            )
         ):
             await compare_all(pair)
             assert await refuses(pair, MoveStep.PROMOTE)

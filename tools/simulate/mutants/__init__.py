@@ -1,6 +1,6 @@
-"""Bugs as people make them, in one module for each subject. A bug that no world catches is a hole in the simulation.
+"""Realistic bugs to plant, in one module per subject. A bug that no run catches shows a gap in the simulation.
 
-A mutant names the words of the program that it changes. Write it anew when these change.
+Each bug quotes the code that it replaces. `make check` reports it if that code changes.
 """
 
 from typing import Final

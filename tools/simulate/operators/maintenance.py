@@ -80,7 +80,8 @@ async def grow_and_evict(world: OperatorWorld) -> None:
             await asyncio.sleep(0.3)
         await _stop(first)
         first.machine.boot().files.remove_tree(DIRECTORY)
-        world.stage.loses_kept_logs = True  # a topic that was deleted before the growth got no further replicas
+        # A topic that was deleted before the growth got no further replicas.
+        world.stage.record_lost_logs(first.node_id, only_deleted=True)
         first.config["sprawl.seeds"] = others[-1].config["sprawl.seeds"]
         world.cluster.prepare(first)
         _start(first)

@@ -83,9 +83,7 @@ class DamageStory(Story):
             settings_of=lambda node_id: choices.start_settings(node_id, fixed=_SETTINGS),
         )
         settings = {"segment.ms": "1500", **(TOPIC_SETTINGS | {"local.retention.bytes": "400"} if is_tiered else {})}
-        return ClientStage(
-            cluster, names_of(cluster), pace, choices, lambda _: settings, loses_replicas=True, loses_kept_logs=True
-        )
+        return ClientStage(cluster, names_of(cluster), pace, choices, lambda _: settings, loses_replicas=True)
 
     async def begin(self) -> None:
         self.stage.cluster.start()
@@ -118,6 +116,7 @@ class DamageStory(Story):
         await asyncio.sleep(_RECORDING_SECONDS)
         log.info("damage: %s, %s on %s", outage.value, loss.value, victim.name)
         await _begin_outage(outage, victim, others)
+        self.stage.record_lost_logs(victim.node_id)
         for folder, current in _segment_sizes(victim).items():
             limits = recorded_sizes.get(folder, {}) if outage is DamageOutage.BLACKOUT else current
             sizes = {path: min(size, limits[path]) for path, size in current.items() if path in limits}

@@ -289,7 +289,7 @@ class FaultsStory(Story):
             wrong_ms=CLOCKS_DIFFER_MS + MAX_CLOCK_SKEW_MS * (FaultKind.CLOCK in kinds),
             grace=plan.grace,
             loses_replicas=bool(kinds & LOSES_RECORDS),
-            loses_kept_logs=bool(kinds & _TAKES_KEPT_LOGS),
+            has_random_disk_faults=bool(kinds & _TAKES_KEPT_LOGS),
         )
 
     def workloads(self, drawn: Collection[str]) -> Collection[str]:

@@ -90,7 +90,7 @@ class _TwoClusters(Story):
         self._partitions = choices.option("partitions", rng.randint(1, 3))
         self._at_source = clients_of(self.source)
         self._at_copy = clients_of(self.copy)
-        return ClientStage(self.source, names_of(self.source), pace, choices, loses_kept_logs=True)
+        return ClientStage(self.source, names_of(self.source), pace, choices, has_random_disk_faults=True)
 
     def clusters(self) -> Collection[SimulatedCluster]:
         return [self.source, self.copy]

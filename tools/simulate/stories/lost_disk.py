@@ -77,7 +77,7 @@ class LostDiskStory(Story):
             tier=SimulatedTier() if self._is_tiered else None,
             settings_of=lambda node_id: choices.start_settings(node_id, fixed=_SETTINGS),
         )
-        return ClientStage(cluster, names_of(cluster), pace, choices, loses_replicas=True, loses_kept_logs=True)
+        return ClientStage(cluster, names_of(cluster), pace, choices, loses_replicas=True)
 
     async def begin(self) -> None:
         self.stage.cluster.start()
@@ -117,6 +117,7 @@ class LostDiskStory(Story):
         assert self.state.isr == (1,)
         await members[1].stop()
         members[1].machine.boot().files.remove_tree(DIRECTORY)
+        self.stage.record_lost_logs(1)
         self.stage.cluster.prepare(members[1])
 
         for member in members.values():

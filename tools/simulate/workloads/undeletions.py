@@ -245,8 +245,8 @@ class UndoneTopic(Workload):
             return
         except ApiError as refusal:
             if refusal.code is ErrorCode.REPLICA_NOT_AVAILABLE and "does not respond" not in refusal.message:
-                if not self._stage.loses_kept_logs:
-                    raise HistoryError(f"no fault takes logs, but: {refusal.message}") from None
+                if not self._stage.may_have_lost(self._id):
+                    raise HistoryError(f"no fault has destroyed these logs, but: {refusal.message}") from None
                 self._id = None
                 raise _RecordsMissingError from None
 
