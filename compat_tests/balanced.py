@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import secrets
 import shutil
 import socket
 from collections import defaultdict
@@ -10,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from tools.harness.cluster import RealCluster
 from tools.harness.ports import leased_port
 from tools.harness.sprawl_server import SprawlServer
 
@@ -44,9 +44,10 @@ class BalancedServer(SprawlServer):
         if shutil.which("haproxy") is None:
             pytest.skip("haproxy is not installed")
         super().__init__(directory, settings=settings)
-        self.nodes = [SprawlServer(directory), *(SprawlServer(directory / f"node-{number}") for number in (2, 3))]
+        self._cluster = RealCluster(directory)
+        self.nodes = self._cluster.nodes
+        self.nodes[0].directory = directory
         self.http_port = self.nodes[0].http_port
-        self._secret = secrets.token_hex(24)
         self._ports: dict[tuple[int, str], int] = defaultdict(leased_port)
         """By node and listener."""
 
@@ -81,39 +82,28 @@ class BalancedServer(SprawlServer):
         return f"127.0.0.1:{self._ports[number, listener]}"
 
     def _start_nodes(self) -> None:
-        secret = self.directory / "cluster.secret"
-        secret.touch(0o600)
-        secret.write_text(self._secret)
-        for number, node in enumerate(self.nodes, 1):
+        if not self._cluster.cluster_id:
+            self._cluster.format()
+        for node in self.nodes:
             node.settings = {
-                "node.id": str(number),
+                "node.id": str(node.number),
                 "sprawl.routing": "any",
                 "advertised.listeners": ",".join(map("://".join, self._listeners().items())),
                 "sprawl.expected.nodes": str(len(self.nodes)),
                 **self.settings,
-                "listeners": ",".join(f"{name}://{self._address(number, name)}" for name in self._listeners()),
+                "listeners": ",".join(f"{name}://{self._address(node.number, name)}" for name in self._listeners()),
             }
-            node.options = [
-                "--secret-file",
-                str(secret),
-                *(["--seeds", self._address(1, "PLAINTEXT")] if number > 1 else []),
-            ]
+            node.seeds = ",".join(
+                self._address(other.number, "PLAINTEXT") for other in self._cluster.others(node.number)
+            )
             node.start(wait=False)
         for node in self.nodes:
             node.wait_ready()
 
     def stop(self) -> None:
         super().stop()
-        running = [node.process for node in self.nodes if node.process is not None]
-        for process in running:
-            process.terminate()
-        try:
-            for process in running:
-                process.wait(self.start_seconds)
-        finally:
-            self.kill()
+        self._cluster.stop()
 
     def kill(self) -> None:
         super().kill()
-        for node in self.nodes:
-            node.kill()
+        self._cluster.kill()

@@ -1,185 +1,170 @@
-"""Takes whole machines or racks away from nine real nodes: `python -m tools.machine_loss [--racks]`.
+"""Takes whole hosts or racks away from nine real brokers: `python -m tools.machine_loss [--racks]`.
 
-Three machines with three nodes each, or nine single nodes in three racks, join with one command each. The topic is
-created before the last ones join. Each machine or rack then loses power in turn: its processes are frozen, so that no
-connection closes, and killed later. At last all are restarted in turn under a default producer.
+Three hosts with three brokers each, or nine single brokers in three racks, join with one command each. The topic is
+created before the last ones join. Each host or rack then loses power in turn: its processes are frozen, so that no
+connection closes, and killed later. Finally, all are restarted in turn under a producer with default timeouts.
 
-Exit code 0: all partitions took records and a topic was created within 20 s of each loss, and no record failed.
+Exit code 0: all partitions accepted records and a topic was created within 20 s of each loss, and no record failed, or
+was lost, duplicated or reordered.
 """
 
 from __future__ import annotations
 
-import base64
-import json
-import math
-import secrets
-import subprocess
-import sys
 import tempfile
-import threading
 import time
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from dataclasses import dataclass
 from pathlib import Path
-from typing import Annotated, Any, Final
+from typing import Annotated, Final
 
 import typer
-from confluent_kafka import Producer
+from confluent_kafka import KafkaException
+from confluent_kafka.admin import AdminClient
 
-from tools.harness.sprawl_server import SprawlServer
+from tools.harness.cluster import REPLICATED, RealCluster, RealNode
+from tools.harness.load import QUICK_FAILOVER, VerifiedLoad
 from tools.harness.waiting import until
 
-_BIN: Final = Path(sys.executable).parent
 _PARTITIONS: Final = 9
-_LIMIT: Final = 20.0
-_WAIT_LIMIT_SECONDS: Final = 300
-_RECORD_PAUSE: Final = 0.005
-_IMPATIENT: Final = {"socket.timeout.ms": 3000, "request.timeout.ms": 2500, "topic.metadata.refresh.interval.ms": 1000}
-"""Lets a producer measure the cluster. By default, librdkafka waits 60 s for the answer of a silent leader."""
+_LIMIT_SECONDS: Final = 20.0
+_WAIT_SECONDS: Final = 300
+_SHORT_TIMEOUTS: Final = {**QUICK_FAILOVER, "socket.timeout.ms": 3000, "request.timeout.ms": 2500}
+"""Lets a producer measure the cluster. By default, librdkafka waits 60 s for the response of a silent leader."""
 
 
-def start_machine(directory: Path, name: str, nodes: int, options: list[str]) -> SprawlServer:
-    machine = SprawlServer(directory / name, settings={"sprawl.host": name}, nodes=nodes, options=options)
-    machine.start(wait=False)
-    return machine
+@dataclass(frozen=True, slots=True)
+class HostOutage:
+    """Seconds from the loss of power until each kind of recovery."""
+
+    had_controller: bool
+    failover: float
+    """Until every partition has a leader, and only surviving brokers in its ISR."""
+    writes: float
+    topic_creation: float
+
+    def __str__(self) -> str:
+        return (
+            f"failover after {self.failover:.1f} s{', including the controller' if self.had_controller else ''}; "
+            f"writes after {self.writes:.1f} s; new topic after {self.topic_creation:.1f} s"
+        )
 
 
-def admin(machines: list[SprawlServer], *words: str) -> str:
-    """Returns the output of `sprawl-admin`. Repeats the command until it succeeds."""
-    command = [str(_BIN / "sprawl-admin"), *words, "-o", "json", "-b", _bootstrap(machines)]
-    deadline = time.monotonic() + _WAIT_LIMIT_SECONDS
-    while (done := subprocess.run(command, capture_output=True, text=True, check=False)).returncode:
-        if time.monotonic() > deadline:
-            raise SystemExit(f"{' '.join(words)}: exit code {done.returncode}: {done.stdout}{done.stderr}")
-        time.sleep(0.5)
-    return done.stdout
-
-
-def _bootstrap(machines: list[SprawlServer]) -> str:
-    return ",".join(machine.bootstrap for machine in machines)
-
-
-def until_active(machines: list[SprawlServer], nodes: int) -> None:
-    def are_active() -> bool:
-        return len(json.loads(admin(machines, "cluster", "describe"))["brokers"]) >= nodes
-
-    until(f"{nodes} active nodes", are_active, _WAIT_LIMIT_SECONDS, pause=1)
-
-
-def lose_power(struck: list[SprawlServer], others: list[SprawlServer], topic: str) -> float:
-    """Returns the seconds until all partitions took a record and `topic` was created; infinity if one took none."""
-    producer = Producer({"bootstrap.servers": _bootstrap(others), "log_level": 0, **_IMPATIENT})
-    _write_to_all(producer)
-    began = time.monotonic()
-    for machine in struck:
-        machine.freeze()
-    taken = _write_to_all(producer)
-    written = time.monotonic() - began
-    admin(others, "topic", "create", topic, "--if-not-exists")
-    created = time.monotonic() - began
-    print(f"  {taken} of {_PARTITIONS} partitions took a record in {written:.1f} s; new topic after {created:.1f} s")
-    for machine in struck:
-        machine.kill()
-    return created if taken == _PARTITIONS else math.inf
-
-
-def _write_to_all(producer: Producer) -> int:
-    errors: list[object] = []
-    for partition in range(_PARTITIONS):
-        producer.produce("orders", b"x", partition=partition, on_delivery=lambda error, _: errors.append(error))
-    producer.flush(_WAIT_LIMIT_SECONDS)
-    return errors.count(None)
-
-
-@contextmanager
-def producing(machines: list[SprawlServer], failures: list[object], waits: list[float]) -> Iterator[None]:
-    producer = Producer({"bootstrap.servers": _bootstrap(machines), "log_level": 0})
-    over = threading.Event()
-
-    def note(error: object, message: Any) -> None:
-        if error is None:
-            waits.append(message.latency())
+def _start(cluster: RealCluster, *, racks: bool) -> dict[str, list[RealNode]]:
+    """Returns the nodes of the three hosts or racks, by name."""
+    domains = {}
+    for name in "abc":
+        if racks:
+            domains[name] = [cluster.join(f"{name}{number}", rack=name) for number in (1, 2, 3)]
         else:
-            failures.append(error)
+            domains[name] = [cluster.join(name, brokers=3)]
+        cluster.until_active()
+        for topic in ("orders", "restarts"):
+            cluster.admin("topic", "create", topic, "--partitions", str(_PARTITIONS), "--if-not-exists")
+    return domains
 
-    def produce() -> None:
-        while not over.wait(_RECORD_PAUSE):
-            producer.produce("orders", b"x" * 100, key=secrets.token_bytes(4), on_delivery=note)
-            producer.poll(0)
 
-    thread = threading.Thread(target=produce)
-    thread.start()
+def _has_failed_over(survivor: RealNode, lost_brokers: set[int]) -> bool:
+    """Uses a new client, because one that has learned all addresses might ask a frozen broker."""
+    admin = AdminClient({"bootstrap.servers": survivor.bootstrap, "log_level": 0})
     try:
-        yield
-    finally:
-        over.set()
-        thread.join()
-    failures += ["not delivered"] * producer.flush(_WAIT_LIMIT_SECONDS)
+        partitions = admin.list_topics("orders", timeout=1).topics["orders"].partitions.values()
+    except KafkaException:
+        return False
+    recovered = [
+        partition for partition in partitions if partition.leader >= 0 and lost_brokers.isdisjoint(partition.isrs)
+    ]
+    return len(recovered) == _PARTITIONS
 
 
-def _set_up(directory: Path, ending: ExitStack, *, racks: bool) -> dict[str, list[SprawlServer]]:
-    """Returns the three machines or racks by name."""
-    secret = directory / "cluster.secret"
-    secret.write_bytes(base64.b64encode(secrets.token_bytes(32)))
-    common = ["--secret-file", str(secret), "-s", "default.replication.factor=3", "-s", "min.insync.replicas=2"]
-    units: dict[str, list[SprawlServer]] = {}
-    seeds: list[str] = []
-    for unit in "abc":
-        units[unit] = []
-        for name in [f"{unit}{number}" for number in (1, 2, 3)] if racks else [unit]:
-            options = [*common, *seeds, *(["-s", f"broker.rack={unit}"] if racks else [])]
-            machine = start_machine(directory, name, 1 if racks else 3, options)
-            ending.callback(machine.kill)
-            units[unit].append(machine)
-            seeds = seeds or ["--seeds", machine.bootstrap]
-        until_active(units["a"], 3 * len(units))
-        admin(units["a"], "topic", "create", "orders", "--partitions", str(_PARTITIONS), "--if-not-exists")
-    return units
+def _lose_power(cluster: RealCluster, lost: list[RealNode], load: VerifiedLoad, new_topic: str) -> HostOutage:
+    survivors = [node for node in cluster.nodes if node not in lost]
+    lost_ports = {node.port + index for node in lost for index in range(node.node_count)}
+    brokers = cluster.admin_client().list_topics(timeout=_WAIT_SECONDS).brokers.values()
+    lost_brokers = {broker.id for broker in brokers if broker.port in lost_ports}
+    had_controller = survivors[0].get("/v1/cluster")["controller"] in lost_brokers
+    load.until_flowing(_WAIT_SECONDS)
+
+    for node in lost:
+        node.freeze()
+    began = time.monotonic()
+    with ThreadPoolExecutor() as pool:
+        writes = pool.submit(load.until_flowing, _WAIT_SECONDS)
+        until("the failover", lambda: _has_failed_over(survivors[0], lost_brokers), _WAIT_SECONDS, pause=0.1)
+        failover = time.monotonic() - began
+        cluster.admin("topic", "create", new_topic, "--if-not-exists", through=survivors)
+        topic_creation = time.monotonic() - began
+        writes.result()
+    for node in lost:
+        node.kill()
+    slowest_write = max(load.recovery_seconds(partition, began) for partition in range(_PARTITIONS))
+    return HostOutage(had_controller, failover, slowest_write, topic_creation)
+
+
+def _restart(nodes: list[RealNode]) -> list[str]:
+    """Returns a message for each node that did not shut down cleanly."""
+    for node in nodes:
+        node.begin_stop()
+    exit_codes = {node.directory.name: node.ended(_WAIT_SECONDS) for node in nodes}
+    for node in nodes:
+        node.kill()
+        node.start(wait=False)
+    return [f"{name} exited with code {code}" for name, code in exit_codes.items() if code != 0]
+
+
+def run_trial(cluster: RealCluster, *, racks: bool, count: int) -> tuple[str, list[str]]:
+    """Returns a summary and the problems."""
+    kind = "rack" if racks else "host"
+    domains = list(_start(cluster, racks=racks).items())[:count]
+
+    def until_may_stop(name: str) -> None:
+        cluster.until_active()
+        cluster.admin("cluster", "doctor", "--rack" if racks else "--machine", name)
+
+    outages = []
+    with VerifiedLoad(cluster.bootstrap, "orders", _PARTITIONS, producer_settings=_SHORT_TIMEOUTS) as orders:
+        for name, nodes in domains:
+            until_may_stop(name)
+            outages.append(_lose_power(cluster, nodes, orders, f"no-{name}"))
+            print(f"{kind} {name} lost power: {outages[-1]}", flush=True)
+            for node in nodes:
+                node.start(wait=False)
+
+    problems = []
+    until_may_stop("a")
+    with VerifiedLoad(cluster.bootstrap, "restarts", _PARTITIONS, size=100, producer_settings={}) as restarts:
+        for name, nodes in domains:
+            until_may_stop(name)
+            problems += _restart(nodes)
+        until_may_stop("c")
+
+    problems += orders.problems() + restarts.problems()
+    recovery = max(max(outage.writes, outage.topic_creation) for outage in outages)
+    if recovery > _LIMIT_SECONDS:
+        problems.append(f"the recovery took {recovery:.1f} s, and the limit is {_LIMIT_SECONDS:g} s")
+    summary = (
+        f"Partitions failed over within {max(outage.failover for outage in outages):.1f} s of losing a {kind}, and "
+        f"writes and topic creation resumed within {recovery:.1f} s. In a rolling restart, the slowest send took "
+        f"{restarts.longest_latency():.1f} s. The check of "
+        f"{orders.history.acknowledged_count + restarts.history.acknowledged_count:,} records and these limits found "
+        f"{len(problems)} problems."
+    )
+    return summary, problems
 
 
 def main(
     racks: Annotated[bool, typer.Option("--racks", help="Nine single nodes in three racks.")] = False,
-    count: Annotated[int, typer.Option(help="Machines or racks that fail and restart.", min=1, max=3)] = 3,
+    count: Annotated[int, typer.Option(help="Hosts or racks that fail and restart.", min=1, max=3)] = 3,
     logs: Annotated[Path | None, typer.Option(help="Keep data and logs in this new directory.")] = None,
 ) -> None:
-    kind = "rack" if racks else "machine"
-    with ExitStack() as ending:
-        directory = logs or Path(ending.enter_context(tempfile.TemporaryDirectory()))
+    with ExitStack() as stack:
+        directory = logs or Path(stack.enter_context(tempfile.TemporaryDirectory()))
         directory.mkdir(exist_ok=logs is None)
-        units = _set_up(directory, ending, racks=racks)
-        everyone = [machine for machines in units.values() for machine in machines]
-
-        def until_may_stop(name: str) -> None:
-            until_active(everyone, 9)
-            admin(everyone, "cluster", "doctor", f"--{kind}", name)
-
-        outages = []
-        for name, struck in list(units.items())[:count]:
-            until_may_stop(name)
-            print(f"{kind} {name} loses power", flush=True)
-            outages.append(lose_power(struck, [machine for machine in everyone if machine not in struck], f"no-{name}"))
-            for machine in struck:
-                machine.start(wait=False)
-        failures: list[object] = []
-        waits: list[float] = []
-        with producing(everyone, failures, waits):
-            for name, stopping in list(units.items())[:count]:
-                until_may_stop(name)
-                for machine in stopping:
-                    machine.begin_stop()
-                failures += [
-                    f"exit code {code}" for machine in stopping if (code := machine.ended(_WAIT_LIMIT_SECONDS)) != 0
-                ]
-                for machine in stopping:
-                    machine.start(wait=False)
-            until_may_stop("c")
-    for failure in failures[:5]:
-        print(f"failed: {failure}")
-    print(
-        f"Writes and topic creation resumed within {max(outages):.1f} s of losing a {'rack' if racks else 'host'}. In "
-        f"a rolling restart, {len(failures)} of {len(waits):,} sends failed, and the slowest took {max(waits):.1f} s."
-    )
-    raise typer.Exit(0 if max(outages) <= _LIMIT and not failures else 1)
+        cluster = RealCluster(directory, REPLICATED, nodes=0, separate_hosts=True)
+        stack.callback(cluster.kill)
+        summary, problems = run_trial(cluster, racks=racks, count=count)
+    print(*problems, summary, sep="\n")
+    raise typer.Exit(1 if problems else 0)
 
 
 if __name__ == "__main__":

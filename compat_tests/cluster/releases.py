@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from compat_tests.cluster.load import in_sync
 from compat_tests.cluster.nodes import Cluster
+from tools.harness.cluster import in_sync
 from tools.harness.waiting import until
 
 PAUSE = 0.002

@@ -18,11 +18,11 @@ import pytest
 from confluent_kafka import Producer
 
 from compat_tests.cluster.journeys import create_topic
-from compat_tests.cluster.load import in_sync
 from compat_tests.cluster.moving_leaders import SETTINGS, SOURCES
 from compat_tests.cluster.nodes import Cluster
 from compat_tests.programs import building
 from tools.bench.kafka_dist import obtain
+from tools.harness.cluster import in_sync
 from tools.harness.coordinator_history import check_history, write_history
 from tools.harness.waiting import until
 

@@ -11,10 +11,11 @@ from confluent_kafka.admin import AdminClient
 
 from compat_tests.cluster.failover import QUICK, leaders
 from compat_tests.cluster.journeys import create_topic
-from compat_tests.cluster.load import Load, Witness, in_sync, read
-from compat_tests.cluster.nodes import Cluster, Node
+from compat_tests.cluster.nodes import Cluster
 from sprawl_protocol.records import crc32c, headers, records_of
+from tools.harness.cluster import RealNode, in_sync
 from tools.harness.coordinator_history import check_history, write_history
+from tools.harness.load import VerifiedLoad, Witness, read_topic
 from tools.harness.waiting import Deadline, until
 
 PARTITIONS = 6
@@ -48,20 +49,22 @@ def test_killing_or_freezing_a_node_under_load_loses_no_records(
 ) -> None:
     topic = new_name()
     create_topic(trio.bootstrap, topic, PARTITIONS)
-    with Witness(trio.bootstrap, topic, PARTITIONS) as witness, Load(trio.bootstrap, topic, PARTITIONS) as load:
+    with Witness(trio.bootstrap, topic, PARTITIONS) as witness, VerifiedLoad(trio.bootstrap, topic, PARTITIONS) as load:
         for number in (1, 2):
-            load.flows()
+            load.until_flowing()
             node = trio.node(number)
             if how == "kill":
                 node.kill()
-                load.flows()
+                load.until_flowing()
                 node.start()
             else:
                 node.freeze()
-                load.flows()
+                load.until_flowing()
                 node.thaw()
             until("all in sync", lambda: in_sync(trio.bootstrap, topic, 3), 60, pause=0.2)
-        until("the witness to have read on", lambda: witness.seen.keys() >= {(each, 0) for each in range(PARTITIONS)})
+        until(
+            "the witness to have read on", lambda: len({record.partition for record in witness.records}) == PARTITIONS
+        )
     assert load.check(witness) > 100
 
 
@@ -88,7 +91,7 @@ def test_group_keeps_consuming_after_coordinator_failover(
         consumer.subscribe([topic], on_assign=lambda _, places: owned[name].append([each.partition for each in places]))
         return consumer
 
-    def read_all(load: Load) -> bool:
+    def read_all(load: VerifiedLoad) -> bool:
         for each in members.values():
             message = each.poll(0.1)
             if message is not None and message.error() is None:
@@ -99,20 +102,20 @@ def test_group_keeps_consuming_after_coordinator_failover(
         got: dict[int, list[int]] = {each: [] for each in range(4)}
         for (partition, _), value in sorted(seen.items()):
             got[partition].append(value)
-        return all(set(got[each]) >= set(load.acknowledged[each]) for each in range(4))
+        return all(record.number in got[record.partition] for record in load.history.records)
 
     members = {name: member(name) for name in owned}
     try:
         # A client that drops the answer with its new member id holds up the group for one session timeout, as in Kafka.
         until("two shares", lambda: [each.poll(0.1) for each in members.values()] and shares(owned) == [2, 2], 120)
         before = {name: len(times) for name, times in owned.items()}
-        with Load(trio.bootstrap, topic, 4, pause=0.2) as first:
-            first.flows()
+        with VerifiedLoad(trio.bootstrap, topic, 4, pause=0.2) as first:
+            first.until_flowing()
         until("everything", lambda: read_all(first), 60)
         coordinator = coordinator_of(trio, group)
         trio.node(coordinator).kill()
-        with Load(trio.bootstrap, topic, 4, pause=0.2) as second:
-            second.flows()
+        with VerifiedLoad(trio.bootstrap, topic, 4, pause=0.2) as second:
+            second.until_flowing()
         until("everything", lambda: read_all(second), 60)
         assert {name: len(times) for name, times in owned.items()} == before, "the members had to join again"
         assert coordinator_of(trio, group) != coordinator
@@ -154,17 +157,17 @@ def coordinator_of(cluster: Cluster, group: str) -> int:
 def test_node_with_a_wiped_disk_rejoins_and_catches_up(trio: Cluster, new_name: Callable[[], str]) -> None:
     topic = new_name()
     create_topic(trio.bootstrap, topic, PARTITIONS)
-    with Load(trio.bootstrap, topic, PARTITIONS) as load:
-        load.flows()
+    with VerifiedLoad(trio.bootstrap, topic, PARTITIONS) as load:
+        load.until_flowing()
         node = trio.node(2)
         node.kill()
         node.wipe()
         node.format(trio.cluster_id, trio.secret)
-        load.flows()
+        load.until_flowing()
         node.start()
         until("all in sync", lambda: in_sync(trio.bootstrap, topic, 3), 90, pause=0.2)
         trio.node(1).kill()  # what node 2 has now is needed
-        load.flows()
+        load.until_flowing()
     assert load.check() > 100
 
 
@@ -196,10 +199,10 @@ def test_quorum_loss_allows_reads_and_fails_writes_until_the_quorum_recovers(
         each.start(wait=False)
     for each in trio.nodes:
         each.wait_ready()
-    with Load(trio.bootstrap, topic, 1) as load:
-        load.flows()
-    kept = set(read(trio.bootstrap, topic, [0])[0].values())
-    assert kept >= {0, *load.acknowledged[0]}
+    with VerifiedLoad(trio.bootstrap, topic, 1) as load:
+        load.until_flowing()
+    kept = {int(record.value) for record in read_topic(trio.bootstrap, topic, 1)}
+    assert kept >= {0, *(record.number for record in load.history.records)}
 
 
 @pytest.mark.long
@@ -216,7 +219,7 @@ def test_a_node_that_cannot_read_a_metadata_record_stops(start_cluster, new_name
     create_topic(trio.bootstrap, new_name(), 1, {"min.insync.replicas": "1"})
 
 
-def make_newer(node: Node) -> None:
+def make_newer(node: RealNode) -> None:
     """Give the last record of the node's metadata log a version of the future, and its batch the checksum that fits."""
     path = max((node.data_directory / "__cluster_metadata-0").glob("*.log"))
     log = bytearray(path.read_bytes())

@@ -12,13 +12,12 @@ from typing import Any
 import pytest
 from confluent_kafka import Producer
 
-from compat_tests.cluster.nodes import SPRAWL
 from sprawl_protocol.asking import frame_request
 from sprawl_protocol.messages import ApiVersionsRequest
 from tools.certificates import Authority, trusting
 from tools.fuzz.targets.proxy_headers import proxy_header
 from tools.harness.ports import leased_ports
-from tools.harness.sprawl_server import SprawlServer
+from tools.harness.sprawl_server import SPRAWL, SprawlServer
 from tools.harness.waiting import until
 
 ROOT = Path(__file__).parents[2]

@@ -18,11 +18,12 @@ from kafka import KafkaAdminClient
 from kafka import TopicPartition as PartitionName
 
 from compat_tests.cluster.moving_leaders import SETTINGS, SOURCES
-from compat_tests.cluster.nodes import SPRAWL, Cluster
+from compat_tests.cluster.nodes import Cluster
 from compat_tests.cluster.proxy import Proxy
 from compat_tests.programs import building
 from tools.bench.kafka_dist import obtain
 from tools.harness.server import call
+from tools.harness.sprawl_server import SPRAWL
 from tools.harness.waiting import until
 
 pytestmark = pytest.mark.needs("java", "go", "npm")

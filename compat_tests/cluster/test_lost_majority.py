@@ -11,8 +11,10 @@ import pytest
 from confluent_kafka import Consumer, TopicPartition
 
 from compat_tests.cluster.journeys import create_topic
-from compat_tests.cluster.load import Load, in_sync
-from compat_tests.cluster.nodes import SPRAWL, Cluster
+from compat_tests.cluster.nodes import Cluster
+from tools.harness.cluster import in_sync
+from tools.harness.load import VerifiedLoad
+from tools.harness.sprawl_server import SPRAWL
 from tools.harness.waiting import until
 
 pytestmark = pytest.mark.long
@@ -36,8 +38,8 @@ def test_recover_quorum_rebuilds_the_cluster_from_the_last_node(tmp_path: Path, 
         consumer.close()
         assert run("sprawl-admin", "-b", last.bootstrap, "cluster", "doctor", "--wait")[0] == 0
 
-        with Load(cluster.bootstrap, topic, 3) as load:
-            load.flows()
+        with VerifiedLoad(cluster.bootstrap, topic, 3) as load:
+            load.until_flowing()
             first.kill()
             second.kill()
             _, findings = run("sprawl-admin", "-b", last.bootstrap, "cluster", "doctor", "-o", "json")
@@ -54,7 +56,7 @@ def test_recover_quorum_rebuilds_the_cluster_from_the_last_node(tmp_path: Path, 
             assert "The surviving brokers now form the cluster" in run("sprawl", *command, "--yes")[1]
             assert "Nothing to recover" in run("sprawl", *command, "--yes")[1]
             last.start()
-            load.flows()
+            load.until_flowing()
             _, findings = run("sprawl-admin", "-b", last.bootstrap, "cluster", "doctor", "-o", "json")
             assert "add hosts until there are 3" in findings
 

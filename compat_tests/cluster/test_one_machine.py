@@ -15,8 +15,9 @@ import psutil
 import pytest
 
 from compat_tests.cluster.journeys import create_topic
-from compat_tests.cluster.load import Load, in_sync
 from compat_tests.cluster.nodes import SETTINGS
+from tools.harness.cluster import in_sync
+from tools.harness.load import VerifiedLoad
 from tools.harness.sprawl_server import SprawlServer
 from tools.harness.waiting import until
 
@@ -35,8 +36,8 @@ def test_supervisor_restarts_only_the_killed_node(tmp_path: Path, new_name: Call
     topic = new_name()
     with SprawlServer(tmp_path, settings=SETTINGS, nodes=3, options=["--restart"]) as machine:
         create_topic(machine.bootstrap, topic, 3)
-        with Load(machine.bootstrap, topic, 3) as load:
-            load.flows()
+        with VerifiedLoad(machine.bootstrap, topic, 3) as load:
+            load.until_flowing()
             others, killed = [pid_of(machine, 1), pid_of(machine, 2)], pid_of(machine, 3)
             os.kill(killed, signal.SIGKILL)
             until("another process", lambda: pid_of(machine, 3) not in (None, killed), 60)

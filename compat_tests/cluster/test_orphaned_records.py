@@ -6,11 +6,13 @@ import socket
 import pytest
 
 from compat_tests.cluster.journeys import create_topic
-from compat_tests.cluster.load import Load, in_sync
-from compat_tests.cluster.nodes import SPRAWL, Cluster
+from compat_tests.cluster.nodes import Cluster
 from sprawl.admin.operations.cluster.quorum import describe_quorum
 from sprawl.admin.session import Target, run
 from tools.earlier_version import earlier_version
+from tools.harness.cluster import in_sync
+from tools.harness.load import VerifiedLoad
+from tools.harness.sprawl_server import SPRAWL
 from tools.harness.waiting import until
 
 pytestmark = pytest.mark.needs("history")
@@ -42,8 +44,8 @@ def test_upgrade_recovers_a_cluster_that_cannot_replay_its_metadata(commit, tmp_
     with cluster:
         create_topic(cluster.bootstrap, "orders", PARTITIONS)
         until("three voters", lambda: len(voters(cluster)) == 3, 60, pause=0.2)
-        with Load(cluster.bootstrap, "orders", PARTITIONS) as load:
-            load.flows()
+        with VerifiedLoad(cluster.bootstrap, "orders", PARTITIONS) as load:
+            load.until_flowing()
         controller = cluster.node(voters(cluster)[0])
         with send_unencodable_topic(controller.http_port):
             controller.until_said("UnicodeEncodeError")

@@ -6,22 +6,23 @@ from pathlib import Path
 
 import pytest
 
-from compat_tests.cluster.nodes import Cluster, Node, sprawl
+from compat_tests.cluster.nodes import Cluster
+from tools.harness.cluster import RealNode, sprawl
 from tools.harness.waiting import until
 
 pytestmark = pytest.mark.long
 
 
-def said_by(node: Node, words: str) -> None:
+def said_by(node: RealNode, words: str) -> None:
     until(f"{words!r} in the log of node {node.number}", lambda: words in node.said(), 60)
 
 
-def ask_only(seed: Node, node: Node) -> None:
+def ask_only(seed: RealNode, node: RealNode) -> None:
     """A node logs one refused login a minute for each address, so each test has a node of the cluster for itself."""
     node.seeds = seed.bootstrap
 
 
-def discard(cluster: Cluster, node: Node) -> None:
+def discard(cluster: Cluster, node: RealNode) -> None:
     node.kill()
     node.wipe()
     cluster.nodes.remove(node)

@@ -14,8 +14,8 @@ from pathlib import Path
 import pytest
 from confluent_kafka import KafkaError, Producer
 
-from compat_tests.cluster.load import Load
 from tools.certificates import Authority
+from tools.harness.load import VerifiedLoad
 from tools.harness.ports import leased_port
 from tools.harness.sprawl_server import SPRAWL, SprawlServer
 from tools.harness.waiting import until
@@ -99,12 +99,12 @@ def secured(tmp_path_factory):
 @pytest.fixture(autouse=True)
 def load(secured, request):
     secured.run(f"sprawl-admin topic create {request.node.name} --partitions 3 --replicas 3")
-    with Load(secured.bootstrap, request.node.name, 3, pause=0.05, login=secured.login("admin")) as load:
-        load.flows()
+    with VerifiedLoad(secured.bootstrap, request.node.name, 3, pause=0.05, login=secured.login("admin")) as load:
+        load.until_flowing()
         yield load
-        load.flows()
+        load.until_flowing()
     load.check()
-    print(f"longest wait: {load.longest_wait():.1f} s")
+    print(f"longest wait: {load.longest_latency():.1f} s")
 
 
 def connected_producer(cluster, user, password="first"):
@@ -186,7 +186,7 @@ def test_rolling_address_change_works_without_updating_seeds(secured, load):
         node.stop()
         node.port = port
         node.start()
-        load.flows()
+        load.until_flowing()
     quorum = secured.run("sprawl-admin quorum describe -o json")
     assert all(node.bootstrap in quorum for node in secured.nodes)
 

@@ -7,14 +7,15 @@ from pathlib import Path
 import pytest
 
 from compat_tests.cluster.journeys import create_topic
-from compat_tests.cluster.load import Load, Witness
-from compat_tests.cluster.nodes import SPRAWL, Cluster
+from compat_tests.cluster.nodes import Cluster
 from compat_tests.cluster.releases import PAUSE, RELEASED, VERSIONS, from_each_release, until_in_sync
 from sprawl import __version__
 from sprawl.admin.operations.listings import list_broker_versions
 from sprawl.admin.session import Target, run
 from tools.earlier_version import earlier_version
 from tools.harness.coordinator_history import check_history, write_history
+from tools.harness.load import VerifiedLoad, Witness
+from tools.harness.sprawl_server import SPRAWL
 
 pytestmark = pytest.mark.needs("history")
 
@@ -26,9 +27,9 @@ def versions(cluster: Cluster) -> list[str]:
     return [broker.version for broker in brokers]
 
 
-def replace_nodes(cluster: Cluster, load: Load, program: Path, released_version: str) -> None:
+def replace_nodes(cluster: Cluster, load: VerifiedLoad, program: Path, released_version: str) -> None:
     for node in cluster.nodes:
-        load.flows()
+        load.until_flowing()
         node.stop()
         node.program = program
         node.start()
@@ -49,7 +50,7 @@ def test_a_cluster_is_upgraded_node_by_node_under_load(commit: str, tmp_path: Pa
             write_history(cluster.bootstrap)
         with (
             Witness(cluster.bootstrap, "orders", PARTITIONS) as witness,
-            Load(cluster.bootstrap, "orders", PARTITIONS, pause=PAUSE) as load,
+            VerifiedLoad(cluster.bootstrap, "orders", PARTITIONS, pause=PAUSE) as load,
         ):
             replace_nodes(cluster, load, SPRAWL, version)
             if commit in VERSIONS:
@@ -58,7 +59,7 @@ def test_a_cluster_is_upgraded_node_by_node_under_load(commit: str, tmp_path: Pa
                 crashed.start()
                 until_in_sync(cluster)
                 replace_nodes(cluster, load, released, version)
-            load.flows()
+            load.until_flowing()
         assert load.check(witness) > 100
         if has_history:
             check_history(cluster.bootstrap)

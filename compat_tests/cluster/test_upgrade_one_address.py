@@ -8,13 +8,14 @@ from pathlib import Path
 import pytest
 
 from compat_tests.cluster.journeys import create_topic
-from compat_tests.cluster.load import Load, Witness
-from compat_tests.cluster.nodes import SPRAWL, Cluster
+from compat_tests.cluster.nodes import Cluster
 from compat_tests.cluster.proxy import Proxy
 from compat_tests.cluster.releases import from_each_release
 from sprawl.admin.operations.layout import layout
 from sprawl.admin.session import Target, run
 from tools.earlier_version import earlier_version
+from tools.harness.load import VerifiedLoad, Witness
+from tools.harness.sprawl_server import SPRAWL
 from tools.harness.waiting import until
 
 pytestmark = pytest.mark.needs("history")
@@ -44,13 +45,13 @@ def test_a_cluster_behind_one_address_is_upgraded_under_load(commit: str, tmp_pa
             create_topic(proxy.address, "orders", PARTITIONS)
             with (
                 Witness(proxy.address, "orders", PARTITIONS) as witness,
-                Load(proxy.address, "orders", PARTITIONS, pause=0.002) as load,
+                VerifiedLoad(proxy.address, "orders", PARTITIONS, pause=0.002) as load,
             ):
                 for program, node in product((SPRAWL, released), cluster.nodes):
-                    load.flows()
+                    load.until_flowing()
                     node.stop()
                     node.program = program
                     node.start()
                     until("all in sync", lambda: is_in_sync(proxy.address), 60, pause=0.2)
-                load.flows()
+                load.until_flowing()
             assert load.check(witness) > 100

@@ -8,14 +8,15 @@ from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Producer, To
 from confluent_kafka.admin import AdminClient
 
 from compat_tests.cluster.journeys import create_topic
-from compat_tests.cluster.load import in_sync
-from compat_tests.cluster.nodes import SPRAWL, Cluster
+from compat_tests.cluster.nodes import Cluster
 from compat_tests.programs.paused_application import Application, python
 from sprawl.broker.groups.member_starts import MemberStartsRecord
 from sprawl.broker.groups.records import TOPIC as OFFSETS_TOPIC
 from sprawl.broker.groups.records import decode
 from sprawl.broker.groups.saved_offsets import SavedOffsetRecord
 from tools.earlier_version import earlier_version
+from tools.harness.cluster import in_sync
+from tools.harness.sprawl_server import SPRAWL
 from tools.harness.waiting import until
 
 pytestmark = [pytest.mark.needs("history"), pytest.mark.timeout(600)]

@@ -9,11 +9,13 @@ from typing import Any
 import pytest
 
 from compat_tests.cluster.journeys import create_topic
-from compat_tests.cluster.load import Load
-from compat_tests.cluster.nodes import SPRAWL, Cluster, Node
+from compat_tests.cluster.nodes import Cluster
 from compat_tests.cluster.releases import PAUSE, until_in_sync
 from compat_tests.tiers.tiered_topics import admin
 from tools.earlier_version import earlier_version
+from tools.harness.cluster import RealNode
+from tools.harness.load import VerifiedLoad
+from tools.harness.sprawl_server import SPRAWL
 from tools.harness.waiting import until
 
 pytestmark = pytest.mark.needs("history")
@@ -43,22 +45,22 @@ def test_cluster_with_a_bucket_is_upgraded_under_load(tmp_path: Path) -> None:
     def status() -> Any:
         return admin("tier", "status", "-b", cluster.bootstrap)[1] or []
 
-    def replace(node: Node, program: Path) -> None:
+    def replace(node: RealNode, program: Path) -> None:
         node.stop()
         node.program = program
         node.start()
         until_in_sync(cluster)
         manifests = set((bucket / "topics").rglob("*.manifest"))
-        tiered.flows()
-        diskless.flows()
+        tiered.until_flowing()
+        diskless.until_flowing()
         until("a new upload", lambda: set((bucket / "topics").rglob("*.manifest")) - manifests, 60, pause=0.2)
 
     with Cluster(tmp_path / "cluster", settings, program=released) as cluster:
         create_topic(cluster.bootstrap, "orders", PARTITIONS, TIERED)
         create_topic(cluster.bootstrap, "clicks", PARTITIONS, {"diskless.enable": "true"})
         with (
-            Load(cluster.bootstrap, "orders", PARTITIONS, pause=PAUSE) as tiered,
-            Load(cluster.bootstrap, "clicks", PARTITIONS, pause=10 * PAUSE) as diskless,
+            VerifiedLoad(cluster.bootstrap, "orders", PARTITIONS, pause=PAUSE) as tiered,
+            VerifiedLoad(cluster.bootstrap, "clicks", PARTITIONS, pause=10 * PAUSE) as diskless,
         ):
             for node in cluster.nodes:
                 assert not marker_id(), "the ID waits for the last broker"

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from compat_tests.cluster.journeys import create_topic
-from compat_tests.cluster.load import Load
 from compat_tests.cluster.nodes import Cluster
+from tools.harness.load import VerifiedLoad
 from tools.harness.server import call
 from tools.harness.waiting import until
 
@@ -28,7 +28,7 @@ def test_node_without_an_http_listener_is_monitored_through_another_node(tmp_pat
             loads = call(first.http_port, "GET", "/v1/load")
             return [client for load in loads if load["node"] == 2 for client in load["clients"]]
 
-        with Load(cluster.bootstrap, "orders", 6):
+        with VerifiedLoad(cluster.bootstrap, "orders", 6):
             until("a producer at node 2", lambda: "rdkafka" in str(clients_of_second()), 120, pause=0.5)
 
         def kinds():

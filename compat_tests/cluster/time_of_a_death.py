@@ -17,21 +17,16 @@ from confluent_kafka.admin import AdminClient
 from compat_tests.cluster.conftest import StartCluster
 from compat_tests.cluster.failover import QUICK, leaders
 from compat_tests.cluster.journeys import create_topic
-from compat_tests.cluster.load import Load, in_sync
 from compat_tests.cluster.neighbours import Neighbours
 from compat_tests.cluster.nodes import Cluster
+from tools.harness.cluster import in_sync
+from tools.harness.load import VerifiedLoad
 from tools.harness.waiting import until
 
 PARTITIONS = 500
 DEATHS = 5
 DECISIVE = DEATHS // 2 + 1
 LIMIT = 5.0
-ON_THEIR_WAY = 0.2
-"""Seconds in which answers may still come that were given before the node died."""
-
-
-def written_since(load: Load, moment: float) -> set[int]:
-    return {each for each, last in load.last.items() if last > moment}
 
 
 def test_failover_of_500_partitions_completes_within_5_seconds(
@@ -42,11 +37,11 @@ def test_failover_of_500_partitions_completes_within_5_seconds(
     create_topic(cluster.bootstrap, topic, PARTITIONS)
     admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
     quick = slow = 0
-    with Load(cluster.bootstrap, topic, PARTITIONS, pause=0.002) as load:
+    with VerifiedLoad(cluster.bootstrap, topic, PARTITIONS, pause=0.002) as load:
         while max(quick, slow) < DECISIVE:
             until("all in sync", lambda: in_sync(cluster.bootstrap, topic, 3), 90)
             admin.elect_leaders(ElectionType.PREFERRED).result()
-            load.flows(90)
+            load.until_flowing(90)
             p99, words = one_death(cluster, load)
             with capsys.disabled():
                 print(f"\n{words}")
@@ -55,18 +50,19 @@ def test_failover_of_500_partitions_completes_within_5_seconds(
     load.check()
 
 
-def one_death(cluster: Cluster, load: Load) -> tuple[float, str]:
+def one_death(cluster: Cluster, load: VerifiedLoad) -> tuple[float, str]:
     """Kills the node that leads most, and starts it again. Returns the p99 in seconds, as on a machine without other
     work."""
-    before = leaders(cluster.bootstrap, load.topic)
+    before = leaders(cluster.bootstrap, load.history.topic)
     ((victim, _),) = Counter(before.values()).most_common(1)
     dead = [index for index, leader in before.items() if leader == victim]
     with Neighbours(each.pid for each in cluster.others(victim)) as neighbours:
         began = time.monotonic()
         cluster.node(victim).kill()
-        until("all written", lambda: written_since(load, began + ON_THEIR_WAY) >= set(dead), 90)
+        killed = time.monotonic()
+        load.until_flowing(90)
     cluster.node(victim).start()
-    took = sorted(load.first_after(each, began + ON_THEIR_WAY) - began for each in dead)
+    took = sorted(killed - began + load.recovery_seconds(partition, killed) for partition in dead)
     p99 = took[int(len(took) * 0.99)]
     words = (
         f"{len(took)} leaders died: first record again after {took[0]:.2f} s, median {took[len(took) // 2]:.2f} s, "

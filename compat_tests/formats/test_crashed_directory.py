@@ -4,10 +4,11 @@ import subprocess
 
 import pytest
 
-from compat_tests.cluster.nodes import SPRAWL, Cluster
+from compat_tests.cluster.nodes import Cluster
 from compat_tests.cluster.releases import RELEASED
 from sprawl.storage.log.write_ahead import GUARD_FILE
 from tools.earlier_version import earlier_version
+from tools.harness.sprawl_server import SPRAWL
 from tools.harness.waiting import until
 
 pytestmark = pytest.mark.needs("history")

@@ -13,8 +13,9 @@ from confluent_kafka import Consumer, Message, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from compat_tests.brokers import is_kafka
-from compat_tests.cluster.nodes import Cluster, Node
+from compat_tests.cluster.nodes import Cluster
 from compat_tests.tiers.tiered_topics import admin
+from tools.harness.cluster import RealNode
 from tools.harness.waiting import until
 
 pytestmark = [pytest.mark.long, pytest.mark.skipif(is_kafka(), reason="Apache Kafka brings no object store")]
@@ -85,7 +86,7 @@ def test_three_node_cluster_is_restored_from_its_bucket(tmp_path: Path) -> None:
         assert admin("tier", "verify", "--deep", "--from", url)[0] == 0
 
 
-def _kill(node: Node) -> None:
+def _kill(node: RealNode) -> None:
     assert node.process is not None
     node.process.kill()
     node.process.wait(60)

@@ -62,12 +62,12 @@ def test_a_log_that_kept_its_promises_passes() -> None:
 
 def test_an_acknowledged_record_that_the_last_reading_does_not_find_is_lost() -> None:
     journals = good() | {"reader": reader(ALL[:2])}
-    assert "acknowledged records are lost: 1, as 102 of partition 0, acknowledged at 2" in only(journals)
+    assert "acknowledged records are lost: 1, such as 102 of partition 0, acknowledged at 2" in only(journals)
 
 
 def test_a_record_is_lost_even_if_a_group_had_read_it() -> None:
     journals = good() | {"reader": reader(ALL[1:])}
-    assert "lost: 1, as 100" in only(journals)
+    assert "lost: 1, such as 100" in only(journals)
 
 
 def test_without_a_last_reading_what_a_group_read_is_enough() -> None:
@@ -112,7 +112,9 @@ def written_twice(kind: str) -> Journals:
 
 
 def test_an_idempotent_record_may_be_there_only_once() -> None:
-    assert "idempotent records are there twice: 1, as 101 of partition 0 at [1, 3]" in only(written_twice("idempotent"))
+    assert "idempotent records are duplicated: 1, such as 101 of partition 0 at [1, 3]" in only(
+        written_twice("idempotent")
+    )
 
 
 def test_a_plain_record_may_be_there_twice() -> None:
@@ -125,7 +127,29 @@ def test_idempotent_records_keep_their_order() -> None:
     swapped = [(0, 0, 101), (0, 1, 100), (0, 2, 102)]
     journals = good() | {"reader": reader(swapped), "member": member(["assign", [0]], ["poll", swapped])}
     journals["producer"] = producer(*sent(100, 101, 102), *acknowledged((102, 2)))
-    assert "another order: 1, as partition 0: 100 at 1 after 101" in only(journals)
+    assert "reordered: 1, such as partition 0: 100 at 1 after 101" in only(journals)
+
+
+def test_fatal_error_excuses_reordering_only_between_the_instances_of_a_producer() -> None:
+    def problems(*values: int) -> list[str]:
+        journal = producer(*sent(100), ["fatal", "out of order sequence"], *sent(101, 102))
+        stored = [(0, offset, value) for offset, value in enumerate(values)]
+        return judge({"producer": journal, "reader": reader(stored)}).problems
+
+    assert problems(101, 100, 102) == []
+    (problem,) = problems(100, 102, 101)
+    assert "reordered: 1, such as partition 0: 101 at 2 after 102" in problem
+
+
+def test_compaction_excuses_a_loss_only_if_a_later_record_has_the_key() -> None:
+    def problems(*stored: tuple[int, int, int]) -> list[str]:
+        sends = [["send", 0, value, key] for value, key in ((100, "a"), (101, "b"), (102, "a"))]
+        journal = producer(*sends, *acknowledged((100, 0), (101, 1), (102, 2)))
+        return judge({"producer": journal, "reader": reader(list(stored))}).problems
+
+    assert problems((0, 1, 101), (0, 2, 102)) == []
+    assert "lost: 1, such as 101" in problems((0, 0, 100), (0, 2, 102))[0]
+    assert "lost: 1, such as 102" in problems((0, 0, 100), (0, 1, 101))[0]
 
 
 def test_records_of_unknown_outcome_may_be_there_or_not() -> None:
@@ -139,25 +163,25 @@ def test_a_record_that_failed_for_sure_must_not_be_there() -> None:
     journals = good()
     failed: Entry = ["fail", 0, 102, "queue full"]
     journals["producer"] = producer(*sent(100, 101, 102), *acknowledged((100, 0), (101, 1)), failed)
-    assert "failed for sure are there: 1" in only(journals)
+    assert "stored although they failed: 1" in only(journals)
 
 
 def test_chaos_judge_reports_record_without_producer() -> None:
     journals = good()
     journals["producer"] = producer(*sent(100, 101), *acknowledged((100, 0), (101, 1)))
-    assert "1 records that nobody sent" in only(journals)
+    assert "never sent, by partition and value: 1" in only(journals)
 
 
 def test_a_member_must_not_go_back_while_it_has_a_partition() -> None:
     journals = good()
     journals["member"] = member(["assign", [0]], ["poll", ALL], ["poll", [(0, 1, 101)]])
-    assert "member: went back while reading: 1, as partition 0: 1 after 2" in only(journals)
+    assert "member: went backward while reading: 1, such as partition 0: 1 after 2" in only(journals)
 
 
 def test_a_member_must_leave_nothing_out() -> None:
     journals = good() | {"other": member(["assign", [0]], ["poll", ALL])}
     journals["member"] = member(["assign", [0]], ["poll", [ALL[0], ALL[2]]])
-    assert "member: left out records: 1, as partition 0: [1] between 0 and 2" in only(journals)
+    assert "member: skipped records: 1, such as partition 0: [1] between 0 and 2" in only(journals)
 
 
 def test_after_a_new_assignment_uncommitted_records_may_come_again() -> None:
@@ -171,13 +195,13 @@ def test_chaos_judge_reports_records_read_again_after_commit() -> None:
     journals["member"] = member(
         ["assign", [0]], ["poll", ALL], ["commit", [[0, 3]]], ["revoke", [0], False], ["assign", [0]], ["poll", ALL]
     )
-    assert "g: read again below what was committed: 1, as partition 0: 0 after 3" in only(journals)
+    assert "g: restarted below the committed offset: 1, such as partition 0: 0 after 3" in only(journals)
 
 
 def test_a_group_must_read_everything() -> None:
     journals = good()
     journals["member"] = member(["assign", [0]], ["poll", ALL[:2]])
-    assert "g: records nobody in it has read, by partition and offset: 1, as (0, 2)" in only(journals)
+    assert "g: no member has read these records, by partition and offset: 1, such as (0, 2)" in only(journals)
 
 
 def test_the_longest_time_without_an_acknowledgement_is_told() -> None:

@@ -88,7 +88,7 @@ def test_history_check_reports_read_records_missing_at_end() -> None:
     journals = kept() | {"reader": reader(ALL[0])}
     del journals["two"]
     journals["consumer"] = consumer(["seek", 0.0, 0, 0], ["poll", 6.0, ALL[:2]])
-    assert "read, and are not there at the end, by partition and offset: 1, as (0, 1)" in only(journals)
+    assert "read but are missing at the end, by partition and offset: 1, such as (0, 1)" in only(journals)
 
 
 def test_a_consumer_reads_from_where_it_seeks_to() -> None:
@@ -98,20 +98,20 @@ def test_a_consumer_reads_from_where_it_seeks_to() -> None:
     )
     assert judge(journals).problems == []
     journals["consumer"] = consumer(["seek", 0.0, 0, 0], ["poll", 6.0, ALL[1:]])
-    assert "consumer: left out records: 1, as partition 0: [0] between -1 and 1" in only(journals)
+    assert "consumer: skipped records: 1, such as partition 0: [0] between -1 and 1" in only(journals)
 
 
 def test_a_consumer_does_not_go_back_without_seeking() -> None:
     journals = kept()
     journals["consumer"] = consumer(["seek", 0.0, 0, 0], ["poll", 6.0, ALL], ["poll", 7.0, ALL[1:]])
-    assert "consumer: went back while reading: 1, as partition 0: 1 after 2" in only(journals)
+    assert "consumer: went backward while reading: 1, such as partition 0: 1 after 2" in only(journals)
 
 
 def test_a_ledger_refuses_two_values_at_one_offset_and_two_offsets_of_one_value() -> None:
     ledger = Ledger("orders-0")
-    ledger.saw(0, 7)
-    ledger.saw(0, 7)
+    ledger.record_read(0, 7)
+    ledger.record_read(0, 7)
     with pytest.raises(HistoryError, match="there was 7, now there is 8"):
-        ledger.saw(0, 8)
+        ledger.record_read(0, 8)
     with pytest.raises(HistoryError, match="at offset 0 and at offset 1"):
-        ledger.saw(1, 7)
+        ledger.record_read(1, 7)

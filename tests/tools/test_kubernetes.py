@@ -40,8 +40,8 @@ def test_variables_are_expanded_as_by_the_kubelet() -> None:
     assert expand("$(POD) $$(POD) $(OTHER)", {"POD": "a"}) == "a $(POD) $(OTHER)"
 
 
-@pytest.mark.parametrize("fault", [{"lost": 1}, {"unacknowledged": 1}, {"longest_wait": 16}, {"acknowledged": 0}])
-def test_each_fault_fails_a_trial(fault: dict[str, int]) -> None:
-    result = WorkloadResult(acknowledged=9, unacknowledged=0, lost=0, longest_wait=15)
+@pytest.mark.parametrize("fault", [{"problems": ["a record is lost"]}, {"longest_wait": 16}, {"acknowledged": 0}])
+def test_each_fault_fails_a_trial(fault: dict[str, object]) -> None:
+    result = WorkloadResult(acknowledged=9, problems=[], longest_wait=15)
     assert result.is_good
     assert not replace(result, **fault).is_good

@@ -31,10 +31,10 @@ def test_an_unanswered_commit_may_have_happened_or_not(history: TransactionHisto
 @pytest.mark.parametrize(
     ("first", "second", "problem"),
     [
-        ([COMMITTED], [], r"lost: 1, as 0 in partitions \[1\]"),
-        ([COMMITTED, UNANSWERED], [COMMITTED], r"torn, without: 1, as 1 in partitions \[1\]"),
-        ([COMMITTED, COMMITTED], [COMMITTED], "more than once: 1, as 0"),
-        ([COMMITTED, ABORTED], [COMMITTED], "uncommitted transactions: 1, as 2"),
+        ([COMMITTED], [], r"lost: 1, such as 0 in partitions \[1\]"),
+        ([COMMITTED, UNANSWERED], [COMMITTED], r"partly missing: 1, such as 1 in partitions \[1\]"),
+        ([COMMITTED, COMMITTED], [COMMITTED], "more than once: 1, such as 0"),
+        ([COMMITTED, ABORTED], [COMMITTED], "uncommitted transactions: 1, such as 2"),
     ],
 )
 def test_a_broken_transaction_is_told(

@@ -9,7 +9,6 @@ from __future__ import annotations
 import argparse
 import random
 import resource
-import secrets
 import signal
 import statistics
 import tempfile
@@ -28,8 +27,8 @@ from confluent_kafka.admin import AdminClient, OffsetSpec
 
 from tools.bench.kafka_dist import KafkaServer, obtain
 from tools.harness import coordinator_history as history
+from tools.harness.cluster import RealCluster
 from tools.harness.server import Server
-from tools.harness.sprawl_server import SprawlServer
 from tools.harness.waiting import until
 
 _BROKERS: Final = (1, 2, 3)
@@ -57,17 +56,9 @@ class CommitImpact:
 
 
 def _sprawl_brokers(directory: Path) -> Sequence[Server]:
-    secret = directory / "secret"
-    secret.touch(0o600)
-    secret.write_text(secrets.token_hex(24))
-
-    servers: list[SprawlServer] = []
-    for broker in _BROKERS:
-        seeds = ["--seeds", servers[0].bootstrap] if servers else []
-        options = ["--node-id", str(broker), "--secret-file", str(secret), *seeds]
-        settings = _SETTINGS | {"sprawl.host": f"host-{broker}"}
-        servers.append(SprawlServer(directory / f"broker-{broker}", settings=settings, options=options))
-    return servers
+    cluster = RealCluster(directory, _SETTINGS, nodes=len(_BROKERS), separate_hosts=True)
+    cluster.format()
+    return cluster.nodes
 
 
 def _kafka_brokers(directory: Path) -> Sequence[Server]:

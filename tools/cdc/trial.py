@@ -25,10 +25,10 @@ from confluent_kafka.cimpl import NewPartitions, NewTopic
 
 from tools.cdc.lake import LAKE_URL, LakeReaders, local_lake
 from tools.cdc.servers import DebeziumWorker, Postgres
+from tools.harness.cluster import REPLICATED, RealCluster
 from tools.harness.ports import leased_port
 from tools.harness.server import call, family
 from tools.harness.waiting import Deadline, until
-from tools.three_nodes import ThreeNodes
 
 _TABLES: Final = {
     "whole": {"sprawl.table.mode": "upsert", "cleanup.policy": "delete"},
@@ -66,8 +66,12 @@ class CdcTrial:
         self._database = stack.enter_context(Postgres().running())
         self._readers = LakeReaders(stack.enter_context(local_lake(directory / "minio")))
         port = leased_port()
-        settings = [f"sprawl.table.url={LAKE_URL}", f"sprawl.connect.url=http://127.0.0.1:{port}"]
-        self._cluster = ThreeNodes(directory, stack, settings)
+        settings = {**REPLICATED, "sprawl.table.url": LAKE_URL, "sprawl.connect.url": f"http://127.0.0.1:{port}"}
+        self._cluster = RealCluster(directory, settings, separate_hosts=True)
+        stack.callback(self._cluster.kill)
+        self._cluster.start()
+        self._cluster.until_active()
+        self._admin = self._cluster.admin_client()
         self._worker = DebeziumWorker(directory / "connect", port, self._cluster.bootstrap)
         stack.callback(self._worker.kill)
         self._worker.start()
@@ -80,7 +84,7 @@ class CdcTrial:
         self._change_rows()
         common = {"cleanup.policy": "compact", "sprawl.table.target.lag.ms": "2000"}
         topics = [NewTopic(f"shop.public.{table}", 2, 3, config=common | own) for table, own in _TABLES.items()]
-        for created in self._cluster.client.create_topics(topics).values():
+        for created in self._admin.create_topics(topics).values():
             created.result(_WAIT_SECONDS)
         call(self._worker.port, "PUT", f"{_CONNECTOR}/config", _connector_settings(self._database.port))
         self._await_connector()
@@ -153,7 +157,7 @@ class CdcTrial:
 
     def _query(self, query: str) -> Sequence[Any]:
         """Returns the rows. A partial result gets its warning as a further row, so that it counts as a difference."""
-        result = call(self._cluster.machines[0].http_port, "POST", "/v1/sql", {"query": query})
+        result = call(self._cluster.nodes[0].http_port, "POST", "/v1/sql", {"query": query})
         is_partial = any(topic.get("partial") for topic in result["topics"])
         return [*result["rows"], result["notes"]] if is_partial else list(result["rows"])
 
@@ -196,7 +200,7 @@ class CdcTrial:
 
     def _add_partitions(self) -> None:
         requests = [NewPartitions(f"shop.public.{table}", 5) for table in _TABLES]
-        for added in self._cluster.client.create_partitions(requests).values():
+        for added in self._admin.create_partitions(requests).values():
             added.result(_WAIT_SECONDS)
 
     def _repeat_snapshot(self) -> None:
@@ -204,14 +208,14 @@ class CdcTrial:
         self._database.run(f"INSERT INTO signals VALUES ('again', 'execute-snapshot', '{request}')")
 
     def _kill_broker(self) -> None:
-        broker = self._rng.choice(self._cluster.machines)
+        broker = self._rng.choice(self._cluster.nodes)
         broker.kill()
         self.faults["killed brokers"] += 1
         self._change_rows()
         broker.start()
 
     def _kill_table_workers(self) -> None:
-        for process in family(*(broker.pid for broker in self._cluster.machines)):
+        for process in family(*(broker.pid for broker in self._cluster.nodes)):
             with suppress(psutil.NoSuchProcess):
                 if any("converter:Converters" in word for word in process.cmdline()):
                     process.kill()
@@ -230,7 +234,7 @@ class CdcTrial:
                     self.faults["restarted tasks"] += 1
                     call(self._worker.port, "POST", f"{_CONNECTOR}/restart?includeTasks=true")
                 path = f"/v1/topics/shop.public.history/keys/%7B%22id%22:{key}%7D"
-                return bool(self._cluster.get(0, path)["records"])
+                return bool(self._cluster.nodes[0].get(path)["records"])
             except OSError as problem:
                 print(f"waiting for the connector: {problem}", flush=True)
                 return False

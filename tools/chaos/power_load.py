@@ -9,16 +9,12 @@ from __future__ import annotations
 import itertools
 import random
 import threading
-from collections import Counter
-from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
-from functools import partial
 from typing import Final
 
-from confluent_kafka import KafkaError, KafkaException, Message, Producer
+from confluent_kafka import KafkaError, KafkaException, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from tools.exactly_once.reading import committed_messages
+from tools.harness.load import RecordHistory, read_topic
 from tools.history.ledger import HistoryError
 from tools.history.transactions import TransactionHistory
 
@@ -35,7 +31,6 @@ _ABORTED: Final = 0.2
 _FLUSH_SECONDS: Final = (0.5, 3.0, 20.0)
 """Times after which a transaction is aborted whose records are not all acknowledged."""
 _PATIENCE_SECONDS: Final = 600
-_READERS: Final = 12
 _EXAMPLES: Final = 5
 
 
@@ -62,10 +57,10 @@ class PowerLoad:
             "log_level": 0,
         }
         self._seed = seed
-        self._sent: list[tuple[str, bytes, int]] = []
-        """Topic, key and size of each record, by its number."""
-        self._acknowledged: dict[int, tuple[int, int | None]] = {}
-        """Partition and offset by number of the record. The answer to a repeated batch may have no offset."""
+        self._histories = {
+            topic: RecordHistory(topic, self._partitions[topic], is_compacted=topic == "compacted")
+            for topic in ("plain", "compacted")
+        }
         self._failures: list[str] = []
         self._transactions = TransactionHistory()
         self._halt = threading.Event()
@@ -81,7 +76,7 @@ class PowerLoad:
 
     @property
     def records(self) -> int:
-        return len(self._acknowledged)
+        return sum(history.acknowledged_count for history in self._histories.values())
 
     @property
     def commits(self) -> int:
@@ -91,30 +86,24 @@ class PowerLoad:
         rng = random.Random(f"records {self._seed}")
         wait_limit = {"message.timeout.ms": _PATIENCE_SECONDS * 1000}
         settings = self._settings | wait_limit | {"enable.idempotence": True}
-        producers = [Producer(settings, on_delivery=self._delivered) for _ in range(self._producer_count)]
+        producers = [Producer(settings) for _ in range(self._producer_count)]
 
+        numbers = itertools.count()
         while not self._halt.wait(0.05):
             has_room = sum(map(len, producers)) < self._records_per_second
             for _ in range(self._records_per_second // 20 if has_room else 0):
-                number = len(self._sent)
+                number = next(numbers)
                 topic = rng.choice(("plain", "plain", "compacted"))
                 key = b"%d" % (rng.randint(max(number - 500, 0), number) if rng.random() < _REPEATED_KEYS else number)
                 size = rng.randrange(66_000, 90_000) if rng.random() < _LARGE else rng.randrange(20, 400)
-                self._sent.append((topic, key, size))
                 partition = int(key) % self._partitions[topic]
                 producer = producers[partition % len(producers)]  # one per partition, which defines the order
-                producer.produce(topic, _value(number, size), key, partition)
+                self._histories[topic].send(producer, partition, key=key, size=size)
             for producer in producers:
                 producer.poll(0)
 
-        if left := sum(producer.flush(_PATIENCE_SECONDS) for producer in producers):
-            self._failures.append(f"{left} records got no answer")
-
-    def _delivered(self, error: KafkaError | None, message: Message) -> None:
-        if error is None:
-            self._acknowledged[_number(message)] = message.partition(), message.offset()
-        else:
-            self._failures.append(f"record {_number(message)} failed: {error}")
+        for producer in producers:
+            producer.flush(_PATIENCE_SECONDS)
 
     def _transact(self) -> None:
         rng = random.Random(f"transactions {self._seed}")
@@ -157,51 +146,14 @@ class PowerLoad:
             thread.join()
         self._transactional_producer()  # ends an open transaction
         problems = self._failures[:_EXAMPLES]
-        for topic in ("plain", "compacted"):
-            examples: dict[str, list[int]] = {}
-            for problem, number in self._differences(topic):
-                examples.setdefault(problem, []).append(number)
-            problems += [f"{topic}: {len(wrong)} {what}, as {wrong[:_EXAMPLES]}" for what, wrong in examples.items()]
-        ledger = {partition: [_number(message) for message in messages] for partition, messages in self._read("ledger")}
+        for topic, history in self._histories.items():
+            problems += history.problems(read_topic(self._bootstrap, topic, history.partitions))
+
+        ledger: dict[int, list[int]] = {partition: [] for partition in range(self._partitions["ledger"])}
+        for record in read_topic(self._bootstrap, "ledger", len(ledger)):
+            ledger[record.partition].append(int(record.value))
         try:
             self._transactions.judge(ledger)
         except HistoryError as problem:
             problems.append(f"ledger: {problem}")
         return problems
-
-    def _read(self, topic: str) -> Iterator[tuple[int, list[Message]]]:
-        with ThreadPoolExecutor(_READERS) as readers:
-            read = partial(committed_messages, self._bootstrap, topic)
-            yield from enumerate(readers.map(read, range(self._partitions[topic])))
-
-    def _differences(self, topic: str) -> Iterator[tuple[str, int]]:
-        """Yields a problem and the number of its record."""
-        copies: Counter[int] = Counter()
-        newest: dict[bytes, int] = {}
-        for partition, messages in self._read(topic):
-            numbers = [_number(message) for message in messages]
-            copies.update(numbers)
-            yield from (
-                ("records are out of order", late) for early, late in itertools.pairwise(numbers) if late < early
-            )
-            for number, message in zip(numbers, messages, strict=True):
-                _, key, size = self._sent[number]
-                newest[key] = number
-                if (message.key(), message.value()) != (key, _value(number, size)):
-                    yield "records are changed", number
-                if self._acknowledged.get(number) not in (None, (partition, None), (partition, message.offset())):
-                    yield "records are not at their acknowledged offsets", number
-        yield from (("records are doubled", number) for number, count in copies.items() if count > 1)
-        for number in self._acknowledged:
-            sent_to, key, _ = self._sent[number]
-            is_compacted = topic == "compacted" and newest.get(key, -1) > number
-            if sent_to == topic and number not in copies and not is_compacted:
-                yield "acknowledged records are lost", number
-
-
-def _value(number: int, size: int) -> bytes:
-    return b"%d " % number + random.Random(number).randbytes(size)
-
-
-def _number(message: Message) -> int:
-    return int(message.value().partition(b" ")[0])

@@ -10,16 +10,13 @@ from contextlib import closing, suppress
 from pathlib import Path
 from typing import Final
 
-from sprawl.base.config.broker import BrokerConfig
-from sprawl.base.config.identity import STATE_FILE, new_secret, open_kept_twice
+from sprawl.base.config.identity import STATE_FILE, open_kept_twice
 from sprawl.base.objects.directory import TRAILER_BYTES
 from sprawl.base.runtime.real.runtime import RealRuntime
-from sprawl.server.data_directory import prepare
 from tools.corruption.cases import ROOT, Listing
 from tools.corruption.site import BROKERS, REPLICATED, VICTIM
+from tools.harness.cluster import RealCluster
 from tools.harness.server import call
-from tools.harness.sprawl_server import SprawlServer
-from tools.simulate.cluster import CLUSTER_ID
 from tools.simulated_runtime.disk import SECTOR
 
 _MARKER: Final = "~BadSec~"
@@ -46,24 +43,16 @@ class RealSite:
         self.shape = REPLICATED
         self.runtime = RealRuntime()
         self._directory = directory
-        self._secret = new_secret(self.runtime)
-        self._servers = {broker: SprawlServer(directory / f"broker-{broker}") for broker in BROKERS}
+        settings = self.shape.settings | {"sprawl.tier.url": f"file://{directory}/bucket"}
+        self._cluster = RealCluster(directory, settings, nodes=len(BROKERS), separate_hosts=True)
+        self._cluster.format()
+        self._servers = {node.number: node for node in self._cluster.nodes}
         self._victim = self._servers[VICTIM]
         self._output_start = 0
         self._victim.environment["LD_PRELOAD"] = str(preload_library(directory))
 
-        for broker, server in self._servers.items():
-            seeds = [other.bootstrap for other in self._servers.values() if other is not server]
-            server.options = ["--seeds", ",".join(seeds)]
-            server.settings = self.shape.settings | {
-                "sprawl.host": f"host{broker}",
-                "sprawl.tier.url": f"file://{directory}/bucket",
-            }
-            self._format(broker)
-
     def close(self) -> None:
-        for server in self._servers.values():
-            server.kill()
+        self._cluster.kill()
         self.runtime.close()
 
     def kafka_address(self, broker: int) -> tuple[str, int]:
@@ -95,11 +84,7 @@ class RealSite:
         return self._victim.said()[self._output_start :]
 
     def format(self) -> None:
-        self._format(VICTIM)
-
-    def _format(self, broker: int) -> None:
-        config = BrokerConfig.of({"node.id": str(broker), "log.dirs": str(self._servers[broker].data_directory)})
-        prepare(config, CLUSTER_ID, self._secret)
+        self._victim.format(self._cluster.cluster_id, self._cluster.secret)
 
     def vote(self) -> tuple[int, int]:
         copy = shutil.copy(self._victim.data_directory / STATE_FILE, self._directory)

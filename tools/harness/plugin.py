@@ -94,6 +94,7 @@ def pytest_make_collect_report() -> Generator[None, pytest.CollectReport, pytest
 def _with_strict_skips(report: Report) -> Report:
     """Turns a skip into a failure if `STRICT_SKIPS` is set, so that CI loses no test to a missing program."""
     if report.skipped and not hasattr(report, "wasxfail") and os.environ.get("STRICT_SKIPS"):
+        assert isinstance(report.longrepr, tuple), "a skip is reported as path, line and reason"
         reason = report.longrepr[2].removeprefix("Skipped: ")
         if not reason.startswith(_EXCUSES):
             report.outcome = "failed"

@@ -169,10 +169,10 @@ class Server(ABC):
         return "\n".join(self.said().splitlines()[-30:]) if self.log_path.exists() else ""
 
 
-def call(port: int, method: str, path: str, body: object = None) -> Any:
-    """Calls an HTTP API with JSON on the loopback. Raises `OSError`, with the reason of a refusal."""
+def call(port: int, method: str, path: str, body: object = None, *, host: str = "127.0.0.1") -> Any:
+    """Calls an HTTP API with JSON. Raises `OSError`, with the reason of a refusal."""
     data = None if body is None else json.dumps(body).encode()
-    url, headers = f"http://127.0.0.1:{port}{path}", {"Content-Type": "application/json"}
+    url, headers = f"http://{host}:{port}{path}", {"Content-Type": "application/json"}
     try:
         with urllib.request.urlopen(urllib.request.Request(url, data, headers, method=method), timeout=60) as answer:
             return json.loads(answer.read() or "null")

@@ -1,5 +1,5 @@
-"""Checks the observations of clients against the promises of a log.
+"""Checks what clients observed against the guarantees of a Kafka log, for real and simulated clusters alike.
 
-Clients write entries (`entries`), and `judge` checks them. The properties are those of Jepsen's Kafka test. The
-checker does not know whether the cluster was real or simulated.
+Each client writes a journal (`entries.py`), and `judge.py` checks all journals after the run, for the properties of
+Jepsen's Kafka test. `ledger.py` checks reads as they happen, and `transactions.py` checks atomicity.
 """

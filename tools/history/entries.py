@@ -1,26 +1,30 @@
-"""The form of a client's journal: JSON lists, in the order things happened to that client.
+"""The format of a client's journal: one JSON list per event, in the order in which the client observed them.
 
-The first line is `["client", name, {"kind": ..., ...}]`; times are seconds of the machine's monotonic clock, `p` is a
-partition, `o` an offset (below 0: not told) and `v` a value, which no two records share.
+The first entry is `["client", name, {"kind": ..., ...}]`. In the others, `t` is a time of the host's monotonic clock,
+`p` a partition, `o` an offset (negative if the response had none), and `v` a number that identifies the record.
 
-    ["send", t, p, v]                 before a record is handed to the client library
-    ["ack", t, p, v, o]               it is acknowledged
-    ["ack", t, p, v, o, node]         by that leader alone (acks=1)
-    ["unknown", t, p, v, why]         it failed, but may have been written
-    ["fail", t, p, v, why]            it failed, and surely was not written
-    ["poll", t, [[p, o, v], ...]]     records that one poll returned
-    ["seek", t, p, o]                 a consumer without a group reads from here on
-    ["assign", t, [p, ...]]           a consumer was given partitions (incremental)
-    ["revoke", t, [p, ...], lost]     they were taken from it
-    ["commit", t, [[p, o], ...]]      a commit was answered without an error
-    ["end", t, p, o]                  a reader has read the whole partition, to this end
-    ["fatal", t, why]                 the client library gave up; the client goes on with a new instance
-    ["leader", t, p, node]            that node has led the partition since then, or a little longer
+    ["send", t, p, v]                 the record is about to be passed to the client library
+    ["send", t, p, v, key]            the same in a compacted topic, where a later record with the key may replace it
+    ["ack", t, p, v, o]               the record was acknowledged
+    ["ack", t, p, v, o, broker]       the record was acknowledged by that leader alone (acks=1)
+    ["unknown", t, p, v, error]       the send failed, but the record may have been written
+    ["fail", t, p, v, error]          the send failed, and the record was definitely not written
+    ["poll", t, [[p, o, v], ...]]     one poll returned these records
+    ["seek", t, p, o]                 a consumer without a group continues at this offset
+    ["assign", t, [p, ...]]           these partitions were added to the consumer's assignment
+    ["revoke", t, [p, ...], lost]     these partitions were removed from it
+    ["commit", t, [[p, o], ...]]      an offset commit succeeded
+    ["end", t, p, o]                  a reader has read the whole partition, which ends at this offset
+    ["fatal", t, error]               the client library failed, and the client continues with a new instance
+    ["leader", t, p, broker]          this broker became the partition's leader at that time, or slightly earlier
 
-The kinds of clients are `idempotent producer`, `plain producer`, `acks=1 producer` (with its `grace`: the seconds in
-which a leader that gives way in order may not know it yet, and an answer may be on its way), `group consumer` (with its
-`group`), `consumer` (of no group: it seeks where it wants to read), `reader`: one that read every partition whole when
-all was over, and `observer`, which notes leaders.
+The kinds of client are:
+
+- `idempotent producer` and `plain producer`.
+- `acks=1 producer`. Its `grace` is the number of seconds for which a replaced leader's responses may still arrive.
+- `group consumer`, with its `group`, and `consumer`, which has no group and seeks by itself.
+- `reader`, which reads every partition completely after the run.
+- `observer`, which records the leaders.
 """
 
 from __future__ import annotations

@@ -1,16 +1,25 @@
-"""One partition as all its readers see it, judged while they read.
+"""Checks the reads of one partition as they happen.
 
-In: offsets and values, by whomever they were read. Out: a `HistoryError` at the first contradiction, which is nearer to
-its cause than what `judge` finds when all is over.
+A conflict raises `HistoryError` immediately, which is closer to its cause than the result of `judge` after the run.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
+from typing import Final
+
+_MAX_EXAMPLES: Final = 5
 
 
 class HistoryError(AssertionError):
     """Raised if the observations of clients contradict each other."""
+
+
+def describe_problem(problem: str, cases: Iterable[object]) -> Iterator[str]:
+    """Yields one message with the number of cases and the first few of them, or nothing if there are none."""
+    if cases := list(cases):
+        yield f"{problem}: {len(cases)}, such as {'; '.join(map(str, cases[:_MAX_EXAMPLES]))}"
 
 
 @dataclass
@@ -23,10 +32,11 @@ class Ledger:
     offsets: dict[int, int] = field(default_factory=dict)
     """Value to offset."""
 
-    def saw(self, offset: int, value: int) -> None:
-        known = self.values.setdefault(offset, value)
-        if known != value:
-            raise HistoryError(f"{self.name}: at offset {offset} there was {known}, now there is {value}")
-        where = self.offsets.setdefault(value, offset)
-        if where != offset:
-            raise HistoryError(f"{self.name}: {value} is at offset {where} and at offset {offset}")
+    def record_read(self, offset: int, value: int) -> None:
+        """Raises `HistoryError` if an earlier read had another value at this offset, or this value elsewhere."""
+        known_value = self.values.setdefault(offset, value)
+        if known_value != value:
+            raise HistoryError(f"{self.name}: at offset {offset} there was {known_value}, now there is {value}")
+        known_offset = self.offsets.setdefault(value, offset)
+        if known_offset != offset:
+            raise HistoryError(f"{self.name}: {value} is at offset {known_offset} and at offset {offset}")

@@ -1,19 +1,16 @@
-"""Judges transactions by the records that read_committed consumers get.
+"""Checks the atomicity of transactions, from the records that read_committed consumers receive.
 
-A transaction writes its number to each of its partitions. Its number must be in all of them once if the commit was
-acknowledged, and in none unless the producer asked for the commit. Without an answer to that request, both are right,
-but not something in between.
+A transaction writes its number to each of its partitions. If the commit was acknowledged, each partition must have the
+number once. If no commit was requested, none may have it. If the commit got no response, either outcome is valid, but
+it must be the same in all partitions.
 """
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Final
 
-from tools.history.ledger import HistoryError
-
-_EXAMPLES: Final = 5
+from tools.history.ledger import HistoryError, describe_problem
 
 
 class TransactionHistory:
@@ -21,9 +18,9 @@ class TransactionHistory:
 
     def __init__(self) -> None:
         self._partitions: list[frozenset[int]] = []
-        """By number of the transaction."""
+        """The partitions of each transaction, indexed by its number."""
         self._requested: set[int] = set()
-        """Transactions that a producer asked to commit."""
+        """Transactions whose commit was requested."""
         self._committed: set[int] = set()
         """Transactions with an acknowledged commit."""
 
@@ -39,7 +36,7 @@ class TransactionHistory:
         self._committed.add(number)
 
     def excuse(self, number: int) -> None:
-        """Allows the loss of any records of a transaction. It still shows none twice, and none without a commit."""
+        """Allows a transaction to lose records. They still must not be duplicated, or be visible without a commit."""
         self._partitions[number] = frozenset()
 
     @property
@@ -47,17 +44,17 @@ class TransactionHistory:
         return len(self._committed)
 
     def committed_in(self, partition: int) -> int:
-        """Returns how many records a partition has at least."""
+        """Returns the number of acknowledged transactions that wrote to a partition."""
         return sum(partition in self._partitions[number] for number in self._committed)
 
     def check(self, partition: int, numbers: Sequence[int]) -> None:
-        """Checks records that a consumer has read so far. Raises `HistoryError`."""
-        problems = [*self._uncommitted(partition, numbers), *_repeated(partition, numbers)]
+        """Raises `HistoryError` if the records that a consumer has read so far are uncommitted or duplicated."""
+        problems = [*self._check_only_committed(partition, numbers), *_check_no_duplicates(partition, numbers)]
         if problems:
             raise HistoryError("; ".join(problems))
 
     def check_offset(self, number: int, latest: int) -> None:
-        """Checks a transaction's number that was committed as an offset in the transaction. Raises `HistoryError`.
+        """Checks a group's offset, which each transaction sets to its own number. Raises `HistoryError`.
 
         `latest` is the newest transaction of that group with an acknowledged commit. Both are -1 if there is none.
         """
@@ -70,28 +67,27 @@ class TransactionHistory:
         """Checks all records of all partitions after the last transaction. Raises `HistoryError`."""
         for partition, numbers in read.items():
             self.check(partition, numbers)
-        found = {partition: set(numbers) for partition, numbers in read.items()}
-        lost, torn = [], []
+        stored = {partition: set(numbers) for partition, numbers in read.items()}
+        lost = []
+        torn = []
         for number in sorted(self._requested):
-            missing = sorted(each for each in self._partitions[number] if number not in found[each])
+            missing = sorted(partition for partition in self._partitions[number] if number not in stored[partition])
             if missing and number in self._committed:
                 lost.append(f"{number} in partitions {missing}")
             elif missing and len(missing) < len(self._partitions[number]):
                 torn.append(f"{number} in partitions {missing}")
-        problems = [*_told("committed records are lost", lost), *_told("transactions are torn, without", torn)]
+        problems = [
+            *describe_problem("committed records are lost", lost),
+            *describe_problem("transactions are partly missing", torn),
+        ]
         if problems:
             raise HistoryError("; ".join(problems))
 
-    def _uncommitted(self, partition: int, numbers: Sequence[int]) -> Iterator[str]:
-        wrong = [str(number) for number in numbers if number not in self._requested]
-        yield from _told(f"partition {partition} shows records of uncommitted transactions", wrong)
+    def _check_only_committed(self, partition: int, numbers: Sequence[int]) -> Iterator[str]:
+        uncommitted = [str(number) for number in numbers if number not in self._requested]
+        yield from describe_problem(f"partition {partition} shows records of uncommitted transactions", uncommitted)
 
 
-def _repeated(partition: int, numbers: Sequence[int]) -> Iterator[str]:
-    twice = [str(number) for number, times in Counter(numbers).items() if times > 1]
-    yield from _told(f"partition {partition} shows transactions more than once", twice)
-
-
-def _told(problem: str, examples: list[str]) -> Iterator[str]:
-    if examples:
-        yield f"{problem}: {len(examples)}, as {', '.join(examples[:_EXAMPLES])}"
+def _check_no_duplicates(partition: int, numbers: Sequence[int]) -> Iterator[str]:
+    duplicates = [str(number) for number, times in Counter(numbers).items() if times > 1]
+    yield from describe_problem(f"partition {partition} shows transactions more than once", duplicates)

@@ -101,7 +101,7 @@ class ChartTrial:
         rig.deploy(values, self.first_version)
         replicas = [] if values.get("replicas") == 1 else ["--replicas=3"]
         rig.admin("topic", "create", TOPIC, f"--partitions={PARTITIONS}", *replicas)
-        workload = RigWorkload(BOOTSTRAP, self.copy_seconds * _COPY_BYTES_PER_SECOND, rig.threads)
+        workload = RigWorkload(BOOTSTRAP, self.copy_seconds * _COPY_BYTES_PER_SECOND)
         rig.start_delay = self.start_delay
         if self.has_outage:
             workload.finish()

@@ -156,7 +156,7 @@ class SimulatedReader:
                     gap = f"after offset {self.position - 1} comes {record.offset}"
                     raise HistoryError(f"{self._ledger.name}: {gap}: something is left out")
                 value = int(bytes(record.value or b""))
-                self._ledger.saw(record.offset, value)
+                self._ledger.record_read(record.offset, value)
                 read.append((self._partition, record.offset, value))
                 self.position = record.offset + 1
         if read:

@@ -16,7 +16,6 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
-from functools import partial
 from itertools import count
 from pathlib import Path
 from typing import Annotated, Any, Final
@@ -27,20 +26,20 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 from tools.bench.kafka_dist import obtain
 from tools.exactly_once.applications import Application, compiled, java_command
-from tools.three_nodes import ThreeNodes
+from tools.harness.cluster import REPLICATED, RealCluster
 
 _CLIENTS: Final = ("java", "java-new", "librdkafka", "librdkafka-new", "kafka-python")
 """The suffix `-new` selects the group protocol of KIP-848."""
 _LIMIT: Final = 300.0
 _KILL_SECONDS: Final = 60.0
 _POLL_SECONDS: Final = 5.0
-_SETTINGS: Final = (
-    "offsets.topic.num.partitions=1",
-    "sprawl.group.max.delay.ms=120000",
-    "log.retention.check.interval.ms=10000",
-    "remote.log.storage.system.enable=true",
-    "diskless.storage.system.enable=true",
-)
+_SETTINGS: Final = {
+    "offsets.topic.num.partitions": "1",
+    "sprawl.group.max.delay.ms": "120000",
+    "log.retention.check.interval.ms": "10000",
+    "remote.log.storage.system.enable": "true",
+    "diskless.storage.system.enable": "true",
+}
 _SHORT: Final = {"retention.ms": "150000", "segment.ms": "20000"}
 _TOPICS: Final = {
     "logins": (1, _SHORT),
@@ -113,10 +112,8 @@ def _warnings(get: Callable[[str], Any], clients: Sequence[str]) -> Iterator[tup
                 yield f"camera-{client}", "refused", text
 
 
-def _coordinator(nodes: ThreeNodes) -> int:
-    """Returns the place of the groups' coordinator among the nodes."""
-    offsets = nodes.client.list_topics("__consumer_offsets", timeout=30).topics["__consumer_offsets"]
-    return nodes.place_of(offsets.partitions[0].leader)
+def _coordinator(admin: AdminClient) -> int:
+    return admin.list_topics("__consumer_offsets", timeout=30).topics["__consumer_offsets"].partitions[0].leader
 
 
 def main(
@@ -131,26 +128,29 @@ def main(
         directory = logs or Path(ending.enter_context(tempfile.TemporaryDirectory()))
         directory.mkdir(exist_ok=logs is None)
         (directory / "tier").mkdir()
-        nodes = ThreeNodes(
-            directory, ending, (*_SETTINGS, f"sprawl.tier.url={(directory / 'tier').resolve().as_uri()}")
-        )
-        _create_topics(nodes.client, clients)
-        for application in [_application(name, nodes.bootstrap, directory) for name in clients]:
+        settings = {**REPLICATED, **_SETTINGS, "sprawl.tier.url": (directory / "tier").resolve().as_uri()}
+        cluster = RealCluster(directory, settings, separate_hosts=True)
+        ending.callback(cluster.kill)
+        cluster.start()
+        cluster.until_active()
+        admin = cluster.admin_client()
+        _create_topics(admin, clients)
+        for application in [_application(name, cluster.bootstrap, directory) for name in clients]:
             application.start()
             ending.callback(application.kill)
         over = threading.Event()
         ending.callback(over.set)
-        threading.Thread(target=_feed, args=(nodes.bootstrap, clients, over)).start()
+        threading.Thread(target=_feed, args=(cluster.bootstrap, clients, over)).start()
         began = time.monotonic()
 
         time.sleep(_KILL_SECONDS)
-        former = _coordinator(nodes)
-        nodes.machines[former].kill()
-        while _coordinator(nodes) == former:
+        former = _coordinator(admin)
+        cluster.node(former).kill()
+        while _coordinator(admin) == former:
             time.sleep(1)
         print(f"{time.monotonic() - began:3.0f} s: the coordinator has changed", flush=True)
-        nodes.machines[former].start(wait=False)
-        get = partial(nodes.get, former - 1)
+        cluster.node(former).start(wait=False)
+        get = cluster.others(former)[0].get
         while not expected <= named.keys() and (seconds := time.monotonic() - began) <= _LIMIT:
             for subject, kind, message in _warnings(get, clients):
                 if (subject, kind) not in named:

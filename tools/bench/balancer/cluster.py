@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import secrets
 import struct
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager
@@ -15,6 +14,7 @@ from confluent_kafka.admin import AdminClient
 from confluent_kafka.cimpl import NewTopic
 
 from tools.bench.capacity.quotas import CpuQuotas
+from tools.harness.cluster import RealCluster
 from tools.harness.server import call, family
 from tools.harness.sprawl_server import NO_UNDELETE, SprawlServer
 from tools.harness.waiting import until
@@ -77,25 +77,12 @@ class EqualBrokers:
 @contextmanager
 def equal_brokers(directory: Path, settings: Mapping[str, str]) -> Iterator[EqualBrokers]:
     """Starts a new cluster, and kills it in the end. Raises `QuotasUnavailableError`."""
-    secret = directory / "secret"
-    secret.touch(0o600)
-    secret.write_text(secrets.token_hex(24))
-    servers: dict[int, SprawlServer] = {}
+    brokers = RealCluster(directory, {**NO_UNDELETE, **settings}, nodes=len(BROKERS), separate_hosts=True)
     with ExitStack() as stack:
         quotas = stack.enter_context(closing(CpuQuotas()))
-        for broker in BROKERS:
-            options = ["--node-id", str(broker), "--secret-file", str(secret)]
-            if servers:
-                options += ["--seeds", servers[BROKERS[0]].bootstrap]
-            own_settings = {**NO_UNDELETE, **settings, "sprawl.host": f"host-{broker}"}
-            server = servers[broker] = SprawlServer(
-                directory / f"broker-{broker}", settings=own_settings, options=options
-            )
-            stack.callback(server.kill)
-            server.start(wait=broker == BROKERS[0])
-        for server in servers.values():
-            server.wait_ready()
-        cluster = EqualBrokers(servers, quotas)
+        stack.callback(brokers.kill)
+        brokers.start()
+        cluster = EqualBrokers({node.number: node for node in brokers.nodes}, quotas)
         until("all brokers", lambda: len(cluster.admin.list_topics(timeout=_TIMEOUT).brokers) == len(BROKERS), _TIMEOUT)
         yield cluster
         del cluster.admin  # its threads would keep connecting

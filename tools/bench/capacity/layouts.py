@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import re
-import secrets
-import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
@@ -17,8 +15,9 @@ from confluent_kafka.cimpl import NewTopic
 from tools.bench.kafka_dist import KafkaDist
 from tools.bench.versus_kafka.contenders import Contender
 from tools.bench.versus_kafka.kafka_cluster import KafkaCluster
+from tools.harness.cluster import RealCluster, RealNode
 from tools.harness.server import call, family
-from tools.harness.sprawl_server import NO_UNDELETE, SprawlServer, is_ready
+from tools.harness.sprawl_server import NO_UNDELETE
 
 TOPIC: Final = "capacity"
 _SYNTAX: Final = re.compile(r"(alone|[1-9])(?::(any|kafka))?")
@@ -76,21 +75,17 @@ class NodesEstimate:
         return cls(full, any(alert["name"] == "SprawlNodeOverloaded" for alert in alerts))
 
 
-class _PretendedMachine(SprawlServer):
-    def __init__(self, directory: Path, settings: Mapping[str, str], nodes: int) -> None:
-        super().__init__(directory, settings={**NO_UNDELETE, **settings, "sprawl.host": directory.name}, nodes=nodes)
-        self.ports = range(self.port, self.port + nodes)
-        self.http_ports = range(self.http_port, self.http_port + nodes)
+def _broker_processes(host: RealNode) -> list[psutil.Process]:
+    """Returns the processes that serve clients, without the supervisor and the workers."""
+    ports = range(host.port, host.port + host.node_count)
+    return [process for process in family(host.pid) if _listens(process, ports)]
 
-    def nodes(self) -> list[psutil.Process]:
-        """Returns the processes that serve clients, without the supervisor and the workers."""
-        return [process for process in family(self.pid) if self._listens(process)]
 
-    def _listens(self, process: psutil.Process) -> bool:
-        with suppress(psutil.NoSuchProcess):
-            sockets = process.net_connections("tcp")
-            return any(socket.status == psutil.CONN_LISTEN and socket.laddr[1] in self.ports for socket in sockets)
-        return False
+def _listens(process: psutil.Process, ports: range) -> bool:
+    with suppress(psutil.NoSuchProcess):
+        sockets = process.net_connections("tcp")
+        return any(socket.status == psutil.CONN_LISTEN and socket.laddr[1] in ports for socket in sockets)
+    return False
 
 
 @contextmanager
@@ -127,30 +122,16 @@ def _start_kafka(
 def _start_sprawl(
     layout: ClusterLayout, directory: Path, settings: Mapping[str, str], stack: ExitStack
 ) -> tuple[RunningLayout, Contender]:
-    secret = directory / "secret"
-    secret.touch(0o600)
-    secret.write_text(secrets.token_hex(24))
     routing = {"sprawl.routing": "any"} if layout.is_any else {}
-    machines: list[_PretendedMachine] = []
+    cluster = RealCluster(directory, {**NO_UNDELETE, **routing, **settings}, nodes=0, separate_hosts=True)
+    stack.callback(cluster.kill)
     for number in range(layout.machines):
-        machine = _PretendedMachine(directory / f"machine-{number + 1}", {**routing, **settings}, layout.cores)
-        machine.options += ["--node-id", str(1 + 100 * number), "--secret-file", str(secret)]
-        if machines:
-            machine.options += ["--seeds", machines[0].bootstrap]
-        stack.callback(machine.kill)
-        machine.start()
-        machines.append(machine)
-    http_ports = [port for machine in machines for port in machine.http_ports]
-    _wait_until_ready(http_ports, directory)
-    bootstrap = ",".join(f"127.0.0.1:{port}" for machine in machines for port in machine.ports)
-    nodes = [node for machine in machines for node in machine.nodes()]
-    assert len(nodes) == len(http_ports), "each ready node listens"
-    return RunningLayout(layout, bootstrap, nodes, http_ports), Contender(str(layout), machines[0])
+        options = ["--node-id", str(1 + 100 * number)]
+        cluster.join(f"machine-{number + 1}", brokers=layout.cores, options=options).wait_ready(_START_SECONDS)
 
-
-def _wait_until_ready(http_ports: Sequence[int], directory: Path) -> None:
-    deadline = time.monotonic() + _START_SECONDS
-    while not all(map(is_ready, http_ports)):
-        if time.monotonic() > deadline:
-            raise TimeoutError(f"{directory.name}: not all nodes are ready after {_START_SECONDS} s")
-        time.sleep(0.2)
+    hosts = cluster.nodes
+    http_ports = [host.http_port + core for host in hosts for core in range(layout.cores)]
+    bootstrap = ",".join(f"127.0.0.1:{host.port + core}" for host in hosts for core in range(layout.cores))
+    brokers = [process for host in hosts for process in _broker_processes(host)]
+    assert len(brokers) == len(http_ports), "each ready broker listens"
+    return RunningLayout(layout, bootstrap, brokers, http_ports), Contender(str(layout), hosts[0])
