@@ -1,10 +1,10 @@
-# `make help` lists the targets. Needs make and Python 3.11 or newer, nothing else: the rest goes into .venv.
+# `make help` lists the targets. Everything that they need goes into .venv.
 
-# The system's Python comes first, because pyenv compiles its own without profile-guided optimization. That takes 30% more CPU time.
-PYTHON ?= $(shell for p in /usr/bin/python3 python3 python3.14 python3.13 python3.12 python3.11; do \
-	$$p -c 'import sys, ensurepip, venv; sys.exit(sys.version_info < (3, 11))' 2>/dev/null && { echo $$p; exit; }; done; echo python3)
+# Unless PYTHON is set, tools/venv.sh finds or downloads a supported one.
+PYTHON ?=
 VENV := .venv
 BIN := $(VENV)/bin
+ENSURE_VENV = sh tools/venv.sh "$(VENV)" "$(PYTHON)"
 BROKER := $(VENV)/.broker-installed
 TOOLS := $(VENV)/.tools-installed
 OLDEST := $(VENV)/oldest
@@ -34,7 +34,7 @@ LISTENERS ?= PLAINTEXT://127.0.0.1:9092
 HTTP ?= 127.0.0.1:9644
 
 .DEFAULT_GOAL := help
-.PHONY: help setup start demo hello check test test-all test-release lint unit unit-rest unit-cpu-bound compat-rest oldest newest search coverage mutations compiled compat kafka minio emulators kubernetes bench docs lock release clean
+.PHONY: help setup start demo hello check test test-all test-release lint unit unit-rest unit-cpu-bound compat-rest oldest newest search coverage mutations compiled compat kafka minio emulators kubernetes evidence bench docs lock release clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -42,19 +42,17 @@ help: ## list the targets
 	@echo "Variables for make start: DATA=$(DATA) LISTENERS=$(LISTENERS) HTTP=$(HTTP) ARGS='--set num.partitions=4' SPRAWL_COMPILE=0"
 
 $(BIN)/python:
-	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null || { \
-		echo "Sprawl needs Python 3.11 or newer; '$(PYTHON)' is: $$($(PYTHON) --version 2>&1 | head -n 1)."; \
-		echo "Install one, or specify its path: make PYTHON=/path/to/python3.12 ..."; exit 1; }
-	@$(PYTHON) -c 'import ensurepip, venv' 2>/dev/null || { \
-		echo "This Python cannot create virtual environments. On Debian and Ubuntu: sudo apt-get install python3-venv"; exit 1; }
-	@$(PYTHON) -m venv --without-pip $(VENV)
+	@$(ENSURE_VENV)
 
+# An earlier attempt may have left an environment with an unsupported Python, so both installs check it again.
 $(BROKER): pyproject.toml $(LOCK) | $(BIN)/python
+	@$(ENSURE_VENV)
 	@echo "Installing Sprawl into $(VENV)..." >&2
 	@$(BIN)/python -m tools.environment
 	@touch $@
 
 $(TOOLS): pyproject.toml $(LOCK) | $(BIN)/python
+	@$(ENSURE_VENV)
 	@echo "Installing Sprawl and its test dependencies into $(VENV)..." >&2
 	@$(BIN)/python -m tools.environment dev
 	@touch $(BROKER) $@
@@ -164,10 +162,11 @@ compat-rest: $(TOOLS)
 kubernetes: $(TOOLS) ## drain and resize the Helm chart's pods under a producer (needs root; reports missing programs)
 	$(BIN)/python -m tools.kubernetes $(ARGS)
 
-bench: $(TOOLS) ## measure the hot paths, and compare with Apache Kafka (needs Java and Maven)
-	$(BIN)/python -m tools.bench.lockstep --compiled
-	$(COMPILED_BUILD) && $(WITH_BUILD) $(BIN)/python -m tools.bench.versus_kafka $(ARGS)
-	$(COMPILED_BUILD) && $(WITH_BUILD) $(BIN)/python -m tools.bench.replay small-batches --seconds 30
+evidence: $(TOOLS) ## run the long trials whose results in docs/evidence.md are outdated; ARGS=--list shows them
+	$(STEADY) $(BIN)/python -m tools.evidence $(ARGS)
+
+bench: $(TOOLS) ## measure the README's comparison with Apache Kafka; up to 90 minutes (needs Java, Maven and Go)
+	$(COMPILED_BUILD) && $(WITH_BUILD) $(BIN)/python -m tools.bench.production $(ARGS)
 
 docs: $(TOOLS) ## regenerate the reference pages in docs/, and build the site in build/site
 	$(BIN)/python -m tools.docs

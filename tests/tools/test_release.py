@@ -9,8 +9,8 @@ import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
+from tools.evidence.results import stored_results
 from tools.release import COPYLEFT, VENDORED, unlisted_licences, with_vendored, write_checksums
-from tools.trial import stored_trials
 
 TOP = Path(__file__).parents[2]
 
@@ -52,7 +52,7 @@ def test_a_failed_trial_replaces_its_last_success(tmp_path):
         program = f"print('begun'); print('{code} failed'); print(); raise SystemExit({code})"
         command = [sys.executable, "-m", "tools.trial", "--results", results, "Worlds", "--", "python", "-c", program]
         assert subprocess.run(command, cwd=TOP, capture_output=True).returncode == code
-        trial = stored_trials(results)["Worlds"]
+        trial = stored_results(results)["Worlds"]
         assert (trial.passed, trial.summary) == (not code, f"{code} failed")
 
 

@@ -76,11 +76,15 @@ def main(
     )
     typer.echo(f"{workload.value}, seed {plan.seed}, in {plan.directory}")
     outcome = run(plan, _WORKLOADS[workload], typer.echo)
-    for counts in (outcome.faults, outcome.applications, outcome.figures):
+    for counts in (outcome.faults, outcome.applications):
         typer.echo(", ".join(f"{name}: {count}" for name, count in counts.items()))
     for problem in outcome.problems:
         typer.echo(f"wrong: {problem}")
-    typer.echo("problems were found" if outcome.problems else "all was well")
+    figures = ", ".join(f"{name}: {count:,}" for name, count in outcome.figures.items())
+    typer.echo(
+        f"The applications ran through {outcome.faults.total()} faults of brokers and {outcome.applications.total()} "
+        f"of their own ({figures}). The check found {len(outcome.problems)} problems."
+    )
     if not outcome.problems and not keep:
         shutil.rmtree(directory, ignore_errors=True)
     raise typer.Exit(1 if outcome.problems else 0)

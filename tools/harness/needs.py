@@ -13,6 +13,8 @@ from typing import Final
 
 from tools import compiled, minio
 from tools.bench.kafka_dist import KafkaUnavailableError, obtain
+from tools.chaos import isolation
+from tools.kubernetes.host import missing_requirements
 
 UNSHARE: Final = (
     "unshare",
@@ -58,6 +60,24 @@ def _namespaces() -> str | None:
     return why_missing("unshare") or why_missing("ip") or _unless_it_runs(trial, "namespaces are not allowed here")
 
 
+def _switch() -> str | None:
+    """The network of `tools.chaos`, in which each node has its own namespace."""
+    return isolation.obstacle() or None
+
+
+def _loop_devices() -> str | None:
+    missing = (f"there is no {device}" for device in ("/dev/fuse", "/dev/loop-control") if not Path(device).exists())
+    return why_missing("root") or next(missing, None) or why_missing("switch")
+
+
+def _kubernetes() -> str | None:
+    return next(iter(missing_requirements()), None)
+
+
+def _postgres() -> str | None:
+    return None if any(Path("/usr/lib/postgresql").glob("*/bin/initdb")) else why_missing("initdb")
+
+
 def _unless_it_runs(command: list[str], reason: str) -> str | None:
     return reason if subprocess.run(command, capture_output=True, check=False).returncode else None
 
@@ -67,7 +87,11 @@ _CHECKS: Final[dict[str, Callable[[], str | None]]] = {
     "compiler": compiled.obstacle,
     "history": _history,
     "java": _java,
+    "kubernetes": _kubernetes,
+    "loop devices": _loop_devices,
     "minio": _minio,
     "namespaces": _namespaces,
+    "postgres": _postgres,
     "root": lambda: "this user is not root" if os.geteuid() else None,
+    "switch": _switch,
 }

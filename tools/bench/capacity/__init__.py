@@ -5,5 +5,5 @@
 - `quotas`: gives a process a part of a core.
 - `table`: prints the results.
 
-`make bench` leaves it out, because it needs root.
+It needs root.
 """
