@@ -24,10 +24,10 @@ from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.tiers.bucket.fence import BucketFence
 from sprawl.broker.tiers.catalog.catalog import Catalog
 from sprawl.broker.tiers.catalog.catalogs import Catalogs
+from sprawl.broker.tiers.catalog.divergence import divergence
 from sprawl.broker.tiers.catalog.records import RecordKind, TierRecord
 from sprawl.broker.tiers.catalog.topic import TierTopic
 from sprawl.broker.tiers.read.reading import TieredRecords
-from sprawl.broker.tiers.upload.archiver import divergence
 from sprawl.cluster.metadata.image import TIER_TOPIC
 from sprawl.storage.files.epochs import LeaderEpochs
 from sprawl_protocol.errors import ApiError, ErrorCode

@@ -45,6 +45,7 @@ from sprawl.broker.tiers.catalog.catalog import Catalog, SegmentState
 from sprawl.broker.tiers.catalog.catalogs import Catalogs
 from sprawl.broker.tiers.catalog.condensing import CatalogSnapshotter
 from sprawl.broker.tiers.catalog.counters import TierCounters
+from sprawl.broker.tiers.catalog.divergence import uploaded_until
 from sprawl.broker.tiers.catalog.owned_partitions import OwnedPartitions
 from sprawl.broker.tiers.catalog.records import RecordKind, TierRecord
 from sprawl.broker.tiers.catalog.segments import LOG, TierSegment, object_name
@@ -58,7 +59,8 @@ from sprawl.broker.tiers.read.hot_segments import HotSegmentCache, HotSegments
 from sprawl.broker.tiers.read.reading import ReadTimeouts, SequentialReads, TieredRecords
 from sprawl.broker.tiers.region.second_region import SecondRegion
 from sprawl.broker.tiers.resumption import TierResumer
-from sprawl.broker.tiers.upload.archiver import ArchiverDependencies, Archivers, uploaded_until
+from sprawl.broker.tiers.upload.archiver import ArchiverDependencies
+from sprawl.broker.tiers.upload.archivers import Archivers
 from sprawl.broker.tiers.upload.backups import Backups, BucketContents, FirstRegionContents, GroupRecords
 from sprawl.broker.tiers.upload.compacted_replicas import CompactedReplicas
 from sprawl.broker.tiers.upload.compacting import TierCompaction

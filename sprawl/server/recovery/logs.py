@@ -15,12 +15,12 @@ from sprawl.broker.groups.records import OffsetRecord, encode
 from sprawl.broker.registry.state import highest_schema_id
 from sprawl.broker.tiers.backup.backup_history import OFFSET_KEYS
 from sprawl.broker.tiers.catalog.catalog import Catalog
+from sprawl.broker.tiers.catalog.divergence import divergence
 from sprawl.broker.tiers.catalog.topic import catalogs_in, partition_of
 from sprawl.broker.tiers.restore.restorable import read_manifest
 from sprawl.broker.tiers.restore.restore import OFFSETS_TOPIC, without_open_transactions
 from sprawl.broker.tiers.restore.restore_directory import append_records, fill_with_batches
 from sprawl.broker.tiers.restore.restore_moment import find_moment
-from sprawl.broker.tiers.upload.archiver import divergence
 from sprawl.cluster.controller.survivors import PartitionFate, SurvivingPartition, Survivors, surviving_partitions
 from sprawl.cluster.metadata.cluster_state import STATE_TOPICS
 from sprawl.cluster.metadata.image import SCHEMAS_TOPIC, TIER_TOPIC, MetadataImage, TopicIdPartition

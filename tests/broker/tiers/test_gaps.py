@@ -9,8 +9,8 @@ import pytest
 from sprawl.base.contract.buckets import ReplicaHold
 from sprawl.broker.tiers.bucket_admin import plan_partition
 from sprawl.broker.tiers.catalog.catalog import Catalog
+from sprawl.broker.tiers.catalog.divergence import uploaded_until
 from sprawl.broker.tiers.hold_keeper import next_hold
-from sprawl.broker.tiers.upload.archiver import uploaded_until
 from sprawl.broker.tiers.upload.gap_repair import GapSegment
 from sprawl.broker.tiers.upload.replica_ranges import PartitionCopies
 from sprawl.storage.files.epochs import LeaderEpochs

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from sprawl.base.config.topics import TopicConfig
 from sprawl.broker.tiers.catalog.catalog import Entry, SegmentState
-from sprawl.broker.tiers.upload.archiver import start_after_retention
+from sprawl.broker.tiers.upload.trimming import start_after_retention
 from sprawl.storage.cleanup.log_retention import RetentionHold
 from tests.broker.tiers.catalog.segments import segment
 

@@ -20,7 +20,7 @@ from sprawl.broker.tiers.catalog.segments import LOG, MANIFEST, PAGES, ROOT, obj
 from sprawl.broker.tiers.cleanup.deleted_topics import DeletedTopics
 from sprawl.broker.tiers.cleanup.orphaned_objects import OrphanedObjects
 from sprawl.broker.tiers.upload import compacting, gap_repair
-from sprawl.broker.tiers.upload.archiver import _run_shutdown_step
+from sprawl.broker.tiers.upload.archivers import _run_shutdown_step
 from sprawl.broker.tiers.upload.gap_repair import GapRepair
 from sprawl.broker.tiers.upload.joining import SegmentJoining
 from sprawl.broker.tiers.upload.paging import CatalogPaging

@@ -55,7 +55,13 @@ MUTANTS: Final = (
         twists={"holder_crashes": False, "holder_is_removed": True},
     ),
     _bug("hold-is-never-released", "reset_tier", "broker.tiers.hold_keeper:next_hold", "return None", "return hold"),
-    _bug("local-retention-ignores-gaps", "repair_gap", f"{_ARCHIVER}:uploaded_until", "if gaps else", "if False else"),
+    _bug(
+        "local-retention-ignores-gaps",
+        "repair_gap",
+        "broker.tiers.catalog.divergence:uploaded_until",
+        "if gaps else",
+        "if False else",
+    ),
     _bug("old-gap-is-not-repaired", "repair_gap", f"{_REPAIR}.due", "bool(self.gaps_of(partition))", "False"),
     _bug(
         "consumer-skips-a-gap",

@@ -59,13 +59,13 @@ _MONTH_MS: Final = 30 * 86_400_000
 _DELETING_BUGS: Final = (
     Mutant(
         "retention of another topic",
-        "sprawl.broker.tiers.upload.archiver:Archiver._log_start",
+        "sprawl.broker.tiers.upload.trimming:TierTrimming._log_start",
         "return min(start, ",
         f"return min(catalog.end_offset if local_log.topic == '{ARCHIVE}' else start, ",
     ),
     Mutant(
         "segments above the log's start",
-        "sprawl.broker.tiers.upload.archiver:Archiver._is_deletable",
+        "sprawl.broker.tiers.upload.trimming:TierTrimming._is_deletable",
         "return self._deletes_on_disable or",
         f"return self.partition.topic == '{ARCHIVE}' or",
     ),

@@ -1,11 +1,11 @@
-"""Uploads and trims a tiered partition, on its leader.
+"""Uploads a tiered partition and maintains its segments, on its leader. `archivers.py` schedules the rounds.
 
 A failed round is retried with backoff, and only local retention waits for it. Each round has these steps:
 
 1. Claim the partition once per leader epoch, which fences former leaders (`catalog/catalog.py`), and again after a
    failure, to learn the outcome of this leader's own writes. If an unclean election made the log diverge from the tier,
    truncate the tiered part if the topic allows such elections, and otherwise wait for an operator.
-2. Apply retention to the log start offset.
+2. Apply retention to the log start offset (`trimming.py`).
 3. Start deleting unfinished uploads, and segments that are past retention or below the log start offset. After the
    grace period, a separate task moves their objects to the trash (`delete_objects`), so that uploads never wait for
    that.
@@ -20,41 +20,35 @@ A failed round is retried with backoff, and only local retention waits for it. E
 from __future__ import annotations
 
 import asyncio
-import itertools
 import logging
 from asyncio.tasks import sleep
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
-from contextlib import ExitStack, suppress
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final
 
 from sprawl.base.config.topics import TopicConfig
-from sprawl.base.contract.tiers import TrashReason
 from sprawl.base.objects.errors import StoreError
-from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.runtime.pauses import backoff_delay
-from sprawl.base.runtime.tasks import cancel_all, for_each_concurrently
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.tiers.backup.backup_age import BackupAges
 from sprawl.broker.tiers.bucket.bucket import TierBucket
-from sprawl.broker.tiers.catalog.catalog import Catalog, Entry, SegmentState
+from sprawl.broker.tiers.catalog.catalog import Catalog
+from sprawl.broker.tiers.catalog.divergence import divergence_from
 from sprawl.broker.tiers.catalog.manifest import BadSegment
 from sprawl.broker.tiers.catalog.records import RecordKind
-from sprawl.broker.tiers.catalog.segments import TierSegment, object_name
-from sprawl.broker.tiers.cleanup.trash_keeper import must_be_erased
+from sprawl.broker.tiers.catalog.segments import TierSegment
 from sprawl.broker.tiers.upload.compacting import TierCompaction
 from sprawl.broker.tiers.upload.gap_repair import GapRepair
 from sprawl.broker.tiers.upload.joining import SegmentJoining
 from sprawl.broker.tiers.upload.ordered_uploads import OrderedUploads, WaitForEarlier
 from sprawl.broker.tiers.upload.paging import CatalogPaging
 from sprawl.broker.tiers.upload.segment_repair import TierSegmentRepair
+from sprawl.broker.tiers.upload.trimming import TierTrimming, untiered_bytes
 from sprawl.broker.tiers.upload.uploads import Uploads
 from sprawl.cluster.metadata.cluster_state import STATE_TOPICS
-from sprawl.cluster.metadata.image import TopicIdPartition
-from sprawl.storage.cleanup.log_retention import RetentionHold, expired, retention_hold_of
-from sprawl.storage.files.epochs import LeaderEpochs
 from sprawl.storage.files.segment import Segment
 from sprawl.storage.log.log import Log
 from sprawl.storage.log.log_reader import ClosedPart, SegmentEnd
@@ -73,15 +67,8 @@ _COMPACTION_STEPS_PER_ROUND: Final = 4
 """A round uploads one segment, which takes two steps to compact. Compaction must be faster than that to catch up."""
 _MAX_CONCURRENT_DELETIONS: Final = 4
 """Limits the partitions that delete concurrently, so that uploads get most of the store's request slots."""
-_DELETED_PER_ITERATION: Final = 100
-"""Segments to delete before yielding to other partitions."""
 _UPLOAD_AGE_FRACTION: Final = 0.9
 """Fraction of `sprawl.tier.backup.age.ms` after which an upload begins. The rest is for the upload itself."""
-_STOP_UPLOAD_SECONDS: Final = 5.0
-_STOP_RECORD_SECONDS: Final = 1.0
-"""Timeouts at shutdown: for the last uploads, and for their catalog records."""
-_SHUTDOWN_CONCURRENCY: Final = 64
-"""Partitions that are flushed concurrently at shutdown. The upload slots still limit how many of them upload."""
 _STABLE_SECONDS: Final = 1.0
 _POLL_SECONDS: Final = 0.02
 """Poll interval while a stopping broker waits for open transactions and replicas."""
@@ -154,11 +141,11 @@ class Archiver:
             dependencies.page_segments,
             lambda: dependencies.repair.damages.offsets(self._key),
         )
+        self._trimming = TierTrimming(partition, dependencies.bucket, self._write, self._leads, dependencies.unwritten)
         self._claimed_epoch = -1
         self._failures = 0
         self._not_before = 0.0
         self._next_retention = 0.0
-        self._next_deletion = 0.0
         self._active_end: SegmentEnd | None = None
         """The end of the next upload from the active segment. The upload waits until the records before are stable."""
 
@@ -180,14 +167,12 @@ class Archiver:
             or self._next_closed(catalog.end_offset) is not None
             or (self._is_backup_due() if self._active_end is None else self._is_stable(self._active_end))
             or self._clock.monotonic() >= self._next_retention
-            or (catalog.first is not None and self._is_deletable(catalog.first))
+            or self._trimming.due
             or self._dependencies.repair.due(self._key)
             or self._dependencies.gaps.due(partition)
             or self._paging.due
             or self._may_compact()
             or self._may_join()
-            or self._has_unrecorded_trim
-            or any(map(self._is_deletable, catalog.unfinished))
         )
 
     async def round(self) -> None:
@@ -198,9 +183,8 @@ class Archiver:
         except ArchiverFenced:
             self._claimed_epoch = -1
         except ROUND_ERRORS as problem:
-            self._claimed_epoch = (
-                -1
-            )  # An unacknowledged record may have taken effect. The next claim is read back after it.
+            # An unacknowledged record may have taken effect. The next claim is read back after it.
+            self._claimed_epoch = -1
             self._failures += 1
             backoff = backoff_delay(self._failures, _MIN_BACKOFF, _MAX_BACKOFF, self._bucket.runtime.rng)
             self._not_before = self._clock.monotonic() + backoff
@@ -219,9 +203,10 @@ class Archiver:
         partition = self.partition
         epoch = partition.leader_epoch
         await self._claim(epoch)
-        self._advance_log_start()
+        self._next_retention = self._clock.monotonic() + self._dependencies.retention_seconds
+        self._trimming.advance_log_start()
         await partition.log.start.until_stored()  # or a restart would look for records that the tier has deleted
-        await self._trim(epoch)
+        await self._trimming.mark_for_deletion(epoch)
         await self._fill_gaps(epoch)
         if self._active_end is None and self._is_backup_due():
             await self._record_active_end()
@@ -273,7 +258,7 @@ class Archiver:
             await self._write(epoch, RecordKind.CUT, offset=0)
         if not catalog.chain:
             return
-        diverging_offset = _divergence_from(catalog, local_log)
+        diverging_offset = divergence_from(catalog, local_log)
         if diverging_offset is not None:
             if local_log.damaged is not None or not self.partition.config.unclean_leader_election_enable:
                 self._dependencies.ages.disputed.add(self._key)
@@ -331,135 +316,25 @@ class Archiver:
         async with dependencies.joining, dependencies.slots, asyncio.timeout(dependencies.upload_seconds):
             await self._joining.join(self._catalog, epoch)
 
-    # -- trimming -------------------------------------------------------------------------------------------
-
-    def _advance_log_start(self) -> None:
-        local_log, catalog = self.partition.log, self._catalog
-        self._next_retention = self._clock.monotonic() + self._dependencies.retention_seconds
-        start = self._log_start(catalog, self._clock.expiry_ms())
-        if start > local_log.log_start_offset:
-            log.info("%s: log start moved to %d", self.partition, start)
-            local_log.start.advance(start)
-
-    def _log_start(self, catalog: Catalog, now_ms: int) -> int:
-        """Returns the offset at which the log should begin now."""
-        local_log, config = self.partition.log, self.partition.config
-        start = local_log.log_start_offset
-        if start < local_log.local_start_offset and not config.remote_storage_enable:  # otherwise `GapRepair` decides
-            start = max(
-                start,
-                min(
-                    catalog.start_offset if catalog.chain else local_log.local_start_offset,
-                    local_log.local_start_offset,
-                ),
-            )
-        if self._deletes_on_disable:
-            return max(start, local_log.local_start_offset)
-        untiered = untiered_bytes(local_log.segments.all, catalog.chain)
-        table_end_offset = self._dependencies.unwritten(local_log)
-        start = start_after_retention(
-            catalog.chain, untiered, config, now_ms, start, table_end_offset, retention_hold_of(local_log)
-        )
-        return min(start, self.partition.high_watermark)
-
-    @property
-    def _deletes_on_disable(self) -> bool:
-        """True if the topic is no longer tiered, and its segments must be deleted."""
-        config = self.partition.config
-        return not config.remote_storage_enable and config.remote_log_delete_on_disable
-
-    def _is_deletable(self, entry: Entry) -> bool:
-        """Returns True if the segment should be marked for deletion.
-
-        That includes every unfinished upload. None of them is still in progress, because this leader's own uploads end
-        within a round.
-        """
-        if entry.state is SegmentState.COPY_FINISHED:
-            return self._deletes_on_disable or entry.end_offset <= self.partition.log.log_start_offset
-        return entry.state is SegmentState.COPY_STARTED
-
-    def _is_deletion_due(self, entry: Entry, now_ms: int) -> bool:
-        """Returns True if the segment's objects are to be deleted now."""
-        return (
-            entry.state is SegmentState.DELETE_STARTED
-            and now_ms - entry.since_ms >= self._bucket.delete_grace_ms
-            and self._clock.monotonic() >= self._next_deletion
-        )
-
-    @property
-    def _has_unrecorded_trim(self) -> bool:
-        """True if DeleteRecords has removed uploaded records, and the catalog has not recorded that yet.
-
-        The catalog needs the offset, because such records skip the trash.
-        """
-        tail = self._catalog.tail
-        return tail.log_start < min(self.partition.trimmed_until, tail.tiered)
-
-    async def _trim(self, epoch: int) -> None:
-        if self._has_unrecorded_trim:
-            await self._write(epoch, RecordKind.START, offset=self.partition.trimmed_until)
-        catalog = self._catalog
-        for entry in [*itertools.takewhile(self._is_deletable, catalog.chain), *catalog.unfinished]:
-            if self._is_deletable(entry):
-                await self._write(epoch, RecordKind.DELETE_STARTED, segment_id=entry.segment.id)
+    # -- deleting -------------------------------------------------------------------------------------------
 
     @property
     def has_objects_to_delete(self) -> bool:
-        if self._claimed_epoch != self.partition.leader_epoch:
-            return False
-        now_ms = self._clock.expiry_ms()
-        return any(self._is_deletion_due(entry, now_ms) for entry in self._catalog.unfinished)
+        return self._claimed_epoch == self.partition.leader_epoch and self._trimming.has_objects_to_delete
 
     async def delete_objects(self) -> None:
         """Deletes due objects, concurrently with the rounds. Expected errors are logged instead of raised."""
         epoch = self._claimed_epoch
         try:
             async with self._dependencies.deleting:
-                await self._delete_objects(epoch)
+                await self._trimming.delete_objects(epoch)
         except ArchiverFenced:
             log.debug("%s: deletions left to the next leader", self.partition)
         except ROUND_ERRORS as problem:
             backoff = _DELETION_BACKOFF if isinstance(problem, StoreError) else _MIN_BACKOFF
-            self._next_deletion = self._clock.monotonic() + backoff
+            self._trimming.postpone_deletions(backoff)
             cause = str(problem) or repr(problem)
             log.warning("%s: cannot delete old segments, retrying in %.0f s: %s", self.partition, backoff, cause)
-
-    async def _delete_objects(self, epoch: int) -> None:
-        """Deletes the objects of segments whose grace period has passed. Raises `StoreError` and `_write`'s errors."""
-        now_ms = self._clock.expiry_ms()
-        due = [entry for entry in self._catalog.unfinished if self._is_deletion_due(entry, now_ms)]
-        deleted = 0
-        for entry in due:
-            if deleted >= _DELETED_PER_ITERATION or not self._leads(epoch):
-                return
-            if (members := await self._bucket.released_segments(self._key, entry)) is not None:
-                for member in members:
-                    await self._remove(member)
-                await self._write(epoch, RecordKind.DELETE_FINISHED, segment_id=entry.segment.id)
-                self._bucket.counters.deleted_segments += len(members)
-                deleted += len(members)
-
-    async def _remove(self, entry: Entry) -> None:
-        name = object_name(*self._key, entry.segment)
-        if must_be_erased(self.partition.config, self._catalog, entry.end_offset):
-            await self._bucket.erase_segment(name)
-            return
-        reason = self._reason_for(entry)
-        was_compacted = self.partition.config.compacts or entry.segment.base_offset < self._catalog.compacted_until
-        has_successor = reason is TrashReason.REPLACED and not was_compacted
-        await self._bucket.discard_segment(name, reason, -1 if has_successor else entry.segment.max_timestamp)
-
-    def _reason_for(self, entry: Entry) -> TrashReason:
-        if self._deletes_on_disable:
-            return TrashReason.DISABLED
-        if entry.end_offset <= self.partition.log.log_start_offset:
-            return TrashReason.RETENTION
-        local_log = self.partition.log
-        start = max(entry.segment.base_offset, local_log.log_start_offset)
-        diverging_offset = divergence(
-            entry.segment.epochs, entry.end_offset, local_log.epochs.entries, start, local_log.log_end_offset
-        )
-        return TrashReason.REPLACED if diverging_offset is None else TrashReason.CUT
 
     # -- uploading ------------------------------------------------------------------------------------------
 
@@ -600,212 +475,3 @@ def is_upload_due(segment: Segment, segments: Sequence[Segment], config: TopicCo
         return True
     later_sizes = (later.size for later in segments if later.base_offset >= segment.next_offset)
     return min_bytes > 0 and sum(later_sizes) >= min_bytes
-
-
-def untiered_bytes(segments: Sequence[Segment], chain: Sequence[Entry]) -> int:
-    """Returns the size of the log past the tier's end, which may be within a local segment.
-
-    The result is an underestimate if a tiered segment spans the start of that local segment.
-    """
-    end = chain[-1].end_offset if chain else -1
-    untiered = [segment for segment in segments if segment.next_offset > end]
-    if not untiered:
-        return 0
-    overlapping = itertools.takewhile(lambda entry: entry.end_offset > untiered[0].base_offset, reversed(chain))
-    return sum(segment.size for segment in untiered) - min(
-        sum(entry.segment.size for entry in overlapping), untiered[0].size
-    )
-
-
-@dataclass(frozen=True, slots=True)
-class _Extent:
-    size: int
-    newest_ms: int
-    next_offset: int
-
-
-def start_after_retention(
-    chain: Sequence[Entry],
-    untiered: int,
-    config: TopicConfig,
-    now_ms: int,
-    log_start: int,
-    table_end_offset: int | None = None,
-    wait: RetentionHold | None = None,
-) -> int:
-    """Returns the new start of the log; `log_start` if nothing is past retention.
-
-    `untiered`: size of the log past the tier's end. It counts for the log's size, but is not deleted here.
-    `table_end_offset`: the first offset that the topic's table lacks.
-    """
-    if not config.deletes or not chain:
-        return log_start
-    extents = _extents(chain, now_ms)
-    end = extents[-1].next_offset
-    count = expired(
-        [*extents, _Extent(untiered, now_ms, end + 1)],
-        retention_ms=config.retention_ms,
-        retention_bytes=config.retention_bytes,
-        now_ms=now_ms,
-        high_watermark=end,
-        log_start_offset=log_start,
-        table_end_offset=table_end_offset,
-        wait=wait,
-    )
-    return max(log_start, extents[count - 1].next_offset) if count else log_start
-
-
-def _extents(chain: Sequence[Entry], now_ms: int) -> list[_Extent]:
-    """Returns the size, timestamp and end offset by which retention evaluates each segment.
-
-    A segment without timestamps ages from its upload, but never counts as newer than the next segment, because
-    compaction uploads old segments again.
-    """
-    extents: list[_Extent] = []
-    following = now_ms
-    for entry in reversed(chain):
-        newest = entry.segment.max_timestamp
-        following = newest if newest > 0 else min(entry.since_ms, following)
-        extents.append(_Extent(entry.segment.size, following, entry.end_offset))
-    return extents[::-1]
-
-
-EpochEntries = Sequence[tuple[int, int]]
-
-
-def divergence(
-    tier: EpochEntries, tier_end: int, local_epochs: EpochEntries, local_start: int, local_end: int
-) -> int | None:
-    """Returns the first offset at which the tier diverges from the leader's log, or None.
-
-    Only an unclean election causes this. Compares leader epochs (KIP-101).
-    Does not compare records below `local_start`, which the leader has no longer.
-    """
-    uploaded, local = LeaderEpochs(tier), LeaderEpochs(local_epochs)
-    end = min(tier_end, local_end)
-    starts = {start for _, start in [*tier, *local_epochs] if local_start < start < end} | {local_start}
-    for start in sorted(starts):
-        if start < end and local.epoch_of(start) >= 0 and uploaded.epoch_of(start) not in (-1, local.epoch_of(start)):
-            return start
-    return local_end if local_end < tier_end else None
-
-
-def _divergence_from(catalog: Catalog, local: Log) -> int | None:
-    """Applies `divergence` to each contiguous part of the tier, because the leader epochs within gaps are unknown."""
-    epochs = catalog.epochs()
-    for run in catalog.runs:
-        start = max(run.start, local.local_start_offset)
-        if (
-            diverging_offset := divergence(epochs, run.stop, local.epochs.entries, start, local.log_end_offset)
-        ) is not None:
-            return diverging_offset
-    return None
-
-
-def uploaded_until(catalog: Catalog, local: Log) -> int:
-    """Returns the offset below which the tier has every record of the local log."""
-    gaps = catalog.missing(local.local_start_offset, catalog.end_offset)
-    end = gaps[0].start if gaps else catalog.end_offset
-    diverging_offset = _divergence_from(catalog, local)
-    return end if diverging_offset is None else min(end, diverging_offset)
-
-
-class Archivers:
-    """Runs the archivers of a broker: one for each tiered partition that it leads."""
-
-    def __init__(
-        self, partitions: Callable[[], Iterable[Partition]], dependencies: ArchiverDependencies, interval: float
-    ) -> None:
-        """Checks the partitions every `interval` seconds."""
-        self._partitions = partitions
-        self._dependencies = dependencies
-        self._interval = interval
-        self._archivers: dict[TopicIdPartition, Archiver] = {}
-        self._rounds: dict[TopicIdPartition, asyncio.Task[None]] = {}
-        self._deletions: dict[TopicIdPartition, asyncio.Task[None]] = {}
-        self._is_stopping = False
-
-    async def run(self) -> None:
-        """Polls the archivers for work, until the broker stops."""
-        try:
-            while True:
-                self._update_archivers()
-                await self._start_due_work()
-                await sleep(self._interval)
-        finally:
-            await cancel_all([*self._rounds.values(), *self._deletions.values()])
-
-    def _update_archivers(self) -> None:
-        """Keeps one archiver for each led partition."""
-        led = {
-            (partition.topic_id, partition.index): partition for partition in self._partitions() if partition.leading
-        }
-        for key in [key for key in self._archivers if key not in led]:
-            del self._archivers[key]
-        self._dependencies.repair.damages.keep(led)
-        self._dependencies.compaction.keep(led)
-        self._dependencies.gaps.keep(led)
-        for key, partition in led.items():
-            archiver = self._archivers.get(key)
-            if archiver is None or archiver.partition is not partition:
-                self._archivers[key] = Archiver(partition, self._dependencies)
-
-    async def _start_due_work(self) -> None:
-        async for partition in cooperatively(list(self._partitions())):
-            key = partition.topic_id, partition.index
-            archiver = self._archivers.get(key) if partition.leading else None
-            if archiver is None or self._is_stopping:
-                continue
-            if key not in self._rounds and archiver.due:
-                task = self._rounds[key] = asyncio.create_task(archiver.round(), name=f"tier {partition}")
-                task.add_done_callback(partial(self._on_task_done, self._rounds, key))
-            if key not in self._deletions and archiver.has_objects_to_delete:
-                task = self._deletions[key] = asyncio.create_task(archiver.delete_objects(), name=f"trash {partition}")
-                task.add_done_callback(partial(self._on_task_done, self._deletions, key))
-
-    async def upload_before_stop(self) -> None:
-        """Ends all rounds, and uploads the newest records of as many partitions as the time allows, the smallest
-        first."""
-        self._is_stopping = True
-        await cancel_all([*self._rounds.values(), *self._deletions.values()])
-        self._update_archivers()
-        sizes = {archiver: archiver.waiting_bytes async for archiver in cooperatively(list(self._archivers.values()))}
-        stored = {archiver: list[TierSegment]() for archiver in sorted(sizes, key=sizes.__getitem__) if sizes[archiver]}
-        await _run_shutdown_step(_STOP_UPLOAD_SECONDS, stored, Archiver.upload_remaining)
-        incomplete = [
-            str(archiver.partition) for archiver, segments in stored.items() if archiver.has_records_beyond(segments)
-        ]
-        if incomplete:
-            log.warning(
-                "stopping while the bucket lacks records of %d partitions, such as %s",
-                len(incomplete),
-                incomplete[0],
-            )
-        await _run_shutdown_step(_STOP_RECORD_SECONDS, stored, Archiver.announce)
-
-    def _on_task_done(
-        self, running: dict[TopicIdPartition, asyncio.Task[None]], key: TopicIdPartition, task: asyncio.Task[None]
-    ) -> None:
-        running.pop(key, None)
-        if not task.cancelled() and task.exception() is not None:
-            log.critical("%s: archiver failed; this is a bug, please report it", key, exc_info=task.exception())
-
-
-async def _run_shutdown_step(
-    seconds: float,
-    stored: Mapping[Archiver, list[TierSegment]],
-    step: Callable[[Archiver, list[TierSegment]], Awaitable[None]],
-) -> None:
-    """Runs one shutdown step for each partition. One partition's failure does not block the others."""
-
-    async def run_step(archiver: Archiver) -> None:
-        try:
-            await step(archiver, stored[archiver])
-        except (ArchiverFenced, *ROUND_ERRORS) as problem:
-            log.info(
-                "%s: the last upload did not finish; the next leader will repeat it: %r", archiver.partition, problem
-            )
-
-    with suppress(TimeoutError):
-        async with asyncio.timeout(seconds):
-            await for_each_concurrently(list(stored), run_step, _SHUTDOWN_CONCURRENCY)

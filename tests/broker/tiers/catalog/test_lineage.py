@@ -6,7 +6,8 @@ import pytest
 
 from sprawl.base.config.topics import TopicConfig
 from sprawl.broker.tiers.catalog.catalog import Catalog
-from sprawl.broker.tiers.upload.archiver import divergence, start_after_retention
+from sprawl.broker.tiers.catalog.divergence import divergence
+from sprawl.broker.tiers.upload.trimming import start_after_retention
 from tests.broker.tiers.catalog.segments import segment, uploaded
 
 
