@@ -1,9 +1,8 @@
-"""Opens, maintains and closes all logs of a broker.
+"""Opens, deletes and closes all logs of a broker.
 
 It owns the partition directories, the write-ahead log, the index store, the log bounds and the memory budget.
-Background tasks apply retention, roll old segments, run due fsyncs and write checkpoints. While the disk is full, they
-also poll for free space, and skip the deletion delay. `failed` completes when a write or fsync has failed irrecoverably
-and the broker must stop.
+`maintenance.py` does the periodic work. While the disk is full, logs reject records, and deletions skip their delay.
+`failed` completes when a write or fsync has failed irrecoverably and the broker must stop.
 
 After startup, nothing blocks on the disk in the event loop (`files/disk_work.py`).
 """
@@ -25,14 +24,14 @@ from uuid import UUID
 
 from msgspec.structs import replace
 
-from sprawl.base.config.topics import FOREVER, Durability, TopicConfig
+from sprawl.base.config.topics import Durability, TopicConfig
 from sprawl.base.contract.deleted_topics import KeptLog
 from sprawl.base.reporting.repairs import FileRepairs
 from sprawl.base.runtime import KeyValueStore, Runtime
-from sprawl.base.runtime.cooperative import ITEMS_PER_ITERATION, cooperatively
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.runtime.interface import is_full, is_out_of_files
 from sprawl.base.runtime.pauses import wait_for_event
-from sprawl.base.runtime.tasks import cancel_all, for_each_concurrently, restarting
+from sprawl.base.runtime.tasks import cancel_all, restarting
 from sprawl.storage.cleanup.log_retention import LogRetention, RetentionLimits
 from sprawl.storage.cleanup.scrubber import verify_suspects
 from sprawl.storage.files.clean_shutdown import read_clean_shutdown, remove_clean_shutdown, write_clean_shutdown
@@ -64,7 +63,8 @@ from sprawl.storage.log.opening import LogOpening, has_recorded_bounds
 from sprawl.storage.log.rebuild import RebuildPlan, commit_rebuild
 from sprawl.storage.log.recovery import Recovered
 from sprawl.storage.log.tail import MemoryBudget
-from sprawl.storage.log.write_ahead import GUARD_FILE, SYNCS_AT_STOP, WriteAheadLog
+from sprawl.storage.log.write_ahead import GUARD_FILE, WriteAheadLog
+from sprawl.storage.maintenance import LogMaintenance
 from sprawl.storage.wal.write_ahead_replay import RECEIPTS_DIRECTORY
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.framing import ReusedMemory
@@ -74,7 +74,6 @@ log_ = logging.getLogger("sprawl.storage.manager")
 INDEX_DIRECTORY: Final = "index.rocksdb"
 _NOT_DELETED: Final = (GUARD_FILE, RECEIPTS_DIRECTORY, BOUNDS_DIRECTORY)
 """Names that only earlier releases must take for deleted partitions."""
-_TICK_SECONDS: Final = 1.0
 _RECOVERY_ATTEMPTS: Final = 3
 _DIRECTORY_REQUESTS: Final = 4
 """Disk requests for creating or removing a partition's files."""
@@ -82,22 +81,8 @@ _TOO_MANY_FILES: Final = (
     "too many open files: the broker reserves its remaining file descriptors for connections. Raise its limit "
     "(ulimit -n, LimitNOFILE), or spread the partitions over more brokers"
 )
-_SLOW_TICK_SECONDS: Final = 30.0
-"""Interval between scans of all logs. With 10,000 logs, a scan takes tens of milliseconds."""
-_CHECKPOINT_SECONDS: Final = 30.0
-_CHECKPOINT_CONCURRENCY: Final = 16
-_CHEAP_CHECKPOINT_PRODUCERS: Final = 100
-"""Logs with more producers are checkpointed one at a time, because each producer takes 1 µs of the event loop."""
-_HIGH_WATERMARK_SECONDS: Final = 5.0
-"""Interval for storing high watermarks and log ends, like Kafka's `replica.high.watermark.checkpoint.interval.ms`."""
-_URGENT_RETENTION_SECONDS: Final = 2.0
-"""Interval between retention checks while disk space is low."""
 _LOW_SPACE_RATIO: Final = 0.05
 """Fraction of free disk space below which deletions skip their delay."""
-_YIELD_SECONDS: Final = 0.005
-"""Time after which the maintenance of logs lets other tasks run."""
-_FIRST_RETENTION_SECONDS: Final = 30.0
-"""Time before the first deletion, so that an operator can correct wrong settings. Kafka waits as long."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -146,8 +131,6 @@ class LogManager:
         )
         self._keep_in_store = keep_in_store
         self._bounds = BoundsFile(runtime, directory, self._release_reserve)
-        self._unindexed: asyncio.Queue[Log] = asyncio.Queue()
-        """Open logs whose index entries were lost."""
 
         self._disk_full = asyncio.Event()
         self._low_space = asyncio.Event()
@@ -158,8 +141,8 @@ class LogManager:
         """Paths and descriptions of the logs of deleted topics, by topic and partition."""
         self._full: dict[Log, None] = {}
         """Logs that ran out of space."""
-        self._fast_tick_logs: dict[Log, None] = {}
-        """Logs to check at the next tick: those with `TopicConfig.has_short_ages`, or with new settings."""
+        self._maintenance: LogMaintenance
+        """Created by `start`, together with the index store."""
         self._background: asyncio.Task[None] | None = None
         self._removals: set[asyncio.Task[None]] = set()
         self._boot_id = runtime.boot_id
@@ -223,7 +206,18 @@ class LogManager:
         if not await self._hold_reserve() and self._reserve.is_released:
             self._reject_records()
         self._store = IndexStore(self._open_index, self._runtime.in_disk_thread)
-        self._background = restarting(self._run_maintenance, "storage ticks")
+        self._maintenance = LogMaintenance(
+            self._runtime.clock,
+            lambda: self.logs,
+            store=self._store,
+            bounds=self._bounds,
+            volume=self.volume,
+            retention=self.retention,
+            retention_seconds=self._settings.retention_check_ms / 1000,
+            low_space=self._low_space,
+            check_free_space=self._check_free_space,
+        )
+        self._background = restarting(self._maintenance.run, "storage ticks")
 
     def _load_bounds(self) -> None:
         """Reads the log bounds, and corrects the topic IDs by which a WAL replay finds its logs. Raises `OSError`."""
@@ -279,7 +273,7 @@ class LogManager:
         if self._power_failed:
             self._power_failed = None  # without checkpoints to bound the truncation, keep everything
         for log in self.logs:
-            self._unindexed.put_nowait(log)
+            self._maintenance.reindex_later(log)
         return self._runtime.open_kv(path)
 
     async def _reopen_index(self) -> None:
@@ -372,7 +366,7 @@ class LogManager:
         if log.full:
             self._full[log] = None
         if config.has_short_ages:
-            self._fast_tick_logs[log] = None
+            self._maintenance.check_at_next_tick(log)
         if self._keep_in_store is not None and config.durability is Durability.STORE and not config.diskless_enable:
             self._keep_in_store(log)
         return log
@@ -460,7 +454,7 @@ class LogManager:
     def apply_config(self, log: Log, config: TopicConfig) -> None:
         """Changes a log's settings. Segment age limits take effect within a second."""
         log.apply_config(config)
-        self._fast_tick_logs[log] = None
+        self._maintenance.check_at_next_tick(log)
 
     async def delete(self, log: Log, *, may_return: bool = False) -> None:
         """Deletes the log of a deleted topic, or of a moved replica that `may_return`, after `file.delete.delay.ms`."""
@@ -641,126 +635,7 @@ class LogManager:
         elif not self.failed.done():
             self.failed.set_result(f"{log}: {log.failed}")
 
-    # -- background -----------------------------------------------------------------------------------------
-
-    async def _run_maintenance(self) -> None:
-        """Runs periodic maintenance. Retention and checkpoints wait for the disk, so each has its own task."""
-        async with asyncio.TaskGroup() as group:
-            group.create_task(self._tick_loop(), name="storage ticks")
-            group.create_task(self._retention_loop(), name="retention")
-            group.create_task(self._checkpoint_loop(), name="checkpoints")
-            group.create_task(self._bounds_loop(), name="log bounds")
-            group.create_task(self._reindex_loop(), name="rebuild the index")
-
-    async def _bounds_loop(self) -> None:
-        """Stores new logs within a tick, and the log ends that `_store_high_watermarks` has observed."""
-        while True:
-            await sleep(_TICK_SECONDS)
-            await self._store_bounds()
-
-    async def _store_bounds(self) -> None:
-        try:
-            await self._bounds.store()
-        except OSError as error:
-            log_.error("cannot store the log bounds, so a loss of the newest records may go undetected: %s", error)
-
-    async def _reindex_loop(self) -> None:
-        while True:
-            log = await self._unindexed.get()
-            try:
-                await log.replacement.reindex()
-            except (OSError, ValueError) as error:
-                if not log.closed:
-                    log_.error("%s: cannot index it, so lookups take longer until the next start: %s", log, error)
-
-    async def _tick_loop(self) -> None:
-        clock = self._runtime.clock
-        next_slow_tick = 0.0
-        next_high_watermarks = 0.0
-        while True:
-            await sleep(_TICK_SECONDS)
-            try:
-                await self._check_free_space()
-            except OSError as error:
-                log_.error("log index: cannot open it, retrying: %s", error)
-
-            now_ms = clock.wall_ms()
-            now = clock.monotonic()
-            due = list(self._fast_tick_logs)
-            self._fast_tick_logs = {log: None for log in due if log.config.has_short_ages and not log.closed}
-            if now >= next_slow_tick:
-                next_slow_tick = now + _SLOW_TICK_SECONDS
-                due = self.logs
-            async for log in self._iterate_logs(due):
-                self._tick(log, now_ms)
-
-            if now >= next_high_watermarks:
-                next_high_watermarks = now + _HIGH_WATERMARK_SECONDS
-                await self._store_high_watermarks()
-
-    async def _store_high_watermarks(self) -> None:
-        assert self._store is not None, "started"
-        logs = self.logs
-        for first in range(0, len(logs), ITEMS_PER_ITERATION):
-            chunk = logs[first : first + ITEMS_PER_ITERATION]
-            changes = [change for log in chunk for change in log.checkpoints.high_watermark_changes()]
-            if changes:
-                self._store.write(changes)
-            for log in chunk:
-                log.bounds.observe()
-            await sleep(0)
-        self._bounds.check_files()
-
-    async def _retention_loop(self) -> None:
-        clock = self._runtime.clock
-        first = clock.monotonic() + min(_FIRST_RETENTION_SECONDS, self._settings.retention_check_ms / 1000)
-        next_retention = first
-        next_urgent = 0.0
-        while True:
-            await sleep(_TICK_SECONDS)
-            now = clock.monotonic()
-            if now >= next_retention:
-                next_retention = now + self._settings.retention_check_ms / 1000
-                self.retention.forget_all_but(self.logs)
-            elif self._low_space.is_set() and now >= next_urgent:
-                next_urgent = now + _URGENT_RETENTION_SECONDS
-            else:
-                continue
-
-            async for log in self._iterate_logs():
-                if now >= first:
-                    await self.retention.apply(log, clock.expiry_ms())
-                else:
-                    await self.retention.drop_below_start(log)
-
-    async def _checkpoint_loop(self) -> None:
-        clock = self._runtime.clock
-        started_at = clock.monotonic()
-        while True:
-            await sleep(max(started_at + _CHECKPOINT_SECONDS - clock.monotonic(), _TICK_SECONDS))
-            started_at = clock.monotonic()
-            await self.checkpoint(in_background=True)
-
-    async def _iterate_logs(self, logs: list[Log] | None = None) -> AsyncIterator[Log]:
-        """Iterates over the logs, yielding to the event loop in between, because there may be thousands."""
-        clock = self._runtime.clock
-        started_at = clock.monotonic()
-        for log in self.logs if logs is None else logs:
-            if log.closed:
-                continue  # meanwhile
-            yield log
-            if clock.monotonic() - started_at > _YIELD_SECONDS:
-                await sleep(0)
-                started_at = clock.monotonic()
-
-    def _tick(self, log: Log, now_ms: int) -> None:
-        if log.config.flush_ms < FOREVER:
-            log.flusher.sync_if_due(now_ms)
-        if log.segments.is_old(log.config, 0, now_ms) and log.damaged is None and log.failed is None:
-            try:
-                log.roll()
-            except (ApiError, OSError) as error:
-                log_.error("%s: %s", log, error)
+    # -- disk space -----------------------------------------------------------------------------------------
 
     async def _check_free_space(self) -> None:
         assert self._store is not None
@@ -812,38 +687,12 @@ class LogManager:
             log.mark_full()
         return True
 
+    # -- checkpoints and shutdown ---------------------------------------------------------------------------
+
     async def checkpoint(self, *, in_background: bool = False) -> None:
-        """Fsyncs all logs and writes their checkpoints, so that a restart has little to read.
-
-        With `in_background`, it yields to acknowledgments (`files/volume.py`).
-        """
-        assert self._store is not None
-
-        async def store(log: Log) -> None:
-            try:
-                await log.checkpoints.sync_and_store(may_wait=in_background)
-            except (ApiError, OSError) as error:
-                if not log.closed:  # or else it was deleted meanwhile
-                    log_.error("%s: cannot write a checkpoint, so the next start takes longer: %s", log, error)
-
-        async def store_in_background(log: Log) -> None:
-            async with self.volume.background(log.flusher.unsynced_bytes):
-                if not log.closed:
-                    await store(log)
-
-        due = [log async for log in self._iterate_logs() if log.failed is None and not log.checkpoints.is_current]
-        if in_background:
-            cheap = [log for log in due if len(log.producers) <= _CHEAP_CHECKPOINT_PRODUCERS]
-            costly = [log for log in due if len(log.producers) > _CHEAP_CHECKPOINT_PRODUCERS]
-            await for_each_concurrently(cheap, store_in_background, min(len(cheap), _CHECKPOINT_CONCURRENCY))
-            async for log in self._iterate_logs(costly):
-                await store_in_background(log)
-        else:
-            await for_each_concurrently(due, store, SYNCS_AT_STOP)
-
-        await self._store_high_watermarks()
-        await self._store.flush()
-        await self._store_bounds()
+        """Fsyncs all logs and writes their checkpoints (see `LogMaintenance.checkpoint`)."""
+        assert self._store is not None, "started"
+        await self._maintenance.checkpoint(in_background=in_background)
 
     async def overwrite_write_ahead(self) -> None:
         await self._write_ahead.overwrite()
@@ -870,7 +719,7 @@ class LogManager:
         for log in logs:
             await log.until_closed()
 
-        await self._store_bounds()  # waits for any write of a cancelled task
+        await self._maintenance.store_bounds()  # waits for any write of a cancelled task
         await self._store.close()
         self._store = None
         if is_clean:

@@ -9,7 +9,7 @@ from uuid import UUID
 
 import pytest
 
-from sprawl.storage import manager as storage_manager
+from sprawl.storage import maintenance
 from sprawl.storage.files.directories import PartitionDirectory
 from tests.storage.conftest import Disk, config
 
@@ -44,8 +44,8 @@ async def test_logs_are_made_and_deleted_off_the_loop(disk: Disk) -> None:
 async def test_checkpoints_of_logs_with_many_producers_let_others_in_between(
     disk: Disk, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(storage_manager, "_YIELD_SECONDS", -1)
-    monkeypatch.setattr(storage_manager, "_CHEAP_CHECKPOINT_PRODUCERS", -1)
+    monkeypatch.setattr(maintenance, "_YIELD_SECONDS", -1)
+    monkeypatch.setattr(maintenance, "_CHEAP_CHECKPOINT_PRODUCERS", -1)
     turns = 0
 
     async def others() -> None:

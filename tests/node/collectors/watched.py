@@ -121,7 +121,7 @@ async def watched(directory: Path, **settings: str) -> AsyncIterator[Watched]:
         built.append((services, routes, listeners))
 
     node.on_built(when_built)
-    with patch("sprawl.storage.manager._FIRST_RETENTION_SECONDS", inf):  # tests write records of the year 1970
+    with patch("sprawl.storage.maintenance._FIRST_RETENTION_SECONDS", inf):  # tests write records of the year 1970
         await node.start()
     client = KafkaClient(runtime)
     try:
