@@ -25,7 +25,7 @@ from sprawl.cluster.gossip.digest import MAX_PARTITIONS, Digest, HotPartition, e
 from sprawl.cluster.gossip.lifeguard import SwimSettings
 from sprawl.cluster.gossip.members import MemberChange
 from sprawl.node.membership import DIGEST_SECONDS, SETTINGS
-from tools.chart import line_chart
+from tools.bench.chart import line_chart
 from tools.gossip_world import GossipWorld
 
 SIZES: Final = (3, 10, 30, 100, 300, 1000)

@@ -21,7 +21,7 @@ from sprawl_protocol.layout import Layout, construct_of
 from sprawl_protocol.message import Field, FieldType, Response, Struct
 from sprawl_protocol.messages import FetchRequest, FetchResponse, ProduceRequest, ProduceResponse
 from sprawl_protocol.rows import declared
-from tools.arbitrary_messages import nested_structs, versions_of
+from tools.fuzz.arbitrary_messages import nested_structs, versions_of
 
 MESSAGES: Final = (ProduceRequest, ProduceResponse, FetchRequest, FetchResponse)
 _STRUCTS: Final = list(dict.fromkeys(cls for top in MESSAGES for cls in reversed([top, *nested_structs(top)])))

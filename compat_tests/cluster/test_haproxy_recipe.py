@@ -14,8 +14,8 @@ from confluent_kafka import Producer
 
 from sprawl_protocol.asking import frame_request
 from sprawl_protocol.messages import ApiVersionsRequest
-from tools.certificates import Authority, trusting
 from tools.fuzz.targets.proxy_headers import proxy_header
+from tools.harness.certificates import Authority, trusting
 from tools.harness.ports import leased_ports
 from tools.harness.sprawl_server import SPRAWL, SprawlServer
 from tools.harness.waiting import until

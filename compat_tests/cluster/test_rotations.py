@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 from confluent_kafka import KafkaError, Producer
 
-from tools.certificates import Authority
+from tools.harness.certificates import Authority
 from tools.harness.load import VerifiedLoad
 from tools.harness.ports import leased_port
 from tools.harness.sprawl_server import SPRAWL, SprawlServer

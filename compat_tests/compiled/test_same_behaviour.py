@@ -19,7 +19,7 @@ from sprawl_protocol import messages as m
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.records import build_batch
-from tools.arbitrary_messages import message, versions_of
+from tools.fuzz.arbitrary_messages import message, versions_of
 from tools.fuzz.mutation import changed
 from tools.fuzz.targets.batches import sample_records, with_checksums
 from tools.harness.server import call

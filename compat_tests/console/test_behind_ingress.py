@@ -21,7 +21,7 @@ import pytest
 
 from compat_tests import brokers
 from compat_tests.programs.building import npm_installed
-from tools.certificates import Authority
+from tools.harness.certificates import Authority
 from tools.harness.ports import leased_port
 from tools.harness.sprawl_server import SprawlServer
 

@@ -16,7 +16,7 @@ import pytest
 
 from tools.harness.sprawl_server import SPRAWL
 from tools.minio import SECRET, USER
-from tools.stored_format import (
+from tools.stored_format.archives import (
     BUCKET,
     StoredNodes,
     ask_registry,
@@ -26,8 +26,8 @@ from tools.stored_format import (
     s3_environment,
     tiered_value,
 )
-from tools.stored_safeguards import FIRST_FORMAT, admin, bucket_id, check_pin_and_pause
-from tools.stored_state import check_login, read_committed, read_state
+from tools.stored_format.stored_safeguards import FIRST_FORMAT, admin, bucket_id, check_pin_and_pause
+from tools.stored_format.stored_state import check_login, read_committed, read_state
 
 HERE = Path(__file__).parent
 FORMATS = sorted((path.name for path in HERE.iterdir() if path.name.isdigit()), key=int)

@@ -9,7 +9,7 @@ import pytest
 
 from tests.base.objects.conftest import aws_environment, new_bucket
 from tests.base.runtime.conftest import RealPlace
-from tools import s3_servers
+from tools.harness import s3_servers
 from tools.minio import SECRET, USER, Minio, minio
 
 MINIO = pytest.param("minio", marks=pytest.mark.needs("minio"))

@@ -10,7 +10,7 @@ from confluent_kafka import Consumer, KafkaException, Producer
 from kafka import KafkaConsumer, KafkaProducer
 
 from compat_tests import brokers
-from tools.certificates import Authority
+from tools.harness.certificates import Authority
 from tools.harness.ports import leased_port
 
 pytestmark = pytest.mark.skipif(brokers.is_kafka(), reason="its listeners are set up in another way")

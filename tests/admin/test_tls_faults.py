@@ -10,7 +10,7 @@ import pytest
 
 from sprawl.admin.operations.errors import ClusterRefusedError
 from sprawl.admin.session import Target, connected
-from tools.certificates import Authority, trusting
+from tools.harness.certificates import Authority, trusting
 
 
 @pytest.mark.parametrize(

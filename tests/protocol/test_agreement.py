@@ -26,7 +26,7 @@ from kio.schema.index import schema_name_map
 from kio.serial import entity_reader, entity_writer
 
 from sprawl_protocol.message import OWN_TAG, Struct
-from tools.arbitrary_messages import TOP_LEVEL, message, versions_of
+from tools.fuzz.arbitrary_messages import TOP_LEVEL, message, versions_of
 
 ROUNDS = 3
 

@@ -21,7 +21,7 @@ from sprawl_protocol.messages import (
     PartitionData,
 )
 from sprawl_protocol.rows.base import keep_encoded
-from tools.arbitrary_messages import TOP_LEVEL, every_version, message, versions_of
+from tools.fuzz.arbitrary_messages import TOP_LEVEL, every_version, message, versions_of
 
 EVERY_VERSION = list(every_version())
 

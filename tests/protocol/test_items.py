@@ -22,7 +22,7 @@ from sprawl_protocol.messages import (
     TopicPartitionIndexes,
     TopicProduceData,
 )
-from tools.arbitrary_messages import message, versions_of
+from tools.fuzz.arbitrary_messages import message, versions_of
 
 CODE = 42
 

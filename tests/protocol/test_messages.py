@@ -42,7 +42,7 @@ from sprawl_protocol.messages import (
     SyncGroupRequest,
     TopicProduceData,
 )
-from tools.arbitrary_messages import BITS, TOP_LEVEL, every_version, message, versions_of
+from tools.fuzz.arbitrary_messages import BITS, TOP_LEVEL, every_version, message, versions_of
 
 EVERY_VERSION = list(every_version())
 ALLOWED = compiler.ALLOCATION_FACTOR

@@ -18,7 +18,7 @@ from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.layout import UnsupportedField, interpret_build
 from sprawl_protocol.rows import classes, declared
 from sprawl_protocol.rows.base import CompiledRow
-from tools.arbitrary_messages import message
+from tools.fuzz.arbitrary_messages import message
 from tools.fuzz.mutation import changed
 from tools.fuzz.targets.rows import VERSIONS, agreed_message, both_codecs
 

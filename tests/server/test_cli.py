@@ -23,7 +23,7 @@ from sprawl.base.config.loading import Loaded
 from sprawl.server import process
 from sprawl.server.commands import app
 from sprawl.server.options import load_start
-from tools.certificates import Authority
+from tools.harness.certificates import Authority
 
 
 @pytest.fixture(autouse=True)

@@ -21,7 +21,7 @@ from sprawl.base.runtime.real import RealRuntime
 from sprawl.base.wire.certificates import Certificates
 from sprawl.base.wire.sasl import Credentials
 from sprawl.server.health_check import ask_ready
-from tools.certificates import Authority
+from tools.harness.certificates import Authority
 
 
 class Echo:

@@ -6,7 +6,7 @@ from xml.etree import ElementTree
 
 import pytest
 
-from tools.chart import line_chart, log_charts
+from tools.bench.chart import line_chart, log_charts
 
 
 def _points(text: str) -> list[tuple[float, float]]:

@@ -10,7 +10,7 @@ from rich.console import Console
 from rich.table import Table
 
 from sprawl.intelligence.forecast.grid import HORIZON_MINUTES
-from tools.chart import line_chart
+from tools.bench.chart import line_chart
 from tools.forecast.contest import NOBODY, PREDICTIVE, RESTLESS, Contest
 from tools.forecast.evaluation import ForecastReport, SeriesKind
 from tools.forecast.scores import HORIZONS

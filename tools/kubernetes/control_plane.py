@@ -13,7 +13,7 @@ from http import HTTPStatus
 from pathlib import Path
 from typing import Any, Final
 
-from tools.certificates import Authority
+from tools.harness.certificates import Authority
 from tools.kubernetes.host import RigError, RigThreads, execute
 
 API_ADDRESS: Final = "10.96.0.1"

@@ -18,7 +18,7 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import InitProducerIdRequest, InitProducerIdResponse
 from tests.node.alerts.staged import holding
 from tests.node.collectors.watched import watched
-from tools.certificates import Authority
+from tools.harness.certificates import Authority
 
 DAY = 86_400
 

@@ -12,7 +12,7 @@ from sprawl.base.schemas.errors import RegistryError
 from sprawl.base.schemas.registry import SchemaRegistry
 from sprawl.base.schemas.settings import registry_settings
 from tests.base.schemas.loopback_registry import loopback_registry
-from tools.certificates import Authority
+from tools.harness.certificates import Authority
 
 
 @pytest.mark.parametrize("name", ["ssl.truststore.location", "ssl.ca.location"])

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tools.certificates import Authority
+from tools.harness.certificates import Authority
 
 CA = Authority()
 MINE = CA.sign("broker")

@@ -6,7 +6,7 @@ import pytest
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from sprawl.base.security.certificate_principals import PrincipalMapping, PrincipalRefused, subject_of
-from tools.certificates import Authority, named
+from tools.harness.certificates import Authority, named
 
 RULES = ", ".join(
     (

@@ -8,7 +8,7 @@ import pytest
 
 from sprawl.base.security.key_stores import KeyStoreError, read_key_store, read_trust_store
 from tests.base.security.sample_certificates import CA, MINE
-from tools.certificates import Authority
+from tools.harness.certificates import Authority
 
 
 def test_a_key_store_is_recognised_by_its_content(tmp_path: Path) -> None:

@@ -21,7 +21,7 @@ from sprawl.base.security.access import ANONYMOUS, Principal
 from sprawl.base.security.key_stores import client_context, read_key_store
 from sprawl.base.security.listener_tls import ListenerTls, TlsStores
 from sprawl.base.wire.certificates import Certificates
-from tools.certificates import Authority, Signed, handshake, named, trusting
+from tools.harness.certificates import Authority, Signed, handshake, named, trusting
 
 CA = Authority()
 ISSUING = Authority("Issuing CA", CA)

@@ -30,7 +30,7 @@ from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.node.services import UNAUTHENTICATED
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.messages import HeartbeatRequest, HeartbeatResponse
-from tools.certificates import Authority
+from tools.harness.certificates import Authority
 
 SECRET = bytes(range(32))
 CLUSTER = "MkU3OEVBNTcwNTJENDM2Qk"

@@ -15,7 +15,7 @@ from sprawl.base.security.access import ANONYMOUS, Principal
 from sprawl.base.security.certificate_principals import PrincipalRefused
 from sprawl.base.security.listener_tls import ServerContext, unverifying_context
 from sprawl.base.wire.tls_channel import CLOSING_SECONDS, HANDSHAKE_SECONDS, PIECE_BYTES, TURN_BYTES, TlsChannel
-from tools.certificates import Authority
+from tools.harness.certificates import Authority
 from tools.simulated_runtime import Simulation
 
 AUTHORITY = Authority()

@@ -24,7 +24,7 @@ from sprawl.features.erasure.operations import _search_files
 from sprawl.server.api.front import HttpFront
 from sprawl.server.api.service import ApiService
 from tests.server.api.asked import asked
-from tools.certificates import Authority
+from tools.harness.certificates import Authority
 from tools.simulate.planting import Mutant, planted
 
 LONG = b"GET /v1/long HTTP/1.1\r\nHost: x\r\n\r\n"

@@ -24,7 +24,7 @@ from confluent_kafka.cimpl import NewTopic, TopicPartition
 
 from tools.bench.kafka_dist import answers_kafka, obtain
 from tools.bench.versus_kafka.kafka_cluster import KafkaCluster
-from tools.certificates import Authority
+from tools.harness.certificates import Authority
 from tools.harness.server import Server
 from tools.harness.sprawl_server import NO_UNDELETE, SprawlServer
 from tools.harness.waiting import until

@@ -11,8 +11,8 @@ from itertools import product
 from statistics import median
 from typing import Final
 
+from tools.bench.chart import Point, log_charts
 from tools.bench.versus_kafka.jvm import FINISHED_PART
-from tools.chart import Point, log_charts
 from tools.keyed.load import KeyedLoad, KeyedResult
 
 SPRAWL: Final = "Sprawl"

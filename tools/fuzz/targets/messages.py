@@ -15,7 +15,7 @@ from sprawl_protocol.framing import FrameReader, parse_request_header
 from sprawl_protocol.message import Request, Response, Struct
 from sprawl_protocol.messages import REQUESTS
 from sprawl_protocol.rows.base import CompiledRow
-from tools.arbitrary_messages import every_version, message
+from tools.fuzz.arbitrary_messages import every_version, message
 from tools.fuzz.verdicts import FuzzTarget
 
 _KINDS: Final = {f"{cls.__name__} {version}".encode(): (cls, version) for cls, version in every_version()}

@@ -31,7 +31,7 @@ from sprawl.cluster.metadata.records import (
 )
 from sprawl.cluster.metadata.snapshots import MetadataSnapshotId, Snapshot, read_snapshot, write_snapshot
 from sprawl_protocol.messages import LeaderChangeMessage, VotersRecord
-from tools.arbitrary_messages import message
+from tools.fuzz.arbitrary_messages import message
 from tools.fuzz.targets.batches import NOW_MS, with_checksums
 from tools.fuzz.verdicts import FuzzTarget
 

@@ -12,7 +12,7 @@ from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.layout import interpret, interpret_build
 from sprawl_protocol.message import Response, Struct
 from sprawl_protocol.rows.codec import FUNCTIONS
-from tools.arbitrary_messages import every_version, message
+from tools.fuzz.arbitrary_messages import every_version, message
 from tools.fuzz.verdicts import FuzzTarget
 
 VERSIONS: Final = [(cls, version) for cls, version in every_version() if (cls, "parse") in FUNCTIONS]

@@ -1,6 +1,6 @@
 """Writes and checks the state that protects records and placement: pins, start offsets, the trash and the bucket ID.
 
-The archives of `stored_format.py` include it from format 10 (version 0.7.0) on.
+The archives include it from format 10 (version 0.7.0) on.
 """
 
 from __future__ import annotations

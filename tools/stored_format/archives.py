@@ -26,11 +26,11 @@ import boto3
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic, ResourceType
 
-from tools import stored_safeguards, stored_state
 from tools.earlier_version import earlier_version
 from tools.harness.ports import leased_ports
 from tools.harness.sprawl_server import SPRAWL, SprawlServer
 from tools.harness.waiting import until
+from tools.stored_format import stored_safeguards, stored_state
 
 BUCKET = "stored"
 #: Records and offsets must still be there when the archive is opened years later.
@@ -318,7 +318,3 @@ def main() -> None:
             program = earlier_version(given.commit, Path(code))
         three_nodes(program, given.to / "cluster.tar.xz")
         one_node(program, given.to / "node.tar.xz")
-
-
-if __name__ == "__main__":
-    main()

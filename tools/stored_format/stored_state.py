@@ -1,5 +1,5 @@
 """Writes and reads what a cluster stores beside the records of topics: users, ACLs, quotas, transactions, and groups of
-every kind. `stored_format.py` puts it into the archives.
+every kind. `archives.py` puts it into the archives.
 
 The members of the groups never leave, so the archives have their subscriptions and assignments. The open transaction
 times out while the cluster is down. The later version must therefore find its partitions and abort it there, or its

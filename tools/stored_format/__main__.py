@@ -1,0 +1,3 @@
+from tools.stored_format.archives import main
+
+main()
