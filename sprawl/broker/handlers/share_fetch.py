@@ -147,7 +147,7 @@ class ShareFetchHandlers(ApiHandlers):
         ]
         if context.is_forwarded:
             if request.share_session_epoch == SESSIONLESS:
-                self._shares.expect_sessionless(member.group_id)
+                self._shares.prepare_sessionless_fetch(member.group_id)
             else:
                 self._follow(context, member)
             return member, ShareSession(context.connection_id, partitions=dict.fromkeys(partitions))
@@ -157,7 +157,7 @@ class ShareFetchHandlers(ApiHandlers):
         """Releases the member's records when the forwarding broker closes this client's connection."""
         sessions, connection_id = self._shares.sessions, context.connection_id
         watched = sessions.has_connection(connection_id)
-        self._shares.expect(member.group_id)
+        self._shares.prepare_session(member.group_id)
         sessions.follow(member, connection_id)
         if not watched:
             context.when_closed(lambda: self._shares.disconnected(connection_id))
@@ -182,7 +182,7 @@ class ShareFetchHandlers(ApiHandlers):
                 ErrorCode.INVALID_REQUEST, "the first request of a share session must not contain acknowledgements"
             )
         watched = sessions.has_connection(context.connection_id)
-        self._shares.expect(member.group_id)
+        self._shares.prepare_session(member.group_id)
         try:
             session = sessions.open(member, partitions, context.connection_id)
         except ApiError:
@@ -235,7 +235,7 @@ class ShareFetchHandlers(ApiHandlers):
         """Returns whether other records are blocked by one that the member has not acknowledged."""
         if self._shares.settings(member.group_id).delivery.queue is None:
             return False
-        return any(share.holds_up_others(member.member_id) for share in shares)
+        return any(share.blocks_other_records(member.member_id) for share in shares)
 
     def _has_enough(self, request: ShareFetchRequest, member: ShareMember, shares: Iterable[LedSharePartition]) -> bool:
         """Estimates whether the partitions have `MinBytes`. Records are locked only when the response is due."""

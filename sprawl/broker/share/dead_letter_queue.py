@@ -1,6 +1,6 @@
 """Sends archived records of a share group to the group's dead-letter queue, an ordinary topic (KIP-1191).
 
-A queue that does not take them is tried five times. After that the records are archived without a dead letter, so that
+A failed write is attempted five times. After that, the records are archived without a dead letter, so that
 the group can continue. `lost` counts them.
 """
 
@@ -34,8 +34,8 @@ from sprawl_protocol.records import Record, build_batch
 
 log: Final = logging.getLogger("sprawl.share.dead_letter_queue")
 
-_COPY: Final = "errors.deadletterqueue.copy.record.enable"
-_PAUSES: Final = (1.0, 2.0, 4.0, 8.0)
+_COPY_RECORDS: Final = "errors.deadletterqueue.copy.record.enable"
+_RETRY_DELAYS: Final = (1.0, 2.0, 4.0, 8.0)
 """Seconds before each further attempt."""
 _TIMEOUT: Final = 10.0
 _RECENT_SECONDS: Final = 900.0
@@ -43,7 +43,7 @@ _COPIED_BYTES: Final = 1024 * 1024
 """Limits the records that are copied at once."""
 
 
-class SendLetters(Protocol):
+class DeadLetterSender(Protocol):
     async def send(self, group_id: str, partition: Partition, letters: DeadLetters) -> None:
         """Waits until the queue has accepted or permanently rejected the records."""
         ...
@@ -59,7 +59,7 @@ class DeadLetterQueue:
     ) -> None:
         """Creates the queue. `config` returns the current broker settings. `topic_config` may raise `ApiError`."""
         self.lost = 0
-        """Number of records without a dead letter since the node started."""
+        """Number of records without a dead letter since the broker started."""
         self._losses: deque[tuple[float, int]] = deque()
         """Time and number of records of each loss, up to `_RECENT_SECONDS` ago."""
         self._dependencies = dependencies
@@ -69,29 +69,29 @@ class DeadLetterQueue:
         self._topic_config = topic_config
 
     async def send(self, group_id: str, partition: Partition, letters: DeadLetters) -> None:
-        """Implements `SendLetters`."""
-        origin = LetterOrigin(group_id, partition.topic, partition.index)
+        """Implements `DeadLetterSender`."""
+        origin = DeadLetterOrigin(group_id, partition.topic, partition.index)
         position = letters.first
         own = group_settings(self._image, group_id)
         try:
-            name, topic = await self._queue(group_id, own)
+            name, topic = await self._ensure_topic(group_id, own)
             while position < letters.end:
                 originals: Mapping[int, Record] = {}
                 end = letters.end
-                if own.get(_COPY, False):
+                if own.get(_COPY_RECORDS, False):
                     try:
                         originals, end = await _read(partition, position, letters.end, self._in_thread)
                     except ApiError as problem:
                         log.warning("%s: writing dead letters without key and value: %s", partition, problem.message)
                 part = letters._replace(first=position, end=end)
                 now_ms = self._dependencies.clock.agreed_ms()
-                for batch in letter_batches(
-                    origin, part, originals, now_ms, topic.max_message_bytes, _demanded_headers(topic)
+                for batch in dead_letter_batches(
+                    origin, part, originals, now_ms, topic.max_message_bytes, _required_headers(topic)
                 ):
-                    await self._insist(name, partial(self._produce, name, partition.index, batch))
+                    await self._with_retries(name, partial(self._produce, name, partition.index, batch))
                     position += len(batch)
-        except ApiError as refusal:
-            self._lose(letters.end - position)
+        except ApiError as error:
+            self._record_loss(letters.end - position)
             log.error(
                 "group %s: records %d to %d of %s-%d archived without a dead letter: %s",
                 group_id,
@@ -99,10 +99,10 @@ class DeadLetterQueue:
                 letters.end - 1,
                 partition.topic,
                 partition.index,
-                refusal.message,
+                error.message,
             )
 
-    def _lose(self, records: int) -> None:
+    def _record_loss(self, records: int) -> None:
         self.lost += records
         self._losses.append((self._dependencies.clock.monotonic(), records))
 
@@ -117,14 +117,17 @@ class DeadLetterQueue:
     def _image(self) -> MetadataImage:
         return self._dependencies.quorum.image
 
-    async def _queue(self, group_id: str, own: OwnGroupSettings) -> tuple[str, TopicConfig]:
-        """Returns the topic of a group's letters, and its settings. Raises `ApiError`."""
+    async def _ensure_topic(self, group_id: str, own: OwnGroupSettings) -> tuple[str, TopicConfig]:
+        """Returns the name and settings of a group's dead-letter topic, and creates it if allowed.
+
+        Raises `ApiError`.
+        """
         config, name = self._config(), own.get(DEAD_LETTER_QUEUE, "")
         prefix = config.errors_deadletterqueue_topic_name_prefix
         creates = config.errors_deadletterqueue_auto_create_topics_enable
         check_queue_name(group_id, name, prefix)
         if creates:
-            await self._insist(name, lambda: self._create(name, config))
+            await self._with_retries(name, lambda: self._create(name, config))
         topic = self._topic_config(self._image, name) if name in self._image.topics else None
         return name, check_queue(group_id, name, prefix, topic)
 
@@ -134,24 +137,24 @@ class DeadLetterQueue:
         Raises `ApiError`, including when another share partition creates it concurrently.
         """
         if name not in self._image.topics:
-            named = max(min(config.default_replication_factor, len(self._image.brokers)), 1)
-            replicas = named if config.names_replicas else DEFAULT
+            configured = max(min(config.default_replication_factor, len(self._image.brokers)), 1)
+            replicas = configured if config.names_replicas else DEFAULT
             settings = {"errors.deadletterqueue.group.enable": "true", "message.timestamp.type": "CreateTime"}
             await self._dependencies.any_controller.make_topic(name, config.num_partitions, replicas, settings)
 
-    async def _insist(self, name: str, attempt: Callable[[], Awaitable[None]]) -> None:
+    async def _with_retries(self, name: str, attempt: Callable[[], Awaitable[None]]) -> None:
         """Retries `attempt` with backoff. Raises `ApiError` after the last attempt."""
-        for pause in (*_PAUSES, None):
+        for delay in (*_RETRY_DELAYS, None):
             try:
                 await attempt()
             except (ApiError, ClientError) as problem:
-                if pause is None:
+                if delay is None:
                     code = problem.code if isinstance(problem, ApiError) else ErrorCode.NETWORK_EXCEPTION
                     raise ApiError(
-                        code, f"{name} did not accept them in {len(_PAUSES) + 1} attempts: {problem}"
+                        code, f"{name} did not accept them in {len(_RETRY_DELAYS) + 1} attempts: {problem}"
                     ) from None
-                log.warning("dead-letter queue %s: attempt failed, retrying in %g s: %s", name, pause, problem)
-                await sleep(pause)
+                log.warning("dead-letter queue %s: attempt failed, retrying in %g s: %s", name, delay, problem)
+                await sleep(delay)
             else:
                 return
 
@@ -163,7 +166,7 @@ class DeadLetterQueue:
 
 
 async def _read(partition: Partition, first: int, end: int, in_thread: InThread) -> tuple[dict[int, Record], int]:
-    """Reads records from the log or the cloud tier. Returns them, and the offset up to which it has looked.
+    """Reads records from the log or the cloud tier. Returns them, and the offset up to which it has read.
 
     Leaves out records that cannot be read. Raises `ApiError`.
     """
@@ -184,7 +187,7 @@ _RECORD_OVERHEAD: Final = 32
 _NOT_COPIED: Final = Record(0, 0, None, None)
 
 
-class LetterOrigin(NamedTuple):
+class DeadLetterOrigin(NamedTuple):
     group_id: str
     topic: str
     partition: int
@@ -196,51 +199,51 @@ def check_queue_name(group_id: str, name: str, prefix: str) -> None:
     These rules prevent users who may change a group's settings from writing to arbitrary topics.
     """
     if not name:
-        raise _refusal(group_id, name, f"{DEAD_LETTER_QUEUE} is not set")
+        raise _config_error(group_id, name, f"{DEAD_LETTER_QUEUE} is not set")
     if name.startswith("__"):
-        raise _refusal(group_id, name, "is an internal topic")
+        raise _config_error(group_id, name, "is an internal topic")
     if not name.startswith(prefix):
-        raise _refusal(group_id, name, f"does not begin with {DEAD_LETTER_QUEUE}.prefix ({prefix!r})")
+        raise _config_error(group_id, name, f"does not begin with {DEAD_LETTER_QUEUE}.prefix ({prefix!r})")
 
 
 def check_queue(group_id: str, name: str, prefix: str, topic: TopicConfig | None) -> TopicConfig:
     """Returns the topic. Raises `ApiError` if the group may not write to it, or if it does not exist (None)."""
     check_queue_name(group_id, name, prefix)
     if topic is None:
-        raise _refusal(group_id, name, "does not exist: create it")
+        raise _config_error(group_id, name, "does not exist: create it")
     if not topic.errors_deadletterqueue_group_enable:
-        raise _refusal(
+        raise _config_error(
             group_id, name, "is not enabled for dead letters: set errors.deadletterqueue.group.enable=true on the topic"
         )
     return topic
 
 
-def _refusal(group_id: str, name: str, problem: str) -> ApiError:
+def _config_error(group_id: str, name: str, problem: str) -> ApiError:
     return ApiError(ErrorCode.INVALID_CONFIG, f"dead-letter queue {name!r} of group {group_id!r} {problem}")
 
 
-def _demanded_headers(queue: TopicConfig) -> list[tuple[str, bytes]]:
+def _required_headers(queue: TopicConfig) -> list[tuple[str, bytes]]:
     """Returns the headers that the topic requires. A delay topic without a fixed delay requires a due time."""
     return [(AFTER, b"0")] if queue.sprawl_deliver_to and not queue.sprawl_deliver_after_ms else []
 
 
-def letter_batches(
-    origin: LetterOrigin,
+def dead_letter_batches(
+    origin: DeadLetterOrigin,
     letters: DeadLetters,
     originals: Mapping[int, Record],
     now_ms: int,
     max_bytes: int,
-    demanded: Sequence[tuple[str, bytes]] = (),
+    required_headers: Sequence[tuple[str, bytes]] = (),
 ) -> Iterator[list[Record]]:
     """Yields the records in batches of at most `max_bytes`. `originals` are the failed records that are to be copied.
 
-    A record that is too large for the queue is not copied: its letter still says where it is.
+    A record that is too large for the queue is not copied: its dead letter still has its topic and offset.
     """
     batch: list[Record] = []
     size = _BATCH_OVERHEAD
     for offset in range(letters.first, letters.end):
         original = originals.get(offset, _NOT_COPIED)
-        reasons = [*_headers(origin, letters, offset), *demanded]
+        reasons = [*_headers(origin, letters, offset), *required_headers]
         letter = Record(0, now_ms, original.key, original.value, [*original.headers, *reasons])
         cost = _size_of(letter)
         if _BATCH_OVERHEAD + cost > max_bytes:
@@ -256,7 +259,7 @@ def letter_batches(
         yield batch
 
 
-def _headers(origin: LetterOrigin, letters: DeadLetters, offset: int) -> list[tuple[str, Buffer | None]]:
+def _headers(origin: DeadLetterOrigin, letters: DeadLetters, offset: int) -> list[tuple[str, Buffer | None]]:
     values = {
         "topic": origin.topic,
         "partition": origin.partition,

@@ -14,15 +14,15 @@ from typing import Final
 from zlib import crc32
 
 from sprawl.broker.share.key_order import KeyOrder
-from sprawl.broker.share.record_states import KeyOrderMode, QueueSettings, ReleasePause
+from sprawl.broker.share.record_states import KeyOrderMode, QueueSettings, ReleaseBackoff
 
 MAX_RUNS: Final = 100_000
 """Limit on runs of consecutive offsets in all key backlogs (1.6 MB). Beyond it, the broker stops reading."""
-_MANY_WAITING: Final = 9_000
+_BUSY_KEY_THRESHOLD: Final = 9_000
 """Number of waiting records at which a busy key is reported, as in `deploy/prometheus/rules.yaml`."""
-_BUSY_PART: Final = 10
+_BUSY_KEY_DIVISOR: Final = 10
 """A key is busy if it has more than one in this many waiting records. A backlog of many keys blocks no consumer."""
-_SPREAD: Final = 0.2
+_JITTER: Final = 0.2
 """Jitter as a fraction of the backoff, so that failed records are not all redelivered together."""
 
 
@@ -34,22 +34,22 @@ class DeliveryQueue:
         self.settings: Final = settings
         self.order: Final = KeyOrder()
         self._held = held
-        self._in_batches: Final = settings.order is KeyOrderMode.BATCH
+        self._is_batch_mode: Final = settings.order is KeyOrderMode.BATCH
         self._ready: list[int] = []
         """Deliverable records. Those that were added last may be out of order."""
-        self._early: dict[int, int] = {}
-        """Records that members got before the queue began, although an earlier one of the key was unfinished. Each key
-        waits for all of them."""
-        self._ends: list[tuple[float, int]] = []
+        self._acquired_out_of_order: dict[int, int] = {}
+        """The keys of records that were acquired before the queue was created, while an earlier record with the key
+        was unfinished. A key is blocked until all such records are finished."""
+        self._backoff_heap: list[tuple[float, int]] = []
         """A heap of backoff deadlines, which may include records that have since finished."""
-        self._paused: dict[int, float] = {}
+        self._backoff_ends: dict[int, float] = {}
         """Records in backoff, with the time at which they become deliverable."""
 
     # Queries
 
     @property
     def ready(self) -> Sequence[int]:
-        """Returns the records that are deliverable, in no order."""
+        """The deliverable records, unsorted."""
         return self._ready
 
     @property
@@ -65,17 +65,17 @@ class DeliveryQueue:
     def busy_record(self) -> int | None:
         """Returns the first record of a key for which many records wait."""
         order = self.order
-        first = order.busiest() if order.waiting >= _MANY_WAITING else None
-        return first if first is not None and order.waiting_for(first) * _BUSY_PART > order.waiting else None
+        first = order.busiest() if order.waiting >= _BUSY_KEY_THRESHOLD else None
+        return first if first is not None and order.waiting_for(first) * _BUSY_KEY_DIVISOR > order.waiting else None
 
     @property
-    def pauses(self) -> Mapping[int, float]:
-        """Returns the end of each pause, by offset."""
-        return self._paused
+    def backoffs(self) -> Mapping[int, float]:
+        """The end of each record's backoff, by offset."""
+        return self._backoff_ends
 
     @property
     def wake_at_ms(self) -> float:
-        return self._ends[0][0] if self._ends else inf
+        return self._backoff_heap[0][0] if self._backoff_heap else inf
 
     def next(self, count: int, *, failed: Container[int]) -> list[int]:
         """Returns the next records that are deliverable to one member, in order: at most `count` of them.
@@ -85,16 +85,16 @@ class DeliveryQueue:
         """
         self._ready.sort()
         firsts = self._ready[:count]
-        if not self._in_batches or not self.order.waiting or not firsts:
+        if not self._is_batch_mode or not self.order.waiting or not firsts:
             return firsts
         candidates = [(offset, 0) for offset in firsts]
         chosen: list[int] = []
         while candidates and len(chosen) < count:
-            offset, place = heappop(candidates)
+            offset, index = heappop(candidates)
             chosen.append(offset)
             chain = self.order.chain_of(offset)
-            if offset not in failed and place + 1 < len(chain) and chain[place + 1] not in self._held:
-                heappush(candidates, (chain[place + 1], place + 1))
+            if offset not in failed and index + 1 < len(chain) and chain[index + 1] not in self._held:
+                heappush(candidates, (chain[index + 1], index + 1))
         return chosen
 
     # Changes
@@ -110,8 +110,8 @@ class DeliveryQueue:
             if is_first:
                 self._release(offset, deliveries, now_ms)
         elif key is not None and not is_first:
-            self.order.chain_all(key)
-            self._early[offset] = key
+            self.order.move_backlog_to_chain(key)
+            self._acquired_out_of_order[offset] = key
             self._withdraw({self.order.first_of(key)})
 
     def taken(self, offsets: Sequence[int]) -> None:
@@ -124,70 +124,72 @@ class DeliveryQueue:
     def released(self, offsets: Iterable[int], deliveries: int, now_ms: float) -> None:
         """Makes released records available to other members, after a backoff if they have `deliveries`."""
         for offset in offsets:
-            if self._early:
-                self._settle_early(offset)
+            if self._acquired_out_of_order:
+                self._forget_out_of_order(offset)
             if not self.order.is_waiting(offset):
                 self._release(offset, deliveries, now_ms)
 
     def ended(self, offsets: Sequence[int]) -> None:
         """Removes records whose final state is stored, or that are no longer in the log."""
         freed = self.order.remove(offsets)
-        if not self._early and not self._in_batches:
+        if not self._acquired_out_of_order and not self._is_batch_mode:
             self._ready += freed
             return
         for offset in freed:
             self._offer(offset)
         for offset in offsets:
-            self._settle_early(offset)
+            self._forget_out_of_order(offset)
 
     def lost(self, offsets: Sequence[int]) -> None:
         """Removes records that are neither in the log nor acquired by a member."""
         self._withdraw(frozenset(offsets))
         for offset in offsets:
-            self._paused.pop(offset, None)
-        self._ends = [(end_ms, offset) for end_ms, offset in self._ends if offset in self._paused]
-        heapify(self._ends)
+            self._backoff_ends.pop(offset, None)
+        self._backoff_heap = [(end_ms, offset) for end_ms, offset in self._backoff_heap if offset in self._backoff_ends]
+        heapify(self._backoff_heap)
         self.ended(offsets)
 
     def resume(self, now_ms: float) -> None:
-        """Ends the pauses that are over."""
-        while self._ends and self._ends[0][0] <= now_ms:
-            _, offset = heappop(self._ends)
-            del self._paused[offset]
+        """Makes the records deliverable whose backoff has ended."""
+        while self._backoff_heap and self._backoff_heap[0][0] <= now_ms:
+            _, offset = heappop(self._backoff_heap)
+            del self._backoff_ends[offset]
             self._offer(offset)
 
-    # Parts of changes
+    # Steps that several changes share
 
     def _release(self, offset: int, deliveries: int, now_ms: float) -> None:
-        pause = self.settings.pause
-        if pause is None or not deliveries:
+        backoff = self.settings.backoff
+        if backoff is None or not deliveries:
             self._offer(offset)
         else:
-            self._paused[offset] = end_ms = now_ms + _length_of(pause, offset, deliveries)
-            heappush(self._ends, (end_ms, offset))
+            self._backoff_ends[offset] = end_ms = now_ms + _backoff_ms(backoff, offset, deliveries)
+            heappush(self._backoff_heap, (end_ms, offset))
 
     def _offer(self, offset: int) -> None:
-        """Offers the first record of a key, unless a member has one of them."""
-        if offset in self._held or (self._early and self.order.key_of(offset) in self._early.values()):
+        """Makes the first record of a key deliverable, unless a member holds a record with that key."""
+        if offset in self._held or (
+            self._acquired_out_of_order and self.order.key_of(offset) in self._acquired_out_of_order.values()
+        ):
             return
         self._ready.append(offset)
 
-    def _settle_early(self, offset: int) -> None:
-        key = self._early.pop(offset, None)
+    def _forget_out_of_order(self, offset: int) -> None:
+        key = self._acquired_out_of_order.pop(offset, None)
         if key is None:
             return
         first = self.order.first_of(key)
-        if first is not None and first != offset and first not in self._paused and first not in self._ready:
+        if first is not None and first != offset and first not in self._backoff_ends and first not in self._ready:
             self._offer(first)
 
     def _withdraw(self, offsets: Collection[int | None]) -> None:
         self._ready = [offset for offset in self._ready if offset not in offsets]
 
 
-def _length_of(pause: ReleasePause, offset: int, deliveries: int) -> float:
+def _backoff_ms(backoff: ReleaseBackoff, offset: int, deliveries: int) -> float:
     """Returns the backoff in milliseconds. The jitter is deterministic for each delivery of a record."""
-    length = float(pause.ms)
-    if pause.grows:
-        length = min(length * 2 ** min(deliveries - 1, 32), pause.max_ms)
-    drawn = crc32(b"%d %d" % (offset, deliveries)) / 2**32
-    return min(length * (1 - _SPREAD + 2 * _SPREAD * drawn), pause.max_ms)
+    delay_ms = float(backoff.ms)
+    if backoff.grows:
+        delay_ms = min(delay_ms * 2 ** min(deliveries - 1, 32), backoff.max_ms)
+    jitter = crc32(b"%d %d" % (offset, deliveries)) / 2**32
+    return min(delay_ms * (1 - _JITTER + 2 * _JITTER * jitter), backoff.max_ms)

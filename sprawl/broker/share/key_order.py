@@ -20,9 +20,9 @@ from sprawl_protocol.primitives import INT64_MAX
 
 CROWDED: Final = 10_000
 """Waiting records in chains, beyond which further ones go to backlogs. Refills may double this number."""
-_SHORTEST_CHAIN: Final = 2
+_MIN_CHAIN_LENGTH: Final = 2
 """Minimum length of a chain with a backlog, so that the chain alone shows that records wait."""
-_REFILLED_CHAIN: Final = 500
+_REFILL_LENGTH: Final = 500
 """Length up to which a chain is refilled: Java's `max.poll.records`, for `share.key.order.mode=batch`."""
 
 
@@ -32,7 +32,7 @@ def hashes_of(keys: Iterable[bytes | None]) -> list[int | None]:
 
 
 class KeyBacklog:
-    """Offsets in ascending order."""
+    """The offsets of one key's waiting records, stored as runs in ascending order."""
 
     __slots__ = ("_bounds", "records")
 
@@ -49,7 +49,7 @@ class KeyBacklog:
         return len(self._bounds) // 2
 
     def append(self, offset: int) -> bool:
-        """Returns True if the offset begins a new run."""
+        """Appends an offset, and returns True if it begins a new run."""
         bounds = self._bounds
         self.records += 1
         if bounds and bounds[-1] == offset:
@@ -84,7 +84,7 @@ class KeyOrder:
         self._keys: dict[int, int | None] = {}
         """The key of each record. They are in the order of their offsets, except for those in `_refilled`."""
         self._refilled: list[int] = []
-        """A heap of the records that came from backlogs. Some of them have ended."""
+        """A heap of the records that came from backlogs. Some of them are finished."""
         self._chains: dict[int, list[int]] = {}
         self._backlogs: dict[int, KeyBacklog] = {}
         """No backlog is empty."""
@@ -92,7 +92,7 @@ class KeyOrder:
         """Number of records in all backlogs."""
         self.backlog_runs = 0
         self.waiting = 0
-        """Number of records that have an unfinished one of their key before them."""
+        """Number of records that wait for an earlier record with their key."""
 
     def __len__(self) -> int:
         """Returns the number of all unfinished records."""
@@ -146,7 +146,7 @@ class KeyOrder:
         return chain[0] if chain else None
 
     def chain_of(self, offset: int) -> Sequence[int]:
-        """Returns the chain of the same key; nothing for a record without a key."""
+        """Returns the chain of this record's key, which is empty for a record without a key."""
         key = self._keys.get(offset)
         return () if key is None else self._chains[key]
 
@@ -155,10 +155,10 @@ class KeyOrder:
         return bool(chain) and chain[0] != offset
 
     def earlier(self, offset: int) -> int | None:
-        """Returns the record before this one, of the same key."""
+        """Returns the previous unfinished record with the same key."""
         chain = self.chain_of(offset)
-        place = bisect_left(chain, offset)
-        return chain[place - 1] if place else None
+        index = bisect_left(chain, offset)
+        return chain[index - 1] if index else None
 
     def add(self, first: int, keys: Sequence[int | None]) -> list[int]:
         """Adds consecutive records after all others. Returns those that are the first of their keys."""
@@ -171,7 +171,7 @@ class KeyOrder:
             elif (chain := chains.get(key)) is None:
                 chains[key] = [offset]
                 free.append(offset)
-            elif key in backlogs or (room <= 0 and len(chain) >= _SHORTEST_CHAIN):
+            elif key in backlogs or (room <= 0 and len(chain) >= _MIN_CHAIN_LENGTH):
                 if key not in backlogs:
                     backlogs[key] = KeyBacklog()
                 self.backlog_runs += backlogs[key].append(offset)
@@ -184,7 +184,7 @@ class KeyOrder:
         self.waiting += len(keys) - len(free)
         return free
 
-    def chain_all(self, key: int) -> None:
+    def move_backlog_to_chain(self, key: int) -> None:
         """Moves the whole backlog of a key to its chain."""
         if key in self._backlogs:
             self._refill(key, self._backlogs[key].records)
@@ -197,7 +197,7 @@ class KeyOrder:
         return runs
 
     def remove(self, offsets: Iterable[int]) -> list[int]:
-        """Removes records that have ended. Returns those that are the first of their keys now."""
+        """Removes finished records. Returns the records that have become the first of their keys."""
         known, chains = self._keys, self._chains
         freed: list[int] = []
         for offset in offsets:
@@ -207,7 +207,9 @@ class KeyOrder:
             chain = chains[key]
             if key in self._backlogs:
                 room = 2 * CROWDED - (self.waiting - self._backlogged)
-                self._refill(key, max(min(_REFILLED_CHAIN + 1 - len(chain), room), _SHORTEST_CHAIN + 1 - len(chain), 0))
+                self._refill(
+                    key, max(min(_REFILL_LENGTH + 1 - len(chain), room), _MIN_CHAIN_LENGTH + 1 - len(chain), 0)
+                )
             if len(chain) == 1:
                 del chains[key]
                 continue

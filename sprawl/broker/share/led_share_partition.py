@@ -20,7 +20,7 @@ from sprawl.base.runtime.cooperative import InThread, without_thread
 from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.partitions.watchers import Watchers
 from sprawl.broker.reading.mask_rules import MaskRules
-from sprawl.broker.share.dead_letter_queue import SendLetters
+from sprawl.broker.share.dead_letter_queue import DeadLetterSender
 from sprawl.broker.share.open_delivery import AcquiredRange, FetchedRecords
 from sprawl.broker.share.partition_state import UNKNOWN_OFFSET, SharePartitionKey, StateUpdate, change_batches
 from sprawl.broker.share.queued_share_partition import OutOfOrderError, QueuedSharePartition
@@ -42,12 +42,14 @@ if TYPE_CHECKING:
 
 log: Final = logging.getLogger("sprawl.share.led_share_partition")
 
-_CHANGED: Final = frozenset({ErrorCode.FENCED_LEADER_EPOCH, ErrorCode.FENCED_STATE_EPOCH, ErrorCode.INVALID_REQUEST})
+_STALE_STATE_ERRORS: Final = frozenset(
+    {ErrorCode.FENCED_LEADER_EPOCH, ErrorCode.FENCED_STATE_EPOCH, ErrorCode.INVALID_REQUEST}
+)
 """Errors that mean that another leader or an administrator has changed or deleted the state."""
-_PAUSE: Final = 1.0
+_RETRY_SECONDS: Final = 1.0
 """Seconds before a failed write of releases is retried."""
 
-_Entry = tuple[StateWrite, asyncio.Future[None] | None]
+_QueuedWrite = tuple[StateWrite, asyncio.Future[None] | None]
 """A write, and the acknowledgement that waits for it. Releases have none, because they take effect immediately."""
 
 
@@ -57,7 +59,7 @@ class LedSharePartition:
         key: SharePartitionKey,
         partition: Partition,
         states: ShareStateClient,
-        dead_letters: SendLetters,
+        dead_letters: DeadLetterSender,
         settings: Callable[[], ShareSettings],
         clock: Clock,
         drop: Callable[[LedSharePartition], None],
@@ -80,16 +82,16 @@ class LedSharePartition:
         self._state_epoch = 0
         self._stored: tuple[RecordStateBatch, ...] = ()
         """The ranges that the share coordinator has. Only groups with a queue add their writes, to limit the size."""
-        self._refusal: ApiError | None = None
+        self._stop_error: ApiError | None = None
         """Set once the share partition is not served any more."""
         self.watchers = Watchers()
-        self._queue: list[_Entry] = []
+        self._queue: list[_QueuedWrite] = []
         self._unstored: list[StateWrite] = []
         """Releases that the share coordinator failed to store. Every later write includes them."""
         self._timer: asyncio.TimerHandle | None = None
         self._retry: asyncio.TimerHandle | None = None
         self._loading = asyncio.create_task(self._load(), name=f"share partition {key}: loading")
-        self._loading.add_done_callback(self._loading_ended)
+        self._loading.add_done_callback(self._on_loading_ended)
         self._writing: asyncio.Task[None] | None = None
         self._sending: set[asyncio.Task[None]] = set()
         self.reader: QueueReader | None = None
@@ -109,10 +111,10 @@ class LedSharePartition:
         self._state_epoch = state.state_epoch
         self._stored = state.batches
         records = self._records = SharePartition(self._delivery_settings, start, state.batches)
-        self._send_letters(records.unsent_dead_letters())
+        self._send_dead_letters(records.unsent_dead_letters())
 
-    def _loading_ended(self, loading: asyncio.Task[None]) -> None:
-        """Wakes the fetches. `loaded` raises the problem if there is one."""
+    def _on_loading_ended(self, loading: asyncio.Task[None]) -> None:
+        """Wakes the waiting fetches, for which `loaded` raises the error if loading has failed."""
         if not loading.cancelled():
             loading.exception()
         self.watchers.changed()
@@ -128,7 +130,7 @@ class LedSharePartition:
 
     @property
     def is_stored(self) -> bool:
-        """Returns whether the share coordinator has all that the next leader would need."""
+        """True if the share coordinator has stored everything that the next leader would need."""
         return self._loading.done() and self._writing is None and not self._unstored and not self._sending
 
     async def _first_offset(self, reset: OffsetReset) -> int:
@@ -141,25 +143,25 @@ class LedSharePartition:
         return self.partition.high_watermark
 
     async def loaded(self) -> None:
-        """Waits until the state is loaded. Raises `ApiError`, also if this node does not serve it any more."""
+        """Waits until the state is loaded. Raises `ApiError`, also if this broker no longer serves it."""
         if self._records is None:
             await asyncio.wait({self._loading})
-            if self._refusal is None:
+            if self._stop_error is None:
                 try:
                     self._loading.result()
                 except ApiError:
                     self._drop(self)  # the next request tries again
                     raise
-        if self._refusal is not None:
-            raise self._refusal
+        if self._stop_error is not None:
+            raise self._stop_error
         if not self.partition.leading or self.partition.leader_epoch != self.leader_epoch:
             raise ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{self.partition} has a new leader: retry")
 
-    def stop(self, refusal: ApiError) -> None:
-        """Fails all waiting requests with `refusal`."""
-        if self._refusal is not None:
+    def stop(self, error: ApiError) -> None:
+        """Fails all waiting requests with `error`."""
+        if self._stop_error is not None:
             return
-        self._refusal = refusal
+        self._stop_error = error
         for task in (self._loading, self._writing, *self._sending):
             if task is not None:
                 task.cancel()
@@ -168,7 +170,7 @@ class LedSharePartition:
                 timer.cancel()
         if self.reader is not None:
             self.reader.stop()
-        _reject(self._queue, refusal)
+        _reject(self._queue, error)
         self._queue.clear()
         self.watchers.changed()
 
@@ -183,14 +185,14 @@ class LedSharePartition:
         return 0 if self._records is None else self._records.locked_records()
 
     @property
-    def has_locks_or_pauses(self) -> bool:
+    def has_locks_or_backoffs(self) -> bool:
         records = self._records
-        is_paused = isinstance(records, QueuedSharePartition) and bool(records.queue.pauses)
-        return is_paused or self.locked_records() > 0
+        has_backoffs = isinstance(records, QueuedSharePartition) and bool(records.queue.backoffs)
+        return has_backoffs or self.locked_records() > 0
 
     @property
     def stuck(self) -> StuckKey | None:
-        """Returns the key that holds up many records of the partition."""
+        """The key that blocks many records of the partition, if there is one."""
         records = self._records
         if not isinstance(records, QueuedSharePartition) or (offset := records.blocking_record()) is None:
             return None
@@ -201,7 +203,7 @@ class LedSharePartition:
         return None if self._records is None else self._records.summary(self._now_ms())
 
     def next_offset(self) -> int | None:
-        """Returns the offset from which to read for a member; None if too many records are in delivery."""
+        """Returns the offset from which to read for a member; None at the limit of in-flight records."""
         records = self.records
         if not isinstance(records, SharePartition):
             if self._settings().delivery.queue is not None:
@@ -216,8 +218,8 @@ class LedSharePartition:
     async def waiting(
         self, maximum: int, masks: MaskRules, in_thread: InThread = without_thread
     ) -> list[WaitingRecord]:
-        """Returns the oldest records that wait for their keys, or pause. Raises `ApiError`."""
-        if self._records is None or self._refusal is not None or not self.records.has_queue:
+        """Returns the oldest records that are blocked by their keys, or in backoff. Raises `ApiError`."""
+        if self._records is None or self._stop_error is not None or not self.records.has_queue:
             return []
 
         records = self.queued()
@@ -240,7 +242,7 @@ class LedSharePartition:
     def queued(self) -> QueuedSharePartition | None:
         """Returns the share partition with a queue, or None if the group's settings ask for none.
 
-        The queue begins anew if they have changed.
+        The queue is rebuilt if these settings have changed.
         """
         settings, records = self._settings().delivery.queue, self.records
         if settings is None:
@@ -257,12 +259,12 @@ class LedSharePartition:
     def _delivery_settings(self) -> DeliverySettings:
         return self._settings().delivery
 
-    def holds_up_others(self, member_id: str) -> bool:
+    def blocks_other_records(self, member_id: str) -> bool:
         """Returns whether records wait for one that the member has not acknowledged."""
         records = self._records
         if records is None or isinstance(records, SharePartition):
             return False
-        return records.holds_up_others(member_id)
+        return records.blocks_other_records(member_id)
 
     # Acknowledgements
 
@@ -270,35 +272,35 @@ class LedSharePartition:
         """Returns once the new states are replicated. Raises `ApiError`."""
         try:
             write = self.records.acknowledge(member_id, acknowledgements, self._now_ms())
-        except OutOfOrderError as refusal:
+        except OutOfOrderError as error:
             self.watchers.changed()  # records were taken back
-            if refusal.write is not None:
-                await self._store(refusal.write)
+            if error.write is not None:
+                await self._store(error.write)
             raise
         if write is not None:
             await self._store(write)
 
     def release_member(self, member_id: str, *, closes: bool) -> None:
-        """Releases the records of a member that has gone."""
-        if self._records is not None and self._refusal is None:
-            self._store_behind(self._records.release_member(member_id, closes=closes))
+        """Releases the records of a member that has left."""
+        if self._records is not None and self._stop_error is None:
+            self._store_in_background(self._records.release_member(member_id, closes=closes))
 
     # Locks
 
     def arm(self) -> None:
-        """Sets the timer for the next end of a lock or pause."""
+        """Sets the timer for the next end of a lock or backoff."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
         wake_at_ms = self.records.wake_at_ms
-        if not isinf(wake_at_ms) and self._refusal is None:
+        if not isinf(wake_at_ms) and self._stop_error is None:
             delay = max(wake_at_ms - self._now_ms(), 1.0) / 1000  # a rounding error must not make the timer spin
             self._timer = asyncio.get_running_loop().call_later(delay, self._expire)
 
     def _expire(self) -> None:
-        self._store_behind(self.records.expire(self._now_ms()))
+        self._store_in_background(self.records.expire(self._now_ms()))
         if self.records.has_queue:
-            self.watchers.changed()  # a pause may have ended
+            self.watchers.changed()  # a backoff may have ended
         self.arm()
 
     def _now_ms(self) -> float:
@@ -308,25 +310,25 @@ class LedSharePartition:
 
     def store_start(self) -> None:
         """Stores a start offset that has passed transaction markers, so that they do not count as the group's lag."""
-        self._store_behind(StateWrite())
+        self._store_in_background(StateWrite())
 
-    def _store_behind(self, write: StateWrite | None) -> None:
+    def _store_in_background(self, write: StateWrite | None) -> None:
         """Stores states in the background that are already in effect, so that released records are not delayed."""
-        if write is not None and self._refusal is None:
+        if write is not None and self._stop_error is None:
             self._queue.append((write, None))
-            self._begin_to_write()
+            self._start_writing()
             self.watchers.changed()
 
     def _store(self, write: StateWrite) -> asyncio.Future[None]:
         stored: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        if self._refusal is not None:
-            stored.set_exception(self._refusal)
+        if self._stop_error is not None:
+            stored.set_exception(self._stop_error)
             return stored
         self._queue.append((write, stored))
-        self._begin_to_write()
+        self._start_writing()
         return stored
 
-    def _begin_to_write(self) -> None:
+    def _start_writing(self) -> None:
         if self._writing is None:
             self._writing = asyncio.create_task(self._write_all(), name=f"share partition {self.key}: storing")
 
@@ -336,7 +338,7 @@ class LedSharePartition:
             try:
                 problem = await self._write([write for write, _ in entries])
             except asyncio.CancelledError:
-                _reject(entries, self._refusal)
+                _reject(entries, self._stop_error)
                 raise
             for write, stored in entries:
                 if write.released and (stored is None or problem is None):
@@ -344,7 +346,7 @@ class LedSharePartition:
                 if stored is None and problem is not None:
                     self._unstored.append(write)
                     continue
-                self._send_letters(self._settle(write, problem))
+                self._send_dead_letters(self._apply_write_result(write, problem))
                 if stored is None or stored.done():  # done: the request was cancelled
                     continue
                 if problem is None:
@@ -352,15 +354,15 @@ class LedSharePartition:
                 else:
                     stored.set_exception(problem)
             if problem is not None and self.records.has_queue:
-                self._reject_followers(problem)
+                self._reject_queued_acknowledgements(problem)
             self.arm()
             self.watchers.changed()
-            if problem is not None and problem.code in _CHANGED:
+            if problem is not None and problem.code in _STALE_STATE_ERRORS:
                 self._writing = None  # so that `drop` does not cancel this task
                 self._drop(self)
                 return
             if self._unstored and not self._queue:
-                self._write_later()
+                self._schedule_retry()
                 break
         self._writing = None
 
@@ -372,20 +374,20 @@ class LedSharePartition:
                     ClientFact(kind, None, self.key.group_id[:LONGEST_NAME], self.partition.topic), count
                 )
 
-    def _reject_followers(self, problem: ApiError) -> None:
+    def _reject_queued_acknowledgements(self, problem: ApiError) -> None:
         """Rejects the queued acknowledgements after a failed write, because they may depend on it for key order."""
         waiting, self._queue = self._queue, []
         for write, stored in waiting:
             if stored is None:
                 self._queue.append((write, None))
             else:
-                self.records.not_written(write)
+                self.records.write_failed(write)
                 _reject([(write, stored)], problem)
 
-    def _write_later(self) -> None:
+    def _schedule_retry(self) -> None:
         if self._retry is not None:
             self._retry.cancel()
-        self._retry = asyncio.get_running_loop().call_later(_PAUSE, self._begin_to_write)
+        self._retry = asyncio.get_running_loop().call_later(_RETRY_SECONDS, self._start_writing)
 
     async def _write(self, writes: Sequence[StateWrite]) -> ApiError | None:
         unstored = tuple(self._unstored)
@@ -398,35 +400,35 @@ class LedSharePartition:
         )
         try:
             await self._states.write(self.key, self._state_epoch, update)
-        except ApiError as refusal:
-            log.warning("share partition %s: cannot store its state: %s", self.key, refusal.message)
-            return refusal
+        except ApiError as error:
+            log.warning("share partition %s: cannot store its state: %s", self.key, error.message)
+            return error
         if isinstance(self._records, QueuedSharePartition):
             self._stored = change_batches(self._stored, update.batches, update.start_offset)
             self._records.stored_ranges = len(self._stored)
         del self._unstored[: len(unstored)]
         for write in unstored:
-            self._send_letters(self.records.written(write))
+            self._send_dead_letters(self.records.written(write))
         return None
 
-    def _settle(self, write: StateWrite, problem: ApiError | None) -> list[DeadLetters]:
-        return self.records.written(write) if problem is None else self.records.not_written(write)
+    def _apply_write_result(self, write: StateWrite, problem: ApiError | None) -> list[DeadLetters]:
+        return self.records.written(write) if problem is None else self.records.write_failed(write)
 
     # Dead letters
 
-    def _send_letters(self, letters: Iterable[DeadLetters]) -> None:
+    def _send_dead_letters(self, letters: Iterable[DeadLetters]) -> None:
         for run in letters:
             task = asyncio.create_task(self._send(run), name=f"share partition {self.key}: dead letters")
             self._sending.add(task)
             task.add_done_callback(self._sending.discard)
 
     async def _send(self, letters: DeadLetters) -> None:
-        """The next leader sends the letters again if this node stops before it has stored that they were sent."""
+        """Sends dead letters at least once: if this broker stops before that is stored, the next leader repeats it."""
         await self._dead_letters.send(self.key.group_id, self.partition, letters)
-        self._store_behind(self.records.dead_letters_sent(letters))
+        self._store_in_background(self.records.dead_letters_sent(letters))
 
 
-def _reject(entries: Iterable[_Entry], refusal: ApiError | None) -> None:
+def _reject(entries: Iterable[_QueuedWrite], error: ApiError | None) -> None:
     for _, stored in entries:
         if stored is not None and not stored.done():
-            stored.set_exception(refusal or ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, "this broker is stopping"))
+            stored.set_exception(error or ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, "this broker is stopping"))

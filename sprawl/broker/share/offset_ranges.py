@@ -43,32 +43,32 @@ class OffsetRanges(Generic[V]):
         return len(self._firsts)
 
     def between(self, first: int, end: int) -> Iterator[OffsetRange[V]]:
-        """Yields the ranges from `first` up to `end`, cut to fit. Do not change the object meanwhile."""
+        """Yields the ranges from `first` up to `end`, clipped to these bounds. Do not modify it while iterating."""
         firsts, values = self._firsts, self._values
         start = firsts[0] if firsts else self._end
         if first < start:
             first = start
         if end > self._end:
             end = self._end
-        place = bisect_right(firsts, first)
+        index = bisect_right(firsts, first)
         while first < end:
-            following = firsts[place] if place < len(firsts) else end
-            if following > end:
-                following = end
-            yield OffsetRange(first, following, values[place - 1])
-            first = following
-            place += 1
+            range_end = firsts[index] if index < len(firsts) else end
+            if range_end > end:
+                range_end = end
+            yield OffsetRange(first, range_end, values[index - 1])
+            first = range_end
+            index += 1
 
     def at(self, offset: int) -> V | None:
         """Returns the value of one offset; None if it is not covered."""
-        place = bisect_right(self._firsts, offset)
-        return self._values[place - 1] if place and offset < self._end else None
+        index = bisect_right(self._firsts, offset)
+        return self._values[index - 1] if index and offset < self._end else None
 
     def __iter__(self) -> Iterator[OffsetRange[V]]:
         return self.between(self.start, self._end)
 
     def put(self, first: int, end: int, value: V) -> None:
-        """Sets the value of the offsets from `first` up to `end`. They may go on beyond the present end."""
+        """Sets the value of the offsets from `first` up to `end`. The range may extend past the current end."""
         firsts, values = self._firsts, self._values
         assert (firsts[0] if firsts else self._end) <= first <= self._end, f"{first} leaves a gap after {self._end}"
         assert first < end, f"{first} to {end} is empty"
@@ -86,7 +86,7 @@ class OffsetRanges(Generic[V]):
         self._end = max(self._end, end)
 
     def drop_before(self, offset: int) -> None:
-        """Forgets all offsets below `offset`, which may lie beyond the end."""
+        """Removes all offsets below `offset`, which may lie beyond the end."""
         if offset <= self.start:
             return
         if offset >= self._end:
@@ -94,6 +94,6 @@ class OffsetRanges(Generic[V]):
             self._values.clear()
             self._end = offset
             return
-        place = bisect_right(self._firsts, offset) - 1
-        del self._firsts[:place], self._values[:place]
+        index = bisect_right(self._firsts, offset) - 1
+        del self._firsts[:index], self._values[:index]
         self._firsts[0] = offset

@@ -54,12 +54,12 @@ class OpenDelivery:
         exact: bool,
         locked_until_ms: float,
     ) -> None:
-        """Changes `records`. Unless `exact`, may exceed `max_records` to the end of a batch in the log."""
+        """Starts a delivery that modifies `records`. Unless `exact`, it may exceed `max_records` to finish a batch."""
         self.acquired: Final[list[AcquiredRange]] = []
         self._records = records
         self._fetched = fetched
         self._delivery = Delivery(member_id, began_ms=locked_until_ms - settings.lock_ms)
-        self._maximum = max_records
+        self._max_records = max_records
         self._exact = exact
         self._locked_until_ms = locked_until_ms
         self._max_locks = settings.max_locks
@@ -71,7 +71,7 @@ class OpenDelivery:
         """Takes available records from `first` up to `end`. Returns False if the delivery is complete."""
         known_until = self._records.end
         for run in list(self._records.between(first, end)):
-            if run.value.state is RecordState.AVAILABLE and not self._acquire(*run, self._maximum):
+            if run.value.state is RecordState.AVAILABLE and not self._acquire(*run, self._max_records):
                 return False
         if end <= known_until:
             return True
@@ -84,8 +84,8 @@ class OpenDelivery:
             return False
         self._throttled = throttled
         if throttled:
-            self._maximum = min(self._maximum, self._most_with(status))
-        room = min(room, self._maximum - self._delivery.size)
+            self._max_records = min(self._max_records, self._max_size_with(status))
+        room = min(room, self._max_records - self._delivery.size)
         if room <= 0:
             return False
         until = first + room
@@ -102,8 +102,8 @@ class OpenDelivery:
         self.acquired.append(AcquiredRange(first, until, deliveries))
         return until == end
 
-    def _most_with(self, status: RecordStatus) -> int:
-        """Returns the greatest size of a delivery that has a throttled record."""
+    def _max_size_with(self, status: RecordStatus) -> int:
+        """Returns the maximum size of a delivery that contains this throttled record."""
         if status.last is None or (status.deliveries >= self._limit - 1 and self._limit > _MIN_THROTTLED):
             return 1
         return max(status.last.size // 2, 1)
@@ -111,7 +111,7 @@ class OpenDelivery:
 
 @dataclass(frozen=True, slots=True)
 class FetchedRecords:
-    """The records that a read of the log returned, for a share partition: offsets, but no contents."""
+    """The offsets of the records that one read of the log returned."""
 
     first: int
     """The offset from which the log was read. Records that are missing from here on are gone."""
@@ -128,13 +128,13 @@ class FetchedRecords:
         """Returns these records as if the log had been read only up to `end`."""
         if end >= self.end:
             return self
-        spans = [(first, min(behind, end)) for first, behind in self.spans if first < end]
-        return FetchedRecords(self.first, spans, [*(behind for behind in self.batch_ends if behind < end), end])
+        spans = [(first, min(span_end, end)) for first, span_end in self.spans if first < end]
+        return FetchedRecords(self.first, spans, [*(offset for offset in self.batch_ends if offset < end), end])
 
     def end_of_batch(self, end: int) -> int:
         """Returns the end of the batch that holds the record before `end`."""
-        place = bisect_left(self.batch_ends, end)
-        return self.batch_ends[place] if place < len(self.batch_ends) else end
+        index = bisect_left(self.batch_ends, end)
+        return self.batch_ends[index] if index < len(self.batch_ends) else end
 
 
 def describe_fetched(
@@ -150,16 +150,16 @@ def describe_fetched(
     spans: list[tuple[int, int]] = []
     ends: list[int] = []
     for header in headers:
-        begins, ends_at = max(header.base_offset, first), header.next_offset
-        if ends_at <= first:
+        batch_start, batch_end = max(header.base_offset, first), header.next_offset
+        if batch_end <= first:
             continue
-        ends.append(ends_at)
+        ends.append(batch_end)
         if header.is_transactional and not header.is_control and _is_aborted(header, by_producer):
             continue
-        if spans and spans[-1][1] == begins:
-            spans[-1] = (spans[-1][0], ends_at)
+        if spans and spans[-1][1] == batch_start:
+            spans[-1] = (spans[-1][0], batch_end)
         else:
-            spans.append((begins, ends_at))
+            spans.append((batch_start, batch_end))
     if end > (ends[-1] if ends else first):
         ends.append(end)  # the log has nothing more up to there
     return FetchedRecords(first, spans, ends)

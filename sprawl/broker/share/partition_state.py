@@ -19,9 +19,9 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.identifiers import text_of
 
 UNKNOWN_OFFSET: Final = -1
-"""Start offset of a share partition that begins where `share.auto.offset.reset` says."""
+"""The start offset of a share partition until its leader has applied `share.auto.offset.reset`."""
 _end_of: Final = attrgetter("end")
-_NONE: Final = RecordStateBatch(-1, -1, RecordState.AVAILABLE, 0)
+_NO_BATCH: Final = RecordStateBatch(-1, -1, RecordState.AVAILABLE, 0)
 
 
 class SharePartitionKey(NamedTuple):
@@ -67,7 +67,7 @@ class StateRecord:
 
 
 class ShareStates:
-    """The share partitions of one `__share_group_state` partition. Decisions are records; `apply` carries them out."""
+    """The share partitions of one `__share_group_state` partition. Each decision is a record for `apply`."""
 
     def __init__(self) -> None:
         self._states: dict[SharePartitionKey, PartitionState] = {}
@@ -97,7 +97,7 @@ class ShareStates:
         if state is None:
             new = PartitionState(state_epoch, start_offset, finished_records=finished, created_ms=now_ms)
             return StateRecord(key, new)
-        self._reject_old_state(key, state, state_epoch)
+        self._check_state_epoch(key, state, state_epoch)
         if (state.state_epoch, state.start_offset) == (state_epoch, start_offset):
             return None
         fresh = PartitionState(state_epoch, start_offset, state.leader_epoch, finished, created_ms=now_ms)
@@ -105,7 +105,7 @@ class ShareStates:
 
     def read(self, key: SharePartitionKey, leader_epoch: int) -> StateRecord | None:
         """Fences earlier leaders. Returns None if the leader is known already. Raises `ApiError`."""
-        state = self._known(key, leader_epoch)
+        state = self._state_for_leader(key, leader_epoch)
         if state.leader_epoch == leader_epoch:
             return None
         update = StateUpdate(leader_epoch, state.start_offset, state.finished_records, state.snapshot_epoch)
@@ -113,14 +113,14 @@ class ShareStates:
 
     def write(self, key: SharePartitionKey, state_epoch: int, update: StateUpdate) -> StateRecord:
         """Validates the epochs of an update, and returns its record. Raises `ApiError`."""
-        state = self._known(key, update.leader_epoch)
-        self._reject_old_state(key, state, state_epoch)
+        state = self._state_for_leader(key, update.leader_epoch)
+        self._check_state_epoch(key, state, state_epoch)
         return StateRecord(key, replace(update, snapshot_epoch=state.snapshot_epoch))
 
     def deletions(self, topic_ids: Set[UUID]) -> list[StateRecord]:
         return [StateRecord(key, None) for key in self._states if key.topic_id in topic_ids]
 
-    def _known(self, key: SharePartitionKey, leader_epoch: int) -> PartitionState:
+    def _state_for_leader(self, key: SharePartitionKey, leader_epoch: int) -> PartitionState:
         state = self._states.get(key)
         if state is None:
             raise ApiError(ErrorCode.INVALID_REQUEST, f"share partition {key} has no state: initialize it first")
@@ -133,7 +133,7 @@ class ShareStates:
         return state
 
     @staticmethod
-    def _reject_old_state(key: SharePartitionKey, state: PartitionState, state_epoch: int) -> None:
+    def _check_state_epoch(key: SharePartitionKey, state: PartitionState, state_epoch: int) -> None:
         if state_epoch < state.state_epoch:
             raise ApiError(
                 ErrorCode.FENCED_STATE_EPOCH,
@@ -170,33 +170,33 @@ def counted(state: PartitionState) -> PartitionState:
 def change_batches(
     known: Iterable[RecordStateBatch], changes: Iterable[RecordStateBatch], start_offset: int
 ) -> tuple[RecordStateBatch, ...]:
-    """Merges changes into batches that are merged already.
+    """Applies changes to batches that are sorted and do not overlap.
 
-    Looks only at those that a change touches: members may acknowledge each of 2,000 records by itself.
+    It visits only the batches that a change touches, because members may acknowledge 2,000 records one by one.
     """
-    found = list(known)
-    del found[: bisect_right(found, start_offset, key=_end_of)]
-    if found and found[0].first < start_offset:
-        found[0] = found[0]._replace(first=start_offset)
+    merged = list(known)
+    del merged[: bisect_right(merged, start_offset, key=_end_of)]
+    if merged and merged[0].first < start_offset:
+        merged[0] = merged[0]._replace(first=start_offset)
     for change in changes:
         first, end, state, deliveries = change
-        place = bisect_left(found, (first,))
-        before = found[place - 1] if place else _NONE
-        after = found[place] if place < len(found) else _NONE
+        index = bisect_left(merged, (first,))
+        before = merged[index - 1] if index else _NO_BATCH
+        after = merged[index] if index < len(merged) else _NO_BATCH
         if first < start_offset or before.end > first or 0 <= after.first < end:
-            low, high = bisect_left(found, first, key=_end_of), bisect_left(found, (end + 1,))
-            found[low:high] = merge_batches((*found[low:high], change), start_offset)
+            low, high = bisect_left(merged, first, key=_end_of), bisect_left(merged, (end + 1,))
+            merged[low:high] = merge_batches((*merged[low:high], change), start_offset)
             continue
         joins = before.end == first and before.state is state and before.deliveries == deliveries
         if after.first == end and after.state is state and after.deliveries == deliveries:
-            found[place] = RecordStateBatch(before.first if joins else first, after.end, state, deliveries)
+            merged[index] = RecordStateBatch(before.first if joins else first, after.end, state, deliveries)
             if joins:
-                del found[place - 1]
+                del merged[index - 1]
         elif joins:
-            found[place - 1] = RecordStateBatch(before.first, end, state, deliveries)
+            merged[index - 1] = RecordStateBatch(before.first, end, state, deliveries)
         else:
-            found.insert(place, change)
-    return tuple(found)
+            merged.insert(index, change)
+    return tuple(merged)
 
 
 def merge_batches(batches: Iterable[RecordStateBatch], start_offset: int) -> tuple[RecordStateBatch, ...]:
@@ -208,15 +208,15 @@ def merge_batches(batches: Iterable[RecordStateBatch], start_offset: int) -> tup
     wanted = [batch for batch in batches if batch.end > start_offset]
     if not wanted:
         return ()
-    merged: OffsetRanges[tuple[int, int] | None] = OffsetRanges(max(start_offset, min(each.first for each in wanted)))
+    merged: OffsetRanges[tuple[int, int] | None] = OffsetRanges(max(start_offset, min(entry.first for entry in wanted)))
     for batch in wanted:
         first, rank = max(batch.first, merged.start), (batch.deliveries, int(batch.state))
         if first > merged.end:
             merged.put(merged.end, first, None)
         known_until = merged.end
-        for each in list(merged.between(first, batch.end)):
-            if each.value is None or each.value < rank:
-                merged.put(each.first, each.end, rank)
+        for entry in list(merged.between(first, batch.end)):
+            if entry.value is None or entry.value < rank:
+                merged.put(entry.first, entry.end, rank)
         if batch.end > known_until:
             merged.put(max(first, known_until), batch.end, rank)
     return tuple(
@@ -225,7 +225,7 @@ def merge_batches(batches: Iterable[RecordStateBatch], start_offset: int) -> tup
 
 
 class BatchStruct(Protocol):
-    """A batch in a message; also a `RecordStateBatch`, which travels within this node as it is."""
+    """A batch in a message; also a `RecordStateBatch`, which is passed unconverted within a broker."""
 
     @property
     def first_offset(self) -> int: ...

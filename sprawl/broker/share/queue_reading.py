@@ -44,21 +44,21 @@ from sprawl_protocol.records import headers
 log: Final = logging.getLogger("sprawl.share.queue_reading")
 
 _PIECE_BYTES: Final = 64 * 1024
-_AGAIN_BYTES: Final = 8 * 1024
-_KEPT_BYTES: Final = 2 * 1024 * 1024
-"""Size of the batches that are kept for a share partition."""
-_KEPT_RATIO: Final = 16
-"""A batch that expands more is kept only as it is stored."""
-_COMPACTED_SECONDS: Final = 0.5
-_MAX_LAID_OUT: Final = 50_000
+_REREAD_BYTES: Final = 8 * 1024
+_CACHE_BYTES: Final = 2 * 1024 * 1024
+"""Limit on the cached batches of one share partition."""
+_MAX_CACHED_EXPANSION: Final = 16
+"""A batch with a higher compression ratio is cached only in its compressed form."""
+_COMPACTION_POLL_SECONDS: Final = 0.5
+_MAX_CACHED_POSITIONS: Final = 50_000
 """Maximum number of records whose positions are cached, even after their batches are evicted."""
 _MAX_READS: Final = 16
-"""Reads of forgotten batches for one response."""
-_NOTHING: Final = memoryview(b"")
+"""Limit on the reads of evicted batches for one response."""
+_EMPTY: Final = memoryview(b"")
 
 
 @dataclass(eq=False, slots=True)
-class OpenBatch:
+class ParsedQueueBatch:
     """A batch and the positions of its records."""
 
     header: BatchHeader
@@ -70,7 +70,7 @@ class OpenBatch:
     offsets: array[int] | None
     """Each record's offset delta. None if compaction has removed no record."""
     runs: Sequence[KeyedRun] = ()
-    """The keys, until the queue knows them."""
+    """The keys, until they are added to the queue."""
 
     @property
     def size(self) -> int:
@@ -84,8 +84,8 @@ class OpenBatch:
         if self.offsets is None:
             parts = [content[begins[first - base] : begins[end - base]] for first, end in runs_of(offsets)]
         else:
-            places = [bisect_left(self.offsets, offset - base) for offset in offsets]
-            parts = [content[begins[place] : begins[place + 1]] for place in places]
+            indexes = [bisect_left(self.offsets, offset - base) for offset in offsets]
+            parts = [content[begins[index] : begins[index + 1]] for index in indexes]
         if 2 * sum(map(len, parts)) >= self.header.size:
             return self.whole
         return with_records(self.whole, self.header, parts, len(offsets))
@@ -93,8 +93,8 @@ class OpenBatch:
     def size_of(self, offset: int) -> int:
         """Returns the decompressed bytes of a record."""
         delta = offset - self.header.base_offset
-        place = delta if self.offsets is None else bisect_left(self.offsets, delta)
-        return self.begins[place + 1] - self.begins[place]
+        index = delta if self.offsets is None else bisect_left(self.offsets, delta)
+        return self.begins[index + 1] - self.begins[index]
 
     def first_from(self, offset: int) -> int:
         """Returns the first record from an offset on, or the end of the batch."""
@@ -105,56 +105,56 @@ class OpenBatch:
         return base + self.offsets[index] if index < len(self.offsets) else self.header.next_offset
 
 
-class KeptBatches:
-    """The batches that were used last. Those beyond `_KEPT_BYTES` have only the positions of their records."""
+class QueueBatchCache:
+    """An LRU cache of batches. Beyond `_CACHE_BYTES`, it keeps only the positions of their records."""
 
     def __init__(self) -> None:
-        self._in_order: list[OpenBatch] = []
-        self._by_use: dict[OpenBatch, None] = {}
-        self._with_content: dict[OpenBatch, None] = {}
+        self._in_order: list[ParsedQueueBatch] = []
+        self._by_use: dict[ParsedQueueBatch, None] = {}
+        self._with_content: dict[ParsedQueueBatch, None] = {}
         """Also in the order of their last use."""
         self._bytes = 0
         self._records = 0
 
-    def find(self, offset: int) -> OpenBatch | None:
-        place = bisect_right(self._in_order, offset, key=_base_offset)
-        if not place or offset >= (batch := self._in_order[place - 1]).header.next_offset:
+    def find(self, offset: int) -> ParsedQueueBatch | None:
+        index = bisect_right(self._in_order, offset, key=_base_offset)
+        if not index or offset >= (batch := self._in_order[index - 1]).header.next_offset:
             return None
         for batches in (self._by_use, self._with_content):
             if batch in batches:
                 batches[batch] = batches.pop(batch)
         return batch
 
-    def add(self, batches: Iterable[OpenBatch]) -> None:
+    def add(self, batches: Iterable[ParsedQueueBatch]) -> None:
         """Adds or replaces batches. The last one is kept whole, however large it is."""
         for batch in batches:
             if (earlier := self.find(batch.header.base_offset)) is not None:
-                self._forget(earlier)
+                self._evict(earlier)
             batch.runs = ()
             insort(self._in_order, batch, key=_base_offset)
             self._by_use[batch] = self._with_content[batch] = None
             self._bytes += batch.size
             self._records += batch.header.record_count
-        while self._records > _MAX_LAID_OUT and len(self._by_use) > 1:
-            self._forget(next(iter(self._by_use)))
-        while self._bytes > _KEPT_BYTES and len(self._with_content) > 1:
+        while self._records > _MAX_CACHED_POSITIONS and len(self._by_use) > 1:
+            self._evict(next(iter(self._by_use)))
+        while self._bytes > _CACHE_BYTES and len(self._with_content) > 1:
             self._drop_content(next(iter(self._with_content)))
 
     def forget_before(self, offset: int) -> None:
         while self._in_order and self._in_order[0].header.next_offset <= offset:
-            self._forget(self._in_order[0])
+            self._evict(self._in_order[0])
 
-    def _forget(self, batch: OpenBatch) -> None:
+    def _evict(self, batch: ParsedQueueBatch) -> None:
         del self._in_order[bisect_left(self._in_order, _base_offset(batch), key=_base_offset)]
         del self._by_use[batch]
         self._records -= batch.header.record_count
         if batch in self._with_content:
             self._drop_content(batch)
 
-    def _drop_content(self, batch: OpenBatch) -> None:
+    def _drop_content(self, batch: ParsedQueueBatch) -> None:
         del self._with_content[batch]
         self._bytes -= batch.size
-        batch.whole = batch.content = _NOTHING
+        batch.whole = batch.content = _EMPTY
 
 
 class QueueReader:
@@ -168,23 +168,23 @@ class QueueReader:
         self._share = share
         self._acquire_read = acquire_read
         self._in_thread = in_thread
-        self._learning: Final = asyncio.Lock()
-        """Held while the queue learns the keys of records."""
-        self._kept = KeptBatches()
-        self._reading_on: asyncio.Task[None] | None = None
-        """Looks for records after those of busy keys."""
-        self._watching: asyncio.Task[None] | None = None
-        """Looks for paused records that compaction has removed."""
+        self._key_reading: Final = asyncio.Lock()
+        """Held while keys are read and added to the queue."""
+        self._cache = QueueBatchCache()
+        self._read_ahead_task: asyncio.Task[None] | None = None
+        """Searches the log for deliverable records past those of busy keys."""
+        self._compaction_watch: asyncio.Task[None] | None = None
+        """Detects records in backoff that compaction has removed."""
 
     async def deliver(self, member_id: str, limits: DeliveryLimits) -> Delivered:
         """Acquires the deliverable records for a member, if there are any.
 
-        Exceeds `max_bytes` for a single batch. Raises `ApiError`, also if another node may lead the partition.
+        Exceeds `max_bytes` for a single batch. Raises `ApiError`, also if another broker may lead the partition.
         """
         share = self._share
         proof = LeaderProof(share.partition.replica)
-        self._watch_pauses()
-        records = await self._learned(limits.max_records)
+        self._watch_compaction()
+        records = await self._with_deliverable(limits.max_records)
         max_reads = _MAX_READS
         while records is not None and (offsets := records.next_records(limits.max_records)):
             delivered, reads = await self._gather(records, offsets, limits, max_reads)
@@ -200,7 +200,7 @@ class QueueReader:
                 return delivered
             max_reads = 1  # Records were removed, or other requests acquired them first. Keep the retry short.
             await sleep(0)
-            records = await self._learned(limits.max_records)
+            records = await self._with_deliverable(limits.max_records)
         return Delivered()
 
     async def _gather(
@@ -214,10 +214,10 @@ class QueueReader:
         reads = 0
         while delivered.records < len(offsets) and delivered.counted < limits.max_bytes:
             at = delivered.records
-            batch = self._batch_with(records, offsets[at])
+            batch = self._batch_in_memory(records, offsets[at])
             if batch is None and reads < max_reads:
                 reads += 1
-                batch = await self._read_again(records, offsets[at])
+                batch = await self._reread(records, offsets[at])
             if batch is None:
                 break
             wanted = offsets[at : bisect_left(offsets, batch.header.next_offset, at)]
@@ -225,7 +225,7 @@ class QueueReader:
                 lost := [offset for offset in wanted if batch.first_from(offset) > offset]
             ):
                 for offset in lost:
-                    records.lose_until(offset, batch.first_from(offset))
+                    records.drop_missing_until(offset, batch.first_from(offset))
                 break
             if limits.is_decompressed:
                 for count, offset in enumerate(wanted, 1):
@@ -242,42 +242,42 @@ class QueueReader:
         return delivered, reads
 
     def stop(self) -> None:
-        for task in (self._watching, self._reading_on):
+        for task in (self._compaction_watch, self._read_ahead_task):
             if task is not None:
                 task.cancel()
 
-    def _watch_pauses(self) -> None:
+    def _watch_compaction(self) -> None:
         records, share = self._share.queued(), self._share
-        if self._watching is not None or records is None or not records.queue.pauses:
+        if self._compaction_watch is not None or records is None or not records.queue.backoffs:
             return
         if share.partition.log.config.compacts:
-            watching = asyncio.create_task(self._free_compacted(), name=f"share partition {share.key}: paused records")
-            watching.add_done_callback(self._watched)
-            self._watching = watching
+            task = asyncio.create_task(self._drop_compacted(), name=f"share partition {share.key}: paused records")
+            task.add_done_callback(self._on_watch_ended)
+            self._compaction_watch = task
 
-    def _watched(self, watching: asyncio.Task[None]) -> None:
-        self._watching = None
-        if not watching.cancelled() and (problem := watching.exception()) is not None:
+    def _on_watch_ended(self, task: asyncio.Task[None]) -> None:
+        self._compaction_watch = None
+        if not task.cancelled() and (problem := task.exception()) is not None:
             log.warning("%s: cannot clear the retry backoff of compacted records: %s", self._share.partition, problem)
 
-    async def _free_compacted(self) -> None:
+    async def _drop_compacted(self) -> None:
         """Drops records in backoff that compaction has removed, to unblock their keys. Raises `ApiError`."""
         segments = self._share.partition.log.segments
         before = tuple(segments)
-        while (records := self._share.queued()) is not None and records.queue.pauses:
-            await sleep(_COMPACTED_SECONDS)
+        while (records := self._share.queued()) is not None and records.queue.backoffs:
+            await sleep(_COMPACTION_POLL_SECONDS)
             present = set(map(id, segments))
             if all(id(segment) in present for segment in before):
                 continue
             before = tuple(segments)
-            for offset in sorted(records.queue.pauses):
-                if self._share.records is records and offset in records.queue.pauses:
-                    await self._read_again(records, offset)
+            for offset in sorted(records.queue.backoffs):
+                if self._share.records is records and offset in records.queue.backoffs:
+                    await self._reread(records, offset)
             self._share.watchers.changed()
 
     # Keys
 
-    async def _learned(self, count: int) -> QueuedSharePartition | None:
+    async def _with_deliverable(self, count: int) -> QueuedSharePartition | None:
         """Returns the share partition, with `count` deliverable records if the log has them. Raises `ApiError`.
 
         Returns None if the settings have changed, and the group has no queue any more.
@@ -286,17 +286,17 @@ class QueueReader:
         records = share.queued()
         if records is None or not records.needs(count):
             return records
-        if self._learning.locked() and (records.queue.ready or records.queue.order.is_crowded):
+        if self._key_reading.locked() and (records.queue.ready or records.queue.order.is_crowded):
             return records
-        async with self._learning:
-            while (records := share.queued()) is not None and await self._learn_piece(records, count):
+        async with self._key_reading:
+            while (records := share.queued()) is not None and await self._read_more_keys(records, count):
                 if records.queue.order.is_crowded:
-                    self._begin_to_read_on(count)
+                    self._start_read_ahead(count)
                     return share.queued()
                 await sleep(0)  # other requests must not wait for many pieces
         return records
 
-    async def _learn_piece(self, records: QueuedSharePartition, count: int) -> bool:
+    async def _read_more_keys(self, records: QueuedSharePartition, count: int) -> bool:
         """Reads the keys of more records.
 
         Returns False if `count` are already deliverable, or if no more can be read. Raises `ApiError`.
@@ -311,37 +311,37 @@ class QueueReader:
         batches = _batches(read)
         described = describe_fetched(offset, read.next_offset, [header for _, header in batches], read.aborted)
         opened = [
-            await self._opened(batch, header, records.queue.settings.order)
+            await self._parse(batch, header, records.queue.settings.order)
             for batch, header in batches
-            if header.record_count and not header.is_control and _lies_in(header, described.spans)
+            if header.record_count and not header.is_control and _is_visible(header, described.spans)
         ]
         if share.records is records:
             records.learn((run for batch in opened for run in batch.runs), read.next_offset)
-            self._kept.forget_before(records.start_offset)
-            self._kept.add(opened)
+            self._cache.forget_before(records.start_offset)
+            self._cache.add(opened)
             share.arm()
             if not opened:
                 share.store_start()
         return True
 
-    def _begin_to_read_on(self, count: int) -> None:
-        if self._reading_on is None or self._reading_on.done():
+    def _start_read_ahead(self, count: int) -> None:
+        if self._read_ahead_task is None or self._read_ahead_task.done():
             name = f"share partition {self._share.key}: behind busy keys"
-            self._reading_on = asyncio.create_task(self._read_on(count), name=name)
+            self._read_ahead_task = asyncio.create_task(self._read_ahead(count), name=name)
 
-    async def _read_on(self, count: int) -> None:
+    async def _read_ahead(self, count: int) -> None:
         share = self._share
-        async with self._learning:
+        async with self._key_reading:
             try:
-                while (records := share.queued()) is not None and await self._learn_piece(records, count):
+                while (records := share.queued()) is not None and await self._read_more_keys(records, count):
                     if not records.queue.order.is_crowded:
                         share.watchers.changed()  # the waiting fetches continue reading
                         break
                     if records.queue.ready:
                         share.watchers.changed()
                     await sleep(0)
-            except ApiError as refusal:
-                log.info("%s: cannot read past a blocked key, retrying on the next fetch: %s", share.partition, refusal)
+            except ApiError as error:
+                log.info("%s: cannot read past a blocked key, retrying on the next fetch: %s", share.partition, error)
 
     def _readable_until(self, records: QueuedSharePartition) -> int:
         return self._share.partition.readable_until(READ_COMMITTED if records.queue.settings.read_committed else 0)
@@ -359,21 +359,23 @@ class QueueReader:
 
     # Batches
 
-    async def _opened(self, batch: memoryview, header: BatchHeader, order: KeyOrderMode) -> OpenBatch:
+    async def _parse(self, batch: memoryview, header: BatchHeader, order: KeyOrderMode) -> ParsedQueueBatch:
         """Finds the records in a batch. Raises `ApiError`."""
         try:
             with suppress(TooLargeError):
-                kept = min(max(_KEPT_RATIO * header.size, _PIECE_BYTES // 2), 2 * _KEPT_BYTES)
-                return await inspect_content(batch, header, partial(_open, batch, header, order), self._in_thread, kept)
-            opened: OpenBatch = await self._in_thread(partial(_open, batch, header, order, _NOTHING))
+                kept = min(max(_MAX_CACHED_EXPANSION * header.size, _PIECE_BYTES // 2), 2 * _CACHE_BYTES)
+                return await inspect_content(
+                    batch, header, partial(_parse_batch, batch, header, order), self._in_thread, kept
+                )
+            opened: ParsedQueueBatch = await self._in_thread(partial(_parse_batch, batch, header, order, _EMPTY))
             return opened
         except ProtocolError as problem:
             message = f"{self._share.partition}: the batch at offset {header.base_offset} is damaged: {problem}"
             raise ApiError(ErrorCode.CORRUPT_MESSAGE, message) from None
 
-    def _batch_with(self, records: QueuedSharePartition, offset: int) -> OpenBatch | None:
+    def _batch_in_memory(self, records: QueuedSharePartition, offset: int) -> ParsedQueueBatch | None:
         """Returns a batch with its records if they are in memory."""
-        kept = self._kept.find(offset)
+        kept = self._cache.find(offset)
         if kept is None or kept.whole:
             return kept
         read = self._share.partition.read_now(offset, 1, self._readable_until(records), True)
@@ -381,30 +383,30 @@ class QueueReader:
         if not batches or batches[0][1].crc != kept.header.crc or kept.header.codec_number:
             return None
         whole, header = batches[0]
-        return OpenBatch(header, whole, whole[HEADER_SIZE:], kept.begins, kept.offsets)
+        return ParsedQueueBatch(header, whole, whole[HEADER_SIZE:], kept.begins, kept.offsets)
 
-    async def _read_again(self, records: QueuedSharePartition, offset: int) -> OpenBatch | None:
+    async def _reread(self, records: QueuedSharePartition, offset: int) -> ParsedQueueBatch | None:
         """Reads a batch that is not in memory any more, and small ones after it. Raises `ApiError`.
 
         Returns None, and drops the record from the queue, if compaction has removed it.
         """
-        read = await self._read(records, offset, _AGAIN_BYTES)
+        read = await self._read(records, offset, _REREAD_BYTES)
         batches = [
-            await self._opened(batch, header, KeyOrderMode.OFF)
+            await self._parse(batch, header, KeyOrderMode.OFF)
             for batch, header in _batches(read)
             if header.record_count and not header.is_control
         ]
         if self._share.records is not records:
             return None
-        self._kept.add(reversed(batches))
+        self._cache.add(reversed(batches))
         first = batches[0].first_from(offset) if batches else max(read.next_offset, offset + 1)
         if first == offset:
             return batches[0]
-        records.lose_until(offset, first)
+        records.drop_missing_until(offset, first)
         return None
 
 
-def _base_offset(batch: OpenBatch) -> int:
+def _base_offset(batch: ParsedQueueBatch) -> int:
     return batch.header.base_offset
 
 
@@ -416,31 +418,33 @@ def _batches(read: LogRead) -> list[tuple[memoryview, BatchHeader]]:
     ]
 
 
-def _lies_in(header: BatchHeader, spans: Sequence[tuple[int, int]]) -> bool:
+def _is_visible(header: BatchHeader, spans: Sequence[tuple[int, int]]) -> bool:
     """Returns whether members may see the batch. `spans` are in order."""
-    place = bisect_right(spans, (header.last_offset, INT64_MAX)) - 1
-    return place >= 0 and spans[place][0] <= header.last_offset < spans[place][1]
+    index = bisect_right(spans, (header.last_offset, INT64_MAX)) - 1
+    return index >= 0 and spans[index][0] <= header.last_offset < spans[index][1]
 
 
-def _open(batch: memoryview, header: BatchHeader, order: KeyOrderMode, content: memoryview) -> OpenBatch:
-    """Finds the records of a batch, which are divided into runs where compaction has removed some. Without `content`,
-    the batch is decompressed in pieces. Raises `ProtocolError`."""
+def _parse_batch(batch: memoryview, header: BatchHeader, order: KeyOrderMode, content: memoryview) -> ParsedQueueBatch:
+    """Locates the records of a batch, and splits their keys into runs at the gaps that compaction has left.
+
+    Without `content`, the batch is decompressed in pieces. Raises `ProtocolError`.
+    """
     begins, offsets, keys = array("I", [0]), array("I"), list[int | None]()
     whole = BatchPiece(header, content, header.record_count, header.next_offset)
     for piece in [whole] if content else pieces_of(batch, header, LARGEST_RECORD):
         before = begins[-1]
-        for some in _keyed_records(piece, header):
-            begins.extend([before + begin for begin in some.begins[1:]] if before else some.begins[1:])
-            offsets.extend(some.offsets)
-            keys += hashes_of(some.keys) if order is not KeyOrderMode.OFF else [None] * len(some.keys)
+        for located in _keyed_records(piece, header):
+            begins.extend([before + begin for begin in located.begins[1:]] if before else located.begins[1:])
+            offsets.extend(located.offsets)
+            keys += hashes_of(located.keys) if order is not KeyOrderMode.OFF else [None] * len(located.keys)
     base = header.base_offset
     if header.record_count == header.last_offset_delta + 1:
-        return OpenBatch(header, batch, content, begins, None, [KeyedRun(base, keys)])
+        return ParsedQueueBatch(header, batch, content, begins, None, [KeyedRun(base, keys)])
     runs, at = [], 0
     for first, end in runs_of(offsets):
         runs.append(KeyedRun(base + first, keys[at : at + end - first]))
         at += end - first
-    return OpenBatch(header, batch, content, begins, offsets, runs)
+    return ParsedQueueBatch(header, batch, content, begins, offsets, runs)
 
 
 def _keyed_records(piece: BatchPiece | LeftOut, header: BatchHeader) -> Iterable[KeyedRecords]:

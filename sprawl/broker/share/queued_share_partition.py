@@ -39,11 +39,11 @@ from sprawl.broker.share.record_states import (
 from sprawl.broker.share.share_partition import DeliverySummary, SharePartition, count_finished
 from sprawl.broker.share.transitions import (
     RecordEvent,
+    archive_dead_letters,
     check_acknowledgements,
     end_delivery,
-    end_letters,
-    lock_problem,
-    not_acknowledged,
+    invalid_state_error,
+    lock_violation,
     state_after,
 )
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -51,10 +51,10 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 MAX_STORED_RANGES: Final = 30_000
 """Number of stored ranges at which only the oldest records are delivered. Finished records between waiting ones need a
 range each, of 20 bytes, and the whole state must fit into one batch of 1 MiB."""
-_MIN_LEARNED: Final = 1_000
-"""Records that a nearly full queue learns at once, because slicing the keys for each record would take long."""
+_MIN_KEYS_PER_STEP: Final = 1_000
+"""Keys that are added at once even to a nearly full queue, because slicing the keys for each record would take long."""
 _ONLY_ACCEPTED: Final = frozenset({AcknowledgeType.ACCEPT})
-_NOTHING: Final = FetchedRecords(0, (), ())
+_NO_RECORDS: Final = FetchedRecords(0, (), ())
 _AVAILABLE: Final = RecordState.AVAILABLE
 
 
@@ -84,14 +84,14 @@ class OutOfOrderError(ApiError):
 
 
 @dataclass(eq=False, slots=True)
-class Hold:
-    """A member's lock on records of one delivery that were delivered equally often."""
+class AcquisitionLock:
+    """A member's lock on those records of one delivery that have the same delivery count."""
 
     last: Delivery | None
     deliveries: int
     locked_until_ms: float
     write: StateWrite | None = None
-    """The write after which the records have another state."""
+    """The pending write of the records' next state."""
 
 
 class QueuedSharePartition:
@@ -106,7 +106,7 @@ class QueuedSharePartition:
         settings: Callable[[], DeliverySettings],
         now_ms: Callable[[], float],
     ) -> None:
-        """Continues with the records of `other`. The queue must learn all unfinished records."""
+        """Takes over the records of `other`. The keys of its unfinished records must then be read (`learn`)."""
         self._settings = settings
         self._now_ms = now_ms
         self._unread: Final = other.states
@@ -117,22 +117,22 @@ class QueuedSharePartition:
         self.start_offset = self._unread.start
         self.read_until = self.start_offset
         """The keys of all unfinished records below this offset are known."""
-        self._read: Final[deque[KeyedRun]] = deque()
+        self._pending_runs: Final[deque[KeyedRun]] = deque()
         """Records from `read_until` on that were read, but do not fit into the queue yet."""
-        self._held: Final[dict[int, Hold]] = {}
-        """The records that members have."""
+        self._held: Final[dict[int, AcquisitionLock]] = {}
+        """The locks of acquired records, by offset."""
         for first, end, status in self._unread:
             if status.state is RecordState.ACQUIRED:
-                hold = Hold(status.last, status.deliveries, status.locked_until_ms, status.write)
-                self._held.update(dict.fromkeys(range(first, end), hold))
+                lock = AcquisitionLock(status.last, status.deliveries, status.locked_until_ms, status.write)
+                self._held.update(dict.fromkeys(range(first, end), lock))
         self._held_until = max(self._held, default=-1) + 1
-        """Members got records below this offset before the queue began."""
+        """The end of the records that were already acquired when the queue was created."""
         self._delivered: Final[dict[int, RecordStatus]] = {}
-        """Records that were delivered before, and that no member has."""
+        """Records that were delivered before, and are not acquired now."""
         self._archiving: Final[dict[int, int]] = {}
-        """Records on their way to the dead-letter queue, with their deliveries."""
-        self._wake_at_ms = min((hold.locked_until_ms for hold in self._held.values()), default=inf)
-        self._in_batches: Final = queue.order is KeyOrderMode.BATCH
+        """Records on their way to the dead-letter queue, with their delivery counts."""
+        self._wake_at_ms = min((lock.locked_until_ms for lock in self._held.values()), default=inf)
+        self._is_batch_mode: Final = queue.order is KeyOrderMode.BATCH
         self.queue: Final = DeliveryQueue(queue, self._held)
         self.log_start_moved(other.deleted_before)
 
@@ -148,7 +148,7 @@ class QueuedSharePartition:
 
     @property
     def wake_at_ms(self) -> float:
-        """Returns a time before which no lock and no pause ends; infinity if there is none."""
+        """A lower bound for the next end of a lock or backoff, or infinity if there is none."""
         return min(self._wake_at_ms, self.queue.wake_at_ms)
 
     @property
@@ -173,27 +173,27 @@ class QueuedSharePartition:
 
     def status_of(self, offset: int) -> RecordStatus:
         """Returns the state of a record below `read_until` that is not in the backlog of its key."""
-        hold = self._held.get(offset)
-        if hold is not None:
-            return RecordStatus(RecordState.ACQUIRED, hold.deliveries, hold.last, hold.locked_until_ms, hold.write)
+        lock = self._held.get(offset)
+        if lock is not None:
+            return RecordStatus(RecordState.ACQUIRED, lock.deliveries, lock.last, lock.locked_until_ms, lock.write)
         if offset in self._archiving:
             return RecordStatus(RecordState.ARCHIVING, self._archiving[offset])
         return self._delivered.get(offset, NEW) if offset in self.queue.order else GONE
 
     def finished_records(self, writes: Iterable[StateWrite] = ()) -> int:
-        """Counts finished records from the start offset on, as if `writes` were done."""
+        """Counts finished records from the start offset on, as if `writes` were stored."""
         count = max(self.read_until - self.start_offset - len(self.queue.order) - len(self._archiving), 0)
         if self.read_until < self._unread.end:
             count += count_finished(self._unread.between(max(self.read_until, self.start_offset), self._unread.end))
         for write in writes:
             ending = [batch for batch in write.batches if batch.state.is_final]
-            hold = self._held.get(ending[0].first) if ending else None
-            if hold is not None and hold.write is write:  # otherwise they are finished already
+            lock = self._held.get(ending[0].first) if ending else None
+            if lock is not None and lock.write is write:  # otherwise they are finished already
                 count += sum(end - first for first, end, *_ in ending)
         return count
 
     def blocking_record(self) -> int | None:
-        """Returns the record that holds up many others, whether its key advances or not."""
+        """Returns the offset of a record that blocks many others, even if its key is making progress."""
         if any(offset >= self._window_end() for offset in self.queue.ready):
             return self.start_offset
         return self.queue.busy_record()
@@ -208,66 +208,64 @@ class QueuedSharePartition:
         return len(self._held)
 
     def summary(self, now_ms: float) -> DeliverySummary:
-        began = [hold.last.began_ms for hold in self._held.values() if hold.last is not None]
-        counts = Counter(hold.deliveries for hold in self._held.values())
+        began = [lock.last.began_ms for lock in self._held.values() if lock.last is not None]
+        counts = Counter(lock.deliveries for lock in self._held.values())
         counts.update(status.deliveries for status in self._delivered.values())
         return DeliverySummary(
             locked=len(self._held),
             oldest_lock_ms=now_ms - min(began) if began else None,
             by_count=dict(sorted(counts.items())),
             waiting=self.queue.order.waiting,
-            paused=len(self.queue.pauses),
+            paused=len(self.queue.backoffs),
         )
 
-    def holds_up_others(self, member_id: str) -> bool:
+    def blocks_other_records(self, member_id: str) -> bool:
         """Returns whether records wait for one that this member has not acknowledged."""
         order = self.queue.order
-        mine = {
-            hold
-            for hold in set(self._held.values() if order.waiting else ())
-            if hold.write is None and hold.last is not None and hold.last.member_id == member_id
+        own = {
+            lock
+            for lock in set(self._held.values() if order.waiting else ())
+            if lock.write is None and lock.last is not None and lock.last.member_id == member_id
         }
-        return bool(mine) and any(
-            hold in mine and len(order.chain_of(offset)) > 1 for offset, hold in self._held.items()
-        )
+        return bool(own) and any(lock in own and len(order.chain_of(offset)) > 1 for offset, lock in self._held.items())
 
     # Records
 
     def needs(self, count: int) -> bool:
         """Returns True if more records must be read, so that `count` of them are deliverable."""
-        if self._read:
-            self._learn_more()
+        if self._pending_runs:
+            self._enqueue_pending()
         if self.read_until < self._held_until:
             return True
-        return not self._read and len(self.queue.ready) < count and not self.queue.is_full
+        return not self._pending_runs and len(self.queue.ready) < count and not self.queue.is_full
 
     def learn(self, runs: Iterable[KeyedRun], until: int) -> None:
-        """Adds what the log has from `read_until` up to `until`. Some records may have to wait until others end."""
-        self._read.extend(runs)
-        self._read.append(KeyedRun(until, ()))
-        self._learn_more()
+        """Adds the keys that were read from `read_until` up to `until`. Those that do not fit are enqueued later."""
+        self._pending_runs.extend(runs)
+        self._pending_runs.append(KeyedRun(until, ()))
+        self._enqueue_pending()
 
-    def _learn_more(self) -> None:
-        """Adds records that were read, up to the limit of those that wait."""
-        while self._read and (not self.queue.is_full or self.read_until < self._held_until):
-            first, keys = self._read.popleft()
+    def _enqueue_pending(self) -> None:
+        """Enqueues the records that were read, until the queue is full."""
+        while self._pending_runs and (not self.queue.is_full or self.read_until < self._held_until):
+            first, keys = self._pending_runs.popleft()
             if first < self.read_until:
                 keys, first = keys[self.read_until - first :], self.read_until
-            self._learn_gone(first)
-            room = max(self.queue.room, self._held_until - first, _MIN_LEARNED)
+            self._enqueue_missing(first)
+            room = max(self.queue.room, self._held_until - first, _MIN_KEYS_PER_STEP)
             if len(keys) > room:
-                self._read.appendleft(KeyedRun(first + room, keys[room:]))
+                self._pending_runs.appendleft(KeyedRun(first + room, keys[room:]))
                 keys = keys[:room]
             self.read_until = first + len(keys)
             known = min(self._unread.end - first, len(keys))
             if known > 0:
-                self._learn_known(first, keys[:known])
+                self._enqueue_known(first, keys[:known])
                 keys, first = keys[known:], first + known
             if keys:
                 self.queue.add(first, keys)
-        self._move_start()
+        self._advance_start_offset()
 
-    def _learn_known(self, first: int, keys: Sequence[int | None]) -> None:
+    def _enqueue_known(self, first: int, keys: Sequence[int | None]) -> None:
         """Adds records that may have been delivered before."""
         now_ms = self._now_ms()
         for begin, end, status in self._unread.between(first, first + len(keys)):
@@ -281,8 +279,8 @@ class QueuedSharePartition:
                         self._delivered[offset] = status
                     self.queue.add_delivered(offset, keys[offset - first], status.deliveries, now_ms)
 
-    def _learn_gone(self, until: int) -> None:
-        """Adds records from `read_until` on that members have, although the log has lost them and their keys."""
+    def _enqueue_missing(self, until: int) -> None:
+        """Enqueues acquired records from `read_until` on without keys, because the log no longer has them."""
         if self.read_until < min(until, self._held_until):
             for offset in sorted(offset for offset in self._held if self.read_until <= offset < until):
                 self.queue.add_delivered(offset, None, self._held[offset].deliveries, 0.0)
@@ -294,11 +292,10 @@ class QueuedSharePartition:
             self._delivered.pop(offset, None)
         if lost:
             self.queue.lost(lost)
-            self._move_start()
+            self._advance_start_offset()
 
-    def lose_until(self, offset: int, until: int) -> None:
-        """Handles a gap in the log from `offset` to `until`, by dropping its first record and the others of
-        that key."""
+    def drop_missing_until(self, offset: int, until: int) -> None:
+        """Drops the record at `offset`, and all others with its key, from a gap in the log that ends at `until`."""
         order = self.queue.order
         key = order.key_of(offset)
         if key is not None:
@@ -308,8 +305,8 @@ class QueuedSharePartition:
     def _drop_backlogs(self, until: int, key: int | None = None) -> None:
         runs = sorted(self.queue.order.drop_backlogs(until, key))
         for offset in list(self._delivered) if runs else ():
-            place = bisect_right(runs, offset, key=itemgetter(0))
-            if place and offset < runs[place - 1][1]:
+            index = bisect_right(runs, offset, key=itemgetter(0))
+            if index and offset < runs[index - 1][1]:
                 del self._delivered[offset]
 
     def log_start_moved(self, offset: int) -> None:
@@ -317,13 +314,13 @@ class QueuedSharePartition:
         if offset <= self._deleted_before:
             return
         self._deleted_before = offset
-        self._learn_gone(offset)
+        self._enqueue_missing(offset)
         self.read_until = max(self.read_until, offset)
         self._drop_backlogs(offset)
         self.lose(sorted(known for known in self.queue.order if known < offset))
-        self._move_start()
+        self._advance_start_offset()
 
-    def _move_start(self) -> None:
+    def _advance_start_offset(self) -> None:
         start = min(self.queue.order.oldest(self.read_until), min(self._archiving, default=self.read_until))
         if start == self.read_until < self._unread.end:
             for run in self._unread.between(start, self._unread.end):
@@ -338,32 +335,32 @@ class QueuedSharePartition:
         """Returns the records that are deliverable to a member in one response, in order: at most `count` of them."""
         settings = self._settings()
         self.queue.resume(self._now_ms())
-        maximum = min(count, settings.max_locks - len(self._held) - len(self.queue.pauses))
-        if maximum <= 0 or self.read_until < self._held_until:
+        limit = min(count, settings.max_locks - len(self._held) - len(self.queue.backoffs))
+        if limit <= 0 or self.read_until < self._held_until:
             return []
-        offsets = self.queue.next(maximum, failed=self._delivered)
+        offsets = self.queue.next(limit, failed=self._delivered)
         del offsets[bisect_left(offsets, self._window_end()) :]
         if not self._delivered or self._delivered.keys().isdisjoint(offsets):
             return offsets
-        return self._together(offsets, settings)
+        return self._deliverable_together(offsets, settings)
 
-    def _together(self, offsets: Sequence[int], settings: DeliverySettings) -> list[int]:
+    def _deliverable_together(self, offsets: Sequence[int], settings: DeliverySettings) -> list[int]:
         """Returns the first records that can be delivered together, although some were delivered before."""
         states: OffsetRanges[RecordStatus] = OffsetRanges(offsets[0])
         for offset in offsets:
             if states.end < offset:
                 states.put(states.end, offset, GONE)
             states.put(offset, offset + 1, self._delivered.get(offset, NEW))
-        delivery = OpenDelivery(states, settings, _NOTHING, "", len(offsets), exact=True, locked_until_ms=0)
+        delivery = OpenDelivery(states, settings, _NO_RECORDS, "", len(offsets), exact=True, locked_until_ms=0)
         for offset in offsets:
             if not delivery.take(offset, offset + 1):
                 break
         return [offset for first, end, _ in delivery.acquired for offset in range(first, end)]
 
     def acquire(self, member_id: str, offsets: Sequence[int]) -> list[AcquiredRange]:
-        """Gives a member the first ones of `next_records`.
+        """Acquires a prefix of `next_records` for a member.
 
-        The response must have all of them, because clients take a missing record for a gap.
+        The response must have all of them, because clients treat a missing record as a gap.
         """
         now_ms = self._now_ms()
         locked_until_ms = now_ms + self._settings().lock_ms
@@ -371,12 +368,12 @@ class QueuedSharePartition:
         self._wake_at_ms = min(self._wake_at_ms, locked_until_ms)
         self.queue.taken(offsets)
         if not self._delivered or self._delivered.keys().isdisjoint(offsets):
-            self._held.update(dict.fromkeys(offsets, Hold(delivery, 1, locked_until_ms)))
+            self._held.update(dict.fromkeys(offsets, AcquisitionLock(delivery, 1, locked_until_ms)))
             return [AcquiredRange(first, end, 1) for first, end in runs_of(offsets)]
         acquired: list[AcquiredRange] = []
-        for count, some in groupby(offsets, lambda offset: self._delivered.pop(offset, NEW).deliveries + 1):
-            same_count = list(some)
-            self._held.update(dict.fromkeys(same_count, Hold(delivery, count, locked_until_ms)))
+        for count, group in groupby(offsets, lambda offset: self._delivered.pop(offset, NEW).deliveries + 1):
+            same_count = list(group)
+            self._held.update(dict.fromkeys(same_count, AcquisitionLock(delivery, count, locked_until_ms)))
             acquired += [AcquiredRange(first, end, count) for first, end in runs_of(same_count)]
         return acquired
 
@@ -395,18 +392,18 @@ class QueuedSharePartition:
         offsets: list[int] = []
         if sum(end - first for first, end, _ in acknowledgements) <= len(self._held):
             offsets = [offset for first, end, _ in acknowledgements for offset in range(first, end)]
-        holds = set(map(self._held.get, offsets)) or {None}
-        refused: list[int] = []
-        if not all(hold is not None and lock_problem(hold, member_id, now_ms) is None for hold in holds):
-            acknowledgements = self._without_taken_back(member_id, acknowledgements, refused)
-            acknowledgements = self._checked(member_id, acknowledgements, now_ms)
-        elif len(holds) == 1 and not self._in_batches and {kind for *_, kind in acknowledgements} == _ONLY_ACCEPTED:
+        locks = set(map(self._held.get, offsets)) or {None}
+        rejected: list[int] = []
+        if not all(lock is not None and lock_violation(lock, member_id, now_ms) is None for lock in locks):
+            acknowledgements = self._without_taken_back(member_id, acknowledgements, rejected)
+            acknowledgements = self._validated(member_id, acknowledgements, now_ms)
+        elif len(locks) == 1 and not self._is_batch_mode and {kind for *_, kind in acknowledgements} == _ONLY_ACCEPTED:
             return self._accept(acknowledgements, offsets)
-        if self._in_batches and self.queue.order.waiting:
-            acknowledgements = self._in_order(acknowledgements, refused)
+        if self._is_batch_mode and self.queue.order.waiting:
+            acknowledgements = self._without_out_of_order(acknowledgements, rejected)
         write = self._apply(acknowledgements, now_ms)
-        if refused:
-            raise OutOfOrderError(refused, write)
+        if rejected:
+            raise OutOfOrderError(rejected, write)
         return write
 
     def _apply(self, acknowledgements: Iterable[Acknowledgement], now_ms: float) -> StateWrite | None:
@@ -414,42 +411,44 @@ class QueuedSharePartition:
         held = self._held
         settings = self._settings()
         write = StateWrite()
-        changed: dict[Hold, Hold] = {}
-        renewed: dict[Hold, Hold] = {}
+        changed: dict[AcquisitionLock, AcquisitionLock] = {}
+        renewed: dict[AcquisitionLock, AcquisitionLock] = {}
         for first, end, kind in acknowledgements:
-            parts = self._parts(range(first, end))
-            for begin, until, hold in parts:
+            parts = self._runs_by_lock(range(first, end))
+            for begin, until, lock in parts:
                 if kind is AcknowledgeType.RENEW:
-                    after = renewed.get(hold)
+                    after = renewed.get(lock)
                     if after is None:
-                        after = renewed[hold] = Hold(hold.last, hold.deliveries, now_ms + settings.lock_ms)
+                        after = renewed[lock] = AcquisitionLock(lock.last, lock.deliveries, now_ms + settings.lock_ms)
                 else:
-                    after = changed.get(hold)
+                    after = changed.get(lock)
                     if after is None:
-                        after = changed[hold] = Hold(hold.last, hold.deliveries, hold.locked_until_ms, write)
-                    end_delivery(write, begin, until, hold.deliveries, kind, settings)
+                        after = changed[lock] = AcquisitionLock(lock.last, lock.deliveries, lock.locked_until_ms, write)
+                    end_delivery(write, begin, until, lock.deliveries, kind, settings)
                 for offset in range(begin, until):
                     held[offset] = after
         return write if write.batches else None
 
     def _accept(self, acknowledgements: Iterable[Acknowledgement], offsets: Sequence[int]) -> StateWrite:
         """Accepts records with one lock, as most consumers do. Takes a third of the time of other acknowledgements."""
-        hold = self._held[offsets[0]]
+        lock = self._held[offsets[0]]
         state = state_after(RecordState.ACQUIRED, RecordEvent.ACCEPT)
-        batches = [RecordStateBatch(first, end, state, hold.deliveries) for first, end, _ in acknowledgements]
+        batches = [RecordStateBatch(first, end, state, lock.deliveries) for first, end, _ in acknowledgements]
         write = StateWrite(batches)
-        self._held.update(dict.fromkeys(offsets, Hold(hold.last, hold.deliveries, hold.locked_until_ms, write)))
+        self._held.update(
+            dict.fromkeys(offsets, AcquisitionLock(lock.last, lock.deliveries, lock.locked_until_ms, write))
+        )
         return write
 
-    def _parts(self, offsets: Iterable[int]) -> list[tuple[int, int, Hold]]:
+    def _runs_by_lock(self, offsets: Iterable[int]) -> list[tuple[int, int, AcquisitionLock]]:
         """Splits sorted acquired records into consecutive runs with the same lock."""
         return [
-            (first, end, hold)
-            for hold, some in groupby(offsets, self._held.__getitem__)
-            for first, end in runs_of(list(some))
+            (first, end, lock)
+            for lock, group in groupby(offsets, self._held.__getitem__)
+            for first, end in runs_of(list(group))
         ]
 
-    def _checked(
+    def _validated(
         self, member_id: str, acknowledgements: Iterable[Acknowledgement], now_ms: float
     ) -> list[Acknowledgement]:
         """Validates acknowledgements, omitting deleted records that the member no longer holds. Raises `ApiError`."""
@@ -457,24 +456,24 @@ class QueuedSharePartition:
         for first, end, kind in acknowledgements:
             kept = [offset for offset in self._held if first <= offset < min(end, self._deleted_before)]
             for offset in chain(kept, range(max(first, self._deleted_before), end)):
-                hold = self._held.get(offset)
-                problem = "is not acquired by any member" if hold is None else lock_problem(hold, member_id, now_ms)
+                lock = self._held.get(offset)
+                problem = "is not acquired by any member" if lock is None else lock_violation(lock, member_id, now_ms)
                 if problem is not None:
-                    raise not_acknowledged(offset, problem)
+                    raise invalid_state_error(offset, problem)
             kept += range(max(first, self._deleted_before), end)
             checked += [Acknowledgement(*run, kind) for run in runs_of(sorted(kept))]
         return checked
 
-    # Written states
+    # Results of state writes
 
     def written(self, write: StateWrite) -> list[DeadLetters]:
         """Applies a write that has been stored. Returns the dead letters to send now."""
         held = self._held
         ended: list[int] = []
         for first, end, state, deliveries in write.batches:
-            offsets = [offset for offset in range(first, end) if (hold := held.get(offset)) and hold.write is write]
+            offsets = [offset for offset in range(first, end) if (lock := held.get(offset)) and lock.write is write]
             if state is _AVAILABLE:
-                self._released(offsets)
+                self._requeue(offsets)
                 continue
             ended += offsets
             for offset in offsets:
@@ -485,25 +484,25 @@ class QueuedSharePartition:
                 if offset >= self.read_until:
                     self._unread.put(offset, offset + 1, RecordStatus(state, deliveries))
         self.queue.ended(ended)
-        self._move_start()
+        self._advance_start_offset()
         return [letters for letters in write.dead_letters if self._is_archiving(letters.first)]
 
-    def not_written(self, write: StateWrite) -> list[DeadLetters]:
+    def write_failed(self, write: StateWrite) -> list[DeadLetters]:
         """Handles a failed write.
 
-        Members keep the records that they had acknowledged, until the locks end. Returns no dead letters, because their
-        records must be stored first.
+        Members keep the records that they had acknowledged, until the locks expire. Returns no dead letters, because
+        their records must be stored first.
         """
-        before: dict[Hold, Hold] = {}
+        before: dict[AcquisitionLock, AcquisitionLock] = {}
         for first, end, *_ in write.batches:
             for offset in range(first, end):
-                hold = self._held.get(offset)
-                if hold is None or hold.write is not write:
+                lock = self._held.get(offset)
+                if lock is None or lock.write is not write:
                     continue
-                if hold not in before:
-                    before[hold] = Hold(hold.last, hold.deliveries, hold.locked_until_ms)
-                    self._wake_at_ms = min(self._wake_at_ms, hold.locked_until_ms)
-                self._held[offset] = before[hold]
+                if lock not in before:
+                    before[lock] = AcquisitionLock(lock.last, lock.deliveries, lock.locked_until_ms)
+                    self._wake_at_ms = min(self._wake_at_ms, lock.locked_until_ms)
+                self._held[offset] = before[lock]
         return []
 
     def _is_archiving(self, offset: int) -> bool:
@@ -518,70 +517,72 @@ class QueuedSharePartition:
         for first, end in runs_of(
             [offset for offset in range(letters.first, letters.end) if self._is_archiving(offset)]
         ):
-            end_letters(write, first, end, letters.deliveries)
+            archive_dead_letters(write, first, end, letters.deliveries)
             for offset in range(first, end):
                 if self._archiving.pop(offset, None) is None:
                     self._unread.put(offset, offset + 1, GONE)
-        self._move_start()
+        self._advance_start_offset()
         return write
 
     # Released records
 
     def expire(self, now_ms: float) -> StateWrite | None:
-        """Releases the records whose locks have ended, and ends pauses. Returns None if there is nothing to store."""
+        """Releases the records whose locks have expired, and ends backoffs. Returns None without a change to store."""
         self.queue.resume(now_ms)
-        running = [(offset, hold) for offset, hold in self._held.items() if hold.write is None]
+        running = [(offset, lock) for offset, lock in self._held.items() if lock.write is None]
         self._wake_at_ms = min(
-            (hold.locked_until_ms for _, hold in running if hold.locked_until_ms > now_ms), default=inf
+            (lock.locked_until_ms for _, lock in running if lock.locked_until_ms > now_ms), default=inf
         )
-        return self._release([offset for offset, hold in running if hold.locked_until_ms <= now_ms])
+        return self._release([offset for offset, lock in running if lock.locked_until_ms <= now_ms])
 
     def release_member(self, member_id: str, *, closes: bool = False) -> StateWrite | None:
-        """Releases the records of a member that has gone. Returns None if it has none.
+        """Releases the records of a member that has left. Returns None if it has none.
 
-        `closes`: the member closed cleanly, so its records need no pause.
+        `closes` is True if the member closed its session cleanly, in which case its records get no backoff.
         """
         return self._release(
             [
                 offset
-                for offset, hold in self._held.items()
-                if hold.write is None and hold.last is not None and hold.last.member_id == member_id
+                for offset, lock in self._held.items()
+                if lock.write is None and lock.last is not None and lock.last.member_id == member_id
             ],
-            may_pause=not closes,
+            with_backoff=not closes,
         )
 
-    def _release(self, offsets: Iterable[int], *, may_pause: bool = True) -> StateWrite | None:
+    def _release(self, offsets: Iterable[int], *, with_backoff: bool = True) -> StateWrite | None:
         write = StateWrite()
         settings = self._settings()
         released: list[int] = []
         ordered = sorted(offsets)
-        for first, end, hold in self._parts(self._first_ones(ordered) if self._in_batches else ordered):
-            state = end_delivery(write, first, end, hold.deliveries, AcknowledgeType.RELEASE, settings)
+        for first, end, lock in self._runs_by_lock(
+            self._first_of_each_key(ordered) if self._is_batch_mode else ordered
+        ):
+            state = end_delivery(write, first, end, lock.deliveries, AcknowledgeType.RELEASE, settings)
             if state is RecordState.AVAILABLE:
                 released += range(first, end)
             else:  # the next record of its key must wait until this is stored
-                ending = Hold(hold.last, hold.deliveries, hold.locked_until_ms, write)
+                ending = AcquisitionLock(lock.last, lock.deliveries, lock.locked_until_ms, write)
                 self._held.update(dict.fromkeys(range(first, end), ending))
-        self._released(released, may_pause=may_pause)
-        self._move_start()
+        self._requeue(released, with_backoff=with_backoff)
+        self._advance_start_offset()
         return write if write.batches else None
 
-    def _released(self, offsets: Sequence[int], *, may_pause: bool = True) -> None:
+    def _requeue(self, offsets: Sequence[int], *, with_backoff: bool = True) -> None:
         """Releases records. In batch mode, it also takes back the later records of their keys."""
         for offset in offsets:
-            later = self._later(offset) if self._in_batches else ()
-            self._give_up(offset, RecordEvent.RELEASE, may_pause=may_pause)
+            later = self._later_held(offset) if self._is_batch_mode else ()
+            self._end_lock(offset, RecordEvent.RELEASE, with_backoff=with_backoff)
             self._take_back(later)
 
-    def _give_up(self, offset: int, event: RecordEvent, *, may_pause: bool) -> None:
+    def _end_lock(self, offset: int, event: RecordEvent, *, with_backoff: bool) -> None:
         """Ends the lock on a record that is released or taken back."""
-        hold = self._held.pop(offset)
-        deliveries = hold.deliveries
+        lock = self._held.pop(offset)
+        deliveries = lock.deliveries
         if event is RecordEvent.TAKE_BACK:
             deliveries -= 1
-            if hold.last is not None:
-                hold.last.taken_back.append(offset)
-        status = RecordStatus(state_after(RecordState.ACQUIRED, event), deliveries, hold.last) if deliveries else NEW
+            if lock.last is not None:
+                lock.last.taken_back.append(offset)
+        status = RecordStatus(state_after(RecordState.ACQUIRED, event), deliveries, lock.last) if deliveries else NEW
         if offset < self._deleted_before:
             self.queue.ended([offset])
         elif offset >= self.read_until:
@@ -589,37 +590,41 @@ class QueuedSharePartition:
         else:
             if deliveries:
                 self._delivered[offset] = status
-            self.queue.released([offset], deliveries if may_pause else 0, self._now_ms())
+            self.queue.released([offset], deliveries if with_backoff else 0, self._now_ms())
 
     # Several records of a key with one member
 
     def _without_taken_back(
-        self, member_id: str, acknowledgements: Sequence[Acknowledgement], refused: list[int]
+        self, member_id: str, acknowledgements: Sequence[Acknowledgement], rejected: list[int]
     ) -> Sequence[Acknowledgement]:
-        """Leaves out records that were taken back from the member's open deliveries, which it may not know yet.
+        """Leaves out records that were taken back from the member's open deliveries, before it could be notified.
 
-        Adds these records to `refused`, unless the member releases them.
+        Adds these records to `rejected`, unless the member releases them.
         """
-        deliveries = {hold.last for hold in self._held.values()}
-        mine = {delivery for delivery in deliveries if delivery is not None and delivery.member_id == member_id}
+        deliveries = {lock.last for lock in self._held.values()}
+        own = {delivery for delivery in deliveries if delivery is not None and delivery.member_id == member_id}
         lost = sorted(
             offset
-            for offset in {offset for delivery in mine for offset in delivery.taken_back}
-            if offset >= self._deleted_before and (offset not in self._held or self._held[offset].last not in mine)
+            for offset in {offset for delivery in own for offset in delivery.taken_back}
+            if offset >= self._deleted_before and (offset not in self._held or self._held[offset].last not in own)
         )
         kept: list[Acknowledgement] = []
         for first, end, kind in acknowledgements:
-            named = lost[bisect_left(lost, first) : bisect_left(lost, end)]
+            revoked = lost[bisect_left(lost, first) : bisect_left(lost, end)]
             if kind is not AcknowledgeType.RELEASE:
-                refused += named
-            firsts = [first, *(offset + 1 for offset in named)]
-            kept += [Acknowledgement(*run, kind) for run in zip(firsts, [*named, end], strict=True) if run[0] < run[1]]
+                rejected += revoked
+            firsts = [first, *(offset + 1 for offset in revoked)]
+            kept += [
+                Acknowledgement(*run, kind) for run in zip(firsts, [*revoked, end], strict=True) if run[0] < run[1]
+            ]
         return kept
 
-    def _in_order(self, acknowledgements: Sequence[Acknowledgement], refused: list[int]) -> list[Acknowledgement]:
+    def _without_out_of_order(
+        self, acknowledgements: Sequence[Acknowledgement], rejected: list[int]
+    ) -> list[Acknowledgement]:
         """Takes back records that would end before an earlier one of their key, and leaves them out.
 
-        Adds these records to `refused`, unless the member releases them.
+        Adds these records to `rejected`, unless the member releases them.
         """
         ending: set[int] = set()
         kept: list[tuple[list[int], AcknowledgeType]] = []
@@ -627,35 +632,35 @@ class QueuedSharePartition:
         for first, end, kind in acknowledgements:
             in_order: list[int] = []
             for offset in range(first, end):
-                if kind is AcknowledgeType.RENEW or self._follows(offset, ending):
+                if kind is AcknowledgeType.RENEW or self._is_next_of_key(offset, ending):
                     in_order.append(offset)
                     if kind not in (AcknowledgeType.RENEW, AcknowledgeType.RELEASE):
                         ending.add(offset)
                     continue
                 too_early.append(offset)
                 if kind is not AcknowledgeType.RELEASE:
-                    refused.append(offset)
+                    rejected.append(offset)
             kept.append((in_order, kind))
         self._take_back(too_early)
         return [
-            Acknowledgement(*run, kind) for some, kind in kept for run in runs_of(list(filter(self._is_held, some)))
+            Acknowledgement(*run, kind) for group, kind in kept for run in runs_of(list(filter(self._is_held, group)))
         ]
 
-    def _follows(self, offset: int, ending: set[int]) -> bool:
+    def _is_next_of_key(self, offset: int, ending: set[int]) -> bool:
         """Returns whether all earlier records of the key are finished, or about to be."""
         earlier = self.queue.order.earlier(offset)
         if earlier is None or earlier in ending:
             return True
-        hold = self._held.get(earlier)
-        if hold is None or hold.write is None:
+        lock = self._held.get(earlier)
+        if lock is None or lock.write is None:
             return False
-        return any(batch.state is not _AVAILABLE and batch.first <= earlier < batch.end for batch in hold.write.batches)
+        return any(batch.state is not _AVAILABLE and batch.first <= earlier < batch.end for batch in lock.write.batches)
 
     def _is_held(self, offset: int) -> bool:
-        hold = self._held.get(offset)
-        return hold is not None and hold.write is None
+        lock = self._held.get(offset)
+        return lock is not None and lock.write is None
 
-    def _first_ones(self, offsets: Iterable[int]) -> Iterator[int]:
+    def _first_of_each_key(self, offsets: Iterable[int]) -> Iterator[int]:
         """Yields the first records of their keys, and takes the others back."""
         for offset in offsets:
             if self.queue.order.is_waiting(offset):
@@ -663,15 +668,15 @@ class QueuedSharePartition:
             elif self._is_held(offset):
                 yield offset
 
-    def _later(self, offset: int) -> list[int]:
-        """Returns the later records of the same key that members have."""
+    def _later_held(self, offset: int) -> list[int]:
+        """Returns the later records with the same key that are acquired and not acknowledged."""
         return [later for later in self.queue.order.chain_of(offset) if later > offset and self._is_held(later)]
 
     def _take_back(self, offsets: Iterable[int]) -> None:
-        """Ends deliveries as if they had not begun, also those of later records with the same keys."""
+        """Revokes these records and the later ones with their keys, without counting the deliveries."""
         for first in offsets:
-            for offset in (first, *self._later(first)) if self._is_held(first) else ():
-                self._give_up(offset, RecordEvent.TAKE_BACK, may_pause=False)
+            for offset in (first, *self._later_held(first)) if self._is_held(first) else ():
+                self._end_lock(offset, RecordEvent.TAKE_BACK, with_backoff=False)
 
 
 def runs_of(offsets: Sequence[int]) -> list[tuple[int, int]]:

@@ -34,8 +34,8 @@ class DeliveryLimits:
     minimum_one: bool
     """The first batch may exceed `max_bytes`, because it is the first of the response (KIP-74)."""
     is_decompressed: bool = False
-    """`max_bytes` also limits the decompressed records, because a node decompresses them for a worker over HTTP. A lock
-    counts as a delivery, so that node cannot give records back."""
+    """`max_bytes` also limits the decompressed records, because a broker decompresses them for an HTTP worker. A lock
+    counts as a delivery, so that broker cannot release surplus records."""
 
 
 @dataclass(slots=True)
@@ -46,7 +46,7 @@ class Delivered:
     size: int = 0
     records: int = 0
     decompressed: int = 0
-    """Bytes of the records, if the limits ask for them."""
+    """Bytes of the records, if `DeliveryLimits.is_decompressed` is set."""
 
     @property
     def counted(self) -> int:
@@ -79,42 +79,42 @@ async def deliver(
 ) -> Delivered:
     """Acquires the available records for a member, if there are any.
 
-    Exceeds `max_bytes` for a single batch. Raises `ApiError`, also if another node may lead the partition, because its
-    members may have finished any record.
+    Exceeds `max_bytes` for a single batch. Raises `ApiError`, also if another broker may lead the partition, because
+    its members may have finished any record.
 
     `acquire_read` lets producers go first: it is awaited before each read of old records.
     """
-    found, partition = Delivered(), share.partition
+    delivered, partition = Delivered(), share.partition
     proof = LeaderProof(partition.replica)
-    while found.records < limits.max_records and found.counted < limits.max_bytes:
+    while delivered.records < limits.max_records and delivered.counted < limits.max_bytes:
         offset, until = share.next_offset(), partition.readable_until(READ_COMMITTED if read_committed else 0)
         if offset is None or offset >= until:
             break
-        room = min(limits.max_bytes - found.size, _PIECE_BYTES)
-        read = partition.read_now(offset, room, until, not found.size, read_committed)
+        room = min(limits.max_bytes - delivered.size, _PIECE_BYTES)
+        read = partition.read_now(offset, room, until, not delivered.size, read_committed)
         if read is None:
             await acquire_read()
-            read = await partition.read(offset, room, until, not found.size, read_committed)
+            read = await partition.read(offset, room, until, not delivered.size, read_committed)
             await share.loaded()  # the leadership may have changed meanwhile
-        batches = [(buffer, *each) for buffer in read.buffers for each in headers(buffer)]
+        batches = [(buffer, position, header) for buffer in read.buffers for position, header in headers(buffer)]
         fetched = describe_fetched(offset, read.next_offset, [header for _, _, header in batches], read.aborted)
         decompressed = 0
         if limits.is_decompressed and any(header.codec_number for _, _, header in batches):
             stored = StoredBatches(b"".join(read.buffers), offset)
             end, decompressed = await in_thread(
-                partial(stored.fitting, limits.max_bytes - found.counted, limits.max_records - found.records)
+                partial(stored.fitting, limits.max_bytes - delivered.counted, limits.max_records - delivered.records)
             )
             fetched = fetched.before(end)
             await share.loaded()
         if read.size > limits.max_bytes and not limits.minimum_one:
             break
-        if not found.records and not proof.holds:
+        if not delivered.records and not proof.holds:
             await proof.wait()
             await share.loaded()
         acquired = share.acquire(
             member_id,
             fetched,
-            max_records=limits.max_records - found.records,
+            max_records=limits.max_records - delivered.records,
             batch_size=limits.batch_size,
             exact=limits.exact,
         )
@@ -122,19 +122,19 @@ async def deliver(
             if share.next_offset() == offset:
                 break
             continue  # these offsets have no records for members
-        found.acquired += acquired
-        found.decompressed += decompressed
-        found.records += sum(each.end - each.first for each in acquired)
-        for buffer in _cut(batches, acquired[0].first, acquired[-1].end):
-            found.buffers.append(buffer)
-            found.size += len(buffer)
+        delivered.acquired += acquired
+        delivered.decompressed += decompressed
+        delivered.records += sum(run.end - run.first for run in acquired)
+        for buffer in _batches_between(batches, acquired[0].first, acquired[-1].end):
+            delivered.buffers.append(buffer)
+            delivered.size += len(buffer)
         # Redelivered records may have to be delivered alone.
-        if share.next_offset() != read.next_offset or any(each.deliveries > 1 for each in acquired):
+        if share.next_offset() != read.next_offset or any(run.deliveries > 1 for run in acquired):
             break
-    return found
+    return delivered
 
 
-def _cut(batches: Sequence[tuple[Buffer, int, BatchHeader]], first: int, end: int) -> Iterator[Buffer]:
+def _batches_between(batches: Sequence[tuple[Buffer, int, BatchHeader]], first: int, end: int) -> Iterator[Buffer]:
     """Yields the batches with records from `first` up to `end`, joining adjacent batches."""
     piece: tuple[Buffer, int, int] | None = None
     for buffer, position, header in batches:

@@ -29,16 +29,18 @@ class ReceiptHandler:
         """Acknowledges records, and returns the errors per part once the others are stored. Raises `ApiError`."""
         self._shares.check_served()
         check_access(self._authorizer, requester, Operation.READ, group(query.group))
-        return await asyncio.gather(*(self._refusals(requester, query.group, part) for part in query.parts))
+        return await asyncio.gather(*(self._acknowledge_part(requester, query.group, part) for part in query.parts))
 
-    async def _refusals(self, requester: Requester, group_id: str, part: ReceivedRecords) -> list[RecordRefusal]:
+    async def _acknowledge_part(
+        self, requester: Requester, group_id: str, part: ReceivedRecords
+    ) -> list[RecordRefusal]:
         try:
             if name := self._shares.topic_name(part.topic_id):
                 check_access(self._authorizer, requester, Operation.READ, topic(name))
             share = self._shares.get(SharePartitionKey(group_id, part.topic_id, part.partition))
             await share.loaded()
-        except ApiError as refusal:
-            return [RecordRefusal(offset, refusal.code, refusal.message) for offset, _ in part.types]
+        except ApiError as error:
+            return [RecordRefusal(offset, error.code, error.message) for offset, _ in part.types]
         return await _acknowledge(share, part.member_id, part.types)
 
 
@@ -48,16 +50,16 @@ async def _acknowledge(
     """Acknowledges all records together. If the member lacks the lock on some, it tries each record alone."""
     try:
         await share.acknowledge(member_id, _runs(types))
-    except OutOfOrderError as refusal:
-        return [RecordRefusal(offset, refusal.code, refusal.message) for offset in refusal.offsets]
-    except ApiError as refusal:
-        if len(types) == 1 or refusal.code not in (ErrorCode.INVALID_RECORD_STATE, ErrorCode.INVALID_REQUEST):
-            return [RecordRefusal(offset, refusal.code, refusal.message) for offset, _ in types]
+    except OutOfOrderError as error:
+        return [RecordRefusal(offset, error.code, error.message) for offset in error.offsets]
+    except ApiError as error:
+        if len(types) == 1 or error.code not in (ErrorCode.INVALID_RECORD_STATE, ErrorCode.INVALID_REQUEST):
+            return [RecordRefusal(offset, error.code, error.message) for offset, _ in types]
         async with asyncio.TaskGroup() as tasks:
             attempts = [
                 tasks.create_task(_acknowledge(share, member_id, [single])) async for single in cooperatively(types)
             ]
-        return [refused for attempt in attempts for refused in attempt.result()]
+        return [failure for attempt in attempts for failure in attempt.result()]
     return []
 
 

@@ -35,7 +35,7 @@ class AcknowledgeType(IntEnum):
     RELEASE = 2
     REJECT = 3
     RENEW = 4
-    """The member keeps the record, and its lock begins anew (KIP-1222)."""
+    """The member keeps the record, and its lock is extended (KIP-1222)."""
 
 
 class DeadLetterReason(StrEnum):
@@ -77,40 +77,40 @@ class KeyOrderMode(StrEnum):
 
     OFF = "off"
     STRICT = "strict"
-    """Members have one record of a key at a time."""
+    """Only one record of a key is acquired at a time."""
     BATCH = "batch"
-    """One member may have several records of a key at once."""
+    """One member may hold several records of a key at once."""
 
 
 @dataclass(frozen=True, slots=True)
-class ReleasePause:
-    """The time for which a record waits after a delivery that failed (KIP-1395)."""
+class ReleaseBackoff:
+    """The delay before a released record is redelivered (KIP-1395)."""
 
     ms: int
     max_ms: int
     grows: bool
-    """True if each further delivery doubles it."""
+    """True if the delay doubles with each delivery."""
 
 
 @dataclass(frozen=True, slots=True)
 class QueueSettings:
-    """The settings of a group whose records wait for each other, or pause."""
+    """The settings of a group with key ordering or release backoff."""
 
     order: KeyOrderMode
     read_committed: bool
-    pause: ReleasePause | None = None
+    backoff: ReleaseBackoff | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class DeliverySettings:
-    """The settings of a group that decide on deliveries (`share.*`)."""
+    """The group settings that control deliveries (`share.*`)."""
 
     lock_ms: int = 30_000
-    """A member must acknowledge a record in this time, or others get it."""
+    """The acquisition lock's duration, after which an unacknowledged record is redelivered."""
     delivery_limit: int = 5
     """A record with this delivery count is archived instead of released."""
     max_locks: int = 2_000
-    """Records between the start offset and the last delivered record. No others are delivered beyond that."""
+    """The limit on in-flight records, from the start offset to the last delivered record."""
     may_renew: bool = True
     has_dead_letter_queue: bool = False
     queue: QueueSettings | None = None
@@ -135,32 +135,32 @@ class StateWrite:
     dead_letters: list[DeadLetters] = field(default_factory=list)
     released: int = 0
     given_up: int = 0
-    """Released records that have had their last delivery."""
+    """The number of released records that have reached the delivery limit."""
 
 
 @dataclass(eq=False, slots=True)
 class Delivery:
-    """The records that a member got with one response."""
+    """The records that a member acquired with one response."""
 
     member_id: str
     size: int = 0
     began_ms: float = 0.0
     taken_back: list[int] = field(default_factory=list)
-    """Records that the member has lost, because an earlier one of their key was released."""
+    """Records that were revoked from the member, because an earlier one of their key was released."""
 
 
 class RecordStatus(NamedTuple):
     state: RecordState
     deliveries: int = 0
     last: Delivery | None = None
-    """The delivery that the record was in last."""
+    """The record's most recent delivery."""
     locked_until_ms: float = 0.0
     write: StateWrite | None = None
-    """The write after which the record has another state."""
+    """The pending write of the record's next state."""
 
     @property
     def is_held(self) -> bool:
-        """True while a member has the record and has not acknowledged it."""
+        """True while a member holds the record and has not acknowledged it."""
         return self.state is RecordState.ACQUIRED and self.write is None
 
 
@@ -193,39 +193,39 @@ _TYPES: Final = tuple(AcknowledgeType)
 def read_acknowledgements(batches: Iterable[AcknowledgedBatch], *, may_renew: bool) -> list[Acknowledgement]:
     """Returns the acknowledgements in a request. A batch has one type for all offsets, or one for each.
 
-    Raises `ApiError` INVALID_REQUEST. `may_renew` is True if the request says that it renews locks.
+    Raises `ApiError` INVALID_REQUEST. `may_renew` is True if the request has the flag for renewals.
     """
     acknowledgements: list[Acknowledgement] = []
-    follows = 0
-    greatest = int(AcknowledgeType.RENEW if may_renew else AcknowledgeType.REJECT)
+    min_offset = 0
+    max_type = int(AcknowledgeType.RENEW if may_renew else AcknowledgeType.REJECT)
     for batch in batches:
         first, last, types = batch.first_offset, batch.last_offset, batch.acknowledge_types
-        if follows <= first <= last and len(types) == 1 and 0 <= types[0] <= greatest:
+        if min_offset <= first <= last and len(types) == 1 and 0 <= types[0] <= max_type:
             acknowledgements.append(Acknowledgement(first, last + 1, _TYPES[types[0]]))
         else:
-            _check_batch(first, last, types, follows, greatest)
+            _check_batch(first, last, types, min_offset, max_type)
             acknowledgements.extend(_runs(first, types))
-        follows = last + 1
+        min_offset = last + 1
     return acknowledgements
 
 
-def _check_batch(first: int, last: int, types: Sequence[int], follows: int, greatest: int) -> None:
+def _check_batch(first: int, last: int, types: Sequence[int], min_offset: int, max_type: int) -> None:
     """Validates the offsets and types of an acknowledgement batch. Raises `ApiError`."""
-    for wrong, problem in (
+    for is_invalid, problem in (
         (first > last, "the first offset is above the last one"),
-        (first < follows, "batches overlap, are not in order, or begin below offset 0"),
+        (first < min_offset, "batches overlap, are not in order, or begin below offset 0"),
         (
             len(types) not in (1, last - first + 1),
             f"{len(types)} acknowledge types: send either one type for all offsets, or one for each offset",
         ),
-        (not all(0 <= kind <= greatest for kind in types), f"types must be between 0 and {greatest}"),
+        (not all(0 <= kind <= max_type for kind in types), f"types must be between 0 and {max_type}"),
     ):
-        if wrong:
+        if is_invalid:
             raise ApiError(ErrorCode.INVALID_REQUEST, f"acknowledgement of offsets {first} to {last}: {problem}")
 
 
 def _runs(first: int, types: Sequence[int]) -> Iterator[Acknowledgement]:
     for kind, run in groupby(types):
-        following = first + len(list(run))
-        yield Acknowledgement(first, following, _TYPES[kind])
-        first = following
+        end = first + len(list(run))
+        yield Acknowledgement(first, end, _TYPES[kind])
+        first = end

@@ -19,7 +19,7 @@ from sprawl.base.config.share_groups import (
     RELEASE_BACKOFF_MODE,
 )
 from sprawl.broker.coordinators.led_partitions import CoordinatorTopicSettings
-from sprawl.broker.share.record_states import DeliverySettings, KeyOrderMode, QueueSettings, ReleasePause
+from sprawl.broker.share.record_states import DeliverySettings, KeyOrderMode, QueueSettings, ReleaseBackoff
 from sprawl.cluster.metadata.own_settings import OwnGroupSettings
 
 TOPIC: Final = "__share_group_state"
@@ -34,7 +34,7 @@ class ResetPoint(Enum):
 
 @dataclass(frozen=True, slots=True)
 class OffsetReset:
-    """The place where a group begins with a topic that is new to it (`share.auto.offset.reset`)."""
+    """The position at which a group starts to consume a new topic (`share.auto.offset.reset`)."""
 
     point: ResetPoint = ResetPoint.LATEST
     duration_ms: int = 0
@@ -53,8 +53,8 @@ class ShareSettings:
     delivery: DeliverySettings = field(default_factory=DeliverySettings)
     reset: OffsetReset = field(default_factory=OffsetReset)
     read_committed: bool = False
-    max_pause_ms: int = 60_000
-    """The longest pause of a record after a delivery that failed."""
+    max_backoff_ms: int = 60_000
+    """The maximum backoff of a record after a failed delivery."""
 
     @classmethod
     def of(cls, config: BrokerConfig) -> ShareSettings:
@@ -64,14 +64,14 @@ class ShareSettings:
                 delivery_limit=config.group_share_delivery_count_limit,
                 max_locks=config.group_share_partition_max_record_locks,
             ),
-            max_pause_ms=config.group_share_max_release_backoff_ms,
+            max_backoff_ms=config.group_share_max_release_backoff_ms,
         )
 
     def of_group(self, own: OwnGroupSettings, *, has_dead_letters: bool) -> ShareSettings:
         """Returns the settings with a group's overrides. `has_dead_letters` is True if the cluster supports them."""
         delivery, read_committed = self.delivery, own.get("share.isolation.level", "") == "read_committed"
-        order, pause = KeyOrderMode(own.get(KEY_ORDER, KeyOrderMode.OFF)), self._pause(own)
-        has_queue = order is not KeyOrderMode.OFF or pause is not None
+        order, backoff = KeyOrderMode(own.get(KEY_ORDER, KeyOrderMode.OFF)), self._backoff(own)
+        has_queue = order is not KeyOrderMode.OFF or backoff is not None
         return replace(
             self,
             delivery=replace(
@@ -81,18 +81,18 @@ class ShareSettings:
                 max_locks=own.get(MAX_LOCKS, delivery.max_locks),
                 may_renew=own.get("share.renew.acknowledge.enable", True),
                 has_dead_letter_queue=has_dead_letters and bool(own.get(DEAD_LETTER_QUEUE, "")),
-                queue=QueueSettings(order, read_committed, pause) if has_queue else None,
+                queue=QueueSettings(order, read_committed, backoff) if has_queue else None,
             ),
             reset=OffsetReset.parse(own.get("share.auto.offset.reset", "latest")),
             read_committed=read_committed,
         )
 
-    def _pause(self, own: OwnGroupSettings) -> ReleasePause | None:
+    def _backoff(self, own: OwnGroupSettings) -> ReleaseBackoff | None:
         mode = own.get(RELEASE_BACKOFF_MODE, "off")
         if mode == "off":
             return None
-        max_ms = own.get(MAX_RELEASE_BACKOFF, self.max_pause_ms)
-        return ReleasePause(min(own.get(RELEASE_BACKOFF, 2_000), max_ms), max_ms, grows=mode == "exponential")
+        max_ms = own.get(MAX_RELEASE_BACKOFF, self.max_backoff_ms)
+        return ReleaseBackoff(min(own.get(RELEASE_BACKOFF, 2_000), max_ms), max_ms, grows=mode == "exponential")
 
 
 @dataclass(frozen=True, slots=True)

@@ -33,12 +33,12 @@ from sprawl.broker.share.record_states import (
 )
 from sprawl.broker.share.transitions import (
     RecordEvent,
+    archive_dead_letters,
     check_acknowledgements,
     end_delivery,
-    end_letters,
+    invalid_state_error,
     likely_reason,
-    lock_problem,
-    not_acknowledged,
+    lock_violation,
     state_after,
 )
 
@@ -50,7 +50,7 @@ class DeliverySummary:
     """The unfinished records of a share partition, for operators."""
 
     locked: int
-    """Records that members have at the moment."""
+    """Records that members have currently acquired."""
     oldest_lock_ms: float | None
     """Time since the oldest of these deliveries. Renewals do not shorten it."""
     by_count: Mapping[int, int]
@@ -58,7 +58,7 @@ class DeliverySummary:
     waiting: int = 0
     """Records that wait for an earlier one of their key."""
     paused: int = 0
-    """Records that pause after a delivery that failed."""
+    """Records in backoff after a failed delivery."""
 
 
 class SharePartition:
@@ -73,7 +73,7 @@ class SharePartition:
         """Restores the state from the stored `batches`, in offset order. Offsets outside them are redelivered."""
         self._settings = settings
         self._records: OffsetRanges[RecordStatus] = OffsetRanges(start_offset)
-        self._searched = start_offset
+        self._search_start = start_offset
         """No record below this offset is available."""
         self._deleted_before = 0
         """Retention has deleted the records below this offset."""
@@ -88,19 +88,19 @@ class SharePartition:
                 self._records.put(first, batch.end, RecordStatus(state, batch.deliveries, last))
         self._finished = count_finished(self._records)
         """Finished records from the start offset on."""
-        self._move_start()
+        self._advance_start_offset()
 
     @classmethod
     def with_states(
         cls, settings: Callable[[], DeliverySettings], states: OffsetRanges[RecordStatus], deleted_before: int
     ) -> SharePartition:
-        """Continues with the records of a `QueuedSharePartition`, because the group's settings have changed."""
+        """Takes over the records of a `QueuedSharePartition`, because the group's settings have changed."""
         partition = cls(settings, states.start)
         partition._records = states
         partition._deleted_before = deleted_before
         partition._finished = count_finished(states)
         partition._wake_at_ms = min((run.value.locked_until_ms for run in states if run.value.is_held), default=inf)
-        partition._move_start()
+        partition._advance_start_offset()
         return partition
 
     # Queries
@@ -115,7 +115,7 @@ class SharePartition:
 
     @property
     def wake_at_ms(self) -> float:
-        """Returns a time before which no lock ends; infinity if there is no lock."""
+        """A lower bound for the next expiry of a lock, or infinity if there is no lock."""
         return self._wake_at_ms
 
     @property
@@ -129,16 +129,16 @@ class SharePartition:
         return self._records
 
     def next_offset(self) -> int | None:
-        """Returns the offset from which to read records for the next delivery; None if too many are in delivery."""
-        for run in self._records.between(self._searched, self.end_offset):
+        """Returns the offset from which to read the next delivery; None at the limit of in-flight records."""
+        for run in self._records.between(self._search_start, self.end_offset):
             if run.value.state is RecordState.AVAILABLE:
-                self._searched = run.first
+                self._search_start = run.first
                 return run.first
-        self._searched = self.end_offset
+        self._search_start = self.end_offset
         return self.end_offset if self.end_offset - self.start_offset < self._settings().max_locks else None
 
     def finished_records(self, writes: Iterable[StateWrite] = ()) -> int:
-        """Counts finished records from the start offset on, as if `writes` were done."""
+        """Counts finished records from the start offset on, as if `writes` were stored."""
         done = set(writes)
         count = self._finished
         for batch in (batch for write in done for batch in write.batches if batch.state.is_final):
@@ -182,7 +182,7 @@ class SharePartition:
         exact: bool,
         now_ms: float,
     ) -> list[AcquiredRange]:
-        """Gives available records to a member. Offsets that the log has lost are archived on the way.
+        """Acquires available records for a member, and archives the offsets at which the log has no record.
 
         Unless `exact`, a delivery may exceed `max_records` to the end of a batch in the log (KIP-1206). The result is
         divided into runs of about `batch_size` records, which clients acknowledge as one.
@@ -198,21 +198,21 @@ class SharePartition:
         for first, end in fetched.spans:
             if end <= position:
                 continue
-            self._archive_missing(position, first)
+            self._archive_gap(position, first)
             position = max(first, position)
             if not delivery.take(position, end):
                 break
             position = end
         else:
-            self._archive_missing(position, fetched.end)
-        self._move_start()
+            self._archive_gap(position, fetched.end)
+        self._advance_start_offset()
         if delivery.acquired:
             self._wake_at_ms = min(self._wake_at_ms, locked_until_ms)
         if exact:
             return delivery.acquired
-        return [part for run in delivery.acquired for part in _divided(run, fetched, batch_size)]
+        return [part for run in delivery.acquired for part in _split_at_batches(run, fetched, batch_size)]
 
-    def _archive_missing(self, first: int, end: int) -> None:
+    def _archive_gap(self, first: int, end: int) -> None:
         """Archives the offsets from `first` up to `end`, at which the log has no visible records."""
         if first >= end:
             return
@@ -237,11 +237,11 @@ class SharePartition:
         settings = self._settings()
         check_acknowledgements(acknowledgements, self.end_offset, settings)
         for acknowledgement in acknowledgements:
-            self._check(member_id, acknowledgement, now_ms)
+            self._check_locks(member_id, acknowledgement, now_ms)
         write = StateWrite()
         locked_until_ms = now_ms + settings.lock_ms
         for acknowledgement in acknowledgements:
-            for run in self._held(acknowledgement):
+            for run in self._ranges_of(acknowledgement):
                 if acknowledgement.type is AcknowledgeType.RENEW:
                     status = run.value._replace(locked_until_ms=locked_until_ms)
                 else:
@@ -250,10 +250,10 @@ class SharePartition:
                 self._records.put(run.first, run.end, status)
         return write if write.batches else None
 
-    def _held(self, acknowledgement: Acknowledgement) -> list[_Range]:
+    def _ranges_of(self, acknowledgement: Acknowledgement) -> list[_Range]:
         return list(self._records.between(acknowledgement.first, acknowledgement.end))
 
-    def _check(self, member_id: str, acknowledgement: Acknowledgement, now_ms: float) -> None:
+    def _check_locks(self, member_id: str, acknowledgement: Acknowledgement, now_ms: float) -> None:
         """Validates an acknowledgement.
 
         Acknowledging deleted records has no effect. Other records below the start offset were finished by another
@@ -261,43 +261,43 @@ class SharePartition:
         """
         first, end, _ = acknowledgement
         if max(first, self._deleted_before) < min(end, self.start_offset):
-            raise not_acknowledged(max(first, self._deleted_before), "is finished")
+            raise invalid_state_error(max(first, self._deleted_before), "is finished")
         for offset, _, status in self._records.between(first, end):
             if status.state is not RecordState.ACQUIRED:
-                raise not_acknowledged(offset, f"is {status.state.name.lower()}")
-            if problem := lock_problem(status, member_id, now_ms):
-                raise not_acknowledged(offset, problem)
+                raise invalid_state_error(offset, f"is {status.state.name.lower()}")
+            if problem := lock_violation(status, member_id, now_ms):
+                raise invalid_state_error(offset, problem)
 
-    # Written states
+    # Results of state writes
 
     def written(self, write: StateWrite) -> list[DeadLetters]:
         """Applies a write that has been stored. Returns the dead letters to send now."""
         for batch in write.batches:
-            for run in self._waiting_for(write, batch):
+            for run in self._ranges_awaiting(write, batch):
                 self._set_state(run, batch.state)
-        self._move_start()
-        return self._due_letters(write)
+        self._advance_start_offset()
+        return self._pending_dead_letters(write)
 
-    def not_written(self, write: StateWrite) -> list[DeadLetters]:
+    def write_failed(self, write: StateWrite) -> list[DeadLetters]:
         """Handles a failed write.
 
-        Members keep the records that they had acknowledged, until the locks end. Returns the dead letters that must
+        Members keep the records that they had acknowledged, until the locks expire. Returns the dead letters that must
         still be sent, because a timeout released their records.
         """
         for batch in write.batches:
-            for run in self._waiting_for(write, batch):
+            for run in self._ranges_awaiting(write, batch):
                 self._records.put(run.first, run.end, run.value._replace(write=None))
                 self._wake_at_ms = min(self._wake_at_ms, run.value.locked_until_ms)
-        return self._due_letters(write)
+        return self._pending_dead_letters(write)
 
-    def _due_letters(self, write: StateWrite) -> list[DeadLetters]:
+    def _pending_dead_letters(self, write: StateWrite) -> list[DeadLetters]:
         return [
             letters
             for letters in write.dead_letters
             if any(run.value.state is RecordState.ARCHIVING for run in self._records.between(*letters[:2]))
         ]
 
-    def _waiting_for(self, write: StateWrite, batch: RecordStateBatch) -> list[_Range]:
+    def _ranges_awaiting(self, write: StateWrite, batch: RecordStateBatch) -> list[_Range]:
         return [run for run in self._records.between(batch.first, batch.end) if run.value.write is write]
 
     def dead_letters_sent(self, letters: DeadLetters) -> StateWrite:
@@ -305,14 +305,14 @@ class SharePartition:
         write = StateWrite()
         for run in list(self._records.between(letters.first, letters.end)):
             if run.value.state is RecordState.ARCHIVING:
-                self._set_state(run, end_letters(write, run.first, run.end, run.value.deliveries))
-        self._move_start()
+                self._set_state(run, archive_dead_letters(write, run.first, run.end, run.value.deliveries))
+        self._advance_start_offset()
         return write
 
     # Released records
 
     def expire(self, now_ms: float) -> StateWrite | None:
-        """Releases the records whose locks have ended. Returns None if there are none."""
+        """Releases the records whose locks have expired. Returns None if there are none."""
         held = [run for run in self._records if run.value.is_held]
         ended = [run for run in held if run.value.locked_until_ms <= now_ms]
         running = (run.value.locked_until_ms for run in held if run.value.locked_until_ms > now_ms)
@@ -320,9 +320,9 @@ class SharePartition:
         return self._release(ended)
 
     def release_member(self, member_id: str, *, closes: bool = False) -> StateWrite | None:
-        """Releases the records of a member that has gone. Returns None if it has none.
+        """Releases the records of a member that has left. Returns None if it has none.
 
-        `closes`: the member closed cleanly.
+        `closes` is True if the member closed its session cleanly.
         """
         return self._release(self._held_by(member_id))
 
@@ -339,7 +339,7 @@ class SharePartition:
         for run in held:
             first, end, status = run
             self._set_state(run, end_delivery(write, first, end, status.deliveries, AcknowledgeType.RELEASE, settings))
-        self._move_start()
+        self._advance_start_offset()
         return write if write.batches else None
 
     def log_start_moved(self, offset: int) -> None:
@@ -347,20 +347,20 @@ class SharePartition:
         self._deleted_before = max(self._deleted_before, offset)
         self._finished -= count_finished(self._records.between(self.start_offset, offset))
         self._records.drop_before(offset)
-        self._move_start()
+        self._advance_start_offset()
 
     # States
 
     def _set_state(self, records: _Range, state: RecordState) -> None:
         first, end, status = records
         if state is RecordState.AVAILABLE:
-            self._searched = min(self._searched, first)
+            self._search_start = min(self._search_start, first)
         elif state.is_final:
             self._finished += end - first
         self._records.put(first, end, FINISHED.get(state) or RecordStatus(state, status.deliveries, status.last))
 
-    def _move_start(self) -> None:
-        """Drops finished records from the start."""
+    def _advance_start_offset(self) -> None:
+        """Moves the start offset past the finished records that follow it."""
         start = self._records.start
         for run in self._records:
             if not run.value.state.is_final:
@@ -374,7 +374,7 @@ def count_finished(records: Iterable[_Range]) -> int:
     return sum(run.end - run.first for run in records if run.value.state.is_final)
 
 
-def _divided(acquired: AcquiredRange, fetched: FetchedRecords, size: int) -> Iterator[AcquiredRange]:
+def _split_at_batches(acquired: AcquiredRange, fetched: FetchedRecords, size: int) -> Iterator[AcquiredRange]:
     first, end, deliveries = acquired
     while end - first > max(size, 1):
         cut = fetched.end_of_batch(first + max(size, 1))

@@ -1,4 +1,4 @@
-"""The share partitions and share sessions of a node: one share partition for each group that reads a led partition."""
+"""The share sessions of a broker, and one share partition for each group that reads a partition that it leads."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from uuid import UUID
 from sprawl.base.reporting.client_counters import ClientCounters
 from sprawl.base.runtime import Clock
 from sprawl.broker.routing.router import Router
-from sprawl.broker.share.dead_letter_queue import SendLetters
+from sprawl.broker.share.dead_letter_queue import DeadLetterSender
 from sprawl.broker.share.led_share_partition import LedSharePartition
 from sprawl.broker.share.partition_state import SharePartitionKey
 from sprawl.broker.share.settings import ShareSettings
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from sprawl.broker.share.waiting_records import StuckKey
 
 SESSIONLESS_SECONDS: Final = 5.0
-"""Time after a fetch without a session for which the group is sure to have a member."""
+"""Time after a fetch without a session during which the group counts as having a member."""
 
 
 class SharePartitions:
@@ -34,7 +34,7 @@ class SharePartitions:
         self,
         router: Router,
         states: ShareStateClient,
-        dead_letters: SendLetters,
+        dead_letters: DeadLetterSender,
         settings: ShareSettings,
         image: Callable[[], MetadataImage],
         clock: Clock,
@@ -51,7 +51,7 @@ class SharePartitions:
         self._clock = clock
         self._led: dict[SharePartitionKey, LedSharePartition] = {}
         self._settings: dict[str, tuple[OwnGroupSettings, int, ShareSettings]] = {}
-        """The own settings of groups, the level of `share.version`, and all settings that follow from both."""
+        """By group: its overrides, the level of `share.version`, and the effective settings derived from both."""
         self._sessionless: dict[str, float] = {}
         """Time of the last fetch without a session, by group."""
 
@@ -102,8 +102,10 @@ class SharePartitions:
         share.stop(ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"share partition {share.key} is loading again: retry"))
 
     def image_changed(self, old: MetadataImage | None, new: MetadataImage) -> None:
-        """Drops share partitions that another node serves now, so that their members ask there. Drops all of them, and
-        all sessions, once the cluster does not serve share groups any more."""
+        """Drops the share partitions whose leader has changed, so that their members find the new leader.
+
+        If share groups are disabled, it drops all share partitions and sessions.
+        """
         if not has_share_groups(new.features):
             self.sessions.end_all()
             self.stop()
@@ -139,12 +141,12 @@ class SharePartitions:
         return [share for key, share in self._led.items() if key.group_id == group_id]
 
     def reload(self, group_id: str) -> None:
-        """Lets the next requests read the group's stored states, because an administrator has moved the group."""
+        """Drops the group's loaded states, because an administrator has reset its offsets."""
         for share in self.of_group(group_id):
             self._drop(share)
 
     def stuck(self) -> dict[tuple[str, str, int], StuckKey]:
-        """Returns the keys that keep groups from further records, by group, topic and partition."""
+        """Returns the keys that block many records, by group, topic and partition."""
         return {
             (key.group_id, share.partition.topic, key.partition): stuck
             for key, share in self._led.items()
@@ -153,37 +155,37 @@ class SharePartitions:
 
     # Members
 
-    def expect(self, group_id: str) -> None:
+    def prepare_session(self, group_id: str) -> None:
         """Prepares for a member's new session.
 
         The stored states are reloaded for a group's first member, because an administrator may have set offsets or
         deleted the group while it had no members.
 
-        Also forgets other groups without members, which may never have any again. Keeps the locks and pauses of
-        workers over HTTP, which have no sessions.
+        Also drops other groups without members, which may never have any again. Keeps the locks and backoffs of
+        HTTP workers, which have no sessions.
         """
         since = self._clock.monotonic() - SESSIONLESS_SECONDS
         served = self.sessions.groups() | {group for group, time in self._sessionless.items() if time > since}
         if group_id in served:
             return
         for key, share in tuple(self._led.items()):
-            is_in_use = key.group_id in served or (key.group_id in self._sessionless and share.has_locks_or_pauses)
+            is_in_use = key.group_id in served or (key.group_id in self._sessionless and share.has_locks_or_backoffs)
             if not is_in_use and share.is_stored:
                 self._drop(share)
         for group in self._sessionless.keys() - served - {key.group_id for key in self._led}:
             del self._sessionless[group]
 
-    def expect_sessionless(self, group_id: str) -> None:
+    def prepare_sessionless_fetch(self, group_id: str) -> None:
         """Prepares for a sessionless fetch. Call it before each one."""
         now = self._clock.monotonic()
         if now - self._sessionless.get(group_id, -inf) >= SESSIONLESS_SECONDS:
-            self.expect(group_id)
+            self.prepare_session(group_id)
         self._sessionless[group_id] = now
 
     def release(self, member: ShareMember, *, closes: bool = True) -> None:
         """Ends the member's session, and releases all records that it holds here.
 
-        `closes`: the member has asked for it.
+        `closes` is True if the member has requested this.
         """
         self.sessions.close(member)
         for key, share in tuple(self._led.items()):

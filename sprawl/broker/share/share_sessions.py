@@ -17,8 +17,8 @@ OPENING: Final = 0
 CLOSING: Final = -1
 """Epochs of the first and the last request of a session."""
 SESSIONLESS: Final = -2
-"""Epoch of a fetch that a node makes for a worker over HTTP. Its records are released only when their locks expire."""
-_GREATEST_EPOCH: Final = 2**31 - 1
+"""Epoch of a fetch that a broker makes for an HTTP worker. Its records are released only when their locks expire."""
+_MAX_EPOCH: Final = 2**31 - 1
 
 
 class ShareMember(NamedTuple):
@@ -42,8 +42,8 @@ class ShareSession:
 
 
 class ShareSessions:
-    def __init__(self, maximum: int) -> None:
-        self._maximum = maximum
+    def __init__(self, max_sessions: int) -> None:
+        self._max_sessions = max_sessions
         self._sessions: dict[ShareMember, ShareSession] = {}
         self._by_connection: dict[int, set[ShareMember]] = {}
 
@@ -57,17 +57,21 @@ class ShareSessions:
     def open(self, member: ShareMember, partitions: Iterable[TopicIdPartition], connection_id: int) -> ShareSession:
         """Replaces the member's session if there is one. Raises `ApiError` SHARE_SESSION_LIMIT_REACHED."""
         self._sessions.pop(member, None)
-        if len(self._sessions) >= self._maximum:
+        if len(self._sessions) >= self._max_sessions:
             raise ApiError(
                 ErrorCode.SHARE_SESSION_LIMIT_REACHED,
-                f"the broker has reached its limit of {self._maximum} share sessions (group.share.max.share.sessions)",
+                f"the broker has reached its limit of {self._max_sessions} share sessions "
+                "(group.share.max.share.sessions)",
             )
         session = self._sessions[member] = ShareSession(connection_id, partitions=dict.fromkeys(partitions))
         self._by_connection.setdefault(connection_id, set()).add(member)
         return session
 
     def advance(self, member: ShareMember, epoch: int) -> ShareSession:
-        """Takes the next request of a session, or the last one. Raises `ApiError`."""
+        """Validates a request's session epoch, and advances it unless the request closes the session.
+
+        Raises `ApiError`.
+        """
         session = self._sessions.get(member)
         if epoch == OPENING:
             raise ApiError(ErrorCode.INVALID_SHARE_SESSION_EPOCH, "only ShareFetch opens a share session")
@@ -82,7 +86,7 @@ class ShareSessions:
                 ErrorCode.INVALID_SHARE_SESSION_EPOCH,
                 f"the share session of {member.member_id} is at epoch {session.epoch}, not {epoch}: open another",
             )
-        session.epoch = 1 if epoch == _GREATEST_EPOCH else epoch + 1
+        session.epoch = 1 if epoch == _MAX_EPOCH else epoch + 1
         return session
 
     def follow(self, member: ShareMember, connection_id: int) -> None:

@@ -38,7 +38,7 @@ from sprawl_protocol.messages.share_state import (
 
 T = TypeVar("T")
 
-_PAUSES: Final = (0.02, 0.05, 0.1, 0.2, 0.5, *(1.0,) * 14)
+_RETRY_DELAYS: Final = (0.02, 0.05, 0.1, 0.2, 0.5, *(1.0,) * 14)
 """Seconds before each further attempt. Together they outlast the session of a dead coordinator, as in Kafka."""
 _RETRIABLE: Final = frozenset(
     {ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.COORDINATOR_NOT_AVAILABLE}
@@ -79,26 +79,26 @@ class ShareStateClient:
         try:
             if self._topic.leader_of("") is None:
                 await self._topic.ensure_topic()
-        except ApiError as refusal:
-            return dict.fromkeys(start_offsets, refusal)
-        asked = {
+        except ApiError as error:
+            return dict.fromkeys(start_offsets, error)
+        requested = {
             (topic_id, index): InitializeShareGroupStateRequestPartitionData(
                 partition=index, state_epoch=state_epoch, start_offset=offset
             )
             for (topic_id, index), offset in start_offsets.items()
         }
-        return _errors(await self._ask_all(InitializeShareGroupStateRequest, group_id, asked))
+        return _errors(await self._request_all(InitializeShareGroupStateRequest, group_id, requested))
 
     async def read(self, key: SharePartitionKey, leader_epoch: int) -> PartitionState:
         """Fences earlier leaders of the partition. Raises `ApiError`."""
-        asked = ReadStatePartition(partition=key.partition, leader_epoch=leader_epoch)
-        found = await self._ask_one(ReadShareGroupStateRequest, key, asked)
-        batches = batches_of(found.state_batches)
-        return PartitionState(found.state_epoch, found.start_offset, leader_epoch, batches=batches)
+        requested = ReadStatePartition(partition=key.partition, leader_epoch=leader_epoch)
+        result = await self._request_one(ReadShareGroupStateRequest, key, requested)
+        batches = batches_of(result.state_batches)
+        return PartitionState(result.state_epoch, result.start_offset, leader_epoch, batches=batches)
 
     async def write(self, key: SharePartitionKey, state_epoch: int, update: StateUpdate) -> None:
         """Sends a state update to the share coordinator. Raises `ApiError`."""
-        asked = WriteShareGroupStateRequestPartitionData(
+        requested = WriteShareGroupStateRequestPartitionData(
             partition=key.partition,
             state_epoch=state_epoch,
             leader_epoch=update.leader_epoch,
@@ -106,18 +106,18 @@ class ShareStateClient:
             delivery_complete_count=update.finished_records,
             state_batches=structs_of(update.batches),
         )
-        await self._ask_one(WriteShareGroupStateRequest, key, asked)
+        await self._request_one(WriteShareGroupStateRequest, key, requested)
 
     async def delete(
         self, group_id: str, partitions: Iterable[TopicIdPartition]
     ) -> dict[TopicIdPartition, ApiError | None]:
         """Returns the result for each share partition."""
-        asked = {
+        requested = {
             partition: DeleteShareGroupStateRequestPartitionData(partition=partition[1]) for partition in partitions
         }
         if self._topic.leader_of("") is None:
-            return dict.fromkeys(asked)  # no state was ever stored
-        return _errors(await self._ask_all(DeleteShareGroupStateRequest, group_id, asked))
+            return dict.fromkeys(requested)  # no state was ever stored
+        return _errors(await self._request_all(DeleteShareGroupStateRequest, group_id, requested))
 
     async def summaries(
         self, group_id: str, partitions: Collection[TopicIdPartition]
@@ -125,79 +125,79 @@ class ShareStateClient:
         """Returns states without their batches. The start offset of a share partition without state is -1."""
         if self._topic.leader_of("") is None:
             return {partition: PartitionState(0, -1) for partition in partitions}
-        asked = {partition: ReadStatePartition(partition=partition[1], leader_epoch=-1) for partition in partitions}
-        results = await self._ask_all(ReadShareGroupStateSummaryRequest, group_id, asked)
+        requested = {partition: ReadStatePartition(partition=partition[1], leader_epoch=-1) for partition in partitions}
+        results = await self._request_all(ReadShareGroupStateSummaryRequest, group_id, requested)
         return {
-            each: found
-            if isinstance(found, ApiError)
+            target: result
+            if isinstance(result, ApiError)
             else PartitionState(
-                found.state_epoch, found.start_offset, found.leader_epoch, found.delivery_complete_count
+                result.state_epoch, result.start_offset, result.leader_epoch, result.delivery_complete_count
             )
-            for each, found in results.items()
+            for target, result in results.items()
         }
 
     # Requests
 
-    async def _ask_one(self, kind: type[Request], key: SharePartitionKey, asked: Any) -> Any:
+    async def _request_one(self, kind: type[Request], key: SharePartitionKey, requested: Any) -> Any:
         partition = (key.topic_id, key.partition)
-        (found,) = (await self._ask_all(kind, key.group_id, {partition: asked})).values()
-        if isinstance(found, ApiError):
-            raise found
-        return found
+        (result,) = (await self._request_all(kind, key.group_id, {partition: requested})).values()
+        if isinstance(result, ApiError):
+            raise result
+        return result
 
-    async def _ask_all(
-        self, kind: type[Request], group_id: str, asked: Mapping[TopicIdPartition, Any]
+    async def _request_all(
+        self, kind: type[Request], group_id: str, requested: Mapping[TopicIdPartition, Any]
     ) -> dict[TopicIdPartition, Any]:
         """Returns the result of each partition: a struct of the response, or an `ApiError`."""
         results: dict[TopicIdPartition, Any] = {}
-        left = dict(asked)
-        for pause in (0.0, *_PAUSES):
-            if pause:
-                await sleep(pause)
+        pending = dict(requested)
+        for delay in (0.0, *_RETRY_DELAYS):
+            if delay:
+                await sleep(delay)
             by_leader: dict[int, dict[TopicIdPartition, Any]] = {}
-            for (topic_id, index), data in left.items():
+            for (topic_id, index), data in pending.items():
                 leader = self._topic.leader_of(str(SharePartitionKey(group_id, topic_id, index)))
                 by_leader.setdefault(NOBODY if leader is None else leader, {})[topic_id, index] = data
-            shares = await all_of(
-                [self._ask_leader(leader, kind, group_id, share) for leader, share in by_leader.items()]
+            responses = await all_of(
+                [self._request_from(leader, kind, group_id, part) for leader, part in by_leader.items()]
             )
-            for share in shares:
-                results.update(share)
-            left = {
-                each: data
-                for each, data in left.items()
-                if isinstance(results[each], ApiError) and results[each].code in _RETRIABLE
+            for part in responses:
+                results.update(part)
+            pending = {
+                target: data
+                for target, data in pending.items()
+                if isinstance(results[target], ApiError) and results[target].code in _RETRIABLE
             }
-            if not left:
+            if not pending:
                 break
         return results
 
-    async def _ask_leader(
-        self, leader: int, kind: type[Request], group_id: str, asked: Mapping[TopicIdPartition, Any]
+    async def _request_from(
+        self, leader: int, kind: type[Request], group_id: str, requested: Mapping[TopicIdPartition, Any]
     ) -> dict[TopicIdPartition, Any]:
         topics: dict[UUID, list[Any]] = {}
-        for (topic_id, _), data in asked.items():
+        for (topic_id, _), data in requested.items():
             topics.setdefault(topic_id, []).append(data)
         topic_kind = _TOPICS[kind]
-        listed = [topic_kind(topic_id=topic_id, partitions=found) for topic_id, found in topics.items()]
+        listed = [topic_kind(topic_id=topic_id, partitions=result) for topic_id, result in topics.items()]
         missing = ApiError(
             ErrorCode.COORDINATOR_NOT_AVAILABLE, f"group {group_id!r}: its share coordinator does not respond"
         )
         if leader == NOBODY:
-            return dict.fromkeys(asked, missing)
+            return dict.fromkeys(requested, missing)
         request: Any = kind()
         request.group_id, request.topics = group_id, listed
         try:
             response: Any = await self._ask(leader, request, "share state")
         except (ClientError, ApiError) as problem:
             code = problem.code if isinstance(problem, ApiError) else ErrorCode.COORDINATOR_NOT_AVAILABLE
-            return dict.fromkeys(asked, ApiError(code, f"share coordinator on broker {leader}: {problem}"))
-        found = {
+            return dict.fromkeys(requested, ApiError(code, f"share coordinator on broker {leader}: {problem}"))
+        result = {
             (topic.topic_id, partition.partition): _result(partition)
             for topic in response.results
             for partition in topic.partitions
         }
-        return {each: found.get(each, missing) for each in asked}
+        return {target: result.get(target, missing) for target in requested}
 
 
 async def all_of(work: Sequence[Coroutine[Any, Any, T]]) -> Sequence[T]:
@@ -205,11 +205,11 @@ async def all_of(work: Sequence[Coroutine[Any, Any, T]]) -> Sequence[T]:
     return [await work[0]] if len(work) == 1 else await asyncio.gather(*work)
 
 
-def _result(found: Any) -> Any:
-    if found.error_code:
-        return ApiError(ErrorCode(found.error_code), found.error_message or "rejected by the share coordinator")
-    return found
+def _result(result: Any) -> Any:
+    if result.error_code:
+        return ApiError(ErrorCode(result.error_code), result.error_message or "rejected by the share coordinator")
+    return result
 
 
 def _errors(results: Mapping[TopicIdPartition, Any]) -> dict[TopicIdPartition, ApiError | None]:
-    return {each: found if isinstance(found, ApiError) else None for each, found in results.items()}
+    return {target: result if isinstance(result, ApiError) else None for target, result in results.items()}

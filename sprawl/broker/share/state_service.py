@@ -44,7 +44,7 @@ T = TypeVar("T")
 
 
 class ShareStateCoordinator:
-    """Finds the shard of a share partition. All methods may raise `ApiError`."""
+    """Routes each request to the shard of its share partition. All methods may raise `ApiError`."""
 
     def __init__(
         self, led: LedPartitions[ShareStateShard], image: Callable[[], MetadataImage], write_timeout_ms: int
@@ -54,19 +54,19 @@ class ShareStateCoordinator:
         self._write_timeout_ms = write_timeout_ms
 
     async def initialize(self, key: SharePartitionKey, state_epoch: int, start_offset: int) -> None:
-        """Sets a start offset, -1 for the one that `share.auto.offset.reset` chooses later."""
+        """Sets the start offset. With -1, the leader later applies `share.auto.offset.reset`."""
         if key.topic_id not in self._image().topics_by_id:
             raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"share partition {key}: the topic does not exist")
-        await self._in_time(self._shard(key).initialize(key, state_epoch, start_offset))
+        await self._with_timeout(self._shard(key).initialize(key, state_epoch, start_offset))
 
     async def read(self, key: SharePartitionKey, leader_epoch: int) -> PartitionState:
-        return await self._in_time(self._shard(key).read(key, leader_epoch))
+        return await self._with_timeout(self._shard(key).read(key, leader_epoch))
 
     async def write(self, key: SharePartitionKey, state_epoch: int, update: StateUpdate) -> None:
-        await self._in_time(self._shard(key).write(key, state_epoch, update))
+        await self._with_timeout(self._shard(key).write(key, state_epoch, update))
 
     async def delete(self, key: SharePartitionKey) -> None:
-        await self._in_time(self._shard(key).delete(key))
+        await self._with_timeout(self._shard(key).delete(key))
 
     def summary(self, key: SharePartitionKey) -> PartitionState | None:
         return self._shard(key).summary(key)
@@ -76,13 +76,13 @@ class ShareStateCoordinator:
         for led, shard in self._led.loaded():
             try:
                 await shard.forget_topics(topic_ids)
-            except ApiError as refusal:
-                log.warning("%s: cannot remove the state of deleted topics: %s", led.name, refusal.message)
+            except ApiError as error:
+                log.warning("%s: cannot remove the state of deleted topics: %s", led.name, error.message)
 
     def _shard(self, key: SharePartitionKey) -> ShareStateShard:
         return self._led.shard_of(str(key))
 
-    async def _in_time(self, done: Awaitable[T]) -> T:
+    async def _with_timeout(self, done: Awaitable[T]) -> T:
         try:
             async with asyncio.timeout(self._write_timeout_ms / 1000):
                 return await done
@@ -110,7 +110,7 @@ class ShareStateService:
 
 
 class ShareStateShard:
-    """The states of one `__share_group_state` partition that this node leads. Implements `CoordinatorShard`.
+    """The states of one `__share_group_state` partition that this broker leads. Implements `CoordinatorShard`.
 
     `ShareStates` decides. Most requests are writes, and one leader writes to a share partition at a time. So writes are
     decided on at once and share appends. Other requests bump epochs, so they are decided at the head of the write
@@ -121,7 +121,7 @@ class ShareStateShard:
         self._writer = writer
         self._now_ms = now_ms
         self._states = ShareStates()
-        self._changing: Counter[SharePartitionKey] = Counter()
+        self._queued_requests: Counter[SharePartitionKey] = Counter()
         """Share partitions with requests that are waiting in the write queue."""
 
     # Lifecycle
@@ -130,13 +130,13 @@ class ShareStateShard:
         if record.is_control:
             return False
         try:
-            found = decode(record.key, record.value)
+            decoded = decode(record.key, record.value)
         except ProtocolError as error:
             log.error("%s: skipped a damaged record (key %r): %s", self._writer.name, record.key, error)
             return False
-        if found is not None:
-            self._states.apply(found)
-        return found is not None
+        if decoded is not None:
+            self._states.apply(decoded)
+        return decoded is not None
 
     async def loaded(self) -> None:
         """Needs no preparation: there are no timers."""
@@ -160,46 +160,46 @@ class ShareStateShard:
 
     async def initialize(self, key: SharePartitionKey, state_epoch: int, start_offset: int) -> None:
         """Stores the initial state of a share partition. Raises `ApiError`."""
-        await self._in_turn(key, lambda: self._states.initialize(key, state_epoch, start_offset, self._now_ms()))
+        await self._write_in_order(key, lambda: self._states.initialize(key, state_epoch, start_offset, self._now_ms()))
 
     async def read(self, key: SharePartitionKey, leader_epoch: int) -> PartitionState:
         """Fences earlier leaders of the partition. Raises `ApiError`."""
-        await self._in_turn(key, lambda: self._states.read(key, leader_epoch))
+        await self._write_in_order(key, lambda: self._states.read(key, leader_epoch))
         state = self._states.get(key)
         assert state is not None, "the state was read"
         return state
 
     async def write(self, key: SharePartitionKey, state_epoch: int, update: StateUpdate) -> None:
         """Stores a state update. Raises `ApiError`."""
-        if key in self._changing:
-            await self._in_turn(key, lambda: self._states.write(key, state_epoch, update))
+        if key in self._queued_requests:
+            await self._write_in_order(key, lambda: self._states.write(key, state_epoch, update))
             return
         record = self._states.write(key, state_epoch, update)
         await self._writer.commit([encode(record)], partial(self._states.apply, record))
 
     async def delete(self, key: SharePartitionKey) -> None:
         """Deletes a share partition's state, if it has any. Raises `ApiError`."""
-        await self._in_turn(key, lambda: None if self._states.get(key) is None else StateRecord(key, None))
+        await self._write_in_order(key, lambda: None if self._states.get(key) is None else StateRecord(key, None))
 
     async def forget_topics(self, topic_ids: Set[UUID]) -> None:
         """Deletes the states of deleted topics. Raises `ApiError`."""
-        await self._write_found(lambda: self._states.deletions(topic_ids))
+        await self._write_built(lambda: self._states.deletions(topic_ids))
 
-    async def _in_turn(self, key: SharePartitionKey, decide: Callable[[], StateRecord | None]) -> None:
-        """Decides once all earlier records are applied."""
-        self._changing[key] += 1
+    async def _write_in_order(self, key: SharePartitionKey, decide: Callable[[], StateRecord | None]) -> None:
+        """Calls `decide` once all earlier records are applied, and writes its record."""
+        self._queued_requests[key] += 1
         try:
-            await self._write_found(lambda: filter(None, [decide()]))
+            await self._write_built(lambda: filter(None, [decide()]))
         finally:
-            self._changing[key] -= 1
-            if not self._changing[key]:
-                del self._changing[key]
+            self._queued_requests[key] -= 1
+            if not self._queued_requests[key]:
+                del self._queued_requests[key]
 
-    async def _write_found(self, find: Callable[[], Iterable[StateRecord]]) -> None:
+    async def _write_built(self, decide_records: Callable[[], Iterable[StateRecord]]) -> None:
         records: list[StateRecord] = []
 
         def build() -> list[KeyValue]:
-            records.extend(find())
+            records.extend(decide_records())
             return [encode(record) for record in records]
 
         def apply() -> None:
@@ -210,7 +210,7 @@ class ShareStateShard:
 
 
 class ShareStateKey(StoredRecord, versions="0", flexible="none"):
-    """Keys of both kinds."""
+    """The key of both snapshot and update records."""
 
     group_id: str = field(string, default="")
     topic_id: UUID = field(uuid, default=NO_ID)
@@ -251,7 +251,7 @@ _UPDATE: Final = 1
 def encode(record: StateRecord) -> tuple[bytes, bytes | None]:
     """Returns key and value in Apache Kafka's format, which Kafka's tools decode.
 
-    Both begin with a two-byte version. That of the key also tells the kind of record.
+    Both begin with a two-byte version. The key's version also identifies the kind of record.
     """
     group_id, topic_id, partition = record.key
     kind = _UPDATE if isinstance(record.value, StateUpdate) else _SNAPSHOT
@@ -265,11 +265,11 @@ def decode(key: Buffer, value: Buffer | None) -> StateRecord | None:
     kind = StoredRecord.version_of(key)
     if kind not in (_SNAPSHOT, _UPDATE) or (value is not None and StoredRecord.version_of(value) != 0):
         return None
-    found = ShareStateKey.restore(key, 0)
-    at = SharePartitionKey(found.group_id, found.topic_id, found.partition)
+    decoded = ShareStateKey.restore(key, 0)
+    partition_key = SharePartitionKey(decoded.group_id, decoded.topic_id, decoded.partition)
     if value is None:
-        return StateRecord(at, None)
-    return StateRecord(at, _read_snapshot(value) if kind == _SNAPSHOT else _read_update(value))
+        return StateRecord(partition_key, None)
+    return StateRecord(partition_key, _read_snapshot(value) if kind == _SNAPSHOT else _read_update(value))
 
 
 def _value_of(value: PartitionState | StateUpdate) -> StoredRecord:
@@ -294,28 +294,28 @@ def _value_of(value: PartitionState | StateUpdate) -> StoredRecord:
 
 
 def _read_snapshot(value: Buffer) -> PartitionState:
-    found = ShareSnapshotValue.restore(value)
+    decoded = ShareSnapshotValue.restore(value)
     return counted(
         PartitionState(
-            state_epoch=found.state_epoch,
-            start_offset=found.start_offset,
-            leader_epoch=found.leader_epoch,
-            finished_records=found.delivery_complete_count,
-            snapshot_epoch=found.snapshot_epoch,
-            created_ms=found.create_timestamp,
-            batches=_read_batches(found.state_batches),
+            state_epoch=decoded.state_epoch,
+            start_offset=decoded.start_offset,
+            leader_epoch=decoded.leader_epoch,
+            finished_records=decoded.delivery_complete_count,
+            snapshot_epoch=decoded.snapshot_epoch,
+            created_ms=decoded.create_timestamp,
+            batches=_read_batches(decoded.state_batches),
         )
     )
 
 
 def _read_update(value: Buffer) -> StateUpdate:
-    found = ShareUpdateValue.restore(value)
+    decoded = ShareUpdateValue.restore(value)
     return StateUpdate(
-        leader_epoch=found.leader_epoch,
-        start_offset=found.start_offset,
-        finished_records=found.delivery_complete_count,
-        snapshot_epoch=found.snapshot_epoch,
-        batches=_read_batches(found.state_batches),
+        leader_epoch=decoded.leader_epoch,
+        start_offset=decoded.start_offset,
+        finished_records=decoded.delivery_complete_count,
+        snapshot_epoch=decoded.snapshot_epoch,
+        batches=_read_batches(decoded.state_batches),
     )
 
 

@@ -1,7 +1,7 @@
 """The states of a record in a share group, and the events that change them (KIP-932, KIP-1191, KIP-1222).
 
-`SharePartition` keeps these states for ranges of offsets, and `QueuedSharePartition` for single records. Both change
-them by the table here, and check acknowledgements by the rules here.
+`SharePartition` keeps these states for ranges of offsets, and `QueuedSharePartition` for single records. Both use
+this module's transition table and its rules for acknowledgements.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ class RecordEvent(Enum):
     """An earlier record of the same key was released. This delivery does not count."""
     GAP = auto()
     """The log has no record for members at this offset."""
-    LETTER_DONE = auto()
+    DEAD_LETTER_DONE = auto()
     """The dead-letter queue has the record or has permanently rejected it, or the group has no such queue."""
     NEW_LEADER = auto()
 
@@ -51,7 +51,7 @@ TRANSITIONS: Final[Mapping[tuple[RecordState, RecordEvent], RecordState]] = {
     (RecordState.ACQUIRED, RecordEvent.TAKE_BACK): RecordState.AVAILABLE,
     (RecordState.ACQUIRED, RecordEvent.GAP): RecordState.ARCHIVED,
     (RecordState.ACQUIRED, RecordEvent.NEW_LEADER): RecordState.AVAILABLE,
-    (RecordState.ARCHIVING, RecordEvent.LETTER_DONE): RecordState.ARCHIVED,
+    (RecordState.ARCHIVING, RecordEvent.DEAD_LETTER_DONE): RecordState.ARCHIVED,
 }
 """All other events leave a state as it is. A renewal changes only the lock."""
 
@@ -74,7 +74,7 @@ def state_after(state: RecordState, event: RecordEvent) -> RecordState:
 def end_delivery(
     write: StateWrite, first: int, end: int, deliveries: int, kind: AcknowledgeType, settings: DeliverySettings
 ) -> RecordState:
-    """Adds the next state of acquired records to a write, with their dead letters. Returns this state."""
+    """Adds the state that follows an acknowledgement to `write`, with any dead letters. Returns that state."""
     event = _EVENTS[kind]
     if event is RecordEvent.RELEASE:
         write.released += end - first
@@ -85,14 +85,14 @@ def end_delivery(
     if state is RecordState.ARCHIVING and settings.has_dead_letter_queue:
         write.dead_letters.append(DeadLetters(first, end, deliveries, _REASONS[event]))
     else:
-        state = state_after(state, RecordEvent.LETTER_DONE)
+        state = state_after(state, RecordEvent.DEAD_LETTER_DONE)
     write.batches.append(RecordStateBatch(first, end, state, deliveries))
     return state
 
 
-def end_letters(write: StateWrite, first: int, end: int, deliveries: int) -> RecordState:
-    """Adds the next state of records whose dead letters are done to a write. Returns this state."""
-    state = state_after(RecordState.ARCHIVING, RecordEvent.LETTER_DONE)
+def archive_dead_letters(write: StateWrite, first: int, end: int, deliveries: int) -> RecordState:
+    """Adds the final state of records to `write`, once their dead letters are done. Returns that state."""
+    state = state_after(RecordState.ARCHIVING, RecordEvent.DEAD_LETTER_DONE)
     write.batches.append(RecordStateBatch(first, end, state, deliveries))
     return state
 
@@ -114,7 +114,7 @@ class RecordLock(Protocol):
     def write(self) -> StateWrite | None: ...
 
 
-def lock_problem(lock: RecordLock, member_id: str, now_ms: float) -> str | None:
+def lock_violation(lock: RecordLock, member_id: str, now_ms: float) -> str | None:
     """Returns the reason why a member may not acknowledge an acquired record; None if it may."""
     if lock.last is None or lock.last.member_id != member_id:
         return "is acquired by another member"
@@ -137,5 +137,5 @@ def check_acknowledgements(
             raise ApiError(ErrorCode.INVALID_RECORD_STATE, "share.renew.acknowledge.enable is false for this group")
 
 
-def not_acknowledged(offset: int, problem: str) -> ApiError:
+def invalid_state_error(offset: int, problem: str) -> ApiError:
     return ApiError(ErrorCode.INVALID_RECORD_STATE, f"the record at offset {offset} {problem}")

@@ -23,9 +23,9 @@ _KEY_BYTES: Final = 1024
 
 @dataclass(frozen=True, slots=True)
 class StuckKey:
-    """The key that holds up many records of a share partition.
+    """The key that blocks many records of a share partition.
 
-    Alerts and logs name it by an offset, because not all of their readers may read the topic."""
+    Alerts and logs identify it by an offset, because not all of their readers may read the topic."""
 
     offset: int
     """Its first unfinished record."""
@@ -47,21 +47,21 @@ class _WaitingContent:
 async def waiting_records(
     partition: Partition,
     records: QueuedSharePartition,
-    maximum: int,
+    max_records: int,
     now_ms: float,
     masks: MaskRules,
     in_thread: InThread,
 ) -> list[WaitingRecord]:
     """Returns the oldest waiting records. Raises `ApiError`."""
-    pauses = records.queue.pauses
+    backoffs = records.queue.backoffs
     order = records.queue.order
     waiting: list[WaitingRecord] = []
-    for offset in nsmallest(maximum, {*order.waiting_records(), *pauses}):
+    for offset in nsmallest(max_records, {*order.waiting_records(), *backoffs}):
         status = records.status_of(offset)
-        behind = order.chain_of(offset)[0] if order.is_waiting(offset) else None
-        holder = None if behind is None else records.status_of(behind)
+        blocking_offset = order.chain_of(offset)[0] if order.is_waiting(offset) else None
+        holder = None if blocking_offset is None else records.status_of(blocking_offset)
         delivery = None if holder is None or not holder.is_held else holder.last
-        until = pauses.get(offset if behind is None else behind)
+        until = backoffs.get(offset if blocking_offset is None else blocking_offset)
         waiting.append(
             WaitingRecord(
                 partition.topic,
@@ -69,10 +69,10 @@ async def waiting_records(
                 offset,
                 None,
                 0,
-                WaitReason.PAUSE if behind is None else WaitReason.KEY,
+                WaitReason.PAUSE if blocking_offset is None else WaitReason.KEY,
                 status.deliveries,
                 None if until is None else max(until - now_ms, 0.0) / 1000,
-                behind,
+                blocking_offset,
                 None if delivery is None else delivery.member_id,
                 None if delivery is None else max(now_ms - delivery.began_ms, 0.0) / 1000,
             )

@@ -96,12 +96,12 @@ MISTAKES = (
     Mutant(
         "released-record-forgotten",
         "sprawl.broker.share.share_partition:SharePartition._set_state",
-        "self._searched = min(self._searched, first)",
+        "self._search_start = min(self._search_start, first)",
         "pass",
     ),
     Mutant(
         "acknowledgement-of-a-record-that-another-member-has",
-        "sprawl.broker.share.transitions:lock_problem",
+        "sprawl.broker.share.transitions:lock_violation",
         "or lock.last.member_id != member_id",
         "",
     ),

@@ -11,7 +11,7 @@ import pytest
 from sprawl.broker.share.partition_state import PartitionState, SharePartitionKey
 from sprawl.broker.share.record_states import DeadLetterReason, DeadLetters, DeliverySettings
 from sprawl.broker.share.share_sessions import CLOSING
-from sprawl.broker.share.state_client import _PAUSES
+from sprawl.broker.share.state_client import _RETRY_DELAYS
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import (
@@ -303,7 +303,7 @@ async def test_share_fetch_hides_share_coordinator_failover_from_members(tmp_pat
     async with shared(tmp_path) as node:
         await produce(node.led, 1)
         member = Member(node)
-        node.states.refuses = [ApiError(ErrorCode.COORDINATOR_NOT_AVAILABLE, "moving")] * (len(_PAUSES) + 1)
+        node.states.refuses = [ApiError(ErrorCode.COORDINATOR_NOT_AVAILABLE, "moving")] * (len(_RETRY_DELAYS) + 1)
         assert await member.fetch(max_wait_ms=LONG_MS // 10) == []
         node.states.refuses = [ApiError(ErrorCode.INVALID_CONFIG, "odd")]
         (found,) = (await member.raw_fetch()).responses[0].partitions

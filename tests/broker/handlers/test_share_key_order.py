@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from sprawl.broker.reading.mask_rules import MaskRules
-from sprawl.broker.share.queue_reading import KeptBatches
+from sprawl.broker.share.queue_reading import QueueBatchCache
 from sprawl.broker.share.record_states import DeliverySettings
 from sprawl.broker.share.share_sessions import CLOSING
 from sprawl_protocol.compression import Codec
@@ -313,7 +313,7 @@ async def test_key_that_blocks_a_partition_is_reported_by_offset(
 ) -> None:
     monkeypatch.setattr("sprawl.broker.share.key_order.CROWDED", 0)
     monkeypatch.setattr("sprawl.broker.share.delivery_queue.MAX_RUNS", 1)
-    monkeypatch.setattr("sprawl.broker.share.delivery_queue._MANY_WAITING", 3)
+    monkeypatch.setattr("sprawl.broker.share.delivery_queue._BUSY_KEY_THRESHOLD", 3)
     monkeypatch.setattr("sprawl.broker.share.queue_reading._PIECE_BYTES", 1)
     async with ordered(tmp_path) as node:
         for keys in ("ab", "bbb", "c"):
@@ -340,7 +340,7 @@ async def test_response_contains_every_acquired_record(tmp_path: Path, monkeypat
         assert offsets(await first.fetch(max_records=2)) == [0, 1]
         [share] = node.partitions.of_group("g")
         assert share.reader is not None
-        share.reader._kept = KeptBatches()
+        share.reader._cache = QueueBatchCache()
         read, asked, may_read = node.led.read, asyncio.Event(), asyncio.Event()
 
         async def read_slowly(*arguments: Any) -> Any:
@@ -443,8 +443,8 @@ async def test_hot_key_with_evicted_batches_is_delivered_in_order_without_blocki
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, codec: Codec
 ) -> None:
     monkeypatch.setattr("sprawl.broker.share.key_order.CROWDED", 4)
-    monkeypatch.setattr("sprawl.broker.share.queue_reading._MAX_LAID_OUT", 1)
-    monkeypatch.setattr("sprawl.broker.share.queue_reading._AGAIN_BYTES", 1)
+    monkeypatch.setattr("sprawl.broker.share.queue_reading._MAX_CACHED_POSITIONS", 1)
+    monkeypatch.setattr("sprawl.broker.share.queue_reading._REREAD_BYTES", 1)
     async with ordered(tmp_path) as node:
         for keys in ("aaaaaaaa", "aaba", "aaaa"):
             await produce(node.led, *keys, compression=codec)
@@ -491,7 +491,7 @@ async def test_compaction_removes_the_backlog_of_a_busy_key(tmp_path: Path, monk
         assert offsets(await member.fetch()) == [0, 5, 10]
         assert await compact(node.led.log)
         [share] = node.partitions.of_group("g")
-        share.reader._kept = KeptBatches()
+        share.reader._cache = QueueBatchCache()
         assert offsets(await member.fetch((0, 0, ACCEPT), (5, 5, ACCEPT), max_wait_ms=LONG_MS)) == [6, 9]
         [(*_, summary)] = node.partitions.summaries()
         assert summary.waiting == 0

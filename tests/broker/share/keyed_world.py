@@ -17,14 +17,14 @@ from sprawl.broker.share.record_states import (
     QueueSettings,
     RecordState,
     RecordStateBatch,
-    ReleasePause,
+    ReleaseBackoff,
     StateWrite,
 )
 from sprawl.broker.share.share_partition import SharePartition, count_finished
 from sprawl_protocol.errors import ApiError
 
 LIMITS = DeliverySettings(lock_ms=10, delivery_limit=4, max_locks=16)
-PAUSE = ReleasePause(8, 20, grows=True)
+PAUSE = ReleaseBackoff(8, 20, grows=True)
 LEAST_PAUSE = 6.4
 UNKNOWN = 1000.0
 """A new leader begins the pauses anew when it reads the records."""
@@ -65,7 +65,7 @@ class KeyedWorld:
         self.deleted_before = 0
         self.stored: tuple[RecordStateBatch, ...] = ()
         self.writes: list[StateWrite] = []
-        self.queue = QueueSettings(order, read_committed=False, pause=PAUSE if pauses else None)
+        self.queue = QueueSettings(order, read_committed=False, backoff=PAUSE if pauses else None)
         self.partition = self.queued(SharePartition(lambda: LIMITS, 0))
 
     def queued(self, other: SharePartition | QueuedSharePartition) -> QueuedSharePartition:
@@ -108,7 +108,7 @@ class KeyedWorld:
             case "new leader":
                 self.new_leader()
             case "new settings" if one is not KeyOrderMode.OFF:
-                self.queue = QueueSettings(one, read_committed=False, pause=PAUSE if two else None)
+                self.queue = QueueSettings(one, read_committed=False, backoff=PAUSE if two else None)
                 for item in self.items:  # the new queue cannot read the key of a deleted record
                     item.key = None if item.missing else item.key
                     item.not_before, item.free_at = 0, self.now + UNKNOWN
@@ -125,7 +125,7 @@ class KeyedWorld:
         for offset in gone:
             until = next((later for later in range(offset, END) if not self.items[later].missing), END)
             key = partition.queue.order.key_of(offset)
-            partition.lose_until(offset, until)
+            partition.drop_missing_until(offset, until)
             for later in range(offset, min(until, partition.read_until)) if key is not None else ():
                 self.items[later].ended |= self.keys[later] == key and not self.items[later].member
         for each in gone:
@@ -246,7 +246,7 @@ class KeyedWorld:
     def store(self, write: StateWrite, *, succeeds: bool) -> None:
         if not succeeds:
             for each in [write, *self.writes]:  # later ones may rely on it
-                self.partition.not_written(each)
+                self.partition.write_failed(each)
                 for item in self.items:
                     if item.write is each:
                         item.write = None
@@ -284,7 +284,7 @@ class KeyedWorld:
             if not item.ended:
                 item.deliveries = counts.get(each, 0)
         for each, item in enumerate(self.items):
-            if self.queue.pause is not None and item.deliveries and not item.ended:
+            if self.queue.backoff is not None and item.deliveries and not item.ended:
                 item.not_before, item.free_at = self.shortest_pause(each), self.now + UNKNOWN
 
     def shortest_pause(self, offset: int) -> float:
@@ -312,7 +312,7 @@ class KeyedWorld:
                     self.take_back(later)
         item.member = ""
         item.ended = item.ended or item.deleted
-        if self.queue.pause is not None and pauses:
+        if self.queue.backoff is not None and pauses:
             item.not_before, item.free_at = self.shortest_pause(offset), self.now + PAUSE.max_ms
 
     def take_back(self, item: Item) -> None:

@@ -13,7 +13,7 @@ import pytest
 
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.config.topics import TopicConfig
-from sprawl.broker.share.dead_letter_queue import DeadLetterQueue, LetterOrigin, check_queue, letter_batches
+from sprawl.broker.share.dead_letter_queue import DeadLetterOrigin, DeadLetterQueue, check_queue, dead_letter_batches
 from sprawl.broker.share.record_states import DeadLetterReason, DeadLetters
 from sprawl.cluster.metadata.image import ConfigKind, MetadataImage, PartitionImage, StoredSettings, TopicImage
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -24,7 +24,7 @@ from tests.broker.partitions.building import partition, send
 from tests.broker.share.states import TOPIC
 
 ALLOWED = TopicConfig.of({"errors.deadletterqueue.group.enable": "true"})
-ORIGIN = LetterOrigin("g", "orders", 3)
+ORIGIN = DeadLetterOrigin("g", "orders", 3)
 LETTERS = DeadLetters(5, 8, 2, DeadLetterReason.REJECTED)
 
 
@@ -43,7 +43,7 @@ def test_a_topic_that_allows_it_is_a_dead_letter_queue() -> None:
 
 
 def test_letters_say_where_a_record_is_and_why_it_failed() -> None:
-    (batch,) = letter_batches(ORIGIN, LETTERS, {6: Record(6, 0, b"k", b"v")}, 9, 10**6)
+    (batch,) = dead_letter_batches(ORIGIN, LETTERS, {6: Record(6, 0, b"k", b"v")}, 9, 10**6)
 
     assert [(each.offset, each.key, each.value) for each in batch] == [
         (0, None, None),
@@ -63,7 +63,7 @@ def test_letters_say_where_a_record_is_and_why_it_failed() -> None:
 def test_a_record_that_is_too_large_for_the_queue_is_not_copied() -> None:
     originals = {each: Record(each, 0, None, bytes(size)) for each, size in ((5, 600), (6, 2000), (7, 600))}
 
-    batches = list(letter_batches(ORIGIN, LETTERS, originals, 9, 1200))
+    batches = list(dead_letter_batches(ORIGIN, LETTERS, originals, 9, 1200))
 
     assert [[len(each.value or b"") for each in batch] for batch in batches] == [[600, 0], [600]]
 
@@ -110,7 +110,7 @@ async def test_records_are_copied_if_the_group_wants_it(tmp_path: Path) -> None:
 
 
 async def test_records_without_a_letter_are_counted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("sprawl.broker.share.dead_letter_queue._PAUSES", (0.0, 0.0))
+    monkeypatch.setattr("sprawl.broker.share.dead_letter_queue._RETRY_DELAYS", (0.0, 0.0))
     cluster = Cluster()
     async with partition(tmp_path) as led:
         queue = cluster.queue()
@@ -130,7 +130,7 @@ async def test_records_without_a_letter_are_counted(tmp_path: Path, monkeypatch:
 async def test_letters_of_two_partitions_create_the_queue_at_once(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("sprawl.broker.share.dead_letter_queue._PAUSES", (0.0, 0.0))
+    monkeypatch.setattr("sprawl.broker.share.dead_letter_queue._RETRY_DELAYS", (0.0, 0.0))
     cluster = Cluster()
     ready = cluster.quorum.image
     cluster.quorum.image = replace(ready, topics={}, topics_by_id={})
@@ -155,7 +155,7 @@ async def test_letters_of_two_partitions_create_the_queue_at_once(
 
 def test_a_copy_keeps_its_headers_before_those_of_the_letter() -> None:
     original = Record(5, 0, b"k", b"v", [("trace", b"17"), ("empty", None)])
-    (batch,) = letter_batches(ORIGIN, LETTERS, {5: original}, 9, 10**6)
+    (batch,) = dead_letter_batches(ORIGIN, LETTERS, {5: original}, 9, 10**6)
     assert batch[0].headers[:3] == [*original.headers, ("__dlq.errors.topic", ORIGIN.topic.encode())]
 
 

@@ -68,8 +68,8 @@ BUGS = [
         STRICT,
         Mutant(
             "pause ignored after a timeout",
-            f"{PARTITION}._give_up",
-            "deliveries if may_pause else 0",
+            f"{PARTITION}._end_lock",
+            "deliveries if with_backoff else 0",
             "0",
         ),
     ),
@@ -78,7 +78,7 @@ BUGS = [
         Mutant(
             "window counted as a span",
             f"{PARTITION}.next_records",
-            "settings.max_locks - len(self._held) - len(self.queue.pauses)",
+            "settings.max_locks - len(self._held) - len(self.queue.backoffs)",
             "settings.max_locks - (self.read_until - self.start_offset)",
         ),
     ),
@@ -86,7 +86,7 @@ BUGS = [
         STRICT,
         Mutant(
             "waiting records stored as finished",
-            f"{PARTITION}._move_start",
+            f"{PARTITION}._advance_start_offset",
             "self.queue.order.oldest(self.read_until)",
             "min(self._held, default=self.read_until)",
         ),
@@ -95,7 +95,7 @@ BUGS = [
         BATCH,
         Mutant(
             "a member keeps later records of a released one",
-            f"{PARTITION}._later",
+            f"{PARTITION}._later_held",
             "later > offset",
             "False",
         ),

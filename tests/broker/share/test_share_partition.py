@@ -161,7 +161,7 @@ def test_an_acknowledgement_that_cannot_be_stored_leaves_the_record_with_its_mem
     assert write is not None
     assert partition.start_offset == 0, "nothing is finished before it is stored"
 
-    partition.not_written(write)
+    partition.write_failed(write)
 
     assert acquire(partition, "m2", end=4) == []
     acknowledge(partition, ACCEPT, 0, 4)
@@ -175,7 +175,7 @@ def test_a_lock_ends_once_its_acknowledgement_could_not_be_stored() -> None:
     assert write is not None
     partition.expire(LOCK_MS)
 
-    partition.not_written(write)
+    partition.write_failed(write)
 
     assert partition.wake_at_ms <= LOCK_MS
     partition.expire(LOCK_MS + 1)
@@ -334,7 +334,7 @@ def test_dead_letters_of_a_timeout_are_sent_even_if_their_state_is_not_stored() 
     write = partition.expire(LOCK_MS)
     assert write is not None
 
-    assert partition.not_written(write) == [DeadLetters(0, 4, 1, DeadLetterReason.DELIVERED_TOO_OFTEN)]
+    assert partition.write_failed(write) == [DeadLetters(0, 4, 1, DeadLetterReason.DELIVERED_TOO_OFTEN)]
 
 
 def test_a_rejection_that_is_not_stored_sends_no_dead_letter() -> None:
@@ -343,4 +343,4 @@ def test_a_rejection_that_is_not_stored_sends_no_dead_letter() -> None:
     write = partition.acknowledge("m1", [Acknowledgement(0, 4, REJECT)], 0)
     assert write is not None
 
-    assert partition.not_written(write) == []
+    assert partition.write_failed(write) == []

@@ -142,7 +142,7 @@ class World:
             self.writes.append(write)
 
     def store(self, write: StateWrite, *, succeeds: bool) -> None:
-        (self.partition.written if succeeds else self.partition.not_written)(write)
+        (self.partition.written if succeeds else self.partition.write_failed)(write)
         states = {each: batch.state for batch in write.batches for each in range(batch.first, batch.end)}
         for each, entry in self.entries.items():
             if entry.write is write:

@@ -170,7 +170,7 @@ async def test_locks_outlast_the_member_and_a_reset_needs_its_end(
         monkeypatch.setattr("sprawl.broker.share.share_partitions.SESSIONLESS_SECONDS", 0)
         while (await api.get("/v1/groups/invoices"))["members"]:
             await asyncio.sleep(0.02)
-        shares.partitions.expect("another group")
+        shares.partitions.prepare_session("another group")
         assert await receive(api) == {}
         assert (await acknowledge(api, accept=[records["a0"]]))[0] == 200
         partition = (api.world.built[0].image().topics["orders"].id, 0)
