@@ -12,6 +12,7 @@ import inspect
 import logging
 import os
 import pkgutil
+import sys
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, suppress
 from importlib import import_module
@@ -25,9 +26,8 @@ from sprawl.base.runtime import collector
 from tools.harness.sprawl_server import SprawlServer
 
 # pytest explains a failed assertion only in test modules, unless the packages of their helpers are registered.
-pytest.register_assert_rewrite(
-    *(f"tests.{module.name}" for module in pkgutil.iter_modules([str(Path(__file__).parent)]) if module.ispkg)
-)
+_PACKAGES = [f"tests.{module.name}" for module in pkgutil.iter_modules([str(Path(__file__).parent)]) if module.ispkg]
+pytest.register_assert_rewrite(*(package for package in _PACKAGES if package not in sys.modules))
 
 settings.register_profile(
     "search", deadline=None, suppress_health_check=[HealthCheck.too_slow], derandomize=False, print_blob=True
