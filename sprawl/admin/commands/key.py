@@ -12,6 +12,7 @@ from sprawl.admin.command_line import bytes_of
 from sprawl.admin.commands.record import Separator, Topic, reader_of, schemas_for
 from sprawl.admin.declarations import CommandSet, Option
 from sprawl.admin.errors import CommandExit, fail, wrong_usage
+from sprawl.admin.operations.configs import visible_topic_config
 from sprawl.admin.operations.errors import NOT_FOUND, PARTIAL
 from sprawl.admin.operations.records.key_search import KeyRecords, KeySearch, KeySurvey
 from sprawl.admin.operations.records.record_lines import LineFormat, write_line
@@ -59,7 +60,8 @@ def topic_get(
     async def work(session: Session) -> tuple[KeyRecords, list[str]]:
         schemas = await schemas_for(settings, session, timeout)
         reader = reader_of(topic, schemas)
-        search = KeySearch(session, reader, wanted)
+        key_settings = (await visible_topic_config(session, topic)).key_settings
+        search = KeySearch(session, reader, wanted, settings=key_settings)
         result = await (search.history(count) if history else search.newest())
         lines = []
         for partition, record in result.records:
@@ -69,7 +71,7 @@ def topic_get(
             if history or record.value is not None:
                 lines.append(write_line(topic, partition, record, shape, separator, decoded))
         if result.records and not lines:
-            stored, _ = await KeySurvey(session, reader, wanted).stored()
+            stored, _ = await KeySurvey(session, reader, wanted, settings=key_settings).stored()
             if live := ", ".join(str(form.partition) for form in stored if form.is_live):
                 step = "`topic erase` removes them"
                 click.echo(

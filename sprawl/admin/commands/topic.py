@@ -12,6 +12,7 @@ from sprawl.admin import completion
 from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.errors import CommandExit, fail
 from sprawl.admin.operations.access.renaming import check_new_name
+from sprawl.admin.operations.configs import visible_topic_config
 from sprawl.admin.operations.errors import PARTIAL, USAGE
 from sprawl.admin.operations.listings import list_topics
 from sprawl.admin.operations.plans.topics import (
@@ -53,13 +54,22 @@ from sprawl.admin.options import (
 )
 from sprawl.admin.output import Cells
 from sprawl.admin.plan_output import print_dry_run, print_plan, warn_of_unread
-from sprawl.admin.session import ask, run
+from sprawl.admin.session import Session, ask, run
 from sprawl.admin.target import Target
 from sprawl.admin.times import lasted, utc
+from sprawl.base.config.formats import KEY_FORMAT, VALUE_FORMAT
 from sprawl.base.contract.deleted_topics import DELETED_TOPICS, KeptTopic, UndeletedTopic, UndeleteOptions
 from sprawl.base.contract.deliveries import ListedLetter, ReturnedLetter
 from sprawl.base.contract.diagnosis import some_names
-from sprawl.base.contract.topics import WANTED_REPLICAS, GrowingTopic, GrowthOrder, NamedTopic, NewTopic
+from sprawl.base.contract.formats import TopicFormats
+from sprawl.base.contract.topics import (
+    WANTED_REPLICAS,
+    GrowingTopic,
+    GrowthOrder,
+    NamedTopic,
+    NewTopic,
+    TopicDescription,
+)
 
 if TYPE_CHECKING:
     from sprawl.admin.session import Session
@@ -67,6 +77,8 @@ if TYPE_CHECKING:
 
 MORE: Final = ("record", "key", "kafka_import")
 Topic = Annotated[str, Argument(complete=completion.topics)]
+
+_REGISTRY_SECONDS = 3.0
 
 app = CommandSet()
 
@@ -148,13 +160,30 @@ def topic_describe(where: NodeTarget, name: Topic, output: OutputOption = None) 
 
     Example: `sprawl-admin topic describe orders`
     """
-    topic = run(where, lambda session: full_description(session, name))
+
+    async def describe(session: Session) -> TopicDescription:
+        description = await full_description(session, name)
+        settings = description.settings or {}
+        has_keyed_rows = description.table or "compact" in (settings.get("cleanup.policy") or "")
+        if not description.formats and (has_keyed_rows or settings.keys() & {KEY_FORMAT, VALUE_FORMAT}):
+            description.formats = await _formats(session, name)
+        return description
+
+    topic = run(where, describe)
     show(topic, output, topic.partitions)
     if unknown := [str(row.id) for row in topic.partitions if row.start is None or row.end is None]:
         click.echo(
             f"offsets of partition {some_names(unknown)} are unknown, because no leader responds; run `cluster doctor`",
             err=True,
         )
+
+
+async def _formats(session: Session, topic: str) -> TopicFormats:
+    from sprawl.admin.commands.record import reader_of, schemas_for  # most topic commands read no records
+    from sprawl.admin.operations.records.topic_formats import topic_formats
+
+    reader = reader_of(topic, await schemas_for(None, session, _REGISTRY_SECONDS))
+    return await topic_formats(session, reader, await visible_topic_config(session, topic))
 
 
 @app.command("delete")
@@ -183,7 +212,11 @@ def topic_delete(
         click.echo("nothing was deleted; add --yes to proceed", err=True)
         return
 
-    notes = ["a purge cannot be undone"] if purge else run(where, lambda session: undo_notes(session, names))
+    notes = (
+        ["a purge cannot be undone, and also deletes Iceberg tables unless sprawl.table.delete is false"]
+        if purge
+        else run(where, lambda session: undo_notes(session, names))
+    )
     run(where, partial(warn_of_unread, question=lambda readers: readers.before_deletion(*names)))
     if not yes:
         show_rows(run(where, lambda session: plan_purge(session, names)), output)

@@ -9,8 +9,9 @@ from sprawl.admin.operations.cluster_queries import ClusterQueries
 from sprawl.admin.operations.errors import DENIED, NOT_FOUND, ClusterRefusedError, must_succeed
 from sprawl.base.config.broker import BROKER_DEFINITIONS
 from sprawl.base.config.definitions import text_of
-from sprawl.base.config.topics import TOPIC_DEFINITIONS
+from sprawl.base.config.topics import TOPIC_DEFINITIONS, TopicConfig
 from sprawl.base.contract.configs import SETTING_SOURCES, DescribedSetting, ListedSubscription, SettingValue
+from sprawl.cluster.metadata.own_settings import OwnTopicSettings
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
     DescribeConfigsRequest,
@@ -77,6 +78,22 @@ async def settings_of(
     (result,) = (await cluster.ask(request, DescribeConfigsResponse, _whom(kind, name))).results
     must_succeed(f"{kind} {name or '(all)'}", result)
     return sorted(result.configs, key=lambda setting: setting.name)
+
+
+async def topic_config_of(cluster: ClusterQueries, topic: str) -> TopicConfig:
+    """Returns the settings that are in force for a topic. Raises `ClusterRefusedError`."""
+    described = {setting.name: setting.value for setting in await settings_of(cluster, "topic", topic) if setting.value}
+    return OwnTopicSettings.described(described).in_force(None)
+
+
+async def visible_topic_config(cluster: ClusterQueries, topic: str) -> TopicConfig:
+    """Returns the defaults for a user who may not describe the topic's settings. Raises `ClusterRefusedError`."""
+    try:
+        return await topic_config_of(cluster, topic)
+    except ClusterRefusedError as problem:
+        if problem.exit_code not in (DENIED, NOT_FOUND):  # the next request reports a missing topic
+            raise
+        return OwnTopicSettings.described({}).in_force(None)
 
 
 async def setting_of(cluster: ClusterQueries, kind: str, name: str | int, key: str) -> str | None:

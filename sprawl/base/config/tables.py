@@ -17,6 +17,8 @@ TABLES_FILE: Final = "tables.json"
 """File in the data directory that lists the tables that are deleted together with their topics."""
 TABLE_MODE: Final = "sprawl.table.mode"
 CONNECT_TYPES: Final = "sprawl.table.connect.types"
+SNAPSHOT_ADVICE: Final = "take a snapshot into a new topic"
+"""The remedy for an upsert table that no longer equals its source."""
 OTHER_TABLES: Final = ("automq.table.topic.", "redpanda.iceberg.")
 """Prefixes of the equivalent settings in other products."""
 _TYPES: Final = {

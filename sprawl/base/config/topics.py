@@ -40,6 +40,7 @@ from sprawl.base.config.definitions import (
     setting,
 )
 from sprawl.base.config.delays import LONGEST_DELAY_MS
+from sprawl.base.config.formats import KeyFormat, KeySettings, ValueFormat
 from sprawl.base.config.tables import OTHER_TABLES, TableLayout, column_problem
 from sprawl.base.config.validation import DEFAULT_STRATEGY, STRATEGY, SchemaRule, SubjectStrategy
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -365,6 +366,20 @@ class TopicConfig(_Derives):
         "Rejects values that do not conform to their schema, and keys too if key validation is enabled. JSON without "
         "a schema ID must conform to the subject's latest JSON Schema.",
     )
+    sprawl_key_format: str = setting(
+        STRING,
+        KeyFormat.AUTO.value,
+        "How `topic get`, erasure, `latest()` and tables compare keys: as `bytes`, by their fields in `json`, or also "
+        "by any registered `schema` whose ID they begin with. `auto` decides from the topic's subjects and keys.",
+        one_of(*KeyFormat),
+    )
+    sprawl_value_format: str = setting(
+        STRING,
+        ValueFormat.AUTO.value,
+        "Whether an upsert table reads each value as a `row`, or as a change event of `debezium` if it has an `op`. "
+        "`auto` requires a complete event.",
+        one_of(*ValueFormat),
+    )
     sprawl_table_mode: str = setting(
         STRING,
         "off",
@@ -446,13 +461,17 @@ class TopicConfig(_Derives):
         return SubjectStrategy.of(self.confluent_value_subject_name_strategy, self.redpanda_value_subject_name_strategy)
 
     @cached_property
+    def key_settings(self) -> KeySettings:
+        names = self.confluent_key_subject_name_strategy, self.redpanda_key_subject_name_strategy
+        return KeySettings(KeyFormat(self.sprawl_key_format), SubjectStrategy.of(*names))
+
+    @cached_property
     def schema_rules(self) -> tuple[SchemaRule, ...]:
         """Empty if the topic takes records of any schema."""
         content = self.sprawl_schema_content_validation
         rules = []
         if self.confluent_key_schema_validation or self.redpanda_key_schema_id_validation:
-            names = self.confluent_key_subject_name_strategy, self.redpanda_key_subject_name_strategy
-            rules.append(SchemaRule("key", SubjectStrategy.of(*names), content))
+            rules.append(SchemaRule("key", self.key_settings.strategy, content))
         if self.confluent_value_schema_validation or self.redpanda_value_schema_id_validation or content:
             rules.append(SchemaRule("value", self.value_strategy, content))
         return tuple(rules)

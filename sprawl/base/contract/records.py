@@ -9,6 +9,7 @@ from typing import Annotated, Final, Literal
 from msgspec import UNSET, Struct
 
 from sprawl.base.contract.fields import INT32, INT64, LongText, Omittable, RecordText, Spec
+from sprawl.base.contract.formats import ResolvedFormat
 from sprawl.base.contract.stored_keys import StoragePlace
 
 MAX_RECORDS: Final = 1000
@@ -214,3 +215,4 @@ class KeyErasure(Struct):
     ]
     gaps: Annotated[list[str], "Reasons why the search may have missed records."]
     notes: list[str]
+    key_format: Annotated[Omittable[ResolvedFormat], "The format in which keys were compared."] = UNSET

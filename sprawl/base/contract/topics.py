@@ -11,6 +11,7 @@ from msgspec import UNSET, Struct, field
 
 from sprawl.base.contract.calls import CONTROLLER, NodeCall
 from sprawl.base.contract.fields import INT16, INT32, Omittable, OnlyPlan, Spec
+from sprawl.base.contract.formats import TopicFormats
 
 TopicId = Annotated[UUID, "Topic ID, a UUID."]
 TopicMark = Literal["compacted", "protected", "validated", "delayed", "diskless", "tiered", "table", "mirror"]
@@ -50,6 +51,7 @@ class TopicFacts(Struct, kw_only=True):
 class TopicDescription(TopicFacts, kw_only=True):
     """The output of `topic describe`."""
 
+    formats: Omittable[TopicFormats] = UNSET
     table: Omittable[TableSummary] = UNSET
     store: Omittable[StoreUse] = UNSET
     partitions: list[DescribedPartition]
@@ -242,6 +244,10 @@ class TableOfTopic(Struct):
         list[RestField] | None,
         "The 100 fields that most often matched no column, so that their values were stored in `rest`.",
     ] = None
+    problems: Annotated[Omittable[list[str]], "Reasons why rows may be outdated or missing, each with its remedy."] = (
+        UNSET
+    )
+    formats: Omittable[TopicFormats] = UNSET
 
 
 class TableSummary(Struct):
@@ -249,6 +255,7 @@ class TableSummary(Struct):
     rows: int | None
     files: int | None
     rest: dict[str, int]
+    problems: Omittable[list[str]] = UNSET
 
 
 class Tier(StrEnum):

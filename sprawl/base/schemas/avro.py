@@ -109,9 +109,9 @@ class AvroCodec:
                 return AvroEnum(node.name, node.symbols)
             case "record":
                 fields: list[AvroField] = []
-                record = self._named[node] = AvroRecord(node.name, fields)  # before its fields, which may contain it
+                record = self._named[node] = AvroRecord(node.name, fields, node.aliases)  # its fields may contain it
                 fields += (
-                    AvroField(field.name, self._type_of(field.type), field.default, field.doc or "")
+                    AvroField(field.name, self._type_of(field.type), field.default, field.doc or "", field.aliases)
                     for field in node.fields
                 )
                 return record

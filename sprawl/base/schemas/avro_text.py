@@ -21,9 +21,11 @@ from sprawl.base.schemas.exact_json import bytes_of_json, bytes_to_json
 
 _EPOCH: Final = datetime(1970, 1, 1)  # noqa: DTZ001 - seconds are counted from it, in any zone
 _DAY: Final = 86_400
-_DIGITS: Final = {"millis": 3, "micros": 6, "nanos": 9}
+TIME_DIGITS: Final = {"millis": 3, "micros": 6, "nanos": 9}
+ELAPSED: Final = "sprawl.elapsed"
+"""Attribute of a time that may be negative or exceed a day, as MySQL's TIME does."""
 _MOMENT: Final = re.compile(r"(.+?\d\d:\d\d(?::\d\d)?)(?:\.(\d{1,9}))?(Z|[+-]\d\d:?\d\d)?")
-_TIME: Final = re.compile(r"(\d\d):(\d\d)(?::(\d\d)(?:\.(\d{1,9}))?)?")
+_TIME: Final = re.compile(r"(\d{2,9}):(\d\d)(?::(\d\d)(?:\.(\d{1,9}))?)?")
 _DURATION: Final = re.compile(r"P(\d+)M(\d+)DT(\d+)\.(\d{3})S")
 _INFINITE: Final = {"NaN": math.nan, "Infinity": math.inf, "-Infinity": -math.inf}
 _BITS: Final = {"int": 32, "long": 64}
@@ -57,12 +59,14 @@ def text_for(primitive: str, schema: Mapping[str, Any]) -> JsonText:
             return JsonText(
                 _show_date, lambda given: _read_date(given) if isinstance(given, str) else plain.read(given)
             )
-    if unit in _DIGITS and primitive in _BITS:
+    if unit in TIME_DIGITS and primitive in _BITS:
         forms = {"time": (_show_time, _read_time), "timestamp": (_show_utc, _read_moment)}
         forms["local-timestamp"] = (_show_local, _read_moment)
+        if schema.get(ELAPSED):
+            forms["time"] = (_show_elapsed, _read_elapsed)
         if name in forms:
             show, read = forms[name]
-            digits = _DIGITS[unit]
+            digits = TIME_DIGITS[unit]
             return JsonText(partial(show, digits), partial(_read_text_or_count, partial(read, digits), plain))
     return plain
 
@@ -158,18 +162,29 @@ def _read_date(given: str) -> int:
 
 
 def _show_time(digits: int, number: int) -> str | int:
-    seconds, fraction = divmod(number, 10**digits)
-    if not 0 <= seconds < _DAY:
-        return number
-    return f"{seconds // 3600:02}:{seconds // 60 % 60:02}:{seconds % 60:02}.{fraction:0{digits}}"
+    return _show_elapsed(digits, number) if 0 <= number < _DAY * 10**digits else number
+
+
+def _show_elapsed(digits: int, number: int) -> str:
+    seconds, fraction = divmod(abs(number), 10**digits)
+    sign = "-" if number < 0 else ""
+    return f"{sign}{seconds // 3600:02}:{seconds // 60 % 60:02}:{seconds % 60:02}.{fraction:0{digits}}"
 
 
 def _read_time(digits: int, given: str) -> int:
-    found = _TIME.fullmatch(given)
-    hours, minutes, seconds = (int(group or 0) for group in found.groups()[:3]) if found else (24, 0, 0)
-    if found is None or hours > 23 or minutes > 59 or seconds > 59:
+    number = _read_elapsed(digits, given)
+    if not 0 <= number < _DAY * 10**digits:
         raise ValueError(f"{given!r} is not a time such as 12:30:00.250")
-    return (hours * 3600 + minutes * 60 + seconds) * int(10**digits) + _fraction(digits, found[4])
+    return number
+
+
+def _read_elapsed(digits: int, given: str) -> int:
+    found = _TIME.fullmatch(given.removeprefix("-"))
+    hours, minutes, seconds = (int(group or 0) for group in found.groups()[:3]) if found else (0, 0, 0)
+    if found is None or minutes > 59 or seconds > 59:
+        raise ValueError(f"{given!r} is not a time such as 12:30:00.250")
+    number = (hours * 3600 + minutes * 60 + seconds) * int(10**digits) + _fraction(digits, found[4])
+    return -number if given.startswith("-") else number
 
 
 def _show_local(digits: int, number: int) -> str | int:

@@ -123,6 +123,7 @@ class AvroField:
     default: Sequence[Any]
     """The default, if there is one."""
     doc: str = ""
+    aliases: Sequence[str] = ()
 
 
 @dataclass(frozen=True)
@@ -130,6 +131,7 @@ class AvroRecord:
     name: str
     fields: Sequence[AvroField] = field(repr=False)
     """The parser fills the list after the record is known by name, because types may contain themselves."""
+    aliases: Sequence[str] = ()
 
     @cached_property
     def _size(self) -> int:

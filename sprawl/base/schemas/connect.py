@@ -14,7 +14,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from sprawl.base.schemas.avro_text import text_for
+from sprawl.base.schemas.avro_text import ELAPSED, text_for
 from sprawl.base.schemas.decimal_bytes import show_decimal
 from sprawl.base.schemas.decoded_size import check_json_size
 from sprawl.base.schemas.errors import SchemaError
@@ -55,6 +55,8 @@ def _logical_type(name: str, parameters: Mapping[str, str] | None) -> dict[str, 
     if name == DECIMAL and parameters:
         precision = int(parameters.get("connect.decimal.precision", _DEFAULT_PRECISION))
         return {"logicalType": "decimal", "scale": int(parameters["scale"]), "precision": precision}
+    if name.startswith("io.debezium.") and _LOGICAL_TYPES.get(name, "").startswith("time-"):
+        return {"logicalType": _LOGICAL_TYPES[name], ELAPSED: True}
     return {"logicalType": _LOGICAL_TYPES[name]} if name in _LOGICAL_TYPES else {}
 
 

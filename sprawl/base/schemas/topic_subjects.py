@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
+from enum import StrEnum
 from typing import Any, Final, NamedTuple, Protocol
 from urllib.parse import quote
 from uuid import UUID
@@ -37,6 +38,16 @@ class TopicPart(NamedTuple):
                 return record_name
             case SubjectStrategy.TOPIC_RECORD:
                 return f"{self.topic}-{record_name}"
+
+
+class SchemaRelation(StrEnum):
+    """What the subjects of a schema show about its use in a topic's keys or values."""
+
+    OWN = "own"
+    UNCLEAR = "unclear"
+    """A subject is a record name, follows no strategy, or is that of a topic from which this one may be copied."""
+    FOREIGN = "foreign"
+    """All subjects belong to other topics, or to the other part of this topic's records."""
 
 
 class FindInRegistry(Protocol):
@@ -72,12 +83,21 @@ class TopicSubjects:
         subjects = [*associated, place.subject()] if len(associated) == 1 else [place.subject(), *associated]
         return list(dict.fromkeys(subjects))
 
-    async def having(self, schema: SchemaId, place: TopicPart, *, with_deleted: bool = False) -> list[str]:
+    async def relation(self, schema: SchemaId, place: TopicPart) -> SchemaRelation:
+        subjects = await self.having(schema, place, with_deleted=True, is_optional=True)
+        if subjects and await self.first_among(await self.own(place), subjects):
+            return SchemaRelation.OWN
+        is_foreign = subjects and all(_is_foreign(subject, place) for subject in subjects)
+        return SchemaRelation.FOREIGN if is_foreign else SchemaRelation.UNCLEAR
+
+    async def having(
+        self, schema: SchemaId, place: TopicPart, *, with_deleted: bool = False, is_optional: bool = False
+    ) -> list[str]:
         """Returns all subjects that have the schema, with their contexts."""
         deleted = "&deleted=true" if with_deleted else ""
 
         async def in_scope(number: int, scope: str) -> list[str]:
-            return subjects_in(await self._find(versions_path(number, scope) + deleted) or [])
+            return subjects_in(await self._find(versions_path(number, scope) + deleted, is_optional=is_optional) or [])
 
         if isinstance(schema, UUID):
             ids = _ids_in(await self._find(f"/schemas/guids/{schema}/ids") or [])
@@ -134,6 +154,19 @@ class TopicSubjects:
 
 def has_context(subject: str) -> bool:
     return _CONTEXT.match(subject) is not None
+
+
+def _is_foreign(subject: str, place: TopicPart) -> bool:
+    """Returns True for `TOPIC-key`, `TOPIC-value` and `TOPIC-RECORD`, unless the topic may be a copy of that one.
+
+    Copies are usually named like `source.orders` or `orders-dlq`.
+    """
+    topic, _, suffix = _CONTEXT.sub("", subject).rpartition("-")
+    is_part = suffix in ("key", "value")
+    if not topic or not (is_part or "." in suffix or suffix[:1].isupper()):
+        return False
+    may_be_copy = re.search(rf"(^|[._-]){re.escape(topic)}($|[._-])", place.topic) is not None
+    return not may_be_copy or (is_part and suffix != place.part)
 
 
 def _named(name: str, subjects: Collection[str]) -> str | None:

@@ -5,7 +5,7 @@ If a key or value has no identifiable fields, because it is not JSON and has no 
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -53,11 +53,23 @@ def _text(value: Any, hidden: Sequence[Sequence[str]]) -> str:
     if not isinstance(value, (dict, list)) or is_bytes:
         return HIDDEN
     try:
-        for steps in hidden:
-            _hide(value, steps)
+        for view in list(_views(value)):
+            for steps in hidden:
+                _hide(view, steps)
         return write_json(value)
     except RecursionError:
         return HIDDEN
+
+
+def _views(value: Any) -> Iterator[Any]:
+    """Yields the objects at which a path may start: the value, the payload that the console shows for Connect's
+    envelope, and the rows of a change event, which `latest()` shows."""
+    yield value
+    if isinstance(value, dict) and value.keys() == {"schema", "payload"}:
+        value = value["payload"]
+        yield value
+    if isinstance(value, dict) and "op" in value:
+        yield from (value.get("before"), value.get("after"))
 
 
 def _hide(value: Any, steps: Sequence[str]) -> None:

@@ -10,7 +10,7 @@ from typing import Final
 from sprawl.base.schemas.compiled import Decoded, SchemaCodec
 from sprawl.base.schemas.errors import RegistryError, SchemaError, UnknownSchema
 from sprawl.base.schemas.framing import RecordPart, SchemaId, SchemaName, headers_of, unframe
-from sprawl.base.schemas.topic_subjects import TopicPart
+from sprawl.base.schemas.topic_subjects import SchemaRelation, TopicPart
 from sprawl.broker.reading.subjects import schema_topic
 from sprawl_protocol.records import Record
 
@@ -19,10 +19,11 @@ _MAX_FAILURES: Final = 100
 
 
 class SchemaNeeded(Exception):
-    def __init__(self, schema: SchemaId, subject: TopicPart) -> None:
+    def __init__(self, schema: SchemaId, subject: TopicPart, *, needs_relation: bool = False) -> None:
         super().__init__(f"the codec of schema {schema} is not loaded")
         self.schema = schema
         self.subject = subject
+        self.needs_relation = needs_relation
 
 
 class LoadedCodecs:
@@ -31,6 +32,20 @@ class LoadedCodecs:
         self._codecs: dict[tuple[TopicPart, SchemaId], SchemaCodec | SchemaError] = {}
         """By topic and part, too, because each context of a registry has its own ids."""
         self._failures: list[SchemaError] = []
+        self._relations: dict[tuple[TopicPart, SchemaId], SchemaRelation | SchemaError] = {}
+
+    def add_relation(self, subject: TopicPart, schema: SchemaId, relation: SchemaRelation | SchemaError) -> None:
+        self._relations[subject, schema] = relation
+
+    def key_relation(self, schema: SchemaId) -> SchemaRelation:
+        """Returns how a schema relates to the topic's keys. Raises `SchemaNeeded`, `SchemaError`."""
+        subject = TopicPart(self._topic, RecordPart.KEY)
+        relation = self._relations.get((subject, schema))
+        if relation is None:
+            raise SchemaNeeded(schema, subject, needs_relation=True)
+        if isinstance(relation, SchemaError):
+            raise type(relation)(str(relation))
+        return relation
 
     def add(self, subject: TopicPart, schema: SchemaId, codec: SchemaCodec | SchemaError) -> None:
         """Takes a codec, or the reason why the schema has none."""

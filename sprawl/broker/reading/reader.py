@@ -13,15 +13,16 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from functools import partial
 from typing import Final, TypeVar
 
 from sprawl.base.client.topic_client import FETCHED_BYTES, BrokerRequests, Leader, fetch_of
 from sprawl.base.runtime.cooperative import InThread, rest, without_thread
-from sprawl.base.schemas.compiled import CompiledSchemas, Decoded, SchemaCodec
+from sprawl.base.schemas.compiled import CompiledSchemas, Decoded
 from sprawl.base.schemas.errors import RegistryError, SchemaError
-from sprawl.base.schemas.framing import RecordPart
+from sprawl.base.schemas.framing import RecordPart, SchemaId
+from sprawl.base.schemas.topic_subjects import TopicPart
 from sprawl.broker.reading.batches import StoredBatches
 from sprawl.broker.reading.budget import LARGEST_RECORD, ReadBudget, detached, size_of
 from sprawl.broker.reading.connect_payloads import RecordPayloads, connect_payloads
@@ -181,15 +182,23 @@ class RecordReader:
                 try:
                     result: T = work() if is_short else await self._in_thread(work)
                 except SchemaNeeded as needed:
-                    assert self.codecs is not None, "they have asked for the schema"
-                    self.codecs.add(needed.subject, needed.schema, await self._codec(needed))
+                    await self._load(needed)
                 except OriginNeeded as needed:
                     needed.mask.judge(needed.origins)
                 else:
                     return result
 
-    async def _codec(self, needed: SchemaNeeded) -> SchemaCodec | SchemaError:
-        assert self._schemas is not None, "only a reader with a registry has codecs"
+    async def _load(self, needed: SchemaNeeded) -> None:
+        assert self._schemas is not None and self.codecs is not None, "only a reader with a registry has codecs"
+        if needed.needs_relation:
+            relation = await self._looked_up(self._schemas.subjects.relation, needed)
+            self.codecs.add_relation(needed.subject, needed.schema, relation)
+        else:
+            self.codecs.add(needed.subject, needed.schema, await self._looked_up(self._schemas.codec, needed))
+
+    async def _looked_up(
+        self, look_up: Callable[[SchemaId, TopicPart], Awaitable[T]], needed: SchemaNeeded
+    ) -> T | SchemaError:
         if self._waited > self._schema_seconds:
             return RegistryError(
                 f"schema {needed.schema} is not loaded yet, because the registry has taken more than "
@@ -198,7 +207,7 @@ class RecordReader:
         now = asyncio.get_running_loop().time
         began = now()
         try:
-            return await self._schemas.codec(needed.schema, needed.subject)
+            return await look_up(needed.schema, needed.subject)
         except SchemaError as problem:
             return problem
         finally:

@@ -56,6 +56,8 @@ class Capability(Enum):
     JSON_KEYS = "0.9.0", "sprawl.table.layouts", 1, "does not recognize other spellings of a JSON key"
     COORDINATOR_COMPACTION = "0.10.0", "sprawl.coordinator.compaction", 1, "does not compact the coordinators' topics"
     ACCEPTED_LOSSES = "0.10.0", "sprawl.coordinator.compaction", 1, "does not tell followers of an accepted loss"
+    RECORD_FORMATS = "0.10.0", "sprawl.record.formats", 1, "guesses the format of each key and value"
+    KEPT_TABLES = "0.10.0", "sprawl.record.formats", 1, "deletes the table of a topic that can be undeleted"
 
     def __init__(self, release: str, feature: str, level: int, older_behavior: str) -> None:
         self.release = release

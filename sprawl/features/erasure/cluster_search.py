@@ -79,6 +79,10 @@ class ClusterKeySearch:
             result.unsearched.append("brokers or leaders changed during the search: repeat it")
         if self._query.has_json_key and (advice := upgrade_advice(self._image(), Capability.JSON_KEYS)):
             result.unsearched.append(advice.rstrip("."))
+        is_check = not self._query.only_table and self._query.set_aside is None
+        may_have_fields = self._query.has_json_key or self._query.forms
+        if is_check and may_have_fields and (advice := upgrade_advice(self._image(), Capability.RECORD_FORMATS)):
+            result.unsearched.append(advice.rstrip("."))
         result.values.sort(key=lambda values: (values.place, values.partition, values.node or 0, values.key))
         result.damaged.sort(key=lambda damaged: (damaged.node, damaged.file))
         return with_fields(result, unsearched=list(dict.fromkeys(result.unsearched)), compares_json_keys=True)

@@ -83,6 +83,8 @@ def topic_erase(
     erasure = run(target(bootstrap, timeout, http), work)
     if erasure.copies or not for_people(output):
         _show_copies(erasure.copies, output)
+    if (compared := erasure.key_format) and compared.format:
+        click.echo(f"Key format: {compared.format} ({compared.evidence}).", err=True)
     for warning in (*erasure.gaps, *erasure.notes):
         click.echo(f"Warning: {warning}.", err=True)
     if check:

@@ -87,7 +87,8 @@ class ErasureFeature(OptionalFeature):
             raise ApiError(ErrorCode.TOPIC_AUTHORIZATION_FAILED, f"the keys of {topic.name} are masked")
         budget = node.long_requests
         reader = RecordReader(topic.name, schemas, mask=mask, quota=None, in_thread=partial(budget.in_thread, user))
-        findings = KeyFindings(node.identity.node_id, reader, order.query)
+        settings = node.settings.topic(node.image(), topic.name).key_settings
+        findings = KeyFindings(node.identity.node_id, reader, order.query, settings)
         try:
             async with budget.admit(user, order.query.seconds), budget.slot(WorkKind.ERASURE, user, queue_seconds=None):
                 await self._search(findings, user, topic, order)

@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
 from typing import Final, NamedTuple
 
+from sprawl.base.config.formats import KeySettings
 from sprawl.base.contract.stored_keys import DamagedStrayFile, KeyInFiles, StoragePlace, StoredKeyQuery, StoredValues
 from sprawl.base.objects.errors import Corrupt, NotFound
 from sprawl.base.runtime import Buffer
@@ -48,12 +49,12 @@ class KeyForm(NamedTuple):
 
 
 class KeyFindings:
-    def __init__(self, node_id: int, reader: RecordReader, query: StoredKeyQuery) -> None:
+    def __init__(self, node_id: int, reader: RecordReader, query: StoredKeyQuery, settings: KeySettings) -> None:
         self.node_id = node_id
         self._reader = reader
         self.run = reader.run
         """Runs one step of the search in a thread."""
-        self._key = WantedKey(query.key, reader.codecs, query.forms)
+        self._key = WantedKey(query.key, reader.codecs, query.forms, settings)
         self._values: dict[tuple[StoragePlace, int, KeyForm, str], StoredValues] = {}
         self._damaged: list[DamagedStrayFile] = []
         self._gaps: list[str] = []

@@ -12,7 +12,7 @@ from enum import Enum, auto
 from typing import Final, Literal
 
 from sprawl.admin.operations.cluster_queries import ClusterQueries
-from sprawl.admin.operations.configs import settings_of
+from sprawl.admin.operations.configs import topic_config_of
 from sprawl.admin.operations.errors import CONFLICT, NOT_FOUND, ClusterRefusedError
 from sprawl.admin.operations.records.key_search import KeyInPartition, KeySurvey
 from sprawl.admin.operations.records.moved_keys import tombstone_for
@@ -33,9 +33,9 @@ from sprawl.base.contract.stored_keys import (
 from sprawl.base.schemas.framing import RecordPart
 from sprawl.broker.reading.reader import RecordReader
 from sprawl.cluster.metadata.capabilities import Capability
-from sprawl.cluster.metadata.own_settings import OwnTopicSettings
 from sprawl.features.erasure.file_kinds import is_kept_by_repair, is_set_aside, listed_separately
 from sprawl_protocol.compression import Codec
+from sprawl_protocol.records import Record
 
 _ROUNDS_MS: Final = 300_000
 """Covers the default intervals of compaction, uploads and backups, and the grace period before a deletion."""
@@ -69,8 +69,7 @@ async def erase_key(
     `seconds` limits each search. Raises `ClusterRefusedError`, `QuotaUsedUp`.
     """
     topic = reader.topic
-    described = {setting.name: setting.value for setting in await settings_of(cluster, "topic", topic) if setting.value}
-    config = OwnTopicSettings.described(described).in_force(None)
+    config = await topic_config_of(cluster, topic)
     if not config.compacts:
         reason = (
             f"{topic} is not compacted, so a tombstone would erase nothing: use `topic trim`, or wait for retention"
@@ -78,9 +77,9 @@ async def erase_key(
         raise ClusterRefusedError(reason, CONFLICT)
     if config.sprawl_link:
         raise ClusterRefusedError(f"{topic} is a mirror: erase the key at the source of its link", CONFLICT)
-    survey = KeySurvey(cluster, reader, key, seconds)
+    survey = KeySurvey(cluster, reader, key, seconds, settings=config.key_settings)
     stored, search = await survey.stored()
-    gaps = list(search.gaps(topic))
+    gaps = [*search.gaps(topic), *survey.key.changed_matches()]
     if search.held_back:
         gaps.append(
             f"partitions {', '.join(map(str, search.held_back))} have records after an open transaction, which cannot "
@@ -103,7 +102,9 @@ async def erase_key(
         reason = (
             f"the key matches no key schema of {topic}: enter the key in the format that `topic consume -f json` prints"
         )
-        raise ClusterRefusedError(reason, NOT_FOUND)
+        raise ClusterRefusedError("; ".join([reason, *survey.key.changed_matches()]), NOT_FOUND)
+    if not is_check:
+        in_files = await _only_certain_matches(survey, reader, in_files)
     only_in_table = _only_in_table(stored, in_files)
     tombstones = [*(tombstone_for(form) for form in stored if form.is_live), *map(_tombstone_for_rows, only_in_table)]
     if step is ErasureStep.WRITE and tombstones:
@@ -125,7 +126,31 @@ async def erase_key(
         notes += _set_aside_notes(set_aside, step)
         copies += _set_aside_copies(set_aside, cluster.now_ms())
         has_values |= bool(set_aside.values) and not is_write
-    return KeyErasure(copies, has_values or (None if gaps or not is_check else False), gaps, notes)
+    gaps = [gap for index, gap in enumerate(gaps) if not any(gap in earlier for earlier in gaps[:index])]
+    is_readable = has_values or (None if gaps or not is_check else False)
+    return KeyErasure(copies, is_readable, gaps, notes, survey.key.format)
+
+
+async def _only_certain_matches(survey: KeySurvey, reader: RecordReader, in_files: KeyInFiles) -> KeyInFiles:
+    """Drops the table's rows that an older broker has mistaken for the key, and rejects an ambiguous key.
+
+    Raises `ClusterRefusedError`.
+    """
+
+    def is_match(rows: StoredValues) -> bool:
+        tombstone = _tombstone_for_rows(rows)
+        is_key = survey.key.is_key_of(Record(0, 0, tombstone.key, None, list(tombstone.headers)))
+        return is_key or reader.codecs is None  # only the brokers may have access to the registry
+
+    values = await reader.run(lambda: list(filter(is_match, in_files.values)))
+    if len(keys := survey.key.distinct_matches()) > 1:
+        spellings = " or ".join(key.exact_spelling for key in keys)
+        reason = (
+            f"{len(keys)} different keys of {reader.topic} have these fields, for example in different record types: "
+            f"choose one with --base64 and the key {spellings}. `topic get --base64` shows their records"
+        )
+        raise ClusterRefusedError(reason, CONFLICT)
+    return with_fields(in_files, values=values)
 
 
 async def _search_set_aside(

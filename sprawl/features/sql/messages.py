@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from typing import Any, Final, get_args
 
-from sprawl.features.tables.conversion import BeginTable, TruncateEvent
+from sprawl.features.tables.conversion import BeginTable, SourceChanges
 from sprawl_protocol.primitives import Buffer
 
 LATEST: Final = "latest()"
@@ -63,7 +63,7 @@ class OpenTopic:
     keys: Sequence[str] = ()
     """As in `TableUse`."""
     topic: str = ""
-    truncation: TruncateEvent | None = None
+    changes: SourceChanges = field(default_factory=SourceChanges)
     spill_directory: str | None = None
     """Directory for unnamed temporary files. The system's default is often in memory."""
 
@@ -105,6 +105,8 @@ class RowFacts:
     """Records in `latest()` that have no key."""
     key_problem: str = ""
     """Reason why `latest()` may count one key as several."""
+    source_problems: Sequence[str] = ()
+    """Reasons why `latest()` may return rows that their source no longer has."""
     has_connect_types: bool = False
     """Values have Connect's envelope or logical types, which were not interpreted."""
 
@@ -245,7 +247,7 @@ def unpack(data: bytes) -> QueryMessage:
         fields["tables"] = [TableUse(**{**use, "name": tuple(use["name"])}) for use in fields["tables"]]
     if kind == "OpenTopic":
         fields["table"] = BeginTable(**fields["table"])
-        fields["truncation"] = fields["truncation"] and TruncateEvent(*fields["truncation"])
+        fields["changes"] = SourceChanges.parse(fields["changes"])
     message: QueryMessage = _KINDS[kind](**fields)
     return message
 

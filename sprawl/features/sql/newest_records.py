@@ -22,18 +22,17 @@ from numpy.typing import NDArray
 from pyarrow import compute, ipc
 
 from sprawl.broker.reading.loaded_codecs import LoadedCodecs
-from sprawl.features.tables.conversion import TruncateEvent
-from sprawl.features.tables.converter.change_events import last_truncation, truncated_rows
+from sprawl.features.tables.conversion import BeginTable, SourceChanges, TableMode
+from sprawl.features.tables.converter.arrays import RowMask, as_mask
 from sprawl.features.tables.converter.key_columns import (
     ColumnIdentities,
-    RowMask,
-    as_mask,
     key_columns,
     key_versions,
     overwritten_rows,
     schema_headers,
     superseded_rows,
 )
+from sprawl.features.tables.converter.source_changes import SourceChangeScan, source_tables
 from sprawl.features.tables.table_columns import KAFKA
 
 HIDDEN_KEYS: Final = pa.schema([("p", pa.int32()), ("o", pa.int64()), ("k", pa.binary()), ("h", pa.binary())])
@@ -58,43 +57,44 @@ class NewestRecords:
     without_key: int
     problem: str
     """Reason why one key may count as several."""
-
-
-@dataclass(frozen=True, slots=True)
-class UpsertState:
-    """The deletes that an upsert table has already applied."""
-
-    deleted: RowMask
-    """Covers the rows of all files."""
-    truncation: TruncateEvent | None
+    changes: SourceChanges
 
 
 class KeyVersions:
-    def __init__(self, files: Sequence[str], rows: pa.Table, hidden: pa.Table, memory_bytes: int) -> None:
+    def __init__(
+        self, table: BeginTable, files: Sequence[str], rows: pa.Table, hidden: pa.Table, memory_bytes: int
+    ) -> None:
         """Collects the schemas of all keys. `hidden` has the columns of `HIDDEN_KEYS`."""
         self._files = files
         self._kafka = rows[KAFKA]
         self._hidden = _by_row(hidden, self._kafka) if hidden.num_rows else None
-        self._identities = ColumnIdentities()
+        self._upserts = table.mode == TableMode.UPSERT
+        self._identities = ColumnIdentities(table.key_settings, are_primary_keys=self._upserts)
+        self._sources: set[str] = set()
         self._rows = 0
         needed_bytes = 0
-        for _, keys, headers in self._batches():
+        for kafka, keys, headers in self._batches():
+            self._sources |= source_tables(kafka)
             self._identities.observe(keys, headers)
             self._rows += len(keys)
             needed_bytes += _BYTES_PER_ROW * len(keys) + _KEY_COPIES * keys.nbytes
         self._parts = min(math.ceil(needed_bytes / memory_bytes), _MAX_TEMPORARY_FILES)
 
-    def newest(self, codecs: LoadedCodecs, upserts: UpsertState | None, directory: str) -> NewestRecords:
-        """Selects the current records, and all without a key. Raises `SchemaNeeded`, `NoTemporarySpace`."""
+    def newest(
+        self, codecs: LoadedCodecs, deleted: RowMask | None, stored: SourceChanges, directory: str
+    ) -> NewestRecords:
+        """Selects the current records, and all without a key. Raises `SchemaNeeded`, `NoTemporarySpace`.
+
+        `deleted` covers the rows of all files of an upsert table, which has also `stored` the changes of its source.
+        """
         self._identities.resolve(codecs)
         file_rows = self._rows - len(self._kafka)
         is_current = np.ones(self._rows, np.bool_)
-        truncation = None
-        if upserts is not None:
-            is_current[:file_rows] = ~upserts.deleted
-            truncation = upserts.truncation
-            for kafka in self._kafka.chunks:
-                truncation = last_truncation(kafka, truncation)
+        changes = SourceChangeScan(stored, self._identities, self._sources)
+        if deleted is not None:
+            is_current[:file_rows] = ~deleted
+        for kafka in self._kafka.chunks if self._upserts else ():
+            changes.add_truncations(kafka)
 
         without_key = 0
 
@@ -104,9 +104,7 @@ class KeyVersions:
             for kafka, keys, headers in self._batches():
                 is_live = is_current[first : first + len(kafka)]
                 is_tombstone = as_mask(kafka.field("tombstone"))
-                is_live &= ~is_tombstone
-                if truncation is not None:
-                    is_live &= ~truncated_rows(kafka, truncation)
+                is_live &= ~is_tombstone & ~changes.scan(first, kafka, keys, headers)
                 has_key = as_mask(keys.is_valid())
                 without_key += int(np.count_nonzero(is_live & ~has_key))
                 batch = key_versions(kafka, self._identities.of(keys, headers), first)
@@ -116,7 +114,9 @@ class KeyVersions:
         for rows in _superseded(versions(), self._parts, directory):
             is_current[rows] = False
         bits = pa.array(is_current)
-        return NewestRecords(bits[:file_rows], bits[file_rows:], without_key, self._identities.problem)
+        return NewestRecords(
+            bits[:file_rows], bits[file_rows:], without_key, self._identities.problem, changes.result(is_current)
+        )
 
     def _batches(self) -> Iterator[tuple[pa.StructArray, pa.Array, pa.Array]]:
         """Yields the column `kafka` of the files and then of the records, with the real keys and their headers."""

@@ -19,7 +19,7 @@ from sprawl.base.schemas.connect import has_debezium_types
 from sprawl.base.schemas.topic_subjects import TopicPart
 from sprawl.broker.reading.budget import LARGEST_RECORD
 from sprawl.broker.reading.loaded_codecs import LoadedCodecs
-from sprawl.broker.reading.subjects import origins_of, schema_id_of
+from sprawl.broker.reading.subjects import origins_of
 from sprawl.features.sql.locked_database import LockedDatabase
 from sprawl.features.sql.masked_records import MaskedRecords
 from sprawl.features.sql.messages import AddDeletes, MaskFacts, MaskTopic, OpenTopic, RowFacts, has_latest
@@ -28,15 +28,14 @@ from sprawl.features.sql.newest_records import (
     KeyVersions,
     NewestRecords,
     NoTemporarySpace,
-    UpsertState,
     record_ids_of,
     spill_limit,
 )
 from sprawl.features.tables import conversion
-from sprawl.features.tables.converter.arrays import projected
+from sprawl.features.tables.converter.arrays import RowMask, as_mask, projected
 from sprawl.features.tables.converter.converter import Converter
-from sprawl.features.tables.converter.key_columns import RowMask, as_mask, key_columns
-from sprawl.features.tables.converter.key_scans import codec_of
+from sprawl.features.tables.converter.key_columns import key_columns
+from sprawl.features.tables.converter.key_scans import load_schema
 from sprawl.features.tables.converter.parquet_files import CollectedRows
 from sprawl.features.tables.converter.position_deletes import mark_deleted
 from sprawl.features.tables.converter.schema import split_fields, type_at, value_type
@@ -101,8 +100,7 @@ class OpenedTopic:
             assert self._mask is not None, "the mask has asked for the rights"
             self._mask.learn(dict(facts.may_alter))
         if facts.schema:
-            known = conversion.KnownSchema(**facts.schema)
-            self._codecs.add(TopicPart(*facts.place), schema_id_of(known.name), codec_of(known))
+            load_schema(self._codecs, TopicPart(*facts.place), conversion.KnownSchema(**facts.schema))
 
     def answer(self, message: conversion.Message) -> conversion.Message:
         """Passes a message to the converter, after masking its records. Raises `SchemaNeeded`, `OriginNeeded`."""
@@ -160,15 +158,16 @@ class OpenedTopic:
             return facts
         if self._keys is None:
             hidden = pa.Table.from_batches([] if self._mask is None else self._mask.hidden_keys, HIDDEN_KEYS)
-            self._keys = KeyVersions(self._paths, self._rows, hidden, self._database_bytes)
-        upserts = None
+            self._keys = KeyVersions(self._opened.table, self._paths, self._rows, hidden, self._database_bytes)
+        deleted = None
         if self._upserts:
             masks = list(self._deleted.values()) or self._empty_masks()
             masks = masks[len(masks) - len(self._paths) :]  # `_renew_files` may have left out the oldest files
-            upserts = UpsertState(np.concatenate([np.zeros(0, np.bool_), *masks]), self._opened.truncation)
-        newest = self._newest = self._keys.newest(self._codecs, upserts, self._spill_directory)
+            deleted = np.concatenate([np.zeros(0, np.bool_), *masks])
+        newest = self._newest = self._keys.newest(self._codecs, deleted, self._opened.changes, self._spill_directory)
         self._keys = None
-        return replace(facts, without_key=newest.without_key, key_problem=newest.problem)
+        problems = list(newest.changes.problems())
+        return replace(facts, without_key=newest.without_key, key_problem=newest.problem, source_problems=problems)
 
     def _drop_records_in_files(self) -> None:
         assert self._rows is not None, "the records are converted"

@@ -14,6 +14,7 @@ from dataclasses import asdict, dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from sprawl.base.config.formats import KeyFormat
 from sprawl.base.config.tables import column_types
 from sprawl.base.config.topics import TopicConfig
 from sprawl.base.runtime import Clock
@@ -21,6 +22,7 @@ from sprawl.base.schemas.compiled import CompiledSchemas
 from sprawl.base.schemas.errors import RegistryError, SchemaError
 from sprawl.base.schemas.framing import RecordPart, unframe
 from sprawl.base.schemas.topic_subjects import TopicPart
+from sprawl.broker.reading.key_identities import read_json_key
 from sprawl.broker.reading.quota import ReadQuota
 from sprawl.broker.reading.topic_mask import TopicMask
 from sprawl.features.sql.conversation import MESSAGE_SECONDS, Conversation
@@ -175,6 +177,9 @@ class TopicReading:
         report.since_ms = since_ms
         report.has_deleted_records = records.has_deleted_records
         report.missed_changes = report.missed_changes + records.missed_offsets if report.is_latest else 0
+        report.is_upsert = upserts
+        has_table = report.is_latest and self._config.sprawl_table_mode != "off" and not report.unread_table
+        report.skipped_records = report.skipped_records + records.skipped_offsets if has_table else 0
         report.held_back = records.held_back
         report.missing_partitions = sorted(records.missing)
         report.registry_problem = self._versions.problem
@@ -206,7 +211,12 @@ class TopicReading:
         return await self._has_key_subject()
 
     async def _have_schemas(self, keys: Sequence[str]) -> bool:
+        if self._config.key_settings.format is KeyFormat.BYTES:
+            return False
         for key in keys:
+            parsed = read_json_key(bytes.fromhex(key))
+            if parsed and parsed.kind and any(field.digits for field in parsed.shape.fields):
+                return True  # the identity of a time depends on all versions of the key
             with suppress(SchemaError):
                 schema = unframe(RecordPart.KEY, bytes.fromhex(key), ()).schema
                 await self._sources.schemas.source(schema, TopicPart(self._topic, RecordPart.KEY))
@@ -231,7 +241,15 @@ class TopicReading:
         )  # masks give JSON
         types = column_types(config.sprawl_table_columns)
         begin = BeginTable(
-            NEW_TABLE.columns, NEW_TABLE.last_id, mode, True, types, connect_types=config.sprawl_table_connect_types
+            NEW_TABLE.columns,
+            NEW_TABLE.last_id,
+            mode,
+            True,
+            types,
+            connect_types=config.sprawl_table_connect_types,
+            key_format=config.key_settings.format,
+            key_strategy=config.key_settings.strategy,
+            value_format=config.sprawl_value_format,
         )
         opened = OpenTopic(
             wanted.names, begin, keys=wanted.keys, topic=self._topic, spill_directory=self._sources.spill_directory
@@ -263,9 +281,15 @@ class TopicReading:
         if content.layout not in (None, config.table_layout):
             self._report.unread_table = "the table was written with other settings: see the broker's log"
             return None
+        if diverged := await self._records.diverged_partitions(content.positions):
+            self._report.unread_table = (
+                f"it has rows of records that partition {diverged[0]} has lost in a restore or an unclean election: "
+                "see the log of the broker that writes it"
+            )
+            return None
         since_us = 0 if since_ms is None else since_ms * 1000
         files = [file for file in content.files if file.upper.get(TIMESTAMP_ID, since_us) >= since_us]
-        paths = [file.path.removeprefix(_FILE) for file in files if file.path.startswith(_FILE)]
+        paths = [url.removeprefix(_FILE) for url in map(table.rows.url_of, files) if url.startswith(_FILE)]
         rows = sum(file.rows for file in content.files)
         begin = replace(
             opened.table,
@@ -275,7 +299,7 @@ class TopicReading:
             rest=content.rest,
             kinds=content.kinds,
         )
-        await self._process.ask(replace(opened, table=begin, files=paths, truncation=content.truncation), Done)
+        await self._process.ask(replace(opened, table=begin, files=paths, changes=content.changes), Done)
         loaded = files if paths else await self._load(table, files, may_spill=has_latest(opened.names))
         if self._masks and await self._has_hidden_dead_letters():
             self._report.unread_table = _HIDDEN_FIELDS
@@ -290,11 +314,12 @@ class TopicReading:
         if not self._report.left_out:
             self._report.table_rows -= sum(file.rows for file in content.deletes)
         self._report.missed_changes = content.missed_offsets
+        self._report.skipped_records = content.skipped_offsets
         self._report.drops_invalid = config.sprawl_table_invalid_record_action == "drop"
         self._invalid_in_table = sum(
             file.rows for file in content.invalid if file.upper.get(TIMESTAMP_ID, since_us) >= since_us
         )
-        return content.positions
+        return _offsets(content)
 
     async def _load(self, table: TopicTable, files: Sequence[DataFile], *, may_spill: bool) -> list[DataFile]:
         """Gives the process the newest files of a bucket, as many as fit, and returns them, the oldest first."""
@@ -376,10 +401,14 @@ class TopicReading:
         return answer
 
 
+def _offsets(content: TableContent) -> dict[int, int]:
+    return {partition: position.offset for partition, position in content.positions.items()}
+
+
 def _expired_offsets(content: TableContent, config: TopicConfig) -> Mapping[int, int]:
     """Returns the offsets before which the log must complete the table."""
     if content.expired is None:
-        return content.positions if config.compacts and config.sprawl_table_retention_ms != -1 else {}
+        return _offsets(content) if config.compacts and config.sprawl_table_retention_ms != -1 else {}
     if content.expired and (content.was_erased or config.sprawl_table_erase_lag_ms >= 0):
-        return content.positions  # only the log has the tombstones of its older records
+        return _offsets(content)  # only the log has the tombstones of its older records
     return content.expired

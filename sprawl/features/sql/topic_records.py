@@ -70,6 +70,8 @@ class TopicRecords:
         """Some partition no longer starts at offset 0."""
         self.missed_offsets = 0
         """Number of offsets between the end of the table and the start of the log."""
+        self.skipped_offsets = 0
+        """Number of offsets before the start of the log, in the partitions that the table has not begun."""
         self._covered: dict[int, range] = {}
         """The offsets that were skipped, because the table has reached them."""
 
@@ -78,6 +80,33 @@ class TopicRecords:
 
         Raises `ApiError` if there is no such topic.
         """
+        await self._find_leaders()
+        await asyncio.gather(*(self._open(group, known, since_ms) for group in self._groups))
+
+    async def diverged_partitions(self, positions: Positions) -> list[int]:
+        """Returns the partitions whose logs no longer have the records before a table's `positions`.
+
+        Raises `ApiError` if there is no such topic.
+        """
+
+        async def check(group: _Group) -> list[int]:
+            await group.reader.open()
+            own = {partition: positions[partition] for partition in group.partitions & positions.keys()}
+            try:
+                await group.reader.check(own)
+            except LostRecords as lost:
+                return [lost.split.partition]
+            ends = await group.reader.high_watermarks()
+            return [partition for partition, position in own.items() if position.offset > ends[partition]]
+
+        await self._find_leaders()
+        results = await asyncio.gather(*(self._asked(group, partial(check, group)) for group in self._groups))
+        gone = (partition for partition in positions if partition >= self.partitions)
+        return sorted({*gone, *(partition for result in results for partition in result or ())})
+
+    async def _find_leaders(self) -> None:
+        if self.partitions:
+            return
         _, leaders = await self._cluster.leaders(self._topic)
         self.partitions = len(leaders)
         by_node: defaultdict[int, set[int]] = defaultdict(set)
@@ -85,7 +114,6 @@ class TopicRecords:
             by_node[leader.node].add(partition)
         self.missing = by_node.pop(-1, set())
         self._groups = [_Group(self._reader(some), some) for some in by_node.values()]
-        await asyncio.gather(*(self._open(group, known, since_ms) for group in self._groups))
 
     def _reader(self, partitions: Iterable[int]) -> TopicReader:
         room = _TURN_BYTES if self._quota is None else self._quota.max_bytes(_TURN_BYTES)
@@ -107,6 +135,7 @@ class TopicRecords:
                 self._begins[partition] = end
                 self._covered[partition] = range(max(starts[partition].offset, later), self._starts[partition])
                 self.missed_offsets += max(starts[partition].offset - known.get(partition, end), 0)
+                self.skipped_offsets += 0 if partition in known else starts[partition].offset
                 self.has_deleted_records |= starts[partition].offset > 0
                 self.held_back += max(written[partition] - end, 0)
 

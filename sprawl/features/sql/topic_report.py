@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import Final
 
+from sprawl.base.config.tables import SNAPSHOT_ADVICE
 from sprawl.features.sql.messages import RowFacts
 
 _NAMED_FIELDS: Final = 5
@@ -40,6 +41,10 @@ class QueriedTopic:
     """The log no longer has its first records."""
     missed_changes: int = 0
     """Number of offsets that were deleted from the log before they reached the table. Only for `latest()`."""
+    skipped_records: int = 0
+    """Number of offsets that were deleted from the log before the topic got its table. Only for `latest()`."""
+    is_upsert: bool = False
+    """The table is meant to have every row of its source, however old."""
     drops_invalid: bool = False
     """Its table keeps no trace of records that cannot be read."""
     registry_problem: str = ""
@@ -62,7 +67,8 @@ class QueriedTopic:
     def is_partial(self) -> bool:
         """Returns True if partitions are missing, or `latest()` may differ from the current records."""
         lacks_rows = self.left_out or self.missed_changes or (self.unread_table and self.has_deleted_records)
-        is_inexact = self.is_latest and (lacks_rows or self.rows.key_problem)
+        lacks_rows = lacks_rows or (self.is_upsert and self.skipped_records)
+        is_inexact = self.is_latest and (lacks_rows or self.rows.key_problem or self.rows.source_problems)
         return bool(self.missing_partitions or self.may_be_outdated or is_inexact)
 
     def summary(self) -> str:
@@ -96,8 +102,13 @@ class QueriedTopic:
             yield f"{_counted(self.left_out, 'older one')} {'was' if self.left_out == 1 else 'were'} left out"
         if self.missed_changes:
             yield (
-                f"up to {_counted(self.missed_changes, 'change')} left the topic before reaching its table: take a "
-                "snapshot into a new topic"
+                f"up to {_counted(self.missed_changes, 'change')} left the topic before reaching its table: "
+                f"{SNAPSHOT_ADVICE}"
+            )
+        if self.skipped_records:
+            yield (
+                f"up to {_counted(self.skipped_records, 'record')} left the topic before it got its table, so keys "
+                f"without a later change are missing{f': {SNAPSHOT_ADVICE}' if self.is_upsert else ''}"
             )
         if self.held_back:
             yield f"up to {_counted(self.held_back, 'newer record')} after an open transaction cannot be read yet"
@@ -131,6 +142,8 @@ class QueriedTopic:
             yield f"latest() keeps all {_counted(rows.without_key, 'record')} without a key"
         if rows.key_problem:
             yield f"latest() may count one key as several: {rows.key_problem}"
+        for problem in rows.source_problems:
+            yield f"{problem}: {SNAPSHOT_ADVICE}"
         if rows.has_hidden_fields:
             yield "masked fields are hidden"
         if rows.has_unresolved_versions:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from sprawl.base.config.tables import SNAPSHOT_ADVICE
 from sprawl.base.contract.diagnosis import Level, Subject
 from sprawl.base.reporting.alerts import ActiveCondition
 from sprawl.base.runtime.durations import duration_text
@@ -47,6 +48,31 @@ def table_late(feature: TablesFeature) -> Conditions:
             cause = f"records of {topic} have waited for {duration_text(seconds)} to be written"
             yield ActiveCondition(
                 Subject.topic(topic), seconds, cause, f"find the reason in the log of broker {feature.node_id}"
+            )
+
+
+@AlertKind(
+    "SprawlTableRowsDoubtful",
+    Level.WARNING,
+    headline="Table of topic {name} may have outdated rows",
+    expr="sprawl_table_doubtful_rows > 0",
+    summary="$value rows in the table of $topic may be outdated. See `sprawl-admin topic describe $topic`.",
+)
+def table_rows_doubtful(feature: TablesFeature) -> Conditions:
+    """An [upsert table](how-to/cdc.md#changes-to-the-source-table) may have rows that its source has changed or
+    deleted. Either the fields of the topic's keys have changed, so that new events miss the older rows, or a truncate
+    event could not be applied. `latest()` exits with code 8 meanwhile.
+
+    - **Take a snapshot into a new topic**, and use that topic's table. The alert also resolves once the affected rows
+      are deleted or truncated.
+    - **If the topic's JSON keys are meant to have different fields**, set `sprawl.key.format=json` on the topic. The
+      alert resolves with the table's next change.
+    """
+    for topic, writer in () if feature.service is None else feature.service.writers.items():
+        changes = writer.source_changes
+        if changes.doubtful_rows:
+            yield ActiveCondition(
+                Subject.topic(topic), changes.doubtful_rows, "; ".join(changes.problems()), SNAPSHOT_ADVICE
             )
 
 

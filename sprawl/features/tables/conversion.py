@@ -8,10 +8,13 @@ from __future__ import annotations
 
 import enum
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from typing import Any, Final, NamedTuple, Protocol, TypeVar, get_args
 
+from sprawl.base.config.formats import KeyFormat, KeySettings, ValueFormat
+from sprawl.base.config.validation import SubjectStrategy
+from sprawl.base.schemas.topic_subjects import SchemaRelation
 from sprawl.broker.reading.batches import StoredBatches
 from sprawl.broker.reading.budget import LARGEST_RECORD
 from sprawl.features.tables.table_columns import Column
@@ -38,11 +41,57 @@ class TableMode(enum.StrEnum):
 
 
 class TruncateEvent(NamedTuple):
-    """A truncate event, which deletes all earlier rows of an upsert table."""
+    """A truncate event, which deletes the earlier rows of its source table from an upsert table."""
 
     captured_us: int
     partition: int
     offset: int
+    source: str = ""
+    """Empty if the event names no table, and so applies to all rows."""
+
+
+class KeyChange(NamedTuple):
+    """A change of the key's fields after which events no longer reach the older rows."""
+
+    old: str
+    new: str
+    """Both are a `KeyShape.label`."""
+    rows: int
+    """Number of current rows with the old key."""
+
+
+@dataclass(frozen=True, slots=True)
+class SourceChanges:
+    """The changes of an upsert table's source that affect many rows. Tables store it as JSON."""
+
+    truncations: Sequence[TruncateEvent] = ()
+    """The latest of each source table."""
+    key_changes: Sequence[KeyChange] = ()
+    untruncated_rows: int = 0
+    """Number of rows that precede a truncate event of one of several source tables, and do not name their own."""
+
+    @classmethod
+    def parse(cls, fields: Mapping[str, Any]) -> SourceChanges:
+        truncations = [TruncateEvent(*event) for event in fields["truncations"]]
+        return cls(truncations, [KeyChange(*change) for change in fields["key_changes"]], fields["untruncated_rows"])
+
+    @property
+    def doubtful_rows(self) -> int:
+        return self.untruncated_rows + sum(change.rows for change in self.key_changes)
+
+    def problems(self) -> Iterator[str]:
+        """Yields the reasons why rows may be outdated. `SNAPSHOT_ADVICE` is the remedy."""
+        for change in self.key_changes:
+            if change.rows:
+                yield (
+                    f"the key has changed from ({change.old}) to ({change.new}), so updates and deletes miss the rows "
+                    f"with the old key ({change.rows:,})"
+                )
+        if self.untruncated_rows:
+            yield (
+                "one of several source tables was truncated, and rows that do not name their table were kept "
+                f"({self.untruncated_rows:,})"
+            )
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,6 +112,13 @@ class BeginTable:
     """The table's stored `FieldKinds`."""
     connect_types: bool = False
     """Reads Connect's envelope and logical types, which `TableMode.UPSERT` always does."""
+    key_format: str = KeyFormat.AUTO
+    key_strategy: str = SubjectStrategy.TOPIC
+    value_format: str = ValueFormat.AUTO
+
+    @property
+    def key_settings(self) -> KeySettings:
+        return KeySettings(KeyFormat(self.key_format), SubjectStrategy(self.key_strategy))
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,6 +160,7 @@ class KnownSchema:
     """The registry has no such schema, so the value may only look as if it began with a schema ID."""
     newest: str = ""
     """Id of the newest version of its subject; empty if that is not known."""
+    relation: str = SchemaRelation.UNCLEAR
 
 
 @dataclass(frozen=True, slots=True)
@@ -323,7 +380,7 @@ class BeginDeletes:
 
     files: Mapping[str, int]
     """Number of rows by path, including new files."""
-    truncation: TruncateEvent | None
+    changes: SourceChanges
 
 
 @dataclass(frozen=True, slots=True)
@@ -366,7 +423,7 @@ class FinishDeletes:
 class DeleteCounts:
     deleted: Mapping[str, int]
     """Number of deleted rows, by data file."""
-    truncation: TruncateEvent | None
+    changes: SourceChanges
     files: Sequence[DataFile] = ()
 
 
@@ -445,8 +502,8 @@ def unpack(data: bytes) -> Message:
         fields["files"] = data_files(fields["files"])
     if kind == "ResolveKeys" and fields["schema"]:
         fields["schema"] = KnownSchema(**fields["schema"])
-    if fields.get("truncation"):
-        fields["truncation"] = TruncateEvent(*fields["truncation"])
+    if "changes" in fields:
+        fields["changes"] = SourceChanges.parse(fields["changes"])
     message: Message = _KINDS[kind](**fields)
     return message
 

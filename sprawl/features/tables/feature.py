@@ -23,7 +23,7 @@ from sprawl.cluster.metadata.own_settings import topics_that_set
 from sprawl.cluster.metadata.recoveries import recoveries_of
 from sprawl.features.tables.metrics import measure_tables
 from sprawl.features.tables.unwritten_records import follow_table_offsets
-from sprawl.features.tables.writer.node_requests import NodeRequests, topics_with_tables
+from sprawl.features.tables.writer.node_requests import NodeRequests, kept_topics_with_tables, topics_with_tables
 from sprawl.node.services import OptionalFeature, Services
 
 if TYPE_CHECKING:
@@ -93,6 +93,7 @@ class TablesFeature(OptionalFeature):
         image = node.image()
         url = node.config.table_url
         topic_ids = {str(topic.id) for topic, _ in topics_with_tables(image)}
+        topic_ids |= {str(topic.id) for topic in kept_topics_with_tables(image)}
         store = await (node.open_store or open_table_store)(url, node.runtime)
         try:
             return await former_tables(store, url, node.runtime, topic_ids, recoveries_of(image)[-1].time_ms)

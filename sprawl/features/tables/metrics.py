@@ -38,3 +38,10 @@ def measure_tables(registry: Registry, tables: TablesFeature) -> None:
 
     rest = "Values stored in the `rest` column because of a type mismatch, for the 100 most affected fields."
     registry.table("sprawl_table_rest_values", rest, ("topic", "field"), rests)
+
+    def doubtful_rows() -> Rows:
+        writers = {} if tables.service is None else tables.service.writers
+        return [((topic,), writer.source_changes.doubtful_rows) for topic, writer in writers.items()]
+
+    doubtful = "Rows of an upsert table that a changed key or a truncate event may have left outdated."
+    registry.table("sprawl_table_doubtful_rows", doubtful, ("topic",), doubtful_rows)

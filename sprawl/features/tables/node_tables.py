@@ -14,6 +14,7 @@ from typing import Final, TypeVar
 from uuid import UUID
 
 from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.config.formats import ValueFormat
 from sprawl.base.config.topics import TopicConfig
 from sprawl.base.objects.deletion import ConfirmHistory
 from sprawl.base.objects.errors import StoreError
@@ -35,7 +36,7 @@ from sprawl.features.tables.iceberg.table_store import (
 from sprawl.features.tables.iceberg.topic_table import Lake, TopicTable
 from sprawl.features.tables.table_deletions import TableDeletions
 from sprawl.features.tables.writer.converter_process import ConverterProcess
-from sprawl.features.tables.writer.node_requests import GROUP, NodeRequests, topics_with_tables
+from sprawl.features.tables.writer.node_requests import GROUP, NodeRequests, kept_topics_with_tables, topics_with_tables
 from sprawl.features.tables.writer.table_writer import LayoutConflict, TableWriter, WriterProgress, WriterSettings
 from sprawl.features.tables.writer.topic_reader import LostRecords, TopicReader
 from sprawl_protocol.errors import ApiError
@@ -131,9 +132,11 @@ class NodeTables:
                 await self._follow(
                     frozenset(each for each, leader in tables.items() if leader == self._cluster.node_id)
                 )
-                await self._deletions.follow(
-                    image, {table.id: table.topic for table in tables if table.deleted_with_topic}, written_here
-                )
+                deletable = {table.id: table.topic for table in tables if table.deleted_with_topic}
+                for kept in kept_topics_with_tables(image):
+                    if kept.settings.in_force(self._config()).sprawl_table_delete:
+                        deletable[kept.id] = kept.name
+                await self._deletions.follow(image, deletable, written_here)
                 await wait_for_event(self._wanted, _POLL_SECONDS)
                 self._wanted.clear()
                 await changed.wait()
@@ -270,5 +273,8 @@ def _wanted(topic: TopicImage, config: TopicConfig) -> _WantedTable:
         erase_lag_seconds=None if erase_lag < 0 else erase_lag / 1000,
         strategy=config.value_strategy,
         connect_types=config.sprawl_table_connect_types,
+        keys=config.key_settings,
+        value_format=ValueFormat(config.sprawl_value_format),
+        follows_renames=True,
     )
     return _WantedTable(topic.name, topic.id, settings, config.sprawl_table_delete)

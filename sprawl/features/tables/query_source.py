@@ -7,10 +7,11 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from sprawl.base.config.tables import TableLayout
-from sprawl.features.tables.conversion import DataFile, TruncateEvent
+from sprawl.features.tables.conversion import DataFile, SourceChanges
 from sprawl.features.tables.table_columns import Column
 
 if TYPE_CHECKING:
+    from sprawl.features.tables.iceberg.table_metadata import Positions
     from sprawl.features.tables.iceberg.topic_table import TopicTable
 
 
@@ -22,9 +23,9 @@ class TableContent:
     last_id: int
     files: Sequence[DataFile]
     """In the order of their commits. Older files may lack columns, or have `int` where later ones have `long`: join
-    them by name. Paths begin with `file://` or `s3://`."""
-    positions: Mapping[int, int]
-    """Offset of the first record that the table lacks, by partition. Partitions without an entry have no rows."""
+    them by name."""
+    positions: Positions
+    """Position of the first record that the table lacks, by partition. Partitions without an entry have no rows."""
     rest: Mapping[str, int]
     """Number of values in the column `rest`, by field."""
     kinds: str
@@ -34,11 +35,12 @@ class TableContent:
     layout: TableLayout | None
     deletes: Sequence[DataFile]
     """The position delete files of an upsert table."""
-    truncation: TruncateEvent | None
+    changes: SourceChanges
     expired: Mapping[int, int] | None
     """As in `TableVersion`."""
     was_erased: bool
     missed_offsets: int
+    skipped_offsets: int
 
 
 async def table_content(table: TopicTable) -> TableContent | None:
@@ -53,20 +55,20 @@ async def table_content(table: TopicTable) -> TableContent | None:
     invalid = await table.invalid.newest()
     entries = [] if invalid is None or invalid.snapshot is None else await table.invalid.files(invalid)
     schema = version.table_schema
-    positions = {partition: position.offset for partition, position in version.positions.items()}
     invalid_files = [entry.file for entry in entries]
     return TableContent(
         schema.columns,
         schema.last_id,
         files,
-        positions,
+        version.positions,
         version.rest,
         version.kinds,
         invalid_files,
         layout=version.layout,
         deletes=[entry.file for entry in await table.rows.delete_entries(version)],
-        truncation=version.truncation,
+        changes=version.source_changes,
         expired=version.expired,
         was_erased=version.sweeps > 0,
         missed_offsets=version.missed_offsets,
+        skipped_offsets=version.skipped_offsets,
     )

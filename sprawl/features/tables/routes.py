@@ -2,14 +2,26 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Final
+
 from sprawl.admin.http.declarations import ApiCall, HttpRoutes, route
 from sprawl.admin.http.problems import Problem
+from sprawl.admin.operations.records.topic_formats import topic_formats
+from sprawl.base.config.tables import SNAPSHOT_ADVICE, TableLayout
+from sprawl.base.config.topics import TopicConfig
+from sprawl.base.contract.formats import ResolvedFormat, TopicFormats
 from sprawl.base.contract.topics import (
     RestField,
     TableOfTopic,
 )
 from sprawl.base.objects.errors import StoreError
 from sprawl.features.tables.feature import TablesFeature
+
+if TYPE_CHECKING:
+    from sprawl.features.tables.iceberg.table_metadata import TableVersion
+
+_QUOTA_SECONDS: Final = 1.0
 
 
 class TableRoutes(HttpRoutes):
@@ -38,4 +50,20 @@ class TableRoutes(HttpRoutes):
             query=f"SELECT kafka.offset, * EXCLUDE (kafka) FROM iceberg_scan('{quoted}') "  # noqa: S608 - to copy
             "ORDER BY kafka.timestamp DESC LIMIT 20;",
             rest=[RestField(name, count) for name, count in version.rest.items()],
+            problems=[f"{problem}: {SNAPSHOT_ADVICE}" for problem in _problems(version)],
+            formats=await self._formats(call, topic, config),
         )
+
+    async def _formats(self, call: ApiCall, topic: str, config: TopicConfig) -> TopicFormats:
+        readers = self._cluster.readers
+        if not readers.sees_all(call.caller, topic):
+            unknown = ResolvedFormat(None, "you may not read all fields of the topic's records")
+            return TopicFormats(unknown, unknown)
+        reader = readers.of(call.caller, topic, readers.quota(call.caller, _QUOTA_SECONDS))
+        return await topic_formats(self._cluster.of(call.caller), reader, config)
+
+
+def _problems(version: TableVersion) -> Iterator[str]:
+    yield from version.source_changes.problems()
+    if version.layout is TableLayout.CURRENT_ROWS and (lost := version.missed_offsets + version.skipped_offsets):
+        yield f"records left the topic before they reached the table (up to {lost:,})"

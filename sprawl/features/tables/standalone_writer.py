@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import TypeVar
 from uuid import UUID
 
+from sprawl.admin.operations.configs import visible_topic_config
 from sprawl.admin.operations.errors import USAGE, ClusterRefusedError
 from sprawl.admin.operations.offsets import leaders_of
 from sprawl.admin.operations.records.topic_registry import TopicRegistry
 from sprawl.admin.session import Session
 from sprawl.admin.tier_access import exit_code_of
 from sprawl.base.client.topic_client import Leader, error_code
+from sprawl.base.config.formats import ValueFormat
 from sprawl.base.objects.deletion import without_history
 from sprawl.base.objects.errors import StoreError
 from sprawl.base.objects.opening import open_store_here
@@ -96,7 +99,9 @@ async def write_table(
                 raise ClusterRefusedError(
                     f"--mode {settings.mode} needs a schema registry: specify it with --schema-registry", USAGE
                 )
-            writer = TableWriter(reader, lake, converter, runtime, settings, schemas)
+            writer = TableWriter(
+                reader, lake, converter, runtime, await _with_formats(session, topic, settings), schemas
+            )
             await writer.run(once=once)
             return writer.progress
         finally:
@@ -116,6 +121,12 @@ async def write_table(
     finally:
         if store is not None:
             await store.close()
+
+
+async def _with_formats(session: Session, topic: str, settings: WriterSettings) -> WriterSettings:
+    """Adds the topic's format settings, so that all tables of a topic have the same rows."""
+    config = await visible_topic_config(session, topic)
+    return replace(settings, keys=config.key_settings, value_format=ValueFormat(config.sprawl_value_format))
 
 
 async def _own_registry(session: Session) -> TopicRegistry | None:

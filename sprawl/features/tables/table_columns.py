@@ -18,6 +18,8 @@ EMBEDDED: Final = "connect"
 """Stands in `kafka.schema` for a schema that Connect's JSON converter has embedded in the value."""
 CAPTURED: Final = "captured"
 """Field of `kafka` in an upsert table, with the time at which the connector read the change."""
+SOURCE: Final = "source"
+"""Field of `kafka` in an upsert table, with the change's source table. It is added with the first such event."""
 _READERS: Final = "id of the value's schema. The rows of each schema are as this version reads them: "
 Column = Mapping[str, Any]
 """A field: id, name, required and type."""
@@ -86,12 +88,12 @@ def with_readers(schema: TableSchema, readers: Mapping[str, str], *, renew: bool
     return TableSchema((kafka, *others), max(schema.last_id, number))
 
 
-def with_capture_time(schema: TableSchema) -> TableSchema:
+def with_kafka_field(schema: TableSchema, name: str, kind: str) -> TableSchema:
     kafka, *others = schema.columns
     fields = kafka["type"]["fields"]
-    if any(field["name"] == CAPTURED for field in fields):
+    if any(field["name"] == name for field in fields):
         return schema
-    column = _column(schema.last_id + 1, CAPTURED, "timestamptz")
+    column = _column(schema.last_id + 1, name, kind)
     return TableSchema(({**kafka, "type": {"type": "struct", "fields": [*fields, column]}}, *others), column["id"])
 
 

@@ -1,4 +1,4 @@
-"""Deletes the tables of deleted topics, even if the object store is down or all brokers restart meanwhile.
+"""Deletes the tables of purged topics, even if the object store is down or all brokers restart meanwhile.
 
 Each broker stores a list of the tables that are deleted with their topics. A table is removed from the list once it has
 been deleted, or when its topic no longer has a table.
@@ -43,7 +43,7 @@ class TableDeletions:
         self._known: dict[UUID, str] = {}
         """Topics by id."""
         self._wanted: Collection[UUID] = ()
-        """Live topics with a table. A deleted one may be among them again, after an undeletion."""
+        """Topics with a table that are live, or can be undeleted."""
         self._cluster = ""
         self._offset = -1
         """Offset of the metadata that had all these topics. Older metadata may lack some that exist."""
@@ -62,9 +62,9 @@ class TableDeletions:
             log.warning("%s cannot be read: %s; tables of previously deleted topics may remain", self._path, problem)
 
     async def follow(self, image: MetadataImage, tables: Mapping[UUID, str], written_here: Collection[UUID]) -> None:
-        """Begins to delete the tables of topics that are gone.
+        """Begins to delete the tables of topics that can no longer be undeleted.
 
-        `tables` are those that are deleted with their topics.
+        `tables` are those that are deleted with their topics, which are live or can be undeleted.
         """
         cluster = image.cluster_id + last_recovery_id(image)
         if self._known and cluster != self._cluster:
@@ -73,7 +73,11 @@ class TableDeletions:
             return
         self._cluster = cluster
         self._wanted = frozenset(tables)
-        gone = {number: topic for number, topic in self._known.items() if number not in image.topics_by_id}
+        gone = {
+            number: topic
+            for number, topic in self._known.items()
+            if number not in image.topics_by_id and number not in tables
+        }
         for number, topic in gone.items():
             if number not in self._running:
                 pause = 0.0 if number in written_here else self._runtime.rng.uniform(0.1, 1.0) * _LATER

@@ -32,7 +32,9 @@ class KeyRoutes(HttpRoutes):
         """Get the newest record of a key, or its history, the newest first. A null value has deleted the key."""
         cluster = self._cluster
         reader, key_bytes = reader_and_key(self._cluster, call.caller, topic, key, encoding)
-        search = KeySearch(cluster.of(call.caller), reader, key_bytes, KEY_SEARCH_SECONDS, reader.max_bytes(_MAX_BYTES))
+        settings = cluster.services.settings.topic(cluster.services.image(), topic).key_settings
+        max_bytes = reader.max_bytes(_MAX_BYTES)
+        search = KeySearch(cluster.of(call.caller), reader, key_bytes, KEY_SEARCH_SECONDS, max_bytes, settings=settings)
         result = await (search.history(limit) if history else search.newest())
         for partition, newest in result.records[:1]:
             if isinstance(newest, LeftOut) and not history:

@@ -80,3 +80,14 @@ async def searched(api, topic, **wanted):
         positions = {"positions": answers[-1]["positions"]} if answers else {}
         answers.append(await posted(api, f"/v1/topics/{topic}/search", {**wanted, **positions}))
     return answers
+
+
+async def erase(api, *words):
+    """Passes the command's HTTP requests to the node, which has no port for them."""
+    loop = asyncio.get_running_loop()
+
+    async def get(session, path, answer, seconds):
+        return msgspec.convert(await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(api.get(path), loop)), answer)
+
+    with patch.object(Session, "get_if_served", get):
+        return await command(api, "erase", "t", *words)

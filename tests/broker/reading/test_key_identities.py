@@ -9,12 +9,12 @@ import pytest
 from sprawl.base.schemas.errors import UnknownSchema
 from sprawl.base.schemas.framing import RecordPart
 from sprawl.base.schemas.topic_subjects import TopicPart
-from sprawl.broker.reading.key_identities import schemaless_identity
+from sprawl.broker.reading.key_identities import KeyIdentities
 from sprawl.broker.reading.loaded_codecs import LoadedCodecs
 from sprawl.broker.reading.record_matching import RecordMatcher
 from sprawl.broker.reading.wanted_key import WantedKey
 from sprawl.features.tables.converter.key_columns import ColumnIdentities
-from sprawl.features.tables.converter.key_scans import codec_of
+from sprawl.features.tables.converter.key_scans import load_schema
 from sprawl_protocol.records import Record
 from tests.broker.reading.producing import command, posted, send
 from tests.server.api.asked import asked
@@ -71,8 +71,8 @@ KEYS = [key for keys in EQUAL_KEYS for key in keys]
 def loaded_codecs():
     codecs = LoadedCodecs("t")
     codecs.add(TopicPart("t", RecordPart.KEY), 0, UnknownSchema("no such schema"))
-    for name, schema in AVRO.schemas.items():
-        codecs.add(TopicPart("t", RecordPart.KEY), int(name), codec_of(schema))
+    for schema in AVRO.schemas.values():
+        load_schema(codecs, TopicPart("t", RecordPart.KEY), schema)
     return codecs
 
 
@@ -127,7 +127,7 @@ def test_search_of_files_applies_a_later_default_or_reports_that_it_could_not():
     for forms, matches in (([new], [old, new]), ([], [new])):
         wanted = WantedKey(b'{"id":1,"region":"eu"}', loaded_codecs(), forms)
         other = avro_record(id=("int", 2), region=("string", "eu", "eu"))
-        assert [key for key in (old, other, new) if wanted.is_key_of(Record(0, 0, key, None))] == matches
+        assert [key for key in (old, other, new) if wanted.is_key_of(Record(0, 0, key, b""))] == matches
         assert bool(list(wanted.doubts())) == (old not in matches)
 
 
@@ -153,7 +153,7 @@ def test_numbers_that_begin_like_schema_ids_stay_distinct():
 
 def test_deeply_nested_key_is_compared_as_bytes():
     key = b'{"a":' * 5000 + b"1" + b"}" * 5000
-    assert schemaless_identity(key) == key
+    assert KeyIdentities({}).of_key(key) == key
 
 
 @pytest.mark.parametrize("text", ['{"id":6421}', '{"id":"1987-08-01"}', '{"id": "1987-08-01"}'])

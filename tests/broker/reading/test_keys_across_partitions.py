@@ -6,20 +6,17 @@ import re
 from base64 import b64encode
 from pathlib import Path
 from random import Random
-from unittest.mock import patch
 
 import duckdb
-import msgspec
 import pyarrow as pa
 import pytest
 from click.testing import CliRunner
 
 from sprawl.admin import cli
 from sprawl.admin.operations.errors import CONFLICT, NOT_FOUND, PARTIAL, UNHEALTHY
-from sprawl.admin.session import Session
 from sprawl_protocol.keys import usual_partitions
 from tests.broker.reading.newest_keys import ID, REGION, values_of
-from tests.broker.reading.producing import avro_record, command, framed, register, send
+from tests.broker.reading.producing import avro_record, command, erase, framed, register, send
 from tests.features.tables.readers import by_pyiceberg
 from tests.server.api.asked import asked
 
@@ -38,17 +35,6 @@ def by_view(table):
 
 async def create(api, partitions, configs):
     assert (await api.ask("POST", "/v1/topics", {"name": "t", "partitions": partitions, "configs": configs}))[0] == 201
-
-
-async def erase(api, *words):
-    """Passes the command's HTTP requests to the node, which has no port for them."""
-    loop = asyncio.get_running_loop()
-
-    async def get(session, path, answer, seconds):
-        return msgspec.convert(await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(api.get(path), loop)), answer)
-
-    with patch.object(Session, "get_if_served", get):
-        return await command(api, "erase", "t", *words)
 
 
 @pytest.mark.long

@@ -78,7 +78,8 @@ def test_keys_of_json_and_protobuf_have_one_identity_and_other_types_another():
     assert identities.of(Framed(2, b"\0\x08\1")) != identities.of(Framed(2, b"\2\2\x08\1"))
     versions = [avro_record("Key", ID), avro_record("Key", ID, {"name": "shop", "type": "int"})]
     codecs = {number: AvroCodec(json.dumps(schema), []) for number, schema in enumerate(versions)}
-    assert KeyIdentities(codecs).has_unmatched_fields
+    identities = KeyIdentities(codecs)
+    assert identities.rules.conflict(*identities.shapes)
 
 
 @pytest.mark.long

@@ -16,7 +16,12 @@ from sprawl.cluster.metadata.image import BrokerImage, ConfigKind, MetadataImage
 from sprawl_protocol.errors import ApiError
 from tests.released import released
 
-EXAMPLE_VALUES = {"sprawl.produce.forwarding.ms": "0", "sprawl.traffic.drop.level": "warning"}
+EXAMPLE_VALUES = {
+    "sprawl.produce.forwarding.ms": "0",
+    "sprawl.traffic.drop.level": "warning",
+    "sprawl.key.format": "bytes",
+    "sprawl.value.format": "row",
+}
 """A valid value other than the default, for each new setting that is not a boolean."""
 DEFINITIONS = {
     ConfigKind.TOPIC: TOPIC_DEFINITIONS,

@@ -2,6 +2,7 @@
 
 import pytest
 
+from sprawl.base.config.formats import KeySettings
 from sprawl.base.contract.stored_keys import StoredKeyQuery
 from sprawl.broker.reading.reader import RecordReader
 from sprawl.features.erasure.findings import KeyFindings, SearchedFile
@@ -12,7 +13,7 @@ RECORDS = [Record(0, 0, b"k", b""), Record(1, 0, b"other", b"\x02k"), Record(2, 
 
 
 async def searched(listings, files):
-    findings = KeyFindings(1, RecordReader("t", mask=None, quota=None), StoredKeyQuery("t", b"k", [], 1))
+    findings = KeyFindings(1, RecordReader("t", mask=None, quota=None), StoredKeyQuery("t", b"k", [], 1), KeySettings())
 
     async def listing():
         return listings.pop(0) if listings else files
@@ -56,7 +57,7 @@ async def test_a_highly_compressed_batch_is_searched_in_small_steps():
         return step()
 
     reader = RecordReader("t", mask=None, quota=None, in_thread=in_thread)
-    findings = KeyFindings(1, reader, StoredKeyQuery("t", b"k", [], 1))
+    findings = KeyFindings(1, reader, StoredKeyQuery("t", b"k", [], 1), KeySettings())
     batch = build_batch([Record(offset, 0, b"k", bytes(100_000)) for offset in range(200)], compression=Codec.ZSTD)
     await findings.search_batches(SearchedFile("disk", 0, "a"), batch)
     assert [values.records for values in findings.result().values] == [200]

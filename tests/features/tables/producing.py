@@ -11,12 +11,12 @@ from sprawl_protocol.records import Record, build_batch
 from tools.simulate.clients import TOPIC, ClientLinks
 
 
-async def produce(links: ClientLinks, partition: int, value: bytes) -> None:
+async def produce(links: ClientLinks, partition: int, value: bytes, topic: str = TOPIC) -> None:
     data = PartitionProduceData(index=partition, records=bytes(build_batch([Record(0, 0, None, value)])))
-    request = ProduceRequest(acks=-1, topic_data=[TopicProduceData(name=TOPIC, partition_data=[data])])
+    request = ProduceRequest(acks=-1, topic_data=[TopicProduceData(name=topic, partition_data=[data])])
     while True:
         with suppress(ClientError, OSError):
-            leader = (await links.leaders(TOPIC)).get(partition)
+            leader = (await links.leaders(topic)).get(partition)
             if leader is not None:
                 answer = await (await links.to(leader)).request(request, version=8, expect=ProduceResponse)
                 if not answer.responses[0].partition_responses[0].error_code:

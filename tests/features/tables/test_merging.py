@@ -33,7 +33,7 @@ def test_a_day_of_commits_leaves_few_files_and_copies_rows_a_few_times(rows: lis
     numbers = count()
 
     def entry(some: int, place: int) -> ManifestEntry:
-        return ManifestEntry(DataFile(some, 4000 + 20 * some, {}, {}, str(next(numbers))), 1, place)
+        return ManifestEntry(DataFile(some, 4000 + 20 * some, {}, {}, str(next(numbers))), 1, place, place)
 
     files: list[ManifestEntry] = []
     maximum = copied = 0
@@ -51,7 +51,7 @@ def test_a_day_of_commits_leaves_few_files_and_copies_rows_a_few_times(rows: lis
 
 
 def test_large_files_stay_as_they_are() -> None:
-    large = [ManifestEntry(DataFile(1_000_000, 40 << 20, {}, {}, str(at)), 1, at) for at in range(40)]
+    large = [ManifestEntry(DataFile(1_000_000, 40 << 20, {}, {}, str(at)), 1, at, at) for at in range(40)]
     assert files_to_merge(large) == ()
 
 

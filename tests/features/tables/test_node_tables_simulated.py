@@ -9,9 +9,13 @@ from uuid import UUID
 
 import pytest
 
+from sprawl.base.contract.deleted_topics import PURGE_TOPIC, UNDELETE_TOPIC, UndeleteQuery
+from sprawl.base.contract.topics import OneTopic
 from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime import Runtime
+from sprawl.base.security.access import ANONYMOUS
 from sprawl.base.wire.client import ClientError
+from sprawl.cluster.calls.node_calls import CallUser
 from sprawl.cluster.metadata.image import ConfigKind
 from sprawl.features.tables.feature import TablesFeature
 from sprawl.features.tables.iceberg.lake_table import LakeTable
@@ -36,6 +40,7 @@ from tests.simulated_cluster import run_cluster
 from tools.simulate.clients import TOPIC, ClientLinks, create
 from tools.simulate.cluster import SimulatedCluster
 from tools.simulate.objects import Bucket, Faulty, InMemory, StoreFaults
+from tools.simulate.planting import Mutant, planted
 from tools.simulate.tables import rows_of
 
 SETTINGS = {"sprawl.table.mode": "json", "sprawl.table.target.lag.ms": "1000"}
@@ -43,7 +48,7 @@ SETTINGS = {"sprawl.table.mode": "json", "sprawl.table.target.lag.ms": "1000"}
 
 async def scenario(cluster: SimulatedCluster, store: ObjectStore, faults: StoreFaults) -> None:
     world = cluster.world
-    runtime = world.driver.runtime
+    runtime = cluster.world.driver.runtime
     links = ClientLinks(runtime, list(map("n{}".format, cluster.members)))
     await create(links, partitions=2, replicas=3, min_isr=2, settings=SETTINGS)
     table = unguarded.lake_table(store, f"topics/{TOPIC}", "", runtime)
@@ -62,24 +67,24 @@ async def scenario(cluster: SimulatedCluster, store: ObjectStore, faults: StoreF
 async def deletion(cluster: SimulatedCluster, store: ObjectStore, faults: StoreFaults) -> None:
     """The only replica of the topic is on a node that is down when the topic is deleted."""
     world = cluster.world
-    links = ClientLinks(world.driver.runtime, list(map("n{}".format, cluster.members)))
+    links = ClientLinks(cluster.world.driver.runtime, list(map("n{}".format, cluster.members)))
     await create(links, partitions=1, replicas=1, min_isr=1, settings=SETTINGS)
     await produce(links, 0, b'{"n": 1}')
-    await until_written(unguarded.lake_table(store, f"topics/{TOPIC}", "", world.driver.runtime), store, {1})
+    await until_written(unguarded.lake_table(store, f"topics/{TOPIC}", "", cluster.world.driver.runtime), store, {1})
     leader = (await links.leaders(TOPIC))[0]
     next(each for at, each in cluster.members.items() if f"n{at}" == leader).kill()
     await delete(links)
-    while (await store.list("topics/")).objects:
+    while (await store.list("")).objects:
         await asyncio.sleep(1)
 
 
 async def deletion_without_store(cluster: SimulatedCluster, store: ObjectStore, faults: StoreFaults) -> None:
     """The store is down when the topic is deleted, and all nodes restart before it is back."""
     world = cluster.world
-    links = ClientLinks(world.driver.runtime, list(map("n{}".format, cluster.members)))
+    links = ClientLinks(cluster.world.driver.runtime, list(map("n{}".format, cluster.members)))
     await create(links, partitions=1, replicas=3, min_isr=1, settings=SETTINGS)
     await produce(links, 0, b'{"n": 1}')
-    await until_written(unguarded.lake_table(store, f"topics/{TOPIC}", "", world.driver.runtime), store, {1})
+    await until_written(unguarded.lake_table(store, f"topics/{TOPIC}", "", cluster.world.driver.runtime), store, {1})
     faults.down = True
     await delete(links)
     while any(TOPIC in each.node.services.image().topics for each in cluster.up if each.node and each.node.services):
@@ -96,7 +101,7 @@ async def deletion_without_store(cluster: SimulatedCluster, store: ObjectStore, 
 async def queries_at_once(cluster: SimulatedCluster, store: ObjectStore, faults: StoreFaults) -> None:
     """The first table of a cluster, and a later one, have their records in the first query, on any node."""
     world = cluster.world
-    links = ClientLinks(world.driver.runtime, list(map("n{}".format, cluster.members)))
+    links = ClientLinks(cluster.world.driver.runtime, list(map("n{}".format, cluster.members)))
     for _ in range(2):
         await create(links, partitions=1, replicas=1, min_isr=1, settings={"sprawl.table.mode": "json"})
         await produce(links, 0, b'{"n": 1}')
@@ -104,10 +109,12 @@ async def queries_at_once(cluster: SimulatedCluster, store: ObjectStore, faults:
             assert each.node is not None and each.node.services is not None
             while TOPIC not in each.node.services.image().configs.get(ConfigKind.TOPIC, {}):
                 await asyncio.sleep(0.01)
-            began = world.driver.runtime.clock.monotonic()
+            began = cluster.world.driver.runtime.clock.monotonic()
             await each.machine.run(_caught_up(each.node.services))
-            assert world.driver.runtime.clock.monotonic() - began < 5
-            assert await rows_of(unguarded.lake_table(store, f"topics/{TOPIC}", "", world.driver.runtime), store)
+            assert cluster.world.driver.runtime.clock.monotonic() - began < 5
+            assert await rows_of(
+                unguarded.lake_table(store, f"topics/{TOPIC}", "", cluster.world.driver.runtime), store
+            )
         await delete(links)
         while (await store.list("topics/")).objects:
             await asyncio.sleep(1)
@@ -121,7 +128,7 @@ async def _caught_up(services: Services) -> None:
 
 async def old_records(cluster: SimulatedCluster, store: ObjectStore, faults: StoreFaults) -> None:
     world = cluster.world
-    links = ClientLinks(world.driver.runtime, list(map("n{}".format, cluster.members)))
+    links = ClientLinks(cluster.world.driver.runtime, list(map("n{}".format, cluster.members)))
     await asyncio.sleep(5)  # until leaders can be on all nodes
     await create(links, partitions=6, replicas=3, min_isr=1)
     expected = set(range(60))
@@ -129,7 +136,9 @@ async def old_records(cluster: SimulatedCluster, store: ObjectStore, faults: Sto
         await produce(links, number % 6, b'{"n": %d}' % number)
     await asyncio.sleep(2)  # until all replicas know that the records are committed
     await make_table(links)
-    await until_written(unguarded.lake_table(store, f"topics/{TOPIC}", "", world.driver.runtime), store, expected)
+    await until_written(
+        unguarded.lake_table(store, f"topics/{TOPIC}", "", cluster.world.driver.runtime), store, expected
+    )
 
 
 async def make_table(links: ClientLinks) -> None:
@@ -142,10 +151,10 @@ async def make_table(links: ClientLinks) -> None:
     assert not answer.responses[0].error_code
 
 
-async def delete(links: ClientLinks) -> None:
+async def delete(links: ClientLinks, topic: str = TOPIC) -> None:
     while True:
         try:
-            request = DeleteTopicsRequest(topics=[DeleteTopicState(name=TOPIC)], timeout_ms=2000)
+            request = DeleteTopicsRequest(topics=[DeleteTopicState(name=topic)], timeout_ms=2000)
             answer = await (await links.any()).request(request, expect=DeleteTopicsResponse)
             if answer.responses[0].error_code in (0, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION):
                 return
@@ -167,6 +176,55 @@ async def until_written(table: LakeTable, store: ObjectStore, expected: set[int]
 @pytest.mark.long
 @pytest.mark.parametrize("story", [scenario, deletion, deletion_without_store, queries_at_once])
 def test_another_node_takes_care_of_the_table(story: Callable[..., Coroutine[Any, Any, None]]) -> None:
+    play(story, kept_ms=0)
+
+
+async def undeletion(cluster: SimulatedCluster, store: ObjectStore, faults: StoreFaults) -> None:
+    """The topic is undeleted under another name after all brokers have restarted, and is then purged."""
+    links = ClientLinks(cluster.world.driver.runtime, list(map("n{}".format, cluster.members)))
+    cluster.start()
+    await create(links, partitions=1, replicas=3, min_isr=1, settings=SETTINGS)
+    await produce(links, 0, b'{"n": 1}')
+    table = unguarded.lake_table(store, f"topics/{TOPIC}", "", cluster.world.driver.runtime)
+    await until_written(table, store, {1})
+    await delete(links)
+    for member in cluster.members.values():
+        member.kill()
+        member.restart()
+    await asyncio.sleep(90)  # longer than any broker waits before it deletes a table
+    assert (await store.list(f"topics/{TOPIC}/data/")).objects
+
+    member = cluster.up[0]
+    calls = member.node.services.metadata.calls
+    await member.machine.run(calls.ask_controller(UNDELETE_TOPIC, UndeleteQuery(TOPIC, "renamed"), CallUser(ANONYMOUS)))
+    await produce(links, 0, b'{"n": 2}', "renamed")
+    await until_written(table, store, {1, 2})
+    assert not (await store.list("topics/renamed")).objects
+
+    await delete(links, "renamed")
+    await member.machine.run(calls.ask_controller(PURGE_TOPIC, OneTopic("renamed"), CallUser(ANONYMOUS)))
+    while (await store.list("")).objects:
+        await asyncio.sleep(1)
+
+
+@pytest.mark.long
+def test_deleted_topic_keeps_its_table_until_it_is_purged() -> None:
+    play(undeletion, kept_ms=86_400_000)
+
+
+@pytest.mark.long
+def test_undeletion_finds_a_planted_early_deletion() -> None:
+    bug = Mutant(
+        "the table is deleted with its topic",
+        "sprawl.features.tables.writer.node_requests:kept_topics_with_tables",
+        "not topic.obstacle",
+        "False",
+    )
+    with planted(bug), pytest.raises(AssertionError):
+        play(undeletion, kept_ms=86_400_000)
+
+
+def play(story: Callable[..., Coroutine[Any, Any, None]], *, kept_ms: int) -> None:
     bucket, faults = Bucket(), StoreFaults()
 
     async def opened(url: str, runtime: Runtime) -> ObjectStore:
@@ -177,7 +235,8 @@ def test_another_node_takes_care_of_the_table(story: Callable[..., Coroutine[Any
         store = ObjectStore(InMemory(bucket, cluster.world.driver.runtime), cluster.world.driver.runtime)
         await story(cluster, store, faults)
 
-    run_cluster(scenario, 3, {"sprawl.table.url": "s3://lake/prod"}, open_store=opened, limit=200, strict=True)
+    settings = {"sprawl.table.url": "s3://lake/prod", "sprawl.deleted.topic.retention.ms": str(kept_ms)}
+    run_cluster(scenario, 3, settings, open_store=opened, limit=300, strict=True)
 
 
 @pytest.mark.parametrize("damaged", [False, True])

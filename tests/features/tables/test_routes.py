@@ -34,6 +34,7 @@ async def answer(lake: Path, mode: str) -> dict[str, Any]:
         feature=lambda _: SimpleNamespace(service=SimpleNamespace(table=table)),
     )
     cluster = SimpleNamespace(services=services, visible=SimpleNamespace(one=lambda caller, name: None))
+    cluster.readers = SimpleNamespace(sees_all=lambda caller, name: False)
     routes = TableRoutes(cast(Any, cluster))
     return to_builtins(await routes.get_topic_table(ApiCall(cast(Any, None)), "orders"))
 

@@ -80,7 +80,7 @@ async def _asked_twice(runtime: Runtime) -> None:
 
 
 async def test_other_tasks_run_while_a_large_manifest_is_written_and_read() -> None:
-    entries = [ManifestEntry(each, 1, 1) for each in _files(1000)]
+    entries = [ManifestEntry(each, 1, 1, 1) for each in _files(1000)]
     data, turns = await turns_of(write_manifest(entries, 1, {"schema-id": 0}))
     assert turns > 20
     found, turns = await turns_of(read_manifest(data))

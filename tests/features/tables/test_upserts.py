@@ -152,8 +152,8 @@ def test_deletes_apply_to_older_rows_that_arrive_later():
         Mutant(
             "the next commit forgets a truncate event",
             "sprawl.features.tables.writer.upserts:TableUpserts._begin",
-            "base.truncation",
-            "None",
+            "base.source_changes",
+            "type(base.source_changes)()",
         ),
     ],
     ids=lambda bug: bug.name,

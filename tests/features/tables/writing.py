@@ -13,6 +13,7 @@ from sprawl.base.runtime.http_get import HttpResult
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.base.schemas.compiled import CompiledSchemas
 from sprawl.base.schemas.registry import SchemaRegistry
+from sprawl.base.schemas.topic_subjects import SchemaRelation
 from sprawl.features.tables.conversion import KnownSchema, TableMode
 from sprawl.features.tables.converter.converter import Converters
 from sprawl.features.tables.iceberg.table_store import TableDirectory, location
@@ -20,6 +21,8 @@ from sprawl.features.tables.writer.table_writer import TableWriter, WriterProgre
 from sprawl.features.tables.writer.topic_reader import TopicReader
 from tests import unguarded
 from tools.simulate.tables import SimulatedTopic
+
+_KEY_SUBJECTS = {SchemaRelation.OWN: "orders-key", SchemaRelation.FOREIGN: "parcels-key"}
 
 
 class ConverterHere:
@@ -36,7 +39,7 @@ class ConverterHere:
 
 
 class RegistryHere:
-    """A registry with schemas by id, which all belong to `orders-value`."""
+    """A registry with schemas by id, which all belong to `orders-value` unless their `relation` is to keys."""
 
     name = "of the test"
 
@@ -52,6 +55,9 @@ class RegistryHere:
                     {"name": other, "subject": text, "version": 1} for other, text in schema.references.items()
                 ]
                 return self._found({"schemaType": schema.kind, "schema": schema.text, "references": references})
+            case ["schemas", "ids", name, "versions"] if name in self._schemas:
+                if subject := _KEY_SUBJECTS.get(self._schemas[name].relation):
+                    return self._found([{"subject": subject, "version": 1}])
             case ["subjects", "orders-value", "versions", "latest"] if self._schemas:
                 return self._found({"schema": "", "id": max(map(int, self._schemas))})
             case ["subjects", *text, "versions", "1"]:

@@ -10,7 +10,7 @@ import pyarrow as pa
 
 from sprawl.base.schemas.connect import read_envelope
 from sprawl.base.schemas.errors import SchemaError
-from sprawl.broker.reading.key_identities import schemaless_identity
+from sprawl.broker.reading.key_identities import KeyIdentities
 from sprawl.features.tables.conversion import KnownSchema, TableMode
 from sprawl.features.tables.converter.key_columns import ColumnIdentities
 from sprawl.features.tables.converter.record_columns import RecordColumns
@@ -75,7 +75,7 @@ def _avro_sample(rng: Random) -> bytes:
 def _read_connect_json(data: bytes) -> None:
     """As a key, the data must have the same identity alone and in a column."""
     identities = ColumnIdentities().of(pa.array([data]), pa.nulls(1, pa.binary()))
-    assert identities.to_pylist() == [schemaless_identity(data)]
+    assert identities.to_pylist() == [KeyIdentities({}).of_key(data)]
     envelope = read_envelope(data)
     if envelope is None:
         raise SchemaError("it is not an envelope")

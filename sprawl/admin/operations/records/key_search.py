@@ -22,6 +22,7 @@ from sprawl.admin.operations.errors import ClusterRefusedError, NoAnswerError, m
 from sprawl.admin.operations.offsets import EARLIEST, LATEST, Partition, known_offsets, leaders_of
 from sprawl.admin.operations.records.record_reading import search_cursor
 from sprawl.base.client.topic_client import LED_ELSEWHERE
+from sprawl.base.config.formats import KeySettings
 from sprawl.base.schemas.framing import RecordPart
 from sprawl.broker.reading.batches import StoredBatches
 from sprawl.broker.reading.budget import ReadBudget, detached, size_of
@@ -86,11 +87,13 @@ class KeySearch:
         key: bytes,
         seconds: float = math.inf,
         max_bytes: float = math.inf,
+        *,
+        settings: KeySettings,
     ) -> None:
         """Prepares a search, which stops scanning older records after `seconds`. `max_bytes` limits the records."""
         self._cluster = cluster
         self._reader = reader
-        self.key = WantedKey(key, reader.codecs)
+        self.key = WantedKey(key, reader.codecs, settings=settings)
         self._deadline_ms = cluster.now_ms() + seconds * 1000
         self._max_bytes = max_bytes
         self._limit = 1
@@ -115,14 +118,14 @@ class KeySearch:
 
     async def _search_all(self) -> KeyRecords:
         await self._search_partitions()
-        while self.key.is_outdated:
+        while await self._reader.run(lambda: self.key.is_outdated):
             self._restart()
             await self._search_partitions()
         result = self._result
         if self._throttled is not None and not result.records:
             raise self._throttled
         result.has_more = self._wants_history and bool(self._full)
-        result.schema_problem = self.key.problem
+        result.schema_problem = self.key.problem or next(self.key.unconfirmed_matches(), "")
         for partitions in (result.searched, result.unavailable, result.unfinished, result.held_back):
             partitions.sort()
         return result
@@ -237,7 +240,7 @@ class KeySearch:
             if known is None:
                 assert isinstance(record, LeftOut), "all others have a key"
                 unreadable.append(record)
-            elif self.key.is_key_of(known) and not self._reader.hides_key_of(known):
+            elif not self._reader.hides_key_of(known) and self.key.is_key_of(known):
                 last.add(self._kept(record, self._reader.masked(known)))
         return last.records, unreadable
 

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from sprawl.admin.operations.cluster_queries import ClusterQueries
+from sprawl.admin.operations.configs import visible_topic_config
 from sprawl.admin.operations.errors import ClusterRefusedError
 from sprawl.admin.operations.offsets import leaders_of
 from sprawl.admin.operations.records.key_search import KeyInPartition, KeySurvey
@@ -55,11 +56,14 @@ async def find_elsewhere(
         count = len(await leaders_of(cluster, [reader.topic]))
         if count == 1 and not is_thorough:
             return KeyElsewhere()
-        stored, search = await KeySurvey(
-            cluster, reader, line.key, math.inf if is_thorough else _QUICK_SECONDS
-        ).stored()
+        seconds = math.inf if is_thorough else _QUICK_SECONDS
+        config = await visible_topic_config(cluster, reader.topic)
+        survey = KeySurvey(cluster, reader, line.key, seconds, settings=config.key_settings)
+        stored, search = await survey.stored()
     except ClusterRefusedError as refusal:  # a producer need not have permission to read
         return KeyElsewhere(gap=f"the topic cannot be searched ({refusal})")
+    if len(survey.key.distinct_matches()) > 1:
+        return KeyElsewhere(gap="keys of several record types have these fields")
     partition = partition_of(line.key, count) if line.partition is None else line.partition
     forms = [
         form

@@ -93,7 +93,8 @@ async def full_description(cluster: HttpQueries, name: str) -> TopicDescription:
         with suppress(ClientError, ClusterRefusedError):  # the rest is worth showing without HTTP
             table = await cluster.http("GET", f"/v1/topics/{quote(name, safe='')}/table", answer=TableOfTopic)
             rest = {column.field: column.values for column in table.rest or ()}
-            description.table = TableSummary(table.location, table.rows, table.files, rest)
+            description.table = TableSummary(table.location, table.rows, table.files, rest, table.problems or UNSET)
+            description.formats = table.formats
     if is_diskless:
         with suppress(ClientError, ClusterRefusedError):
             description.store = await cluster.http("GET", "/v1/node/store", answer=StoreUse)

@@ -11,6 +11,7 @@ from sprawl.admin.operations.configs import setting_of, settings_of
 from sprawl.admin.operations.errors import DENIED, NOT_FOUND, ClusterRefusedError, must_all_succeed, must_succeed
 from sprawl.admin.operations.listings import list_topics
 from sprawl.admin.operations.offsets import EARLIEST, LATEST, leaders_of, offsets_at
+from sprawl.base.config.formats import KEY_FORMAT
 from sprawl.base.contract.deleted_topics import DELETED_TOPICS, KeptTopic
 from sprawl.base.contract.topics import NewTopic, PlannedDeletion, PlannedPurge, TopicOutline, TrimmedPartition
 from sprawl.cluster.metadata.deleted_topics import why_kind_is_not_kept
@@ -92,18 +93,23 @@ async def undo_notes(cluster: ClusterQueries, names: Sequence[str]) -> list[str]
 
 
 async def _undo_note(cluster: ClusterQueries, name: str, kept_ms: int) -> str:
-    if not kept_ms:
-        obstacle = "this cluster does not retain deleted topics"
-    elif name in INTERNAL_TOPICS:
-        obstacle = "internal topics cannot be undeleted"
-    else:
-        settings = await settings_of(cluster, "topic", name)
-        obstacle = why_kind_is_not_kept(
-            OwnTopicSettings.described({setting.name: setting.value for setting in settings if setting.value})
-        )
+    if name in INTERNAL_TOPICS:
+        return f"the deletion of {name} is permanent: internal topics cannot be undeleted"
+    described = {setting.name: setting.value for setting in await settings_of(cluster, "topic", name) if setting.value}
+    settings = OwnTopicSettings.described(described)
+    obstacle = why_kind_is_not_kept(settings) if kept_ms else "this cluster does not retain deleted topics"
+
+    table = ""
+    if settings.has_table and not settings.in_force(None).sprawl_table_delete:
+        table = "; its Iceberg table stays, because sprawl.table.delete is false"
+    elif settings.has_table and (obstacle or KEY_FORMAT not in described):  # brokers up to 0.9.0 lack this setting
+        table = "; its Iceberg table is deleted permanently"
+    elif settings.has_table:
+        table = "; its Iceberg table is kept for as long, or until a purge"
     if obstacle:
-        return f"the deletion of {name} is permanent: {obstacle}"
-    return f"`sprawl-admin topic undelete {name} --yes` undoes the deletion, for up to {kept_ms / 3_600_000:.3g} h"
+        return f"the deletion of {name} is permanent: {obstacle}{table}"
+    hours = f"{kept_ms / 3_600_000:.3g} h"
+    return f"`sprawl-admin topic undelete {name} --yes` undoes the deletion, for up to {hours}{table}"
 
 
 async def delete_topics(cluster: ClusterQueries, names: Sequence[str]) -> None:

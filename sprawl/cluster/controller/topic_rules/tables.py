@@ -8,7 +8,7 @@ from typing import Final
 from sprawl.base.config.tables import CONNECT_TYPES, TABLE_MODE, TableLayout, can_write_tables
 from sprawl.base.runtime.installation import is_installing
 from sprawl.cluster.controller.topic_rules.outcome import Actor, CandidateTopic, RuleViolation, capability_violations
-from sprawl.cluster.metadata.capabilities import Capability
+from sprawl.cluster.metadata.capabilities import Capability, brokers_without
 from sprawl.cluster.metadata.kept_settings import kept_settings
 from sprawl.extras import install_advice, why_unavailable
 
@@ -52,7 +52,7 @@ def _why_no_table(topic: CandidateTopic) -> str:
 
 
 def change_violations(before: CandidateTopic | None, after: CandidateTopic, by: Actor) -> Iterator[RuleViolation]:
-    if by is Actor.UNDELETE and after.own.has_table:
+    if by is Actor.UNDELETE and after.own.has_table and brokers_without(after.image, Capability.KEPT_TABLES):
         mode = after.config.sprawl_table_mode
         message = f"The topic's table is not restored: set {TABLE_MODE}={mode} to write its records to a new table."
         yield RuleViolation("table was deleted", message, adjustment={TABLE_MODE: None})

@@ -5,8 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, Final
 
+import numpy as np
 import pyarrow as pa
+from numpy.typing import NDArray
 from pyarrow import compute
+
+RowMask = NDArray[np.bool_]
 
 NO_FIELDS: Final = "{}"
 """Stands for an object in a column that has no fields yet."""
@@ -26,6 +30,10 @@ def _without_uuids(kind: pa.DataType) -> pa.DataType:
     if pa.types.is_list(kind):
         return pa.list_(_without_uuids(kind.value_type))
     return pa.binary(16) if kind == pa.uuid() else kind
+
+
+def as_mask(condition: pa.Array) -> RowMask:
+    return np.array(condition.fill_null(False), np.bool_)
 
 
 def projected(array: pa.Array, kind: pa.DataType) -> pa.Array:

@@ -13,9 +13,11 @@ import numpy as np
 import pyarrow as pa
 from pyarrow import compute
 
+from sprawl.base.config.formats import ValueFormat
 from sprawl.base.runtime.real.directories import write_atomic
 from sprawl.broker.reading.batches import StoredBatches
 from sprawl.broker.reading.budget import ReadBudget
+from sprawl.broker.reading.value_format import ChangeEvent, RowOperation
 from sprawl.features.tables.conversion import (
     BeginTable,
     CompactFile,
@@ -43,7 +45,6 @@ from sprawl.features.tables.conversion import (
     pack,
     unpack,
 )
-from sprawl.features.tables.converter.change_events import ChangeEvent, RowOperation
 from sprawl.features.tables.converter.field_kinds import FieldKinds
 from sprawl.features.tables.converter.fitting import paths_of
 from sprawl.features.tables.converter.key_scans import KeyScans
@@ -67,11 +68,12 @@ from sprawl.features.tables.table_columns import (
     INVALID_RECORDS,
     KAFKA,
     SCHEMA,
+    SOURCE,
     TableSchema,
     column_ids,
     has_renewed,
     readers_of,
-    with_capture_time,
+    with_kafka_field,
 )
 from sprawl.storage.files.batches_in_file import BatchesInFile
 from sprawl_protocol.batches import headers
@@ -142,7 +144,7 @@ class Converter:
         types = {column_name(name): parse_type(kind) for name, kind in begin.types.items()}
         begun = TableSchema(tuple(begin.columns), begin.last_id)
         self._upserts = begin.mode == TableMode.UPSERT
-        self._schema = with_types(with_capture_time(begun) if self._upserts else begun, types)
+        self._schema = with_types(with_kafka_field(begun, CAPTURED, "timestamptz") if self._upserts else begun, types)
         if has_renewed(begun, self._schema):  # some values may not fit the chosen types
             self._schema = with_rest(self._schema)
         self._types = types
@@ -152,6 +154,7 @@ class Converter:
             begin.kinds,
             has_registry=begin.has_registry,
             connect_types=begin.connect_types,
+            value_format=ValueFormat(begin.value_format),
         )
         if begin.rows and not readers_of(begun.columns):  # releases that record schemas also store counts
             self.kinds.add_uncounted(begun, begin.rows, begin.rest)
@@ -159,7 +162,7 @@ class Converter:
         self._files, self._invalid, self._merged = FileWriter(), FileWriter(), FileWriter()
         self._rows = rows or self._files
         self._merge_schema = self._schema
-        self._scans = KeyScans()
+        self._scans = KeyScans(begin)
         self._tombstones = MarkedTombstones(self._scans.identities)
         self._rest: Counter[str] = Counter()
         """Values in `rest` since the last `FinishFiles`, by field."""
@@ -357,6 +360,8 @@ class Converter:
 
     def _add(self, partition: int, records: RecordColumns, converted: ConvertedValues) -> None:
         self._change_schema(converted.schema)
+        if any(event.source for event in converted.events.values()):
+            self._schema = with_kafka_field(self._schema, SOURCE, "string")
         self._rest.update(converted.rest)
         self._table_rows += len(records)
         kafka = _kafka_column(
@@ -512,21 +517,22 @@ def _kafka_column(partition: int, records: RecordColumns, values: dict[int, byte
 
 
 def _with_events(kafka: pa.StructArray, events: Mapping[int, ChangeEvent]) -> pa.StructArray:
-    """Adds the capture times. A delete becomes a tombstone, and a truncate event a tombstone without a key."""
+    """Adds capture times and source tables. A delete becomes a tombstone, and a truncate event one without a key."""
     times: list[int | None] = [None] * len(kafka)
+    sources: list[str | None] = [None] * len(kafka)
     deletes = np.zeros(len(kafka), np.bool_)
     truncates = deletes.copy()
     for at, event in events.items():
         times[at] = event.captured_us
+        sources[at] = event.source
         deletes[at] = event.operation is not RowOperation.UPSERT
         truncates[at] = event.operation is RowOperation.TRUNCATE
     columns = dict(zip(kafka.type.names, kafka.flatten(), strict=True))
     columns["tombstone"] = compute.or_(columns["tombstone"], deletes)
     columns["key"] = compute.if_else(truncates, None, columns["key"])
-    captured = pa.array(times, columns["timestamp"].type)
-    return pa.StructArray.from_arrays(
-        [*columns.values(), captured], fields=[*kafka.type, pa.field(CAPTURED, captured.type)]
-    )
+    added = {CAPTURED: pa.array(times, columns["timestamp"].type), SOURCE: pa.array(sources, pa.string())}
+    fields = [*kafka.type, *(pa.field(name, array.type) for name, array in added.items())]
+    return pa.StructArray.from_arrays([*columns.values(), *added.values()], fields=fields)
 
 
 def _with_writers(kafka: pa.StructArray, writers: Mapping[int, str]) -> pa.StructArray:

@@ -6,9 +6,8 @@ are compared without decoding, and JSON keys that differ only in their values ar
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator
-from contextlib import suppress
+from itertools import combinations
 from typing import Final
 
 import numpy as np
@@ -16,29 +15,23 @@ import pyarrow as pa
 from numpy.typing import NDArray
 from pyarrow import compute, parquet
 
+from sprawl.base.config.formats import DEFAULT_KEY_SETTINGS, KeyFormat, KeySettings
 from sprawl.base.runtime import Buffer
-from sprawl.base.schemas.compiled import SchemaCodec
-from sprawl.base.schemas.errors import SchemaError
-from sprawl.base.schemas.framing import Framed, RecordPart, SchemaId, unframe
-from sprawl.broker.reading.key_identities import KeyIdentities, schemaless_identity
-from sprawl.broker.reading.loaded_codecs import LoadedCodecs, is_undecided
-from sprawl.features.tables.table_columns import CAPTURED, KAFKA
+from sprawl.base.schemas.errors import NotFramed
+from sprawl.base.schemas.framing import RecordPart, SchemaId
+from sprawl.broker.reading.key_format import LONG_BYTES, PREFIX_BYTES, SCHEMA_ADVICE, KeyEvidence, framed_key
+from sprawl.broker.reading.key_identities import KeyIdentities
+from sprawl.broker.reading.key_shapes import KeyEncoding, KeyShape
+from sprawl.broker.reading.loaded_codecs import LoadedCodecs
+from sprawl.features.tables.converter.arrays import RowMask, as_mask
+from sprawl.features.tables.converter.json_keys import json_identities, json_shapes
+from sprawl.features.tables.table_columns import CAPTURED, KAFKA, SOURCE
 
-RowMask = NDArray[np.bool_]
 KEY_COLUMNS: Final = tuple(
-    f"{KAFKA}.{name}" for name in ("partition", "offset", "timestamp", "key", "headers", "tombstone", CAPTURED)
+    f"{KAFKA}.{name}" for name in ("partition", "offset", "timestamp", "key", "headers", "tombstone", CAPTURED, SOURCE)
 )
-_PREFIXES: Final = {b"\0": 5, b"\1": 17}
-"""Length of the schema ID that each magic byte begins."""
-_LONG_BYTES: Final = 8
-_MAX_SCHEMAS: Final = 10_000
-"""Binary keys can resemble any number of schema IDs."""
-_MAX_TEMPLATES: Final = 8
-_MAX_TEMPLATE_BYTES: Final = 4096
-_NUMBER: Final = "0|-?[1-9][0-9]{0,39}"
-_TEXT: Final = r'"[ !#-\[\]-~]*"'
-_FIELD: Final = re.compile(rf'"(\w+)": ?({_NUMBER}|{_TEXT})(?=[,}}])')
-"""A field whose value has only one spelling."""
+_MAX_SHAPES: Final = 100
+"""The names of a JSON key's fields can be data."""
 
 
 def key_columns(file: str | Buffer) -> Iterator[pa.StructArray]:
@@ -46,10 +39,6 @@ def key_columns(file: str | Buffer) -> Iterator[pa.StructArray]:
     with parquet.ParquetFile(file if isinstance(file, str) else pa.BufferReader(file)) as opened:
         for batch in opened.iter_batches(columns=KEY_COLUMNS, use_threads=False):
             yield batch.column(KAFKA)
-
-
-def as_mask(condition: pa.Array) -> RowMask:
-    return np.array(condition.fill_null(False), np.bool_)
 
 
 def key_versions(kafka: pa.StructArray, identities: pa.Array, first_row: int) -> pa.RecordBatch:
@@ -108,132 +97,124 @@ def schema_headers(kafka: pa.StructArray) -> pa.Array:
 class ColumnIdentities:
     """Computes the identities of a topic's keys. Call `observe` with all keys, then `resolve`, and then `of`.
 
-    Identities are comparable only until the next `resolve`, because a further schema may add a field to all keys.
+    Identities are comparable only until the next `resolve`.
     """
 
-    def __init__(self) -> None:
-        self._schema_ids: set[bytes | None] = set()
-        """The prefixes and headers of all keys. None stands for keys without either."""
-        self._are_longs = True
-        self._known_ids: list[bytes] = []
-        self._identities = KeyIdentities({})
+    def __init__(self, settings: KeySettings = DEFAULT_KEY_SETTINGS, *, are_primary_keys: bool = False) -> None:
+        """With `are_primary_keys`, JSON keys without a schema are expected to have the same fields, too."""
+        self._evidence = KeyEvidence(settings)
+        self._reads_json = settings.format is not KeyFormat.BYTES
+        self.reports_changes: Final = self._reads_json and settings.format is not KeyFormat.JSON
+        self._has_plain_shapes = are_primary_keys and self.reports_changes
+        self._json_shapes: set[KeyShape] = set()
+        self._references: dict[bytes, SchemaId] = {}
+        """The prefixes and headers of the confirmed schemas."""
+        self._identities = KeyIdentities({}, reads_json=self._reads_json)
+        self._are_all_confirmed = False
         self._encode_alike = False
+        self.shapes: list[KeyShape] = []
+        self.conflicts: list[tuple[int, int]] = []
+        """The indexes of shapes in which one key can have two identities."""
         self.problem = ""
         """Reason why one key may count as several."""
 
     def observe(self, keys: pa.Array, headers: pa.Array) -> None:
-        self._are_longs &= not as_mask(compute.not_equal(compute.binary_length(keys), _LONG_BYTES)).any()
-        if len(self._schema_ids) < _MAX_SCHEMAS:
-            schema_ids, _ = _unframed(keys, headers)
-            self._schema_ids.update(schema_ids.filter(keys.is_valid()).unique().to_pylist())
+        references, contents = _unframed(keys, headers)
+        has_key = as_mask(keys.is_valid())
+        has_reference = has_key & as_mask(references.is_valid())
+        has_prefix = has_reference & as_mask(headers.is_null())
+        self._evidence.has_unframed_keys |= bool((has_key & ~has_reference).any())
+        self._evidence.add(
+            references.filter(has_prefix).unique().to_pylist(),
+            references.filter(has_reference & ~has_prefix).unique().to_pylist(),
+            are_longs=not (has_prefix & as_mask(compute.not_equal(compute.binary_length(keys), LONG_BYTES))).any(),
+        )
+        for shape, _ in self._shapes_in_json(contents):
+            if len(self._json_shapes) >= _MAX_SHAPES:
+                break
+            self._json_shapes.add(shape)
+
+    def _shapes_in_json(self, contents: pa.Array) -> Iterator[tuple[KeyShape, RowMask | int]]:
+        for shape, rows in json_shapes(contents, only_envelopes=not self._has_plain_shapes) if self._reads_json else ():
+            if self._has_plain_shapes or shape.encoding is KeyEncoding.CONNECT:
+                yield shape, rows
 
     def resolve(self, codecs: LoadedCodecs) -> None:
         """Looks up the schemas of the observed keys. Raises `SchemaNeeded`."""
-        known: dict[SchemaId, SchemaCodec] = {}
-        self._known_ids = []
-        self.problem = ""
-        for schema_id in sorted(filter(None, self._schema_ids)):
-            try:
-                schema = _framed(b"", schema_id).schema
-                known[schema] = codecs.codec(RecordPart.KEY, schema)
-                self._known_ids.append(schema_id)
-            except SchemaError as failure:
-                if is_undecided(failure) and len(self._schema_ids) > 1:
-                    self.problem = str(failure)
+        schemas = self._evidence.resolve(codecs)
+        identities = self._identities = KeyIdentities(schemas.confirmed, self._json_shapes, reads_json=self._reads_json)
+        references = self._evidence.prefixes | self._evidence.headers
+        self._references = {
+            reference: schema for reference in references if (schema := _schema_of(reference)) in schemas.confirmed
+        }
+        self._are_all_confirmed = len(self._references) == len(references) and not self._evidence.has_unframed_keys
+        self._encode_alike = self._are_all_confirmed and identities.encode_alike(len(references))
 
-        are_all_known = len(self._known_ids) == len(self._schema_ids)
-        if self._are_longs and not are_all_known:  # 64-bit numbers, some of which begin like a schema ID
-            self._known_ids = []
-            known = {}
-        self._identities = KeyIdentities(known)
-        self._encode_alike = are_all_known and self._identities.encode_alike(len(self._known_ids))
-        if self._identities.has_unmatched_fields:
-            self.problem = "some versions of the key schema lack fields that have no default"
+        self.shapes = list(dict.fromkeys(identities.shapes))
+        pairs = combinations(range(len(self.shapes)), 2) if self.reports_changes else ()
+        self.conflicts = [pair for pair in pairs if identities.rules.conflict(*(self.shapes[index] for index in pair))]
+        self.problem = ""
+        if len(references) + self._evidence.has_unframed_keys > 1:
+            self.problem = schemas.problem
+            if schemas.unconfirmed and schemas.are_plausible:
+                self.problem = f"keys begin with the IDs of schemas that are not registered for it: {SCHEMA_ADVICE}"
 
     def of_rows(self, kafka: pa.StructArray) -> pa.Array:
         return self.of(kafka.field("key"), schema_headers(kafka))
 
     def of(self, keys: pa.Array, headers: pa.Array) -> pa.Array:
         """Returns equal bytes for equal keys, and null for a missing key."""
-        if not self._known_ids:
-            return _schemaless_identities(keys)
-        schema_ids, contents = _unframed(keys, headers)
+        if not self._references:
+            return json_identities(keys, self._identities) if self._reads_json else keys
+        references, contents = _unframed(keys, headers)
         if self._encode_alike:
             return contents
-        if len(self._known_ids) == len(self._schema_ids) and self._identities.are_json:
-            return _schemaless_identities(contents)
+        if self._are_all_confirmed and self._identities.are_json and _are_objects(contents):
+            return json_identities(contents, self._identities)
 
-        has_schema = compute.and_(compute.is_in(schema_ids, pa.array(self._known_ids)), keys.is_valid())
-        decoded = keys.filter(has_schema).to_pylist()
-        for index, header in enumerate(headers.filter(has_schema).to_pylist()):
-            with suppress(SchemaError):  # the key only begins like one with a schema
-                decoded[index] = self._identities.of(_framed(decoded[index], header))
-        return compute.replace_with_mask(_schemaless_identities(keys), has_schema, pa.array(decoded, pa.binary()))
+        has_schema = as_mask(compute.is_in(references, pa.array(self._references))) & as_mask(keys.is_valid())
+        framed = (column.filter(has_schema).to_pylist() for column in (keys, headers))
+        decoded = pa.array(map(self._identities.of_key, *framed), pa.binary())
+        return compute.replace_with_mask(json_identities(keys, self._identities), pa.array(has_schema), decoded)
+
+    def shape_indexes(self, keys: pa.Array, headers: pa.Array) -> NDArray[np.int16]:
+        """Returns the index of each key's shape in `shapes`, or -1."""
+        index_of = {shape: index for index, shape in enumerate(self.shapes)}
+        indexes = np.full(len(keys), -1, np.int16)
+        references, contents = _unframed(keys, headers)
+        for shape, json_rows in self._shapes_in_json(contents):
+            indexes[json_rows] = index_of.get(shape, -1)
+        for reference, schema in self._references.items():
+            rows = np.flatnonzero(as_mask(compute.equal(references, reference)) & as_mask(keys.is_valid()))
+            shapes = self._identities.shapes_of(schema)
+            if len(shapes) == 1:
+                indexes[rows] = index_of[shapes[0]]
+            for row in rows.tolist() if len(shapes) > 1 else ():  # the key names one of Protobuf's messages
+                if content := self._identities.content_of(keys[row].as_py(), headers[row].as_py()):
+                    indexes[row] = index_of[content.shape]
+        return indexes
 
 
-def _framed(key: bytes, header: bytes | None) -> Framed:
-    return unframe(RecordPart.KEY, key, [(RecordPart.KEY.header, header)])
+def _schema_of(reference: bytes) -> SchemaId:
+    """Returns -1 for a malformed header."""
+    try:
+        return framed_key(b"", reference).schema
+    except NotFramed:
+        return -1
+
+
+def _are_objects(contents: pa.Array) -> bool:
+    return not as_mask(compute.invert(compute.starts_with(contents, "{"))).any()
 
 
 def _unframed(keys: pa.Array, headers: pa.Array) -> tuple[pa.Array, pa.Array]:
     """Splits keys into the bytes that identify their schema, if any, and their contents."""
-    schema_ids = headers
+    references = headers
     contents = keys
-    for magic, length in _PREFIXES.items():
+    for magic, length in PREFIX_BYTES.items():
         has_prefix = as_mask(compute.starts_with(keys, magic))
         if has_prefix.any():
             has_prefix &= as_mask(headers.is_null()) & as_mask(compute.greater(compute.binary_length(keys), length))
-            schema_ids = compute.if_else(has_prefix, compute.binary_slice(keys, 0, length), schema_ids)
+            references = compute.if_else(has_prefix, compute.binary_slice(keys, 0, length), references)
             contents = compute.if_else(has_prefix, compute.binary_replace_slice(keys, 0, length, b""), contents)
-    return schema_ids, contents
-
-
-def _schemaless_identities(keys: pa.Array) -> pa.Array:
-    identities = keys
-    pending = as_mask(compute.starts_with(keys, "{"))
-    untried = pending.copy()
-    for _ in range(_MAX_TEMPLATES):
-        if not untried.any():
-            break
-        sample = int(untried.argmax())
-        untried[sample] = False
-        if (similar := _identities_like(keys[sample].as_py(), keys)) is not None:
-            identities = compute.coalesce(similar, identities)
-            pending &= as_mask(similar.is_null())
-            untried &= pending
-    if not pending.any():
-        return identities
-    others = pa.array(map(schemaless_identity, keys.filter(pending).to_pylist()), pa.binary())
-    return compute.replace_with_mask(identities, pa.array(pending), others)
-
-
-def _identities_like(sample: bytes, keys: pa.Array) -> pa.Array | None:
-    """Returns the identities of the keys that differ from `sample` only in simple values, and null for the others.
-
-    Returns None if the sample's identity is not just a rearrangement of its last object's fields.
-    """
-    if len(sample) > _MAX_TEMPLATE_BYTES or not sample.isascii() or b"\\" in sample or b"Decimal" in sample:
-        return None
-    key = sample.decode()
-    identity = schemaless_identity(sample).decode()
-    fields = list(_FIELD.finditer(key, key.rindex("{")))
-    in_order = sorted(fields, key=lambda field: field[1])
-    name = identity.partition("{")[0]
-    if not fields or identity != name + "{" + ",".join(f'"{field[1]}":{field[2]}' for field in in_order) + "}":
-        return None
-
-    pattern = "^"
-    end = 0
-    for field in fields:
-        pattern += f"{re.escape(key[end : field.start(2)])}(?P<{field[1]}>{_NUMBER}|{_TEXT})"
-        end = field.end(2)
-    pattern += f"{re.escape(key[end:])}$"
-    if key == identity:
-        return compute.if_else(compute.match_substring_regex(keys, pattern), keys, None)
-
-    values = compute.extract_regex(keys, pattern)
-    pieces: list[bytes | pa.Array] = []
-    for field in in_order:
-        separator = "," if pieces else name + "{"
-        pieces += [f'{separator}"{field[1]}":'.encode(), compute.struct_field(values, field[1])]
-    return compute.binary_join_element_wise(*pieces, b"}", b"")
+    return references, contents

@@ -12,11 +12,12 @@ from sprawl.base.schemas.compiled import SchemaCodec, compiled
 from sprawl.base.schemas.errors import RegistryError, SchemaError, UnknownSchema
 from sprawl.base.schemas.framing import RecordPart
 from sprawl.base.schemas.registry import Schema
-from sprawl.base.schemas.topic_subjects import TopicPart
+from sprawl.base.schemas.topic_subjects import SchemaRelation, TopicPart
 from sprawl.broker.reading.loaded_codecs import LoadedCodecs, SchemaNeeded
 from sprawl.broker.reading.subjects import schema_id_of
 from sprawl.features.tables.conversion import (
     BeginDeletes,
+    BeginTable,
     FindKeyRanges,
     KeyRanges,
     KeyScan,
@@ -27,23 +28,27 @@ from sprawl.features.tables.conversion import (
     PartitionEnds,
     ResolveKeys,
     ScanKeys,
+    SourceChanges,
+    TableMode,
     TakenRecords,
 )
 from sprawl.features.tables.converter.key_columns import KEY_COLUMNS, ColumnIdentities, key_columns, schema_headers
 from sprawl.features.tables.converter.position_deletes import DeletedRows
+from sprawl.features.tables.converter.source_changes import source_tables
 
 _MAX_SKIPPED_BYTES: Final = 4096
 """Ranges that are closer than this are read with one request."""
 
 
 class KeyScans:
-    def __init__(self) -> None:
-        self.identities = ColumnIdentities()
-        self.deletes = DeletedRows({}, None, self.identities)
+    def __init__(self, table: BeginTable) -> None:
+        self.identities = ColumnIdentities(table.key_settings, are_primary_keys=table.mode == TableMode.UPSERT)
+        self._sources: set[str] = set()
+        self.deletes = DeletedRows({}, SourceChanges(), self.identities, self._sources)
         self._codecs = LoadedCodecs("")
 
     def forget_deletes(self) -> None:
-        self.deletes = DeletedRows({}, None, self.identities)
+        self.deletes = DeletedRows({}, SourceChanges(), self.identities, self._sources)
 
     def answer(self, request: Message) -> Message:
         match request:
@@ -56,12 +61,13 @@ class KeyScans:
             case ScanKeys(purpose=KeyScan.SCHEMAS):
                 for kafka in key_columns(_sparse_file(request)):
                     self.identities.observe(kafka.field("key"), schema_headers(kafka))
+                    self._sources |= source_tables(kafka)
             case ScanKeys(purpose=KeyScan.CHANGES):
                 self.deletes.add_changes(_sparse_file(request))
             case ScanKeys(purpose=KeyScan.VERSIONS):
                 self.deletes.scan(request.path, _sparse_file(request))
             case BeginDeletes():
-                self.deletes = DeletedRows(request.files, request.truncation, self.identities)
+                self.deletes = DeletedRows(request.files, request.changes, self.identities, self._sources)
             case LoadDeletes():
                 self.deletes.load(request.content)
             case MoveDeletes():
@@ -72,12 +78,17 @@ class KeyScans:
 
     def _resolve(self, schema: KnownSchema | None) -> TakenRecords:
         if schema is not None:
-            self._codecs.add(TopicPart("", RecordPart.KEY), schema_id_of(schema.name), codec_of(schema))
+            load_schema(self._codecs, TopicPart("", RecordPart.KEY), schema)
         try:
             self.identities.resolve(self._codecs)
         except SchemaNeeded as needed:
             return TakenRecords(0, -1, 0, missing=[str(needed.schema)])
         return TakenRecords(0, -1, 0)
+
+
+def load_schema(codecs: LoadedCodecs, subject: TopicPart, known: KnownSchema) -> None:
+    codecs.add(subject, schema_id_of(known.name), codec_of(known))
+    codecs.add_relation(subject, schema_id_of(known.name), SchemaRelation(known.relation))
 
 
 def codec_of(known: KnownSchema) -> SchemaCodec | SchemaError:

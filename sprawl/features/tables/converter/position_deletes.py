@@ -7,7 +7,7 @@ records, because an older row of its key may still arrive from another partition
 from __future__ import annotations
 
 import io
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Set
 from itertools import islice
 from typing import Final
 
@@ -16,18 +16,18 @@ import pyarrow as pa
 from pyarrow import compute, parquet
 
 from sprawl.base.runtime import Buffer
-from sprawl.features.tables.conversion import CompactFile, DataFile, DeleteCounts, TruncateEvent
-from sprawl.features.tables.converter.change_events import last_truncation, truncated_rows
+from sprawl.features.tables.conversion import CompactFile, DataFile, DeleteCounts, SourceChanges
+from sprawl.features.tables.converter.arrays import RowMask, as_mask
 from sprawl.features.tables.converter.key_columns import (
     ColumnIdentities,
-    RowMask,
-    as_mask,
     key_columns,
     key_versions,
+    schema_headers,
     superseded_rows,
 )
 from sprawl.features.tables.converter.parquet_files import WrittenFile
 from sprawl.features.tables.converter.refitting import rows_of_file
+from sprawl.features.tables.converter.source_changes import SourceChangeScan
 from sprawl.features.tables.table_columns import KAFKA
 
 _COLUMNS: Final = pa.schema(
@@ -53,10 +53,12 @@ def mark_deleted(deleted: Mapping[str, RowMask], content: Buffer) -> None:
 class DeletedRows:
     """The deleted rows of all data files during one commit. It needs two bytes per row."""
 
-    def __init__(self, files: Mapping[str, int], truncation: TruncateEvent | None, keys: ColumnIdentities) -> None:
+    def __init__(
+        self, files: Mapping[str, int], changes: SourceChanges, keys: ColumnIdentities, sources: Set[str]
+    ) -> None:
         """Takes the number of rows in each file, by path."""
         self._keys = keys
-        self._truncation = truncation
+        self._changes = SourceChangeScan(changes, keys, sources)
         self._all_rows = np.zeros(sum(files.values()), np.bool_)
         self._first_rows = dict(zip(files, np.cumsum([0, *files.values()]).tolist(), strict=False))
         self._deleted: dict[str, RowMask] = {
@@ -71,9 +73,8 @@ class DeletedRows:
         """The deletes of the file that is being written."""
 
     def counts(self) -> DeleteCounts:
-        return DeleteCounts(
-            {path: int(np.count_nonzero(rows)) for path, rows in self._deleted.items()}, self._truncation
-        )
+        deleted = {path: int(np.count_nonzero(rows)) for path, rows in self._deleted.items()}
+        return DeleteCounts(deleted, self._changes.result(~self._all_rows))
 
     def load(self, content: Buffer) -> None:
         mark_deleted(self._stored, content)
@@ -84,7 +85,7 @@ class DeletedRows:
         """Collects the keys and truncate events of a new file. All new files must precede the first `scan`."""
         for kafka in key_columns(content):
             self._changed_keys.append(self._keys.of_rows(kafka).drop_null())
-            self._truncation = last_truncation(kafka, self._truncation)
+            self._changes.add_truncations(kafka)
 
     def scan(self, path: str, content: Buffer) -> None:
         """Deletes a file's tombstones and truncated rows, and collects its versions of the changed keys."""
@@ -99,9 +100,9 @@ class DeletedRows:
         for kafka in key_columns(content):
             deleted = self._all_rows[first : first + len(kafka)]
             is_tombstone = as_mask(kafka.field("tombstone"))
-            if self._truncation is not None:
-                deleted |= truncated_rows(kafka, self._truncation)
-            yield key_versions(kafka, self._keys.of_rows(kafka), first).filter(is_tombstone | ~deleted)
+            keys = kafka.field("key"), schema_headers(kafka)
+            deleted |= self._changes.scan(first, kafka, *keys)
+            yield key_versions(kafka, self._keys.of(*keys), first).filter(is_tombstone | ~deleted)
             deleted |= is_tombstone
             first += len(kafka)
 

@@ -8,8 +8,9 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from sprawl.broker.reading.batches import BatchPiece, StoredBatches, damaged
-from sprawl.broker.reading.key_identities import JsonSpellings, read_json_key
+from sprawl.broker.reading.key_identities import KeyIdentities
 from sprawl.broker.reading.left_out import LeftOut
+from sprawl.broker.reading.similar_keys import SimilarKeys
 from sprawl_protocol.batches import BatchHeader, headers
 from sprawl_protocol.contents_in_columns import Column, UnusualError, column_of, read_piece
 from sprawl_protocol.errors import ProtocolError
@@ -23,6 +24,22 @@ _AT_ONCE: Final = 10_000
 _BYTES_AT_ONCE: Final = 8 * 1024 * 1024
 _FEW: Final = 20
 """For batches this small, a loop is faster than columnar decoding."""
+
+
+class _JsonSpellings:
+    """Recognizes the keys that equal one of several JSON keys, and parses only likely candidates."""
+
+    def __init__(self, keys: Collection[bytes]) -> None:
+        self._identities = KeyIdentities({})
+        self._wanted = set(map(self._identities.of_key, keys))
+        self._similar = [SimilarKeys(content.value) for content in map(self._identities.content_of, keys) if content]
+
+    def __bool__(self) -> bool:
+        return bool(self._similar)
+
+    def include(self, key: bytes) -> bool:
+        is_candidate = any(similar.may_include_json(key) for similar in self._similar)
+        return is_candidate and self._identities.of_key(key) in self._wanted
 
 
 @dataclass(slots=True)
@@ -65,8 +82,8 @@ class RecordColumns:
             ),
         )
 
-    def with_keys(self, keys: Collection[bytes], spellings: JsonSpellings | None) -> RecordColumns:
-        kept = [at for at, key in enumerate(self.keys) if key in keys or (spellings and key and spellings.has_key(key))]
+    def with_keys(self, keys: Collection[bytes], spellings: _JsonSpellings) -> RecordColumns:
+        kept = [at for at, key in enumerate(self.keys) if key in keys or (spellings and key and spellings.include(key))]
         return RecordColumns(
             [self.offsets[at] for at in kept],
             [self.timestamps[at] for at in kept],
@@ -94,8 +111,7 @@ def committed_records(
     """
     records = RecordColumns()
     following = batches.start
-    objects = [value for key in keys for value in read_json_key(key)[1]]
-    spellings = JsonSpellings(objects) if objects else None
+    spellings = _JsonSpellings(keys)
     for piece in batches.pieces(committed):
         if piece.next_offset <= following:  # the rest of a damaged batch
             continue

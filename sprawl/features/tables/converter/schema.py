@@ -52,10 +52,9 @@ _COMMON: Final = {
     frozenset(("int", "double")): "double",
     frozenset(("long", "float")): "double",
     frozenset(("long", "double")): "double",
-    frozenset(("int", "decimal(20, 0)")): "decimal(20, 0)",
-    frozenset(("long", "decimal(20, 0)")): "decimal(20, 0)",
 }
 """The type of one column for the numbers of two schemas."""
+_WHOLE_AS_DECIMAL: Final = {"int": "decimal(10, 0)", "long": "decimal(19, 0)"}
 _GROWS: Final = {("int", "long"), ("float", "double")}
 _TURKISH_I: Final = {ord(each): "i" for each in "İı"}
 """Letters that Java, and so Spark, treats as "i" when it ignores case. Spark cannot read a table with both forms."""
@@ -130,9 +129,15 @@ def with_joined_numbers(schema: TableSchema, shape: pa.StructType) -> TableSchem
         if name not in shape.names or other in shape.names or "." in name:
             continue
         kinds = [columns.field(column).type for column in (name, other)]
-        if not any(map(pa.types.is_nested, kinds)) and _common_number(*map(type_name, kinds)):
+        if not any(map(pa.types.is_nested, kinds)) and _is_joined(*map(type_name, kinds)):
             schema = extended(without_columns(schema, [other]), pa.struct([(name, kinds[1])]), siblings=True)
     return schema
+
+
+def _is_joined(first: str, second: str) -> bool:
+    """Whole numbers and decimals with a scale keep the two columns that they have."""
+    is_mixed = (first in _WHOLE) != (second in _WHOLE) and any(map(_DECIMAL.fullmatch, (first, second)))
+    return _common_number(first, second) is not None and (not is_mixed or "decimal(20, 0)" in (first, second))
 
 
 def split_fields(columns: pa.DataType, path: str = "") -> Iterator[tuple[str, str]]:
@@ -245,12 +250,23 @@ def type_name(kind: pa.DataType) -> str:
 
 def _common_number(first: str, second: str) -> str | None:
     """Returns the type for the numbers of two schemas; None if there is none."""
-    decimals = [(int(match[1]), int(match[2])) for name in (first, second) if (match := _DECIMAL.fullmatch(name))]
-    if len(decimals) < 2:
+    names = [_WHOLE_AS_DECIMAL.get(name, name) for name in (first, second)]
+    decimals = [(int(match[1]), int(match[2])) for name in names if (match := _DECIMAL.fullmatch(name))]
+    if len(decimals) < 2 or {first, second} <= set(_WHOLE):
         return _COMMON.get(frozenset((first, second)))
     scale = max(scale for _, scale in decimals)
     digits = scale + max(precision - own_scale for precision, own_scale in decimals)
     return f"decimal({digits}, {scale})" if digits <= WHOLE_DECIMAL.precision else None
+
+
+def _is_split_number(columns: Sequence[Column], at: int, field: pa.Field) -> bool:
+    """Returns True if release 0.9.0 has given a field one column for whole numbers and another for decimals."""
+    kind = columns[at]["type"]
+    if isinstance(kind, dict) or pa.types.is_nested(field.type) or columns[at]["name"] != field.name:
+        return False
+    words = {kind.partition("(")[0], _word(field.type)}
+    has_sibling = any(column["name"] == f"{field.name}_{_word(field.type)}" for column in columns)
+    return has_sibling and "decimal" in words and not words.isdisjoint(_WHOLE)
 
 
 def _is_outgrown(column: Any, wanted: pa.DataType) -> bool:
@@ -285,6 +301,8 @@ class _Extension:
                         taken.add(len(result) - 1)
                         self.places[path + field.name] = name
                         break
+                elif self._siblings and _is_split_number(result, at, field):
+                    continue
                 elif at not in taken and (column := self._changed(result[at], field, f"{path}{name}")):
                     result[at] = column
                     taken.add(at)

@@ -14,17 +14,19 @@ from weakref import WeakKeyDictionary
 
 import pyarrow as pa
 
+from sprawl.base.config.formats import ValueFormat
 from sprawl.base.schemas.connect import ConnectEnvelope, ConnectType
 from sprawl.base.schemas.errors import NotFramed, SchemaError, UnknownSchema
 from sprawl.base.schemas.framing import Framed, RecordPart, SchemaId, unframe
+from sprawl.base.schemas.topic_subjects import SchemaRelation
+from sprawl.broker.reading.value_format import AFTER, ChangeEvent, event_of, is_envelope, row_of
 from sprawl.features.tables.conversion import KnownSchema
 from sprawl.features.tables.converter.avro_values import AvroValues, ConnectAvroValues, connect_column
-from sprawl.features.tables.converter.change_events import AFTER, ChangeEvent, event_of, row_of, row_type
 from sprawl.features.tables.converter.fitting import Fitter, typed_fitter
 from sprawl.features.tables.converter.json_schema_values import JsonSchemaValues
 from sprawl.features.tables.converter.protobuf_values import ProtobufValues
 from sprawl.features.tables.converter.record_columns import RecordColumns
-from sprawl.features.tables.converter.resolution import WHOLE, Resolution, Resolver
+from sprawl.features.tables.converter.resolution import WHOLE, MapType, RecordType, Resolution, Resolver, ValueType
 from sprawl.features.tables.converter.schema import (
     NO_TYPES,
     chosen_type,
@@ -45,6 +47,7 @@ _MARKS: Final = (b"\0", b"\1")
 """First byte of values that name their schema."""
 _FIRST_MESSAGE: Final = b"\0"
 """Indexes of the first message of a Protobuf schema."""
+_LONG_CONTENT_BYTES: Final = 3
 SchemaReader = AvroValues | ProtobufValues | JsonSchemaValues
 
 
@@ -67,11 +70,16 @@ class SchemaView:
 
 class SchemaValues:
     def __init__(
-        self, types: Mapping[str, pa.DataType] = NO_TYPES, *, connect_types: bool = False, upserts: bool = False
+        self,
+        types: Mapping[str, pa.DataType] = NO_TYPES,
+        *,
+        connect_types: bool = False,
+        value_format: ValueFormat = ValueFormat.ROW,
     ) -> None:
-        """Takes the configured column types, by field path. With `upserts`, change events become their new rows."""
+        """Takes the configured column types, by field path. Change events become their new rows."""
         self._avro = ConnectAvroValues if connect_types else AvroValues
-        self._upserts = upserts
+        self._format = value_format
+        self._foreign: set[SchemaId] = set()
         self._embedded: WeakKeyDictionary[ConnectType, SchemaView] = WeakKeyDictionary()
         self._embedded_by_shape: dict[pa.StructType, SchemaView] = {}
         self._types = types
@@ -88,6 +96,8 @@ class SchemaValues:
         if isinstance(self._readers.get(number, SchemaError()), SchemaError):
             self._readers[number] = _reader(schema, self._avro)
             self._views.clear()
+        if schema.relation == SchemaRelation.FOREIGN:
+            self._foreign.add(number)
         if schema.newest:
             self._newest[schema.name] = schema.newest
 
@@ -96,7 +106,12 @@ class SchemaValues:
         framed = (framed_value(records, at, schema) for at in range(len(records)))
         return set(map(str, {value.schema for value in framed if value is not None} - self._readers.keys()))
 
-    def read(self, framed: Framed) -> tuple[dict[str, Any], SchemaView, ChangeEvent | None]:
+    def may_be_number(self, framed: Framed) -> bool:
+        """Returns True for a value of 64 bits that begins like the ID of another topic's schema."""
+        is_long = framed.header is None and isinstance(framed.schema, int) and len(framed.data) == _LONG_CONTENT_BYTES
+        return is_long and framed.schema in self._foreign
+
+    def read(self, framed: Framed, *, has_key: bool = True) -> tuple[dict[str, Any], SchemaView, ChangeEvent | None]:
         """Returns a value as the newest version sees it. Raises `SchemaError`."""
         reader = self._readers[framed.schema]
         if isinstance(reader, SchemaError):
@@ -105,11 +120,12 @@ class SchemaValues:
         name = str(framed.schema)
         view = self.view(f"{name}#{message}" if message else name, self._newest.get(name, name))
         assert view is not None, "the schema has read the value"
-        if self._upserts:
-            return view.resolution.forward(row_of(value)), view, event_of(value)
-        return view.resolution.forward(value), view, None
+        event = event_of(value, self._format, has_key=has_key)
+        return view.resolution.forward(row_of(value, self._format)), view, event
 
-    def read_embedded(self, envelope: ConnectEnvelope) -> tuple[dict[str, Any], SchemaView, ChangeEvent | None]:
+    def read_embedded(
+        self, envelope: ConnectEnvelope, *, has_key: bool
+    ) -> tuple[dict[str, Any], SchemaView, ChangeEvent | None]:
         """Returns a value of Connect's JSON. Its schema has no versions, so that its row never changes.
 
         Raises `SchemaError`.
@@ -117,8 +133,8 @@ class SchemaValues:
         kind, value = envelope
         if kind.fields and not isinstance(value, dict):
             raise SchemaError("the payload is not an object")
-        event = event_of(value) if self._upserts and kind.fields else None
-        if event and row_of(value) is not value and AFTER in kind.fields:
+        event = event_of(value, self._format, has_key=has_key) if kind.fields else None
+        if event and row_of(value, self._format) is not value and AFTER in kind.fields:
             kind = kind.fields[AFTER]
             value = value[AFTER]
         if kind not in self._embedded:
@@ -214,9 +230,8 @@ class SchemaValues:
             return None
         is_json = isinstance(source, JsonSchemaValues)
         wanted = target.type_of(message) if isinstance(target, type(source)) else None
-        if self._upserts:
-            written = row_type(written)
-            wanted = wanted and row_type(wanted)
+        written = _row_type(written, self._format, is_json=is_json)
+        wanted = wanted and _row_type(wanted, self._format, is_json=is_json)
         if wanted is not None and (resolution := Resolver(source.resolve_scalars).resolve(written, wanted)):
             return SchemaView(writer, reader, resolution, wanted.column, is_json)
         return SchemaView(writer, reader, Resolution(written.column), written.column, is_json)
@@ -233,6 +248,14 @@ def framed_value(records: RecordColumns, at: int, schema: int | None = None) -> 
         return unframe(RecordPart.VALUE, value, records.headers.get(at, ()))
     except NotFramed:
         return None
+
+
+def _row_type(kind: ValueType, value_format: ValueFormat, *, is_json: bool) -> ValueType:
+    """Returns the type of what `row_of` returns. A JSON Schema need not describe an object's fields."""
+    fields = {field.name: field.type for field in kind.fields} if isinstance(kind, RecordType) else {}
+    row = fields.get(AFTER)
+    is_event = is_envelope(fields, lambda name: is_json or isinstance(fields[name], RecordType | MapType), value_format)
+    return row if isinstance(row, RecordType) and is_event else kind
 
 
 def _outdated_columns(places: Mapping[str, str], before: SchemaView, after: SchemaView) -> Iterator[str]:

@@ -10,12 +10,13 @@ from typing import Any, Final
 
 import pyarrow as pa
 
+from sprawl.base.config.formats import ValueFormat
 from sprawl.base.schemas.connect import SCHEMALESS, read_envelope
 from sprawl.base.schemas.errors import SchemaError, UnknownSchema
 from sprawl.base.schemas.exact_json import exact_number
+from sprawl.broker.reading.value_format import EVENT_FIELDS, ChangeEvent, RowOperation, event_of, row_of
 from sprawl.features.tables.conversion import TableMode
 from sprawl.features.tables.converter.arrays import from_rows
-from sprawl.features.tables.converter.change_events import EVENT_FIELDS, ChangeEvent, RowOperation, event_of, row_of
 from sprawl.features.tables.converter.commonest_fields import with_commonest_fields
 from sprawl.features.tables.converter.field_kinds import FieldKinds
 from sprawl.features.tables.converter.fitting import NOTHING, as_text, content_of, fitter, has_content, paths_of
@@ -88,6 +89,7 @@ class ValueColumns:
         *,
         has_registry: bool,
         connect_types: bool = False,
+        value_format: ValueFormat = ValueFormat.AUTO,
     ) -> None:
         """Takes the configured column `types` by field path, and the table's stored `FieldKinds`."""
         self.kinds = FieldKinds(kinds)
@@ -99,7 +101,8 @@ class ValueColumns:
         self._upserts = mode is TableMode.UPSERT
         self._reads_json = mode in (*_INFERRING_MODES, TableMode.JSON)
         self._reads_envelopes = self._upserts or (connect_types and self._reads_json)
-        self.schemas = SchemaValues(types, connect_types=connect_types or self._upserts, upserts=self._upserts)
+        self._format = value_format if self._upserts else ValueFormat.ROW
+        self.schemas = SchemaValues(types, connect_types=connect_types or self._upserts, value_format=self._format)
         self._mode = mode
         self._json = JsonColumns(types)
         self._few_are_unusual = False
@@ -155,7 +158,7 @@ class ValueColumns:
         """Parses all values in bulk, or returns None if any of them is irregular."""
         values = records.values
         names = {column["name"] for column in schema.columns}
-        if self._upserts and (names & EVENT_FIELDS or None in records.keys):
+        if self._upserts and ((names & EVENT_FIELDS and self._format is not ValueFormat.ROW) or None in records.keys):
             return None
         if self._reads_envelopes and {"schema", "payload"} <= names:
             return None
@@ -235,20 +238,23 @@ class ValueColumns:
             return None, None, None
         framed = framed_value(records, at, self.schema) if self.has_registry else None
         envelope = read_envelope(value) if self._reads_envelopes and framed is None else None
-        if self._upserts and envelope and envelope.payload is None:
+        if self._upserts and framed is None and (envelope.payload is None if envelope else value.strip() == b"null"):
             return None, None, ChangeEvent(RowOperation.DELETE, None)
+        if framed is not None and self._mode in _INFERRING_MODES and self.schemas.may_be_number(framed):
+            return None, None, None
+        has_key = self._upserts and records.keys[at] is not None
         try:
             if framed is not None:
-                return self.schemas.read(framed)
+                return self.schemas.read(framed, has_key=has_key)
             if envelope and envelope.type is not SCHEMALESS:
-                return self.schemas.read_embedded(envelope)
+                return self.schemas.read_embedded(envelope, has_key=has_key)
         except SchemaError as problem:
             if isinstance(problem, UnknownSchema) and self._mode in _INFERRING_MODES:
                 return None, None, None
             raise SchemaError(f"schema {EMBEDDED if framed is None else framed.schema}: {problem}") from None
         document = envelope.payload if envelope else self._document(value)
-        if self._upserts and isinstance(document, dict):
-            return row_of(document), None, event_of(document)
+        if isinstance(document, dict):
+            return row_of(document, self._format), None, event_of(document, self._format, has_key=has_key)
         return document, None, None
 
     def _document(self, value: bytes) -> Any:

@@ -22,7 +22,7 @@ from sprawl.base.objects.contract import Content, ListedObject
 from sprawl.base.objects.deletion import ConfirmHistory, delete_objects
 from sprawl.base.objects.errors import NotFound, PreconditionFailed, StoreError
 from sprawl.base.runtime import Buffer, Runtime
-from sprawl.features.tables.conversion import DataFile, TruncateEvent
+from sprawl.features.tables.conversion import DataFile, SourceChanges
 from sprawl.features.tables.iceberg.manifests import (
     DATA,
     POSITION_DELETES,
@@ -37,7 +37,7 @@ from sprawl.features.tables.iceberg.metadata_json import decoded, joined
 from sprawl.features.tables.iceberg.table_metadata import (
     OFFSETS,
     SNAPSHOT_AGE_MS,
-    TRUNCATION,
+    SOURCE_CHANGES,
     Gap,
     Positions,
     TableSnapshot,
@@ -81,7 +81,7 @@ class RowDeletes:
     """The snapshot whose files they refer to. The change is invalid on top of any other."""
     added: Sequence[DataFile]
     kept: Sequence[ManifestEntry]
-    truncation: TruncateEvent | None
+    changes: SourceChanges
 
 
 @dataclass(frozen=True, slots=True)
@@ -186,6 +186,10 @@ class LakeTable:
         """Returns the content of a data file. Raises `StoreError`."""
         return await self._store.get(self._key(file.path))
 
+    def url_of(self, file: DataFile) -> str:
+        """Returns where a data file is now. Its recorded path is outdated if the table's directory was moved."""
+        return f"{self.location}/data/{file.path.rpartition('/')[2]}"
+
     async def read_range(self, file: DataFile, start: int, end: int) -> Content:
         return await self._store.get(self._key(file.path), start, end - start)
 
@@ -277,7 +281,7 @@ class LakeTable:
         base = base.with_schema(change.schema)
         snapshot_id, sequence = int.from_bytes(self._runtime.token_bytes(8)) >> 2, base.sequence + 1
         place = max((entry.sequence for entry in change.removed), default=sequence)
-        entries = [ManifestEntry(file, snapshot_id, place) for file in change.files]
+        entries = [ManifestEntry(file, snapshot_id, place, sequence) for file in change.files]
         manifests, gone = [], {entry.file.path for entry in change.removed}
         present = await self._manifests(base)
         for manifest in present:
@@ -294,20 +298,18 @@ class LakeTable:
             path = await self._put("metadata", f"{snapshot_id:x}-m0.avro", data)
             manifests.insert(0, listed(path, len(data), entries, snapshot_id, sequence))
         if change.removed and not change.erases:
-            name = f"{snapshot_id:x}-m1.avro"
-            data = await write_manifest(change.removed, snapshot_id, base.schema, deleted=True)
-            await self._put("metadata", name, await write_manifest([], snapshot_id, base.schema))
-            path = await self._put(_DELETED, name, data)
-            manifests.append(listed(path, len(data), change.removed, snapshot_id, sequence, deleted=True))
+            manifests.append(await self._list_removed(base, snapshot_id, change.removed, DATA))
         properties = dict(change.properties)
         deletes = None
         if change.deletes is not None:
             deletes = [
-                *(ManifestEntry(file, snapshot_id, sequence) for file in change.deletes.added),
+                *(ManifestEntry(file, snapshot_id, sequence, sequence) for file in change.deletes.added),
                 *change.deletes.kept,
             ]
-            if change.deletes.truncation is not None:
-                properties[TRUNCATION] = json.dumps(change.deletes.truncation)
+            properties[SOURCE_CHANGES] = json.dumps(asdict(change.deletes.changes))
+            replaced = [entry for entry in await self.delete_entries(base) if entry not in change.deletes.kept]
+            if replaced and not change.erases:
+                manifests.append(await self._list_removed(base, snapshot_id, replaced, POSITION_DELETES))
         if deletes:
             data = await write_manifest(deletes, snapshot_id, base.schema, content=POSITION_DELETES)
             path = await self._put("metadata", f"{snapshot_id:x}-m2.avro", data)
@@ -334,6 +336,17 @@ class LakeTable:
             delete_files=None if deletes is None else [entry.file.rows for entry in deletes],
         )
         return base.then(snapshot, self._runtime.clock.agreed_ms(), self.snapshot_age_ms)
+
+    async def _list_removed(
+        self, base: TableVersion, snapshot_id: int, entries: Sequence[ManifestEntry], content: int
+    ) -> dict[str, Any]:
+        """Stores a manifest of the files that a snapshot removes, and returns its entry for the manifest list."""
+        name = f"{snapshot_id:x}-m{1 if content == DATA else 3}.avro"
+        data = await write_manifest(entries, snapshot_id, base.schema, deleted=True, content=content)
+        if content == DATA:  # the version that needs it has no upsert tables
+            await self._put("metadata", name, await write_manifest([], snapshot_id, base.schema))
+        path = await self._put(_DELETED, name, data)
+        return listed(path, len(data), entries, snapshot_id, base.sequence + 1, deleted=True, content=content)
 
     async def _manifests(self, version: TableVersion, content: int = DATA) -> list[dict[str, Any]]:
         """Returns the manifests that have live files."""

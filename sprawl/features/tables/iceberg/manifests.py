@@ -34,6 +34,9 @@ class ManifestEntry:
     snapshot_id: int
     """The snapshot that added the file."""
     sequence: int
+    """The age of its rows. A rewritten file inherits it."""
+    file_sequence: int
+    """The sequence number of the snapshot that added the file."""
 
 
 def _field(name: str, kind: Any, number: int, *, optional: bool = False) -> dict[str, Any]:
@@ -59,7 +62,7 @@ _DATA_FILE: Final = {
         _field("file_size_in_bytes", "long", 104),
         _bounds("lower_bounds", 125, 126, 127),
         _bounds("upper_bounds", 128, 129, 130),
-        _field("sort_order_id", "int", 140) | {"default": 0},
+        _field("sort_order_id", "int", 140, optional=True),
     ],
 }
 _ENTRY: Final = fastavro.parse_schema(
@@ -118,12 +121,12 @@ async def write_manifest(
     content: int = DATA,
 ) -> bytes:
     """Returns a manifest of the snapshot that adds it. `deleted`: the snapshot removes these files."""
-    records = (
+    records: Iterable[dict[str, Any]] = (
         {
             "status": DELETED if deleted else ADDED if entry.snapshot_id == snapshot_id else EXISTING,
             "snapshot_id": snapshot_id if deleted else entry.snapshot_id,
             "sequence_number": entry.sequence,
-            "file_sequence_number": entry.sequence,
+            "file_sequence_number": entry.file_sequence,
             "data_file": {
                 "content": content,
                 "file_path": entry.file.path,
@@ -133,6 +136,7 @@ async def write_manifest(
                 "file_size_in_bytes": entry.file.size,
                 "lower_bounds": _packed(entry.file.lower),
                 "upper_bounds": _packed(entry.file.upper),
+                "sort_order_id": 0 if content == DATA else None,
             },
         }
         for entry in entries
@@ -161,7 +165,9 @@ async def read_manifest(data: bytes) -> list[ManifestEntry]:
             _unpacked(file["upper_bounds"]),
             file["file_path"],
         )
-        found.append(ManifestEntry(described, each["snapshot_id"], each["sequence_number"]))
+        found.append(
+            ManifestEntry(described, each["snapshot_id"], each["sequence_number"], each["file_sequence_number"])
+        )
     return found
 
 

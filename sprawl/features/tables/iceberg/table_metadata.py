@@ -9,11 +9,11 @@ from __future__ import annotations
 import json
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, Final, NamedTuple
 
 from sprawl.base.config.tables import TableLayout
-from sprawl.features.tables.conversion import TruncateEvent
+from sprawl.features.tables.conversion import SourceChanges, TruncateEvent
 from sprawl.features.tables.table_columns import TableSchema
 
 OFFSETS: Final = "sprawl.offsets"
@@ -33,10 +33,14 @@ LAYOUT: Final = "sprawl.layout"
 """Property with the `TableLayout`, which the first commit sets."""
 EXPIRED: Final = "sprawl.expired"
 """Property with the offset after the last row that retention has removed, by partition."""
-TRUNCATION: Final = "sprawl.truncation"
-"""Property with the latest truncate event of an upsert table."""
+SOURCE_CHANGES: Final = "sprawl.source.changes"
+"""Property with the `SourceChanges` of an upsert table."""
+_TRUNCATION: Final = "sprawl.truncation"
+"""Property with the latest truncate event that release 0.9.0 has applied, to all rows."""
 MISSED: Final = "sprawl.missed"
 """Property with the total number of offsets in gaps, which outlives their snapshots."""
+SKIPPED: Final = "sprawl.skipped"
+"""Property with the total number of offsets that the log had lost when the table began to read it."""
 _POSITION_DELETES: Final = "total-position-deletes"
 _COUNTED_FIELDS: Final = 100
 SNAPSHOT_AGE: Final = "history.expire.max-snapshot-age-ms"
@@ -175,9 +179,16 @@ class TableVersion:
         return None if self.snapshot is None else TableLayout(self.content["properties"].get(LAYOUT, "records"))
 
     @property
-    def truncation(self) -> TruncateEvent | None:
-        stored = self.content["properties"].get(TRUNCATION)
-        return None if stored is None else TruncateEvent(*json.loads(stored))
+    def source_changes(self) -> SourceChanges:
+        properties = self.content["properties"]
+        stored = properties.get(SOURCE_CHANGES)
+        changes = SourceChanges() if stored is None else SourceChanges.parse(json.loads(stored))
+        if _TRUNCATION not in properties:
+            return changes
+        earlier = TruncateEvent(*json.loads(properties[_TRUNCATION]))
+        if any(not event.source and event.captured_us >= earlier.captured_us for event in changes.truncations):
+            return changes
+        return replace(changes, truncations=[earlier, *(event for event in changes.truncations if event.source)])
 
     @property
     def expired(self) -> dict[int, int] | None:
@@ -188,6 +199,10 @@ class TableVersion:
     @property
     def missed_offsets(self) -> int:
         return int(self.content["properties"].get(MISSED, 0))
+
+    @property
+    def skipped_offsets(self) -> int:
+        return int(self.content["properties"].get(SKIPPED, 0))
 
     @property
     def rest(self) -> Mapping[str, int]:

@@ -7,12 +7,14 @@ the topic's table again, so they are also written exactly once.
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Callable, Sequence
 from functools import lru_cache
 from typing import Final
 from uuid import UUID
 
-from sprawl.base.objects.deletion import ConfirmHistory
+from sprawl.base.objects.deletion import ConfirmHistory, delete_objects
+from sprawl.base.objects.errors import NotFound
 from sprawl.base.runtime import Runtime
 from sprawl.features.tables.conversion import data_files
 from sprawl.features.tables.iceberg.lake_table import KnownManifests, LakeTable, TableChange, VerifyStore
@@ -22,6 +24,9 @@ from sprawl.features.tables.iceberg.table_store import TableStore
 from sprawl.features.tables.table_columns import INVALID_RECORDS, NEW_TABLE, TableSchema
 
 TOPIC_ID: Final = "sprawl.topic.id"
+_NAMES: Final = "topic-ids/"
+"""Prefix of the objects that have the name of a topic's table, by topic ID."""
+_TOPIC_NAME: Final = re.compile(r"[A-Za-z0-9._-]+")
 _ID_DIGITS: Final = 8
 _REMEMBERED: Final = 64
 """Number of table locations whose manifests are cached, four per topic. Each query reopens its tables."""
@@ -140,16 +145,41 @@ class Lake:
     async def find(self, topic: str, topic_id: UUID | None) -> TopicTable | None:
         """Returns a topic's table, or None. Raises `StoreError`."""
         known = str(topic_id or "")
-        for table in self._places(topic, known):
-            if _is_of(await table.rows.newest(), known):
+        if (table := await self._find_named(topic, known)) is not None:
+            return table
+        former = await self._former_name(known)
+        return None if former is None else await self._find_named(former, known)
+
+    async def remember_name(self, topic: str, topic_id: UUID | None) -> None:
+        """Records the name under which a topic has its table, because an undelete can rename the topic.
+
+        Raises `StoreError`.
+        """
+        known = str(topic_id or "")
+        if known and await self._former_name(known) != topic and await self._find_named(topic, known):
+            await self.store.put(_NAMES + known, topic.encode())
+
+    async def _former_name(self, topic_id: str) -> str | None:
+        try:
+            return bytes(await self.store.get(_NAMES + topic_id)).decode(errors="replace") if topic_id else None
+        except NotFound:
+            return None
+
+    async def _find_named(self, name: str, topic_id: str) -> TopicTable | None:
+        for table in self._places(name, topic_id) if _TOPIC_NAME.fullmatch(name) else ():
+            if _is_of(await table.rows.newest(), topic_id):
                 return table
         return None
 
     async def delete(self, topic: str, topic_id: UUID) -> None:
         """Deletes the table of a deleted topic, if it is still there. Raises `StoreError`."""
-        for table in self._places(topic, str(topic_id)):
-            if _is_of(await table.rows.newest(), str(topic_id)):
-                await table.delete()
+        former = await self._former_name(str(topic_id))
+        for name in dict.fromkeys((topic, former or topic)):
+            for table in self._places(name, str(topic_id)) if _TOPIC_NAME.fullmatch(name) else ():
+                if _is_of(await table.rows.newest(), str(topic_id)):
+                    await table.delete()
+        if former is not None:
+            await delete_objects(self.store, [f"{_NAMES}{topic_id}"], self._confirm)
 
     def table(self, place: str) -> LakeTable:
         return LakeTable(

@@ -122,10 +122,11 @@ async def known_schema(schemas: CompiledSchemas, name: str, subject: TopicPart) 
     """
     try:
         schema, references = await schemas.source(schema_id_of(name), subject)
+        relation = await schemas.subjects.relation(schema_id_of(name), subject)
     except RegistryError as problem:
         if isinstance(problem, UnknownSchema):
             return KnownSchema(name, problem=str(problem), is_unknown=True)
         raise
     except SchemaError as problem:
         return KnownSchema(name, problem=str(problem))
-    return KnownSchema(name, schema.kind, schema.text, references)
+    return KnownSchema(name, schema.kind, schema.text, references, relation=relation)

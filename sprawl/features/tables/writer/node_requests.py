@@ -12,6 +12,7 @@ from sprawl.broker.coordinators.topic import CoordinatorTopic
 from sprawl.broker.internal_topics.common_topic import NodeChannel, TopicDependencies
 from sprawl.broker.partitions.manager import PartitionManager
 from sprawl.broker.partitions.partition import READ_COMMITTED
+from sprawl.cluster.metadata.deleted_topics import DeletedTopic, deleted_topics
 from sprawl.cluster.metadata.image import MetadataImage, TopicImage
 from sprawl.cluster.metadata.own_settings import OwnTopicSettings, topics_that_set
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -67,3 +68,8 @@ class NodeRequests(NodeChannel):
 
 def topics_with_tables(image: MetadataImage) -> Iterator[tuple[TopicImage, OwnTopicSettings]]:
     return ((topic, own) for topic, own in topics_that_set(image, TABLE_MODE) if own.has_table)
+
+
+def kept_topics_with_tables(image: MetadataImage) -> Iterator[DeletedTopic]:
+    """Yields the deleted topics that an undelete can restore together with their tables."""
+    return (topic for topic in deleted_topics(image) if not topic.obstacle and topic.settings.has_table)

@@ -14,7 +14,8 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, Protocol, TypeVar
 
-from sprawl.base.config.tables import TableLayout, column_types
+from sprawl.base.config.formats import DEFAULT_KEY_SETTINGS, KeySettings, ValueFormat
+from sprawl.base.config.tables import SNAPSHOT_ADVICE, TableLayout, column_types
 from sprawl.base.config.validation import SubjectStrategy
 from sprawl.base.objects.errors import StoreError
 from sprawl.base.runtime import Buffer, Runtime
@@ -30,6 +31,7 @@ from sprawl.features.tables.conversion import (
     FinishFiles,
     KnownSchema,
     Message,
+    SourceChanges,
     TableMode,
     TakenRecords,
     TakeRecords,
@@ -41,9 +43,11 @@ from sprawl.features.tables.iceberg.table_metadata import (
     EXPIRED,
     INVALID,
     LAYOUT,
+    SKIPPED,
     SNAPSHOT_AGE_MS,
     Gap,
     Position,
+    Positions,
     TableVersion,
 )
 from sprawl.features.tables.iceberg.topic_table import Lake, TopicTable
@@ -121,6 +125,10 @@ class WriterSettings:
     strategy: SubjectStrategy = SubjectStrategy.TOPIC
     """Decides between subjects that have the same schema."""
     connect_types: bool = False
+    keys: KeySettings = DEFAULT_KEY_SETTINGS
+    value_format: ValueFormat = ValueFormat.AUTO
+    follows_renames: bool = False
+    """Lets the topic find its table after an undelete under another name."""
 
     @property
     def layout(self) -> TableLayout:
@@ -191,6 +199,9 @@ class TableWriter:
         self.progress = progress or WriterProgress()
         self.rest: Mapping[str, int] = {}
         """Number of values in the column `rest`, by field."""
+        self.source_changes = SourceChanges()
+        self._first_offsets: dict[int, int] = {}
+        """The log starts at which this writer has begun partitions that the table did not have."""
         self.waiting_since: float | None = None
         """Time since which a record waits for the table; None if none waits."""
 
@@ -248,6 +259,8 @@ class TableWriter:
         """Returns False if it must begin again, because another writer has changed the table, for example."""
         await self._reader.open()
         topic = await self._lake.open(self._reader.topic, self._reader.id)
+        if self._settings.follows_renames:
+            await self._lake.remember_name(self._reader.topic, self._reader.id)
         base = await self._begin(topic)
         if base is None:
             return False
@@ -280,7 +293,7 @@ class TableWriter:
                 return True
             if now >= self._next_check:
                 await self._reader.refresh()
-                batch.positions = await self._reader.starts(batch.positions)
+                batch.positions = await self._with_new_partitions(batch.positions)
                 if not batch.rows:
                     await self._show(batch.positions)
                 self._next_check = now + _RECHECK_SECONDS
@@ -304,10 +317,11 @@ class TableWriter:
                 f"the table has {base.layout.description}, and cannot change to {self._settings.layout.description}. "
                 f"Restore its settings, or rebuild it by removing {topic.rows.location} and {topic.invalid.location}"
             )
-        self._batch = UnwrittenBatch(await self._reader.starts(base.positions), self._clock.monotonic())
+        self._batch = UnwrittenBatch(await self._with_new_partitions(base.positions), self._clock.monotonic())
         if base.content["last-updated-ms"] // _HOUR_MS < self._clock.wall_ms() // _HOUR_MS:
             self._clean_at = -math.inf  # a command may exit within the hour, so the first one in each hour cleans up
         self.rest = base.rest
+        self.source_changes = base.source_changes
         schema, types = base.table_schema, column_types(self._settings.columns)
         begin = BeginTable(
             schema.columns,
@@ -319,6 +333,9 @@ class TableWriter:
             base.rest,
             base.kinds,
             self._settings.connect_types,
+            key_format=self._settings.keys.format,
+            key_strategy=self._settings.keys.strategy,
+            value_format=self._settings.value_format,
         )
         await self._ask(begin, TakenRecords)
         self._keys.reset()
@@ -337,6 +354,11 @@ class TableWriter:
         if renewed is not None:
             self._record_rest(renewed.rest)
         return renewed
+
+    async def _with_new_partitions(self, known: Positions) -> dict[int, Position]:
+        positions = await self._reader.starts(known)
+        self._first_offsets |= {partition: positions[partition].offset for partition in positions.keys() - known.keys()}
+        return positions
 
     async def _renew(self, topic: TopicTable, base: TableVersion) -> TableVersion | None:
         """Gives all files the current column types. Returns None if another writer committed first."""
@@ -450,6 +472,11 @@ class TableWriter:
             return None
         files = await self._ask(FinishFiles(), Files)
         invalid = [] if self._settings.drops_invalid else files.invalid
+        properties: dict[str, str] = {LAYOUT: self._settings.layout, EXPIRED: "{}"} if base.layout is None else {}
+        if skipped := sum(
+            self._first_offsets[partition] for partition in batch.positions.keys() - base.positions.keys()
+        ):
+            properties[SKIPPED] = str(base.skipped_offsets + skipped)
         addition = TableChange(
             start=base.positions,
             end=batch.positions,
@@ -459,7 +486,7 @@ class TableWriter:
             gaps=batch.gaps,
             rest=files.rest,
             kinds=files.kinds,
-            properties={LAYOUT: self._settings.layout, EXPIRED: "{}"} if base.layout is None else {},
+            properties=properties,
         )
         if self._upserts is not None:
             addition = await self._upserts.upsert(topic.rows, renewed, addition)
@@ -471,9 +498,15 @@ class TableWriter:
             self.progress.commits += 1
             self.waiting_since = None
             self._record_rest(version.rest)
+            self._record_source_changes(version.source_changes)
             log.info("table of %s: %d more records, version %d", self._reader.topic, batch.rows, version.number)
             await self._show(batch.positions)
         return version
+
+    def _record_source_changes(self, changes: SourceChanges) -> None:
+        if changes.doubtful_rows and not self.source_changes.doubtful_rows:
+            log.warning("table of %s: %s: %s", self._reader.topic, "; ".join(changes.problems()), SNAPSHOT_ADVICE)
+        self.source_changes = changes
 
     def _record_rest(self, rest: Mapping[str, int]) -> None:
         for name in rest.keys() - self.rest.keys():

@@ -106,8 +106,9 @@ class TableUpserts:
             table, base, groups, settled={}, ends={partition: start.offset for partition, start in starts.items()}
         )
         deletes = change.deletes
-        if deletes and deletes.truncation:
-            deletes = replace(deletes, truncation=deletes.truncation._replace(partition=-1))  # offsets are reused
+        if deletes is not None:  # offsets are reused
+            truncations = [event._replace(partition=-1) for event in deletes.changes.truncations]
+            deletes = replace(deletes, changes=replace(deletes.changes, truncations=truncations))
         return replace(change, end=starts, deletes=deletes)
 
     async def _rewrite(
@@ -144,7 +145,7 @@ class TableUpserts:
     async def _begin(self, table: LakeTable, base: TableVersion, added: Sequence[DataFile] = ()) -> list[DataFile]:
         """Gives the converter the table's deletes, and returns all data files."""
         files = [*(entry.file for entry in await table.files(base)), *added]
-        await self._ask(BeginDeletes({file.path: file.rows for file in files}, base.truncation), TakenRecords)
+        await self._ask(BeginDeletes({file.path: file.rows for file in files}, base.source_changes), TakenRecords)
         for entry in await table.delete_entries(base):
             await self._ask(LoadDeletes(await table.read(entry.file)), TakenRecords)
         return files
@@ -157,4 +158,4 @@ class TableUpserts:
         counts = await self._ask(FinishDeletes(only_new=bool(kept)), DeleteCounts)
         self._deleted = counts.deleted
         added = await self._files.store(table, counts.files)
-        return replace(change, deletes=RowDeletes(base.sequence, added, kept, counts.truncation))
+        return replace(change, deletes=RowDeletes(base.sequence, added, kept, counts.changes))

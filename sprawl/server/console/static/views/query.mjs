@@ -23,6 +23,7 @@ export function Query({ topic }) {
           : table.query === null
             ? html`<p>The first records are in the table within a minute.</p>`
             : html`<p class="muted">${count(table.rows)} rows in ${plural(table.files, "file")}, for DuckDB, Spark, Trino and pyiceberg</p>
+                ${table.problems?.map((problem) => html`<p role="alert">Rows may be wrong: ${visible(problem)}.</p>`)}
                 <${Panel}><div class="inside"><p class="code">${visible(table.query)}</p><${Copy} text=${table.query} /></div><//>`}
     <//>
     ${asked &&

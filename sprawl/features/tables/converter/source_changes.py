@@ -1,0 +1,124 @@
+"""Applies the changes of a source table that affect many rows: truncate events, and changes of the key's fields.
+
+Upsert tables and `latest()` both scan their rows with it, so that they delete and report the same rows.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Set
+from typing import Final
+
+import numpy as np
+import pyarrow as pa
+from numpy.typing import NDArray
+from pyarrow import compute
+
+from sprawl.features.tables.conversion import KeyChange, SourceChanges, TruncateEvent
+from sprawl.features.tables.converter.arrays import RowMask, as_mask
+from sprawl.features.tables.converter.key_columns import ColumnIdentities
+from sprawl.features.tables.table_columns import CAPTURED, SOURCE
+
+_NEVER: Final = np.iinfo(np.int64).max
+
+
+def source_tables(kafka: pa.StructArray) -> set[str]:
+    return set(_sources(kafka).drop_null().unique().to_pylist())
+
+
+class SourceChangeScan:
+    """Call `add_truncations` with all new rows, then `scan` with all rows, and then `result`."""
+
+    def __init__(self, stored: SourceChanges, keys: ColumnIdentities, sources: Set[str]) -> None:
+        """`sources` names the source tables of all rows by the time of the first `scan`."""
+        self._stored = stored
+        self._keys = keys
+        self._sources = sources
+        self._truncations = {event.source: event for event in stored.truncations}
+        self._has_scanned = False
+        self._untruncated: list[NDArray[np.int64]] = []
+        """The rows without a source table that precede a truncate event."""
+        self._shapes: list[tuple[int, NDArray[np.int16]]] = []
+        """The first row of each batch, and its rows' indexes into `ColumnIdentities.shapes`."""
+        self._first_times: dict[int, int] = {}
+
+    def add_truncations(self, kafka: pa.StructArray) -> None:
+        """Collects the latest truncate event of each source table. They are tombstones without a key."""
+        events = kafka.filter(kafka.field("key").is_null())
+        columns = (_capture_times(events), events.field("partition"), events.field("offset"))
+        sources = _sources(events).fill_null("")
+        for event in map(TruncateEvent, *(column.to_pylist() for column in (*columns, sources))):
+            self._truncations[event.source] = max(event, self._truncations.get(event.source, event))
+
+    def scan(self, first_row: int, kafka: pa.StructArray, keys: pa.Array, headers: pa.Array) -> RowMask:
+        """Returns the rows that are truncated."""
+        self._has_scanned = True
+        if self._keys.conflicts or self._stored.key_changes:
+            self._record_shapes(first_row, kafka, self._keys.shape_indexes(keys, headers))
+        truncated = np.zeros(len(kafka), np.bool_)
+        if not self._truncations:
+            return truncated
+
+        sources = _sources(kafka)
+        for source in self._truncations.keys() & {"", *source_tables(kafka)}:
+            precedes = _precedes(kafka, self._truncations[source])
+            truncated |= precedes & as_mask(compute.equal(sources, source)) if source else precedes
+        if sources.null_count:
+            precedes = np.logical_or.reduce([_precedes(kafka, event) for event in self._truncations.values()])
+            precedes &= as_mask(sources.is_null())
+            if len({*self._sources, *self._truncations} - {""}) <= 1:
+                truncated |= precedes
+            else:
+                self._untruncated.append(first_row + np.flatnonzero(precedes))
+        return truncated
+
+    def _record_shapes(self, first_row: int, kafka: pa.StructArray, indexes: NDArray[np.int16]) -> None:
+        self._shapes.append((first_row, indexes))
+        times = kafka.field("timestamp").cast(pa.int64()).fill_null(-1).to_numpy()
+        for index in np.unique(indexes[indexes >= 0]).tolist():
+            self._first_times[index] = min(int(times[indexes == index].min()), self._first_times.get(index, _NEVER))
+
+    def result(self, is_current: RowMask) -> SourceChanges:
+        truncations = sorted(self._truncations.values())
+        if not self._has_scanned:
+            return SourceChanges(truncations, self._stored.key_changes, self._stored.untruncated_rows)
+        untruncated = sum(int(np.count_nonzero(is_current[rows])) for rows in self._untruncated)
+        return SourceChanges(truncations, list(self._key_changes(is_current)), untruncated)
+
+    def _key_changes(self, is_current: RowMask) -> Iterator[KeyChange]:
+        """Yields the shapes that a later one has replaced, for as long as any file has them."""
+        labels = [shape.label for shape in self._keys.shapes]
+        rows = np.zeros(len(labels), np.int64)
+        for first, indexes in self._shapes:
+            current = indexes[is_current[first : first + len(indexes)] & (indexes >= 0)]
+            rows += np.bincount(current, minlength=len(labels))
+
+        times = self._first_times
+        replaced = {change.old: change.new for change in self._stored.key_changes if self._keys.reports_changes}
+        for pair in self._keys.conflicts:
+            if times.keys() >= set(pair):
+                old, new = sorted(pair, key=lambda index: (times[index], bool(rows[index])))
+                if labels[new] not in replaced:
+                    replaced.setdefault(labels[old], labels[new])
+        for label in sorted(replaced.keys() & {labels[index] for index in times}):
+            count = sum(int(rows[index]) for index in times if labels[index] == label)
+            yield KeyChange(label, replaced[label], count)
+
+
+def _precedes(kafka: pa.StructArray, truncation: TruncateEvent) -> RowMask:
+    """Marks the rows that precede a truncate event, which is written to only one partition."""
+    return as_mask(
+        compute.if_else(
+            compute.equal(kafka.field("partition"), truncation.partition),
+            compute.less(kafka.field("offset"), truncation.offset),
+            compute.less(_capture_times(kafka), truncation.captured_us),
+        )
+    )
+
+
+def _capture_times(kafka: pa.StructArray) -> pa.Array:
+    return compute.coalesce(kafka.field(CAPTURED), kafka.field("timestamp")).cast(pa.int64()).fill_null(-1)
+
+
+def _sources(kafka: pa.StructArray) -> pa.Array:
+    """Files of release 0.9.0 lack the column, and so do those without any event that names its table."""
+    return kafka.field(SOURCE) if SOURCE in kafka.type.names else pa.nulls(len(kafka), pa.string())
