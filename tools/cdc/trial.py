@@ -2,8 +2,9 @@
 
     python -m tools.cdc.trial --seed 1 --rounds 12
 
-`whole` and `flattened` are upsert tables on MinIO, which `latest()`, DuckDB and PyIceberg read. `history` keeps every
-event until erasure, and only `latest()` reads it. The exit code is 1 if any of them differs from PostgreSQL.
+It first makes each change that docs/how-to/cdc.md lists, in each JSON format. `--rounds 0` ends there.
+In the rounds, `whole` and `flattened` are upsert tables on MinIO, which `latest()`, DuckDB and PyIceberg read.
+`history` keeps every event until erasure, and only `latest()` reads it. The exit code is 1 after a difference.
 """
 
 from __future__ import annotations
@@ -26,6 +27,7 @@ from confluent_kafka.cimpl import NewPartitions, NewTopic
 from tools.cdc.lake import LAKE_URL, LakeReaders, local_lake
 from tools.cdc.servers import DebeziumWorker, Postgres
 from tools.harness.cluster import REPLICATED, RealCluster
+from tools.cdc.source_changes import SourceChangeTrial
 from tools.harness.ports import leased_port
 from tools.harness.server import call, family
 from tools.harness.waiting import Deadline, until
@@ -76,6 +78,10 @@ class CdcTrial:
         stack.callback(self._worker.kill)
         self._worker.start()
         self.faults = Counter[str]()
+
+    def try_source_changes(self) -> bool:
+        connector = _common_settings(self._database.port)
+        return SourceChangeTrial(self._database, self._cluster, self._worker, self._readers, connector).run()
 
     def start(self) -> None:
         columns = ", ".join(f"{name} {kind}" for name, (kind, _) in self._columns.items())
@@ -242,7 +248,7 @@ class CdcTrial:
         until("the connector has caught up", has_arrived, _WAIT_SECONDS, pause=3)
 
 
-def _connector_settings(database_port: int) -> dict[str, str]:
+def _common_settings(database_port: int) -> dict[str, str]:
     return {
         "connector.class": "io.debezium.connector.postgresql.PostgresConnector",
         "plugin.name": "pgoutput",
@@ -250,11 +256,18 @@ def _connector_settings(database_port: int) -> dict[str, str]:
         "database.port": str(database_port),
         "database.user": "postgres",
         "database.dbname": "postgres",
-        "topic.prefix": "shop",
         "topic.creation.default.partitions": "-1",
         "topic.creation.default.replication.factor": "-1",
         "topic.creation.default.retention.ms": "-1",
         "skipped.operations": "none",
+    }
+
+
+def _connector_settings(database_port: int) -> dict[str, str]:
+    return {
+        **_common_settings(database_port),
+        "topic.prefix": "shop",
+        "schema.include.list": "public",
         "signal.data.collection": "public.signals",
         "producer.override.metadata.max.age.ms": "2000",
         "transforms": "flatten",
@@ -278,6 +291,10 @@ def main() -> None:
         directory = arguments.directory or Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="cdc-")))
         directory.mkdir(exist_ok=True)
         trial = CdcTrial(directory, stack, arguments.seed)
+        if not trial.try_source_changes():
+            raise SystemExit("A change of a source table had another result than the guide promises.")
+        if not arguments.rounds:
+            return
         trial.start()
         is_equal = trial.play(arguments.rounds)
     outcome = (

@@ -437,7 +437,9 @@ class TopicConfig(_Derives):
         "table. Erasing also drops the table's older snapshots. -1 disables erasing.",
         Allowed("-1 or at least 60000", lambda lag: lag == -1 or lag >= 60_000),
     )
-    sprawl_table_delete: bool = setting(BOOLEAN, True, "Deletes the Iceberg table when its topic is deleted.")
+    sprawl_table_delete: bool = setting(
+        BOOLEAN, True, "Deletes the Iceberg table once its deleted topic can no longer be undeleted."
+    )
 
     @cached_property
     def durability(self) -> Durability:

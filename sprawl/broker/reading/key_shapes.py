@@ -84,7 +84,7 @@ def _json_field(name: str, value: Any) -> KeyField:
     if type(value) is int:
         return KeyField(name, NUMBER, _EPOCH_DIGITS.get(len(str(value)), 0) if value > 0 else 0)
     kinds = {type(None): "", str: _STRING, bool: "boolean", dict: "object", list: "array"}
-    return KeyField(name, kinds.get(type(value), NUMBER), has_default=value is None)
+    return KeyField(name, kinds.get(type(value), "float"), has_default=value is None)
 
 
 @lru_cache(_CACHED_TYPES)
