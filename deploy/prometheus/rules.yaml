@@ -374,6 +374,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Records of {{ $labels.topic }} have waited {{ $value }} s to be written to its table. See the log of {{ $labels.instance }}."
+      - alert: SprawlTableRowsDoubtful
+        expr: >-
+          sprawl_table_doubtful_rows > 0
+        for: 0s
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} rows in the table of {{ $labels.topic }} may be outdated. See `sprawl-admin topic describe {{ $labels.topic }}`."
       - alert: SprawlFormerTableKept
         expr: >-
           sprawl_alerts_firing{alertname="SprawlFormerTableKept"} > 0

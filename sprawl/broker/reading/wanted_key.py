@@ -47,7 +47,7 @@ _MAX_SIMILAR_KEYS: Final = 10_000
 _MAX_CONNECT_TYPES: Final = 1000
 
 
-class StoredKey(NamedTuple):
+class KeyOfRecord(NamedTuple):
     key: bytes
     header: bytes | None
 
@@ -104,7 +104,7 @@ class _Readings:
             self.shapes.add(shape)
         return True
 
-    def match(self, stored: StoredKey) -> bool:
+    def match(self, stored: KeyOfRecord) -> bool:
         return self.identities.of_key(*stored) in self.wanted
 
     def may_be_changed_to(self, shape: KeyShape) -> bool:
@@ -139,7 +139,7 @@ class WantedKey:
         self._schemas = KeySchemas({}, {}, are_plausible=False, problem="")
         self._forms = frozenset((typed, *forms))
         self._has_observed_forms = False
-        self._sightings: dict[StoredKey, _Sighting] = {}
+        self._sightings: dict[KeyOfRecord, _Sighting] = {}
         self._sighted_shapes: set[KeyShape] = set()
         self._read_again()
         for form in self._forms:
@@ -175,7 +175,7 @@ class WantedKey:
         """Returns the key with a schema ID prefix, in each schema that can encode it."""
         return self._certain.framed
 
-    def distinct_matches(self) -> list[StoredKey]:
+    def distinct_matches(self) -> list[KeyOfRecord]:
         """Returns one stored key for each identity that has matched. There are several if the entry is ambiguous."""
         matches = sorted((stored for stored in self._sightings if self._matches(stored)), key=lambda stored: stored.key)
         return list({self._certain.identities.of_key(*stored): stored for stored in matches}.values())
@@ -246,7 +246,7 @@ class WantedKey:
     def is_key_of(self, record: Record) -> bool:
         if record.key is None:
             return False
-        stored = StoredKey(bytes(record.key), schema_header(record.headers) if record.headers else None)
+        stored = KeyOfRecord(bytes(record.key), schema_header(record.headers) if record.headers else None)
         self._observe([stored.key], stored.header)
         if stored.key not in self._forms and stored.key not in self._certain.wanted and not self._is_similar(*stored):
             return False
@@ -258,10 +258,10 @@ class WantedKey:
             self._sighted_shapes.update([content.shape] if content and record.value is not None else ())
         return is_match
 
-    def _matches(self, stored: StoredKey) -> bool:
+    def _matches(self, stored: KeyOfRecord) -> bool:
         return stored.key in self._forms or self._certain.match(stored)
 
-    def _unmatched_values(self) -> Iterator[StoredKey]:
+    def _unmatched_values(self) -> Iterator[KeyOfRecord]:
         return (stored for stored, seen in self._sightings.items() if seen.has_value and not self._matches(stored))
 
     def _observe(self, keys: Collection[bytes], header: bytes | None) -> None:
@@ -304,7 +304,7 @@ class WantedKey:
         if not self._passes_filter(key, header):
             return False
         self._learn_connect_type(key)
-        stored = StoredKey(key, header)
+        stored = KeyOfRecord(key, header)
         if self._certain.match(stored) or (self._possible is not self._certain and self._possible.match(stored)):
             return True
         content = self._possible.identities.content_of(key, header)

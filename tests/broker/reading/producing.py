@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import json
+from unittest.mock import patch
 
+import msgspec
 from click.testing import CliRunner
 
 from sprawl.admin import cli
 from sprawl.admin.http.declarations import Caller
+from sprawl.admin.session import Session
 from sprawl.base.contract.schemas import RestRequest
 from sprawl.base.security.access import Principal
 from sprawl_protocol.compression import Codec

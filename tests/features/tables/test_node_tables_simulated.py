@@ -48,7 +48,7 @@ SETTINGS = {"sprawl.table.mode": "json", "sprawl.table.target.lag.ms": "1000"}
 
 async def scenario(cluster: SimulatedCluster, store: ObjectStore, faults: StoreFaults) -> None:
     world = cluster.world
-    runtime = cluster.world.driver.runtime
+    runtime = world.driver.runtime
     links = ClientLinks(runtime, list(map("n{}".format, cluster.members)))
     await create(links, partitions=2, replicas=3, min_isr=2, settings=SETTINGS)
     table = unguarded.lake_table(store, f"topics/{TOPIC}", "", runtime)
@@ -67,10 +67,10 @@ async def scenario(cluster: SimulatedCluster, store: ObjectStore, faults: StoreF
 async def deletion(cluster: SimulatedCluster, store: ObjectStore, faults: StoreFaults) -> None:
     """The only replica of the topic is on a node that is down when the topic is deleted."""
     world = cluster.world
-    links = ClientLinks(cluster.world.driver.runtime, list(map("n{}".format, cluster.members)))
+    links = ClientLinks(world.driver.runtime, list(map("n{}".format, cluster.members)))
     await create(links, partitions=1, replicas=1, min_isr=1, settings=SETTINGS)
     await produce(links, 0, b'{"n": 1}')
-    await until_written(unguarded.lake_table(store, f"topics/{TOPIC}", "", cluster.world.driver.runtime), store, {1})
+    await until_written(unguarded.lake_table(store, f"topics/{TOPIC}", "", world.driver.runtime), store, {1})
     leader = (await links.leaders(TOPIC))[0]
     next(each for at, each in cluster.members.items() if f"n{at}" == leader).kill()
     await delete(links)
@@ -81,10 +81,10 @@ async def deletion(cluster: SimulatedCluster, store: ObjectStore, faults: StoreF
 async def deletion_without_store(cluster: SimulatedCluster, store: ObjectStore, faults: StoreFaults) -> None:
     """The store is down when the topic is deleted, and all nodes restart before it is back."""
     world = cluster.world
-    links = ClientLinks(cluster.world.driver.runtime, list(map("n{}".format, cluster.members)))
+    links = ClientLinks(world.driver.runtime, list(map("n{}".format, cluster.members)))
     await create(links, partitions=1, replicas=3, min_isr=1, settings=SETTINGS)
     await produce(links, 0, b'{"n": 1}')
-    await until_written(unguarded.lake_table(store, f"topics/{TOPIC}", "", cluster.world.driver.runtime), store, {1})
+    await until_written(unguarded.lake_table(store, f"topics/{TOPIC}", "", world.driver.runtime), store, {1})
     faults.down = True
     await delete(links)
     while any(TOPIC in each.node.services.image().topics for each in cluster.up if each.node and each.node.services):
@@ -101,7 +101,7 @@ async def deletion_without_store(cluster: SimulatedCluster, store: ObjectStore, 
 async def queries_at_once(cluster: SimulatedCluster, store: ObjectStore, faults: StoreFaults) -> None:
     """The first table of a cluster, and a later one, have their records in the first query, on any node."""
     world = cluster.world
-    links = ClientLinks(cluster.world.driver.runtime, list(map("n{}".format, cluster.members)))
+    links = ClientLinks(world.driver.runtime, list(map("n{}".format, cluster.members)))
     for _ in range(2):
         await create(links, partitions=1, replicas=1, min_isr=1, settings={"sprawl.table.mode": "json"})
         await produce(links, 0, b'{"n": 1}')
@@ -109,12 +109,10 @@ async def queries_at_once(cluster: SimulatedCluster, store: ObjectStore, faults:
             assert each.node is not None and each.node.services is not None
             while TOPIC not in each.node.services.image().configs.get(ConfigKind.TOPIC, {}):
                 await asyncio.sleep(0.01)
-            began = cluster.world.driver.runtime.clock.monotonic()
+            began = world.driver.runtime.clock.monotonic()
             await each.machine.run(_caught_up(each.node.services))
-            assert cluster.world.driver.runtime.clock.monotonic() - began < 5
-            assert await rows_of(
-                unguarded.lake_table(store, f"topics/{TOPIC}", "", cluster.world.driver.runtime), store
-            )
+            assert world.driver.runtime.clock.monotonic() - began < 5
+            assert await rows_of(unguarded.lake_table(store, f"topics/{TOPIC}", "", world.driver.runtime), store)
         await delete(links)
         while (await store.list("topics/")).objects:
             await asyncio.sleep(1)
@@ -128,7 +126,7 @@ async def _caught_up(services: Services) -> None:
 
 async def old_records(cluster: SimulatedCluster, store: ObjectStore, faults: StoreFaults) -> None:
     world = cluster.world
-    links = ClientLinks(cluster.world.driver.runtime, list(map("n{}".format, cluster.members)))
+    links = ClientLinks(world.driver.runtime, list(map("n{}".format, cluster.members)))
     await asyncio.sleep(5)  # until leaders can be on all nodes
     await create(links, partitions=6, replicas=3, min_isr=1)
     expected = set(range(60))
@@ -136,9 +134,7 @@ async def old_records(cluster: SimulatedCluster, store: ObjectStore, faults: Sto
         await produce(links, number % 6, b'{"n": %d}' % number)
     await asyncio.sleep(2)  # until all replicas know that the records are committed
     await make_table(links)
-    await until_written(
-        unguarded.lake_table(store, f"topics/{TOPIC}", "", cluster.world.driver.runtime), store, expected
-    )
+    await until_written(unguarded.lake_table(store, f"topics/{TOPIC}", "", world.driver.runtime), store, expected)
 
 
 async def make_table(links: ClientLinks) -> None:
@@ -181,11 +177,11 @@ def test_another_node_takes_care_of_the_table(story: Callable[..., Coroutine[Any
 
 async def undeletion(cluster: SimulatedCluster, store: ObjectStore, faults: StoreFaults) -> None:
     """The topic is undeleted under another name after all brokers have restarted, and is then purged."""
-    links = ClientLinks(cluster.world.driver.runtime, list(map("n{}".format, cluster.members)))
-    cluster.start()
+    world = cluster.world
+    links = ClientLinks(world.driver.runtime, list(map("n{}".format, cluster.members)))
     await create(links, partitions=1, replicas=3, min_isr=1, settings=SETTINGS)
     await produce(links, 0, b'{"n": 1}')
-    table = unguarded.lake_table(store, f"topics/{TOPIC}", "", cluster.world.driver.runtime)
+    table = unguarded.lake_table(store, f"topics/{TOPIC}", "", world.driver.runtime)
     await until_written(table, store, {1})
     await delete(links)
     for member in cluster.members.values():
