@@ -81,7 +81,12 @@ _CHANGES: Final = {
         _MOMENT,
         warnings=dict.fromkeys(_SCHEMALESS, _KEY_WARNING),
     ),
-    "timestamptz_key": SourceChange("ALTER TABLE $t ALTER id TYPE timestamptz(6)", "timestamptz(3)", _MOMENT),
+    "timestamptz_key": SourceChange(
+        "ALTER TABLE $t ALTER id TYPE timestamptz(6)",
+        "timestamptz(3)",
+        _MOMENT,
+        warnings=dict.fromkeys(_SCHEMALESS, _KEY_WARNING),
+    ),
     "text_key": SourceChange("ALTER TABLE $t ALTER id TYPE text", warnings=_everywhere(_KEY_WARNING)),
     "renamed_key": SourceChange("ALTER TABLE $t RENAME id TO customer_id", warnings=_everywhere(_KEY_WARNING)),
     "extended_key": SourceChange(
@@ -163,6 +168,7 @@ class SourceChangeTrial:
             self._run_on(table, f"{change.table.replace('$key', change.key)}; {rows}")
         settings = {"sprawl.table.mode": "upsert", "sprawl.table.target.lag.ms": "5000", "retention.ms": "-1"}
         topics = [NewTopic(topic, 2, 3, config=settings) for topic in self._topics()]
+        topics += [NewTopic(f"{name}.changes.{table}", 1, 3) for name in _FORMATS for table in ("progress", "signals")]
         for created in self._cluster.client.create_topics(topics).values():
             created.result(_WAIT_SECONDS)
         for name, own in _FORMATS.items():
@@ -179,7 +185,7 @@ class SourceChangeTrial:
                         raise SystemExit(task["trace"])
                 path = f"/v1/topics/{name}.changes.progress/keys/%7B%22step%22:{step}%7D"
                 return bool(self._cluster.get(0, path)["records"])
-            except OSError:  # the connector or its topic does not exist yet
+            except OSError:  # the connector does not exist yet
                 return False
 
         until("the connectors have caught up", lambda: all(map(has_arrived, _FORMATS)), _WAIT_SECONDS, pause=3)

@@ -24,6 +24,7 @@ from sprawl.base.schemas.connect import (
     DECIMAL,
     SCHEMALESS,
     VARIABLE_DECIMAL,
+    ZONED_TIMESTAMP,
     ConnectType,
     read_envelope,
     with_variable_decimals,
@@ -35,6 +36,7 @@ from sprawl.base.schemas.framing import Framed, SchemaId
 from sprawl.base.schemas.json_schema import JsonSchemaCodec
 from sprawl.broker.reading.key_format import framed_key
 from sprawl.broker.reading.key_shapes import (
+    ZONED_KIND,
     KeyShape,
     ShapeRules,
     avro_branches,
@@ -54,6 +56,7 @@ _MAX_JSON_BYTES: Final = 64 * 1024
 _MAX_DEPTH: Final = 100
 """Larger and deeper JSON keys are compared as bytes. A fixed depth gives the same result on any call stack."""
 _DECIMAL_TEXT: Final = re.compile(r"(-?[0-9]+)(\.[0-9]+)?")
+_ZONED_TEXT: Final = re.compile(r"(.*T[0-9:]{8})(?:\.([0-9]+))?(Z|[+-][0-9:]+)")
 _FRACTION: Final = re.compile(r"\.[0-9]+")
 _read_json: Final = json.JSONDecoder(parse_float=exact_number).decode
 
@@ -125,6 +128,11 @@ class KeyIdentities:
         self._defaults: dict[str, dict[str, Any]] = {}
         """The newest default of each field of Avro, by the name of the record."""
         self._decimals: dict[SchemaId, list[str]] = {}
+        self._zoned_times = {
+            schema: names
+            for schema, shape in self._avro_shapes.items()
+            if (names := [field.name for field in shape.fields if field.name and field.kind == ZONED_KIND])
+        }
         for schema, codec in self._avro.items():
             if isinstance(codec.type, AvroRecord):
                 self._decimals[schema] = [field.name for field in codec.type.fields if _is_decimal(field.type)]
@@ -152,6 +160,8 @@ class KeyIdentities:
 
     def encode_alike(self, references: int) -> bool:
         """Returns True if equal keys have equal bytes after their schema IDs, of which there are `references`."""
+        if self._zoned_times:
+            return False
         if references == 1 and not self.are_json:
             return not any(self._decimals.values())
         encodings = {_avro_encoding(codec) if isinstance(codec, AvroCodec) else None for codec in self.codecs.values()}
@@ -178,7 +188,7 @@ class KeyIdentities:
         if parsed is None:
             return None
         kind = parsed.kind or SCHEMALESS
-        return KeyContent(parsed.shape, _with_decimals(kind, parsed.value), kind.decode(parsed.value))
+        return KeyContent(parsed.shape, _respelled(kind, parsed.value), kind.decode(parsed.value))
 
     def _content_of(self, key: Framed) -> KeyContent:
         codec = self.codecs[key.schema]
@@ -202,6 +212,8 @@ class KeyIdentities:
             return _identity_of(value)
         for field in self._decimals[key.schema]:
             value[field] = shortest_decimal(with_variable_decimals(value[field]))
+        for field in self._zoned_times.get(key.schema, ()):
+            value[field] = _with_microseconds(value[field])
         name = self.rules.type_name(self._avro_shapes[key.schema])
         return _identity_of(self._defaults[name] | self._in_newest_terms(key.schema, value), name)
 
@@ -216,7 +228,7 @@ class KeyIdentities:
     def _of_json(self, key: JsonKey) -> bytes:
         if key.kind is None or key.kind is SCHEMALESS:
             return _identity_of(key.value)
-        value = _with_decimals(key.kind, key.value)
+        value = _respelled(key.kind, key.value)
         if self._missing_digits and isinstance(value, dict):
             value = self._rescaled(key.shape, value)
         return _identity_of(value, key.kind.name if key.kind.fields else "")
@@ -289,13 +301,20 @@ def _in_finer_unit(time: Any, digits: int) -> Any:
     return time * 10**digits if type(time) is int else time
 
 
-def _with_decimals(kind: ConnectType, value: Any) -> Any:
-    """Replaces decimals by numbers, because their bytes and their text depend on their scale."""
+def _with_microseconds(time: Any) -> Any:
+    parts = _ZONED_TEXT.fullmatch(time) if isinstance(time, str) else None
+    return time if parts is None else f"{parts[1]}.{(parts[2] or '').rstrip('0').ljust(6, '0')}{parts[3]}"
+
+
+def _respelled(kind: ConnectType, value: Any) -> Any:
+    """Gives decimals and zoned timestamps one spelling, because theirs depends on the column's precision."""
+    if kind.name == ZONED_TIMESTAMP:
+        return _with_microseconds(value)
     if kind.name in (DECIMAL, VARIABLE_DECIMAL):
         return shortest_decimal(kind.decode(value))
     if not isinstance(value, dict):
         return value
-    return value | {name: _with_decimals(field, value[name]) for name, field in kind.fields.items() if name in value}
+    return value | {name: _respelled(field, value[name]) for name, field in kind.fields.items() if name in value}
 
 
 def _as_written(kind: ConnectType, value: Any) -> Any:

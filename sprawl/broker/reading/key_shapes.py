@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from enum import Enum, auto
 from functools import lru_cache
@@ -10,17 +11,20 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from sprawl.base.schemas.avro import AvroCodec
 from sprawl.base.schemas.avro_text import TIME_DIGITS
 from sprawl.base.schemas.avro_types import AvroField, AvroPrimitive, AvroRecord, AvroType, AvroUnion
-from sprawl.base.schemas.connect import VARIABLE_DECIMAL, ConnectType
+from sprawl.base.schemas.connect import VARIABLE_DECIMAL, ZONED_TIMESTAMP, ConnectType
 
 if TYPE_CHECKING:
     from google.protobuf.descriptor import Descriptor
 
 NUMBER: Final = "number"
+ZONED_KIND: Final = ZONED_TIMESTAMP.rpartition(".")[2]
 _STRING: Final = "string"
 _WIDEST: Final = {"int": NUMBER, "long": NUMBER, "decimal": NUMBER, VARIABLE_DECIMAL: NUMBER, "uuid": _STRING}
 """Types whose values are equal after a lossless widening. Times of any unit are, too."""
 _EPOCH_DIGITS: Final = {13: 3, 16: 6}
 """The unit of a timestamp without a schema, by its length, if it lies between the years 2001 and 2286."""
+TIME_TEXTS: Final = {3: r"[0-9-]{10}T[0-9:]{8}(?:\.[0-9]{1,3})?Z", 6: r"[0-9-]{10}T[0-9:]{8}\.[0-9]{3}000Z"}
+"""The two spellings that a timestamp without a schema has before and after its column got more digits."""
 _PROTOBUF_KINDS: Final = {
     **dict.fromkeys((3, 4, 5, 13), NUMBER),
     **dict.fromkeys((17, 18), "sint"),
@@ -42,7 +46,7 @@ class KeyField(NamedTuple):
     kind: str
     """Equal for types that can be widened to each other. Empty for a JSON null, which fits any type."""
     digits: int = 0
-    """The fractional digits of a time. Without a schema, those that a number would have if it were a timestamp."""
+    """The fractional digits of a time. Without a schema, those that a value would have if it were a timestamp."""
     has_default: bool = False
     is_literal: bool = False
     """The key's bytes contain the value as text or as a varint."""
@@ -65,7 +69,7 @@ class KeyShape(NamedTuple):
         return ", ".join(f"{field.name} {self._type_of(field)}".strip() for field in self.fields)
 
     def _type_of(self, field: KeyField) -> str:
-        if self.encoding is KeyEncoding.JSON and field.digits:
+        if self.encoding is KeyEncoding.JSON and field.kind == NUMBER and field.digits:
             return f"{field.kind} of {field.digits + 10} digits"
         return f"{field.kind}({field.digits})" if field.digits else field.kind
 
@@ -83,7 +87,10 @@ def json_shape(value: Any) -> KeyShape:
 def _json_field(name: str, value: Any) -> KeyField:
     if type(value) is int:
         return KeyField(name, NUMBER, _EPOCH_DIGITS.get(len(str(value)), 0) if value > 0 else 0)
-    kinds = {type(None): "", str: _STRING, bool: "boolean", dict: "object", list: "array"}
+    if isinstance(value, str):
+        units = (digits for digits, text in TIME_TEXTS.items() if re.fullmatch(text, value))
+        return KeyField(name, _STRING, next(units, 0))
+    kinds = {type(None): "", bool: "boolean", dict: "object", list: "array"}
     return KeyField(name, kinds.get(type(value), "float"), has_default=value is None)
 
 
@@ -216,7 +223,9 @@ class ShapeRules:
             field, other = ours[name], theirs[name]
             yield bool(field.kind and other.kind) and field.kind != other.kind
             if shape.encoding is KeyEncoding.JSON and field.kind and other.kind and field.digits != other.digits:
-                yield self._digits.get(self._unit_of(shape, name, field)) == set(_EPOCH_DIGITS.values())
+                units = self._digits.get(self._unit_of(shape, name, field), set())
+                are_all_times = field.kind != NUMBER or 0 not in units  # otherwise the numbers have any length
+                yield bool(field.digits and other.digits) and are_all_times
 
     def _family(self, shape: KeyShape) -> tuple[KeyEncoding, str]:
         """Returns what the versions of one key type have in common. Connect's namespace names the source table."""

@@ -166,6 +166,10 @@ def timestamp(unit, value):
 KEY_CHANGES = {
     "widened": ({"id": ("int32", 7)}, {"id": ("int64", 7)}),
     "finer": (timestamp("Timestamp", MOMENT_MS), timestamp("MicroTimestamp", MOMENT_MS * 1000)),
+    "zoned": tuple(
+        {"at": ({"type": "string", "name": "io.debezium.time.ZonedTimestamp"}, f"2026-06-01T10:00:00.{fraction}Z")}
+        for fraction in ("500", "500000")
+    ),
     "renamed": ({"id": ("int32", 7)}, {"customer_id": ("int32", 7)}),
     "extended": ({"id": ("int32", 7)}, {"id": ("int32", 7), "region": ("string", "eu")}),
     "retyped": ({"id": ("int32", 7)}, {"id": ("string", "7")}),
@@ -181,7 +185,7 @@ async def test_changed_key_is_applied_or_reported_until_its_rows_are_gone(tmp_pa
     topic.change(old, "r", {"n": 1})
     await topic.assert_rows([1])
     topic.change(new, "d")
-    if change == "widened" or (change == "finer" and encode is not schemaless_key):
+    if change == "widened" or (change in ("finer", "zoned") and encode is not schemaless_key):
         await topic.assert_rows([])
         return
     await topic.assert_rows([1], doubtful=1)

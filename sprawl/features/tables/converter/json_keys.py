@@ -11,7 +11,7 @@ import pyarrow as pa
 from pyarrow import compute
 
 from sprawl.broker.reading.key_identities import KeyIdentities, read_json_key
-from sprawl.broker.reading.key_shapes import KeyShape
+from sprawl.broker.reading.key_shapes import TIME_TEXTS, ZONED_KIND, KeyShape
 from sprawl.features.tables.converter.arrays import RowMask, as_mask
 
 _MAX_TEMPLATES: Final = 8
@@ -20,7 +20,10 @@ _NUMBER: Final = "0|-?[1-9][0-9]{0,39}"
 _TEXT: Final = r'"[ !#-\[\]-~]*"'
 _FIELD: Final = re.compile(rf'"(\w+)": ?({_NUMBER}|{_TEXT})(?=[,}}])')
 """A field whose value has only one spelling."""
+_MICROSECONDS: Final = r'"[0-9-]{10}T[0-9:]{8}\.[0-9]{6}Z"'
+_TIMES: Final = tuple(f'"{text}"' for text in TIME_TEXTS.values())
 _KINDS: Final = (
+    *_TIMES,
     r'"(?:[^"\\]|\\.)*"',
     "[1-9][0-9]{12}",
     "[1-9][0-9]{15}",
@@ -60,7 +63,11 @@ def _shaped_like(sample: bytes, keys: pa.Array, *, has_schema: bool) -> RowMask:
     key = sample.decode()
     fields = list(_FIELD.finditer(key, key.rindex("{")))
     kinds = [f"(?:{next(kind for kind in _KINDS if re.fullmatch(kind, field[2]))})" for field in fields]
-    return as_mask(compute.match_substring_regex(keys, _pattern(key, fields, kinds)))
+    alike = as_mask(compute.match_substring_regex(keys, _pattern(key, fields, kinds)))
+    for time in _TIMES:  # any text includes these, and the library has no negative lookahead
+        if not re.search(time, key) and '":"' in key.replace(" ", ""):
+            alike &= ~as_mask(compute.match_substring_regex(keys, time))
+    return alike
 
 
 def _pattern(key: str, fields: list[re.Match[str]], values: list[str]) -> str:
@@ -111,7 +118,9 @@ def _identities_like(sample: bytes, keys: pa.Array, rules: KeyIdentities) -> pa.
     if not fields or identity != name + "{" + ",".join(f'"{field[1]}":{field[2]}' for field in in_order) + "}":
         return None
 
-    pattern = _pattern(key, fields, [f"(?P<{field[1]}>{_NUMBER}|{_TEXT})" for field in fields])
+    zoned = {field.name for field in parsed.shape.fields if field.kind == ZONED_KIND}
+    spellings = [_MICROSECONDS if field[1] in zoned else f"{_NUMBER}|{_TEXT}" for field in fields]
+    pattern = _pattern(key, fields, [f"(?P<{field[1]}>{text})" for field, text in zip(fields, spellings, strict=True)])
     if key == identity:
         return compute.if_else(compute.match_substring_regex(keys, pattern), keys, None)
 
