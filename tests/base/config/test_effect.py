@@ -24,6 +24,7 @@ READ_THROUGH = {
     "sprawl.openid.client.secret": ["openid"],
     "sprawl.openid.scopes": ["openid"],
     "sprawl.openid.redirect.url": ["openid"],
+    "sprawl.key.format": ["key_settings"],
     "confluent.key.schema.validation": ["schema_rules"],
     "confluent.key.subject.name.strategy": ["schema_rules"],
     "confluent.value.schema.validation": ["schema_rules"],
