@@ -14,9 +14,9 @@ from confluent_kafka.cimpl import NewTopic
 
 from tools.cdc.lake import LAKE_URL, LakeReaders
 from tools.cdc.servers import DebeziumWorker, Postgres
+from tools.harness.cluster import RealCluster
 from tools.harness.server import call
 from tools.harness.waiting import Deadline, until
-from tools.three_nodes import ThreeNodes
 
 _JSON_CONVERTER: Final = "org.apache.kafka.connect.json.JsonConverter"
 _WITHOUT_SCHEMAS: Final = {
@@ -125,7 +125,7 @@ class SourceChangeTrial:
     def __init__(
         self,
         database: Postgres,
-        cluster: ThreeNodes,
+        cluster: RealCluster,
         worker: DebeziumWorker,
         readers: LakeReaders,
         connector: Mapping[str, str],
@@ -133,6 +133,7 @@ class SourceChangeTrial:
         """`connector` has the settings that all connectors share."""
         self._database = database
         self._cluster = cluster
+        self._admin = cluster.admin_client()
         self._worker = worker
         self._readers = readers
         self._connector = connector
@@ -148,7 +149,7 @@ class SourceChangeTrial:
         results = [self._check(table, change, name) for table, change in _CHANGES.items() for name in change.formats]
         for name in _FORMATS:
             call(self._worker.port, "PUT", f"/connectors/{name}/stop")
-        for deleted in self._cluster.client.delete_topics(list(self._topics())).values():
+        for deleted in self._admin.delete_topics(list(self._topics())).values():
             deleted.result(_WAIT_SECONDS)
         return all(results)
 
@@ -169,7 +170,7 @@ class SourceChangeTrial:
         settings = {"sprawl.table.mode": "upsert", "sprawl.table.target.lag.ms": "5000", "retention.ms": "-1"}
         topics = [NewTopic(topic, 2, 3, config=settings) for topic in self._topics()]
         topics += [NewTopic(f"{name}.changes.{table}", 1, 3) for name in _FORMATS for table in ("progress", "signals")]
-        for created in self._cluster.client.create_topics(topics).values():
+        for created in self._admin.create_topics(topics).values():
             created.result(_WAIT_SECONDS)
         for name, own in _FORMATS.items():
             call(self._worker.port, "PUT", f"/connectors/{name}/config", {**self._connector, **_routed(name), **own})
@@ -184,7 +185,7 @@ class SourceChangeTrial:
                     if task["state"] == "FAILED":
                         raise SystemExit(task["trace"])
                 path = f"/v1/topics/{name}.changes.progress/keys/%7B%22step%22:{step}%7D"
-                return bool(self._cluster.get(0, path)["records"])
+                return bool(self._cluster.nodes[0].get(path)["records"])
             except OSError:  # the connector does not exist yet
                 return False
 
@@ -196,7 +197,7 @@ class SourceChangeTrial:
         return all(count > 30 for count in counts)
 
     def _query(self, query: str) -> Any:
-        return call(self._cluster.machines[0].http_port, "POST", "/v1/sql", {"query": query})
+        return call(self._cluster.nodes[0].http_port, "POST", "/v1/sql", {"query": query})
 
     def _check(self, table: str, change: SourceChange, format_name: str) -> bool:
         topic = f"{format_name}.changes.{table}"
@@ -220,7 +221,7 @@ class SourceChangeTrial:
 
     def _status_reports(self, topic: str, warning: str) -> bool:
         deadline = Deadline(60)
-        while warning not in str(self._cluster.get(0, f"/v1/topics/{topic}/table").get("problems")):
+        while warning not in str(self._cluster.nodes[0].get(f"/v1/topics/{topic}/table").get("problems")):
             if deadline.over:
                 return False
             time.sleep(1)

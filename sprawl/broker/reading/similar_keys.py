@@ -27,6 +27,7 @@ class SimilarKeys:
     def __init__(self, value: Any) -> None:
         self._texts = list(_texts(value))
         self._words = [word for text in self._texts for word in _WORD.findall(_encoded(_normalized(text)))[-1:]]
+        self._given = {name for name in value if value[name] is not None} if isinstance(value, dict) else set()
         self._names = [_encoded(f'"{name}"') for name in value] if isinstance(value, dict) else []
 
     def may_include_json(self, key: bytes) -> bool:
@@ -40,7 +41,11 @@ class SimilarKeys:
         if shape.encoding is KeyEncoding.PROTOBUF:
             texts = [text for text in texts if text not in _OMITTED_BY_PROTOBUF]
         opaque = [field for field in shape.fields if not field.is_literal]
-        required = sum(field.is_literal and not field.has_default for field in shape.fields)
+        is_protobuf = shape.encoding is KeyEncoding.PROTOBUF  # a key with fewer values is simply another key
+        required = sum(
+            field.is_literal and (is_protobuf or not field.has_default or field.name in self._given)
+            for field in shape.fields
+        )
         needed = min(len(texts) - len(opaque), max(required, 1))
         if needed <= 0 or any(field.kind.startswith(("struct", "array", "map", "type")) for field in opaque):
             return lambda content: True

@@ -4,6 +4,7 @@ import json
 from collections import defaultdict
 from dataclasses import replace
 from random import Random
+from unittest.mock import create_autospec
 
 import pytest
 
@@ -13,6 +14,7 @@ from sprawl.base.contract.stored_keys import StoredKeyQuery
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.base.schemas.topic_subjects import SchemaRelation
 from sprawl.broker.reading.batches import StoredBatches
+from sprawl.broker.reading.key_identities import KeyIdentities
 from sprawl.broker.reading.reader import RecordReader
 from sprawl.broker.reading.wanted_key import WantedKey
 from sprawl.features.erasure.findings import KeyFindings
@@ -257,6 +259,16 @@ async def test_other_keys_of_the_same_version_are_no_doubt(reader_with):
     keys = [model.avro("Key", swapped, *fields), envelope(schema, swapped), json.dumps(swapped).encode()]
     matches, wanted = await search(reader_with(model.schemas), b'{"a":1,"b":2}', keys)
     assert (matches, list(wanted.doubts())) == (set(), [])
+
+
+async def test_search_decodes_few_keys_that_share_a_field_with_the_wanted_one(reader_with, monkeypatch):
+    model = KeyModel(SchemaRelation.OWN)
+    source = "message Key { int32 tenant = 1; int64 id = 2; }"
+    keys = [model.protobuf(101, source, b"\0\x08\1\x10" + varint(number)) for number in range(500, 1000)]
+    decode = create_autospec(KeyIdentities.of, side_effect=KeyIdentities.of)
+    monkeypatch.setattr(KeyIdentities, "of", decode)
+    assert (await search(reader_with(model.schemas), b'{"tenant":1,"id":777}', keys))[0] == {277}
+    assert decode.call_count < 20
 
 
 @pytest.mark.parametrize("depth", [90, 600, 5000])
