@@ -26,8 +26,8 @@ from confluent_kafka.cimpl import NewPartitions, NewTopic
 
 from tools.cdc.lake import LAKE_URL, LakeReaders, local_lake
 from tools.cdc.servers import DebeziumWorker, Postgres
-from tools.harness.cluster import REPLICATED, RealCluster
 from tools.cdc.source_changes import SourceChangeTrial
+from tools.harness.cluster import REPLICATED, RealCluster
 from tools.harness.ports import leased_port
 from tools.harness.server import call, family
 from tools.harness.waiting import Deadline, until
