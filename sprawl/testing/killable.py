@@ -114,6 +114,7 @@ class KillableNetwork(RealNetwork):
     __slots__ = ("_datagrams", "_incoming", "_is_behind_cut", "_life", "_listeners", "_outgoing")
 
     def __init__(self, life: Life, is_behind_cut: Callable[[int], bool]) -> None:
+        super().__init__()
         self._life = life
         self._is_behind_cut = is_behind_cut
         self._incoming: WeakSet[Connection] = WeakSet()

@@ -52,6 +52,16 @@ class Listening:
         self.waiting = 0
 
 
+@dataclass(slots=True)
+class NameServer:
+    """DNS as one node sees it."""
+
+    delay: float = 0.0
+    """Seconds until a lookup ends."""
+    is_silent: bool = False
+    """True if a lookup ends without an answer."""
+
+
 class Fabric:
     def __init__(self, scheduler: Scheduler) -> None:
         self.scheduler = scheduler
@@ -61,6 +71,11 @@ class Fabric:
         self.connect_timeout = 20.0
         self.detection = (5.0, 30.0)
         """Seconds after which the peer of a machine that lost power is told, had it nothing to send itself."""
+        self.has_dns = False
+        """True if connections look up host names. Otherwise a name is as good as an address."""
+        self.wrong_addresses: dict[str, str] = {}
+        """Addresses that DNS returns for host names, instead of their own."""
+        self._name_servers: dict[str, NameServer] = {}
         self.listening: dict[tuple[str, int], Listening] = {}
         self.datagrams: dict[tuple[str, int], SimulatedDatagram] = {}
         self._nodes: dict[str, SimulatedNode] = {}
@@ -82,6 +97,9 @@ class Fabric:
         if node is None:
             raise socket.gaierror(socket.EAI_NONAME, f"no node is called {host!r}")
         return node
+
+    def name_server_of(self, node: str) -> NameServer:
+        return self._name_servers.setdefault(node, NameServer())
 
     def free_port(self, node: SimulatedNode) -> int:
         port = node.next_port
@@ -177,9 +195,14 @@ class Link:
     tcp_blocked: bool = False
     tcp_rejected: bool = False
     """True if a firewall answers each packet with a refusal, as a machine does where nothing listens."""
+    syn_blocked: bool = False
+    """True if only the packets that open a connection are dropped, as with a full connection-tracking table."""
     largest_segment: int | None = None
     """Bytes. Larger TCP segments are dropped, as on a path whose MTU is too small."""
     tcp_loss: float = 0.0
+    """The chance that a whole write is lost."""
+    packet_loss: float = 0.0
+    """The chance that a TCP packet is lost, which delays a large write more often than a small one."""
     udp_blocked: bool = False
     udp_loss: float = 0.0
     udp_duplicates: float = 0.0
@@ -243,6 +266,6 @@ class Links:
     def heal(self) -> None:
         """Lift all blocks and losses; latencies stay."""
         for link in self._links.values():
-            link.tcp_blocked = link.tcp_rejected = link.udp_blocked = False
+            link.tcp_blocked = link.tcp_rejected = link.syn_blocked = link.udp_blocked = False
             link.largest_segment = None
-            link.tcp_loss = link.udp_loss = link.udp_duplicates = link.udp_reordered = 0.0
+            link.tcp_loss = link.packet_loss = link.udp_loss = link.udp_duplicates = link.udp_reordered = 0.0

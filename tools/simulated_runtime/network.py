@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
+import socket
 import ssl
 import zlib
 from collections import deque
@@ -16,6 +17,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, TypeVar, cast
 
 from sprawl.base.runtime.interface import Datagram, ListeningSocket, Preamble
+from sprawl.base.runtime.resolver import HostResolver
 from tools.simulated_runtime.fabric import Fabric, Listening
 from tools.simulated_runtime.scheduler import Event
 
@@ -49,12 +51,13 @@ class SimulatedListener:
 
 
 class SimulatedNetwork:
-    __slots__ = ("_fabric", "_process")
+    __slots__ = ("_fabric", "_process", "resolver")
     encrypts = False
 
     def __init__(self, fabric: Fabric, process: Process) -> None:
         self._fabric = fabric
         self._process = process
+        self.resolver = HostResolver(self._look_up)
 
     def zero_copy_transport(self, transport: asyncio.Transport, connection: asyncio.BaseProtocol) -> None:
         return None
@@ -86,6 +89,13 @@ class SimulatedNetwork:
         self, factory: Callable[[], P], host: str, port: int, *, tls: ssl.SSLContext | None = None
     ) -> tuple[asyncio.Transport, P]:
         self._process.check()
+        if not self._fabric.has_dns:
+            return await self._connect(factory, host, port, tls)
+        return await self.resolver.connect(host, lambda address: self._connect(factory, address, port, tls))
+
+    async def _connect(
+        self, factory: Callable[[], P], host: str, port: int, tls: ssl.SSLContext | None
+    ) -> tuple[asyncio.Transport, P]:
         target = self._fabric.resolve(host, self._process.node)
         loopback = target is self._process.node and host != target.name and host != target.address
         handshake = _TcpHandshake(self._fabric, self._process, target, port, loopback)
@@ -102,9 +112,14 @@ class SimulatedNetwork:
         endpoint.open(protocol)
         return cast(asyncio.Transport, endpoint), protocol
 
-    async def addresses(self, host: str) -> frozenset[str]:
+    async def _look_up(self, host: str) -> list[str]:
         self._process.check()
-        return frozenset([self._fabric.resolve(host, self._process.node).address])
+        name_server = self._fabric.name_server_of(self._process.node.name)
+        if name_server.delay:
+            await asyncio.sleep(name_server.delay)
+        if name_server.is_silent:
+            raise socket.gaierror(socket.EAI_AGAIN, "Temporary failure in name resolution")
+        return [self._fabric.wrong_addresses.get(host) or self._fabric.resolve(host, self._process.node).address]
 
     async def datagram(self, host: str, port: int) -> Datagram:
         self._process.check()
@@ -148,7 +163,7 @@ class _TcpHandshake:
         link = self._fabric.links.between(self._source.name, self._target.name)
         if link.tcp_rejected:
             scheduler.after(link.delay(0, scheduler.rng), self._answer, None)
-        elif not (link.tcp_blocked or scheduler.rng.random() < link.tcp_loss):
+        elif not (link.tcp_blocked or link.syn_blocked or scheduler.rng.random() < link.tcp_loss):
             scheduler.after(link.delay(0, scheduler.rng), self._reached)
         scheduler.at(min(scheduler.now + self._pause, self._deadline), self._attempt)
         self._pause *= 2

@@ -30,6 +30,7 @@ Segment = bytes | Mark
 _FIRST_RETRY: Final = 0.2
 _LONGEST_RETRY: Final = 2.0
 _TURN_BYTES: Final = 16 * 1024
+_PACKET_BYTES: Final = 1400
 
 
 class Pipe:
@@ -40,6 +41,7 @@ class Pipe:
         "_has_turn",
         "_last",
         "_link",
+        "_missing_packets",
         "_queue",
         "_retry",
         "_silent_since",
@@ -57,6 +59,7 @@ class Pipe:
         self._back = fabric.links.between(sink.node.name, source.node.name)
         self._queue: deque[tuple[float, Segment]] = deque()
         self._last = 0.0
+        self._missing_packets = 0
         self._has_turn = False
         self._arriving = False
         self._retry = _FIRST_RETRY
@@ -87,6 +90,8 @@ class Pipe:
             return
         link = self._link
         lost = link.tcp_loss > 0.0 and scheduler.rng.random() < link.tcp_loss
+        if link.packet_loss > 0.0 and not self._has_turn:
+            lost = lost or self._loses_packets(queue[0][1])
         if link.tcp_rejected:
             self._arriving = False
             self.clear()
@@ -118,6 +123,13 @@ class Pipe:
             scheduler.at(max(queue[0][0], scheduler.now), self._arrive)
         else:
             self._arriving = False
+
+    def _loses_packets(self, segment: Segment) -> bool:
+        """Sends the packets of a segment that have not arrived yet. Returns True if some are still missing."""
+        packets = self._missing_packets or 1 + (0 if isinstance(segment, Mark) else len(segment) // _PACKET_BYTES)
+        rng = self._fabric.scheduler.rng
+        self._missing_packets = sum(rng.random() < self._link.packet_loss for _ in range(packets))
+        return self._missing_packets > 0
 
     def _cut_turn(self) -> int:
         """Makes one segment of the bytes that pass a bottleneck in one turn. Returns its size."""

@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable, Iterator, MutableMapping, Seque
 from typing import Any, Final, Protocol, TypeVar
 
 from sprawl.base.runtime.clock import Clock
+from sprawl.base.runtime.resolver import HostResolver
 from sprawl.base.runtime.sync_meter import SyncMeter
 
 Buffer = bytes | bytearray | memoryview
@@ -115,10 +116,11 @@ class Network(Protocol):
     async def connect(
         self, factory: Callable[[], P], host: str, port: int, *, tls: ssl.SSLContext | None = None
     ) -> tuple[asyncio.Transport, P]:
-        """Connects. Raises `OSError` if nothing listens at that address."""
+        """Connects. Raises `OSError`, or `ConnectionRefusedError` if nothing listens at that address."""
 
-    async def addresses(self, host: str) -> frozenset[str]:
-        """Returns the IP addresses of a host name. Raises `OSError` if it has none."""
+    @property
+    def resolver(self) -> HostResolver:
+        """Resolves the host names that `connect` is given."""
 
     async def datagram(self, host: str, port: int) -> Datagram: ...
 

@@ -3,7 +3,8 @@
 Each request returns its response, or raises a `ClientError` whose type indicates whether the broker may have processed
 it. On connecting, the client optionally authenticates, and negotiates versions with ApiVersions. Requests are
 pipelined, and responses arrive in order. A timeout closes the connection, because all later responses would be late
-too. The client never retries.
+too. A timeout limits silence, so a large request or response may take longer on a narrow link. The client never
+retries.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ import ssl
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
-from functools import lru_cache
+from functools import lru_cache, partial
 from math import inf
 from typing import Final, TypeVar, cast
 
@@ -34,6 +35,8 @@ MAX_IN_FLIGHT: Final = 100
 """Limit on requests without a response. Further requests are queued."""
 MAX_FRAME: Final = 256 * 1024 * 1024
 WRITE_HIGH_WATER: Final = 1024 * 1024
+_SLOW_BYTES_PER_SECOND: Final = 128 * 1024
+"""The rate below which an overdue response is reported to `KafkaClient.on_slow_response`."""
 _REPEATED_REQUESTS: Final = (FetchRequest, BrokerHeartbeatRequest)
 
 
@@ -78,11 +81,12 @@ class VersionRange:
 class _PendingRequest:
     """An in-flight request."""
 
-    __slots__ = ("answer", "asked", "correlation_id", "deadline")
+    __slots__ = ("answer", "asked", "correlation_id", "deadline", "timeout")
 
     def __init__(
-        self, correlation_id: int, asked: AskedVersion, deadline: float, answer: asyncio.Future[Buffer]
+        self, correlation_id: int, asked: AskedVersion, timeout: float, deadline: float, answer: asyncio.Future[Buffer]
     ) -> None:
+        self.timeout = timeout
         self.deadline = deadline
         self.correlation_id = correlation_id
         self.asked = asked
@@ -157,6 +161,8 @@ class KafkaClient:
         """The cached frame of `_latest`, once it has been prepared or sent twice."""
         self.versions: Mapping[int, VersionRange] = {}
         """Versions that the broker serves, by API key."""
+        self.on_slow_response: Callable[[], None] = lambda: None
+        """Called if a response is overdue, and arrives at less than 1 Mbit/s. Set it before `connect`."""
 
     @property
     def connected(self) -> bool:
@@ -170,7 +176,8 @@ class KafkaClient:
         self._peer = address(host, port)
         try:
             async with asyncio.timeout(self._timeout):
-                _, self._protocol = await self._runtime.network.connect(_ClientProtocol, host, port, tls=self._tls)
+                factory = partial(_ClientProtocol, self.on_slow_response)
+                _, self._protocol = await self._runtime.network.connect(factory, host, port, tls=self._tls)
         except TimeoutError:
             raise NotConnectedError(f"{self._peer}: no connection within {self._timeout:g} s") from None
         except ssl.SSLCertVerificationError as problem:
@@ -334,7 +341,7 @@ class KafkaClient:
 
         try:
             asked = asked_version(type(message), version)
-            pending = _PendingRequest(self._correlation_id(), asked, deadline, loop.create_future())
+            pending = _PendingRequest(self._correlation_id(), asked, seconds, deadline, loop.create_future())
             protocol.send_request(pending, self._encode(pending.correlation_id, message, version))
             return await pending.answer
         except TimeoutError:
@@ -403,7 +410,8 @@ class KafkaClient:
 class _ClientProtocol(asyncio.BufferedProtocol):
     """The asyncio protocol, which splits bytes into frames and matches them with their requests."""
 
-    def __init__(self) -> None:
+    def __init__(self, on_slow_response: Callable[[], None]) -> None:
+        self._on_slow_response = on_slow_response
         self.reader = FrameReader(MAX_FRAME)
         self._pending: deque[_PendingRequest] = deque()
         self._transport: asyncio.Transport | None = None
@@ -416,6 +424,12 @@ class _ClientProtocol(asyncio.BufferedProtocol):
 
         A timer per request would be costly, because a follower fetches for each batch.
         """
+        self._progress_at = -inf
+        """The last time at which part of a large request or response was transferred."""
+        self._unsent_bytes = 0
+        """The size of the full write buffer at the last check; 0 if it is not full."""
+        self._frame_started_at: float | None = None
+        """The time at which the incomplete response began to arrive."""
         self.answered = False
         self.received_bytes = 0
         self.receive: Callable[[Buffer], None] | None = None
@@ -448,6 +462,11 @@ class _ClientProtocol(asyncio.BufferedProtocol):
         except ProtocolError as problem:
             self._fail(f"the broker sent an invalid response: {problem}")
             self.abort()
+
+        if self._pending and self.reader.in_frame:
+            self._progress_at = asyncio.get_running_loop().time()
+            if self._frame_started_at is None:
+                self._frame_started_at = self._progress_at
 
     @property
     def local_host(self) -> str | None:
@@ -482,10 +501,16 @@ class _ClientProtocol(asyncio.BufferedProtocol):
         self.closed.set()
 
     def pause_writing(self) -> None:
+        self._unsent_bytes = self._write_buffer_size()
         self._may_write.clear()
 
     def resume_writing(self) -> None:
+        self._unsent_bytes = 0
+        self._progress_at = asyncio.get_running_loop().time()
         self._may_write.set()
+
+    def _write_buffer_size(self) -> int:
+        return 0 if self._transport is None else self._transport.get_write_buffer_size()
 
     async def until_writable(self) -> None:
         await self._may_write.wait()
@@ -508,6 +533,7 @@ class _ClientProtocol(asyncio.BufferedProtocol):
 
     def _abort_if_overdue(self) -> None:
         """Closes the connection if a response is overdue, even if its caller has left, because it blocks later ones."""
+        self._extend_deadlines()
         late = [pending for pending in self._pending if pending.deadline <= self._timer_deadline]
         for pending in late:
             if not pending.answer.done():
@@ -516,6 +542,21 @@ class _ClientProtocol(asyncio.BufferedProtocol):
             self.abort()
         else:
             self._set_timer(min([pending.deadline for pending in self._pending], default=inf))
+
+    def _extend_deadlines(self) -> None:
+        """Restarts each request's timeout at the last progress of a transfer."""
+        now = asyncio.get_running_loop().time()
+        if (unsent := self._write_buffer_size()) < self._unsent_bytes:
+            self._unsent_bytes = unsent
+            self._progress_at = now
+
+        is_overdue = bool(self._pending) and self._pending[0].deadline <= self._timer_deadline
+        started_at = self._frame_started_at
+        if is_overdue and started_at is not None and self.reader.arrived < _SLOW_BYTES_PER_SECOND * (now - started_at):
+            self._on_slow_response()
+
+        for pending in self._pending:
+            pending.deadline = max(pending.deadline, self._progress_at + pending.timeout)
 
     def close(self) -> None:
         if self._transport is not None:
@@ -542,6 +583,7 @@ class _ClientProtocol(asyncio.BufferedProtocol):
 
         body = frame[pending.asked.body_start(frame) :]
         self._pending.popleft()
+        self._frame_started_at = None
         self.answered = True
         if not pending.answer.done():
             pending.answer.set_result(body)

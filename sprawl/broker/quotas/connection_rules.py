@@ -113,7 +113,7 @@ class HostAddresses:
 
     async def _search(self, name: str) -> None:
         try:
-            self._found[name] = await self._network.addresses(name)
+            self._found[name] = frozenset(await self._network.resolver.addresses(name))
             self._missing.discard(name)
         except OSError as problem:
             if name in self._missing:

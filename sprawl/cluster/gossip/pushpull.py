@@ -21,8 +21,7 @@ import logging
 import ssl
 from collections.abc import Awaitable, Callable, Coroutine
 from dataclasses import dataclass
-from functools import lru_cache, partial
-from ipaddress import ip_address
+from functools import partial
 from typing import Any, Final, TypeVar
 
 from cryptography.exceptions import InvalidTag
@@ -31,6 +30,7 @@ from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 from sprawl.base.config.listeners import address
 from sprawl.base.reporting.logs import LogLimiter
 from sprawl.base.runtime import Runtime
+from sprawl.base.runtime.resolver import is_literal
 from sprawl.base.security.cluster_secrets import ClusterSecrets
 from sprawl.base.security.peers import (
     GOSSIP_MECHANISM,
@@ -248,15 +248,6 @@ class Addresses:
 
     def forget(self, host: str) -> None:
         self._ip_by_host.pop(host, None)
-
-
-@lru_cache(maxsize=_MAX_ADDRESSES)
-def is_literal(host: str) -> bool:
-    try:
-        ip_address(host)
-    except ValueError:
-        return False
-    return True
 
 
 @dataclass(frozen=True, slots=True)

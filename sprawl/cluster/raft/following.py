@@ -38,7 +38,8 @@ R = TypeVar("R", bound=Response)
 T = TypeVar("T")
 
 CHANNEL: Final = "quorum"
-_FETCH_BYTES: Final = 8 * 1024 * 1024
+_FETCH_BYTES: Final = 256 * 1024
+"""Small enough to arrive over a narrow link before the follower suspects its leader, and abandons the response."""
 _REQUEST_TIMEOUT: Final = 1.0
 """Seconds to wait for a response, in addition to the request's own long-poll time."""
 _RETRY_SECONDS: Final = 0.05

@@ -16,6 +16,8 @@ from typing import Final, TypeVar
 from sprawl.base.runtime.interface import Datagram, ListeningSocket, Preamble
 from sprawl.base.runtime.real import datagrams
 from sprawl.base.runtime.real.file_parts import SendfileTransport
+from sprawl.base.runtime.real.threads import in_detached_thread
+from sprawl.base.runtime.resolver import HostResolver
 
 log = logging.getLogger("sprawl.runtime.real.network")
 
@@ -25,8 +27,11 @@ P = TypeVar("P", bound=asyncio.BaseProtocol)
 class RealNetwork:
     """The host's network. Both asyncio and uvloop set TCP_NODELAY themselves."""
 
-    __slots__ = ()
+    __slots__ = ("resolver",)
     encrypts = True
+
+    def __init__(self) -> None:
+        self.resolver = HostResolver(look_up_addresses)
 
     def zero_copy_transport(
         self, transport: asyncio.Transport, connection: asyncio.BaseProtocol
@@ -57,19 +62,22 @@ class RealNetwork:
         self, factory: Callable[[], P], host: str, port: int, *, tls: ssl.SSLContext | None = None
     ) -> tuple[asyncio.Transport, P]:
         loop = asyncio.get_running_loop()
-        try:
-            return await loop.create_connection(factory, host, port, ssl=tls)
-        except OSError as error:
-            if error.errno is None and _all_refused(str(error)):
-                raise ConnectionRefusedError(errno.ECONNREFUSED, os.strerror(errno.ECONNREFUSED)) from None
-            raise
-
-    async def addresses(self, host: str) -> frozenset[str]:
-        results = await asyncio.get_running_loop().getaddrinfo(host, None, type=socket.SOCK_STREAM)
-        return frozenset(str(address[0]) for *_, address in results)
+        server_name = None if tls is None else host
+        return await self.resolver.connect(
+            host, lambda address: loop.create_connection(factory, address, port, ssl=tls, server_hostname=server_name)
+        )
 
     async def datagram(self, host: str, port: int) -> Datagram:
         return await datagrams.bind(host, port)
+
+
+async def look_up_addresses(host: str) -> list[str]:
+    """Asks the system's resolver. Raises `OSError`.
+
+    Each lookup has its own thread, because the event loop's few threads would queue behind a silent name server.
+    """
+    results = await in_detached_thread(lambda: socket.getaddrinfo(host, None, type=socket.SOCK_STREAM))
+    return list(dict.fromkeys(str(address[0]) for *_, address in results))
 
 
 def _bind_both_families(port: int) -> list[socket.socket]:
@@ -87,16 +95,6 @@ def _bind_both_families(port: int) -> list[socket.socket]:
             ipv4.close()
             if port or error.errno != errno.EADDRINUSE:
                 raise
-
-
-def _all_refused(error: str) -> bool:
-    """Returns True if all of a host's addresses refused the connection.
-
-    For a host with several addresses, asyncio raises one error without an errno, which quotes the error of each
-    attempt.
-    """
-    attempts = error.count("[Errno ")
-    return attempts > 0 and attempts == error.count(f"[Errno {errno.ECONNREFUSED}]")
 
 
 def notifier(environment: Mapping[str, str]) -> Callable[[bytes], None] | None:
