@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, ClassVar, Final, Protocol
@@ -56,6 +57,8 @@ class GossipView(Protocol):
 
     def members(self) -> Sequence[tuple[GossipMember, State]]: ...
 
+    def state_of(self, node_id: int) -> State | None: ...
+
 
 @dataclass(eq=False, kw_only=True)
 class NodeParts:
@@ -83,6 +86,8 @@ class NodeParts:
     node_journals: JournalNames | None = None
     """Returns the journal that has this node's own logs, if it has no volume."""
     producer_traffic: ProducerTraffic = field(default_factory=ProducerTraffic)
+    digest_due: asyncio.Event = field(default_factory=asyncio.Event)
+    """Set if gossip should send this broker's digest immediately."""
     long_requests: LongRequestBudget = field(init=False)
 
     def __post_init__(self) -> None:

@@ -166,6 +166,10 @@ class Membership:
         """Returns all remembered members, this node first; empty while it does not gossip."""
         return [] if self._gossip is None else self._gossip.members()
 
+    def state_of(self, node_id: int) -> State | None:
+        known = None if self._gossip is None else self._gossip.known(node_id)
+        return None if known is None else known[1]
+
     def versions(self) -> dict[int, str]:
         """Returns the version of Sprawl that each known node runs, or ran last."""
         members = [self._me, *(member for member, _ in self.members())]

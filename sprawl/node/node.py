@@ -147,6 +147,9 @@ class _JoinedGossip:
     def members(self) -> Sequence[tuple[GossipMember, State]]:
         return [] if self._node.membership is None else list(self._node.membership.members())
 
+    def state_of(self, node_id: int) -> State | None:
+        return None if self._node.membership is None else self._node.membership.state_of(node_id)
+
 
 class BrokerNode:
     def __init__(
@@ -699,7 +702,7 @@ class BrokerNode:
             digest = meter.measure(
                 runtime.clock.monotonic(), self._counts(), _free_bytes(runtime, config.data_dir), sizes.items()
             )
-            return replace(digest, sync_ms=services.disks.sync_ms)
+            return services.link_health.with_links(replace(digest, sync_ms=services.disks.sync_ms))
 
         return Membership(
             runtime,
@@ -713,7 +716,7 @@ class BrokerNode:
             services.peers,
             load,
             lambda: _remember_clock(state, runtime),
-            services.disks.report_due,
+            services.digest_due,
         )
 
     # -- tasks ----------------------------------------------------------------------------------------------------

@@ -27,6 +27,7 @@ from sprawl.node.wiring.disks_feature import DisksFeature
 from sprawl.node.wiring.feature_hooks import FeatureHooks
 from sprawl.node.wiring.groups_feature import GroupsFeature
 from sprawl.node.wiring.healing_feature import HealingFeature
+from sprawl.node.wiring.link_health_feature import LinkHealthFeature
 from sprawl.node.wiring.logins_feature import LoginsFeature
 from sprawl.node.wiring.metadata_feature import MetadataFeature
 from sprawl.node.wiring.monitoring_feature import MonitoringFeature
@@ -86,6 +87,7 @@ class Services(NodeParts):
         deleted_topics = self.deleted_topics = DeletedTopicsFeature(self, metadata, tiers, records)
         disks = self.disks = DisksFeature(self, metadata, records)
         network = self.network = NetworkFeature(self, metadata, records)
+        link_health = self.link_health = LinkHealthFeature(self, metadata, network.probes, network.links)
         stops = self.stops = StopsFeature(self, metadata, tiers, records)
         logins = self.logins = LoginsFeature(self, metadata)
         secret = self.secret = SecretFeature(self, metadata, hooks)
@@ -110,6 +112,7 @@ class Services(NodeParts):
             deleted_topics,
             disks,
             network,
+            link_health,
             RightsFeature(self, metadata, records),
             stops,
             healing,

@@ -8,8 +8,8 @@ from statistics import median
 
 import pytest
 
+from sprawl.cluster.controller.demotion import demoted_brokers
 from sprawl.cluster.controller.elections import Election, ElectionType
-from sprawl.cluster.controller.slow_disks import demoted_brokers
 from sprawl.cluster.metadata.image import PartitionImage
 from sprawl.node.services import Services
 from tests.simulated_cluster import run_cluster

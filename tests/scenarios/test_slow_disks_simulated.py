@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from sprawl.cluster.controller.elections import Election, ElectionType, Reassignment
-from sprawl.cluster.gossip.sync_times import FIRST_PROBATION
+from sprawl.cluster.gossip.probation import FIRST_PROBATION
 from sprawl.cluster.metadata.image import ConfigKind
 from sprawl_protocol.errors import ErrorCode
 from tests.scenarios.busy_cluster import BusyCluster, play, services_of

@@ -21,8 +21,8 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import Final
 
-from sprawl.cluster.controller.slow_disks import demoted_brokers
-from sprawl.cluster.gossip.sync_times import FIRST_PROBATION, LONGEST_PROBATION
+from sprawl.cluster.controller.demotion import demoted_brokers
+from sprawl.cluster.gossip.probation import FIRST_PROBATION, LONGEST_PROBATION
 from sprawl.cluster.metadata.image import MetadataImage, PartitionImage
 from sprawl.cluster.metadata.own_settings import topic_settings
 from tools.simulate.clients import ClientLinks, create

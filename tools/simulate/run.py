@@ -28,6 +28,7 @@ from tools.simulate.stories.flow import FlowStory
 from tools.simulate.stories.handovers import HandoverStory
 from tools.simulate.stories.links import LinkStory, MoveStory
 from tools.simulate.stories.lost_disk import LostDiskStory
+from tools.simulate.stories.network import NetworkStory
 from tools.simulate.stories.restore import RestoreStory
 from tools.simulate.stories.rotations import AddressesStory, SecretStory
 from tools.simulate.stories.routing import RoutingStory
@@ -82,6 +83,7 @@ STORIES: Final[dict[str, type[Story]]] = {
         AfterMoveStory,
         DamageStory,
         LostDiskStory,
+        NetworkStory,
     )
 }
 WORKLOADS: Final[dict[str, type[Workload]]] = {

@@ -84,6 +84,13 @@ class ClusterConfig:
         at_least(0),
         dynamic=True,
     )
+    sprawl_network_demotion_enable: bool = setting(
+        BOOLEAN,
+        True,
+        "Lets the host with the most unstable network links hand over leadership, and the controller resign for a "
+        "voter that reaches more hosts. Impaired links are reported in either case.",
+        dynamic=True,
+    )
     follower_replication_throttled_rate: int = setting(
         LONG,
         FOREVER,

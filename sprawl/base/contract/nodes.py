@@ -52,6 +52,10 @@ class WantedNodeIds(Struct):
 
 class PaddedProbe(Struct):
     padding: str
+    seconds: float = 0.0
+    """In a query: the period about which the sender asks."""
+    longest_pause: float | None = None
+    """In a response: the longest event loop pause within that period. Brokers before 0.10.0 send none."""
 
 
 class UnreachableBrokers(Struct):
@@ -83,7 +87,8 @@ HANDOVER: Final = NodeCall[HandedPartitions, HandedPartitions | None](
 """Asks a leader to drain partitions. Returns those that it could not drain in time, if any."""
 RESERVE_NODE_IDS: Final = NodeCall[WantedNodeIds, int]("reserve-node-ids")
 """Returns the first node ID for a joining host."""
-PROBE: Final = NodeCall[PaddedProbe, PaddedProbe]("probe", seconds=2, channel="probe", needs_metadata=False)
+PROBE_SECONDS: Final = 2.0
+PROBE: Final = NodeCall[PaddedProbe, PaddedProbe]("probe", seconds=PROBE_SECONDS, channel="probe", needs_metadata=False)
 UNREACHABLE_BROKERS: Final = NodeCall[UnreachableBrokers, None](
     "unreachable", answered_by=CONTROLLER, seconds=0.5, channel="unreachable"
 )

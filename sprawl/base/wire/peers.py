@@ -96,7 +96,8 @@ class PeerConnections:
         """Cancellable channels that await reuse, each with the timer that closes it."""
         self._closed = False
         self.on_failure: Callable[[int], None] = lambda _: None
-        """Callback that receives the ID of each broker to which a request has failed."""
+        """Callback that receives the ID of each broker to which a request has failed, or that responds slowly."""
+        self._failed_to_connect: set[int] = set()
 
     async def request(self, node_id: int, message: Request, *, expect: type[R], timeout: float, channel: str = "") -> R:
         """Sends a request to a broker, and returns the response. Raises `ClientError`."""
@@ -172,6 +173,18 @@ class PeerConnections:
             if to == node_id and name not in keep_channels:
                 channel.abort()
 
+    def is_connected(self, node_id: int, channel: str) -> bool:
+        found = self._channels.get((node_id, channel))
+        return found is not None and found.session is not None
+
+    def has_failed_to_connect(self, node_id: int) -> bool:
+        """Returns True if the latest connection attempt to a broker failed, on any channel."""
+        return node_id in self._failed_to_connect
+
+    def received_bytes(self, node_id: int) -> int:
+        """Returns the number of bytes that all channels have received from a broker."""
+        return sum(channel.received_bytes for (to, _), channel in self._channels.items() if to == node_id)
+
     def sessions(self) -> list[PeerSession]:
         return [session for channel in self._channels.values() if (session := channel.session)]
 
@@ -200,7 +213,7 @@ class PeerConnections:
         found = self._channels.get((to, name))
         if found is None:
             node_id = to if isinstance(to, int) else None
-            found = _Channel(self._runtime.clock, lambda address: self._connect(address, node_id, name))
+            found = _Channel(self._runtime.clock, lambda address: self._connect_and_record(address, node_id, name))
             self._channels[to, name] = found
         return found
 
@@ -221,10 +234,23 @@ class PeerConnections:
 
     # -- one connection -------------------------------------------------------------------------------------------
 
+    async def _connect_and_record(self, address: Address, node_id: int | None, channel: str) -> _PeerConnection:
+        if node_id is None:
+            return await self._connect(address, node_id, channel)
+        try:
+            connection = await self._connect(address, node_id, channel)
+        except ClientError:
+            self._failed_to_connect.add(node_id)
+            raise
+        self._failed_to_connect.discard(node_id)
+        return connection
+
     async def _connect(self, address: Address, node_id: int | None, channel: str) -> _PeerConnection:
         """Opens and authenticates a connection. Raises `ClientError`."""
         tls = await self.tls_to(*address)
         client = KafkaClient(self._runtime, client_id=f"node-{self._me.node_id}", timeout=CONNECT_SECONDS, tls=tls)
+        if node_id is not None:
+            client.on_slow_response = lambda: self.on_failure(node_id)
         found: list[_PeerConnection] = []
 
         async def authenticate() -> None:
@@ -353,6 +379,11 @@ class _Channel:
     def session(self) -> PeerSession | None:
         connection = self._connection
         return connection.session if connection is not None and connection.client.connected else None
+
+    @property
+    def received_bytes(self) -> int:
+        """The bytes that the current connection has received."""
+        return 0 if self._connection is None else self._connection.client.received_bytes
 
     def abort(self) -> None:
         if self._attempt is not None:

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from sprawl.cluster.controller.brokers import WEIGHT, weight_of
-from sprawl.cluster.controller.slow_disks import demoted_brokers
+from sprawl.cluster.controller.demotion import demotions
 from sprawl.cluster.metadata.image import BrokerImage, ConfigKind, MetadataImage, PartitionImage
 from sprawl.cluster.metadata.machines import machine_of
 from sprawl.cluster.metadata.records import (
@@ -173,8 +173,8 @@ def _why_elected(step: Step, before: PartitionImage, after: PartitionImage) -> s
         return f"leader broker {old}: replica cannot be opened"
     if old not in after.replicas or old in after.removing_replicas:
         return "partition moved"
-    if old in demoted_brokers(step.after):
-        return f"leader broker {old}: slow disk"
+    if reason := demotions(step.after).get(old):
+        return f"leader broker {old}: {reason.text}"
     if new == after.replicas[0]:
         return "preferred leader election"
     return "another replica was elected"

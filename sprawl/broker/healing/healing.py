@@ -36,9 +36,9 @@ from sprawl.cluster.controller.brokers import (
     numeric_broker_setting,
     weight_of,
 )
+from sprawl.cluster.controller.demotion import demoted_brokers
 from sprawl.cluster.controller.elections import Reassignment
 from sprawl.cluster.controller.leadership import all_partitions
-from sprawl.cluster.controller.slow_disks import demoted_brokers
 from sprawl.cluster.controller.survivors import recovered_nodes
 from sprawl.cluster.controller.topic_changes import placeable
 from sprawl.cluster.controller.wanted_replicas import (

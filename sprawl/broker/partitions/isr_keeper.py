@@ -21,7 +21,7 @@ from sprawl.base.runtime.pauses import wait_for_event
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.partitions.insync import JOIN_SECONDS
 from sprawl.broker.partitions.replica import Replica
-from sprawl.cluster.controller.slow_disks import demoted_brokers
+from sprawl.cluster.controller.demotion import demoted_brokers
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import (
@@ -84,7 +84,7 @@ class IsrKeeper:
         self._awaiting_joins: set[Replica] = set()
         """Leaders whose high watermark waits for followers that are about to join."""
         self._demoted_brokers: frozenset[int] = frozenset()
-        """Brokers that were demoted because of a slow disk. They join an ISR only where they are needed."""
+        """Demoted brokers join an ISR only where they are needed."""
 
     def due(self, replica: Replica) -> None:
         """Schedules a check, because one of this leader's followers may have caught up or started lagging."""

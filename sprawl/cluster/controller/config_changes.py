@@ -55,6 +55,7 @@ _GROUP_CAPABILITIES: Final = {
 }
 _MIN_IN_SYNC: Final = "min.insync.replicas"
 _REQUIRED_CAPABILITIES: Final = {
+    "sprawl.network.demotion.enable": Capability.LINK_HEALTH,
     "sprawl.produce.window.enable": Capability.WINDOW_SWITCH,
     "sprawl.produce.forwarding.ms": Capability.PRODUCE_FORWARDING,
 }

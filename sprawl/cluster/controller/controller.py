@@ -34,12 +34,12 @@ from sprawl.cluster.controller import (
 )
 from sprawl.cluster.controller.cluster_control import ClusterControl
 from sprawl.cluster.controller.config_changes import ConfigChange, ConfigOperation, ConfigTarget
+from sprawl.cluster.controller.demotion import demoted_brokers, demotion_records
 from sprawl.cluster.controller.elections import Election, Reassignment, leadership_rules
 from sprawl.cluster.controller.handover import Handovers, StepDown
 from sprawl.cluster.controller.isr_changes import IsrChange, alter_partition
 from sprawl.cluster.controller.leadership import RulesOf
 from sprawl.cluster.controller.security_changes import QuotaChange, ScramChange, alter_quotas
-from sprawl.cluster.controller.slow_disks import demoted_brokers, demotion_records
 from sprawl.cluster.controller.topic_changes import DecisionContext, NewPartitions, Placement, WantedTopic
 from sprawl.cluster.controller.voter_changes import VoterChanges
 from sprawl.cluster.metadata.capabilities import Capability, require
@@ -87,6 +87,8 @@ class Controller:
         self._placement = placement
         self.brokers = ClusterControl(quorum, settings, runtime.clock)
         self.handovers = Handovers(quorum, self.brokers.heartbeats, step_down)
+        self._relieved_image: MetadataImage | None = None
+        """The image in which no demoted broker had anything left to give up."""
         self.voters = VoterChanges(
             quorum,
             runtime.clock,
@@ -154,12 +156,14 @@ class Controller:
         """Reorders replicas and elects the first ones. A partition whose election fails keeps its order."""
         return await self._after_handover(requests, elections.move_leader, only_drained=True)
 
-    async def relieve_slow_disks(self) -> None:
-        """Removes brokers that were demoted for a slow disk from leaderships and ISRs. Raises `ApiError`."""
+    async def relieve_demoted_brokers(self) -> None:
+        """Removes demoted brokers from leaderships and ISRs. Raises `ApiError`."""
 
         async def plan() -> list[MetadataRecord]:
             return elections.move_leaders_off(self._quorum.proposed, demoted_brokers(self._quorum.proposed))
 
+        if self._quorum.proposed is self._relieved_image:
+            return
         async with self.handovers.before(plan):
             image = self._quorum.proposed
             while records := demotion_records(
@@ -167,6 +171,7 @@ class Controller:
             ):
                 await self._quorum.propose(records)
                 image = self._quorum.proposed
+        self._relieved_image = image
 
     async def _after_handover(
         self,

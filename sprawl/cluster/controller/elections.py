@@ -14,9 +14,9 @@ from functools import partial
 from itertools import islice
 from typing import Final
 
+from sprawl.cluster.controller.demotion import demoted_brokers, demotions
 from sprawl.cluster.controller.isr_changes import readmit
 from sprawl.cluster.controller.leadership import LeadershipRules, RulesOf, all_partitions, is_active, partition_change
-from sprawl.cluster.controller.slow_disks import demoted_brokers
 from sprawl.cluster.controller.unclean_choice import UncleanChoice, no_unclean_leader
 from sprawl.cluster.controller.wanted_replicas import wanted_of
 from sprawl.cluster.metadata.capabilities import Capability, supports
@@ -58,11 +58,11 @@ def elect(image: MetadataImage, request: Election, rules_of: RulesOf) -> list[Me
     name, preferred = f"{topic.name}-{partition.index}", request.type is ElectionType.PREFERRED
     if (partition.leader == partition.replicas[0]) if preferred else (partition.leader != NO_LEADER):
         raise ApiError(ErrorCode.ELECTION_NOT_NEEDED, f"{name} is led by broker {partition.leader}.")
-    if preferred and partition.leader != NO_LEADER and partition.replicas[0] in demoted_brokers(image):
+    if preferred and partition.leader != NO_LEADER and (reason := demotions(image).get(partition.replicas[0])):
         raise ApiError(
             ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE,
-            f"Broker {partition.replicas[0]}, the preferred leader of {name}, was demoted because its disk is slow. "
-            "Wait until it recovers, or set sprawl.slow.disk.ms=0.",
+            f"Broker {partition.replicas[0]}, the preferred leader of {name}, was demoted for its {reason.text}. "
+            f"Wait until it recovers, or set {reason.switch}.",
         )
     active = is_active(image)
     if preferred and partition.leader != NO_LEADER and not _can_elect_preferred(image, partition):
@@ -128,7 +128,7 @@ def move_leaders_off(image: MetadataImage, brokers: Set[int]) -> list[MetadataRe
 def elect_preferred_leaders(
     image: MetadataImage, rules_of: RulesOf, limit: int = MAX_ELECTIONS_PER_ROUND, excluded: Set[int] = frozenset()
 ) -> list[MetadataRecord]:
-    """Elects the preferred leaders that are in sync, except `excluded` brokers and those with slow disks."""
+    """Elects the preferred leaders that are in sync, except `excluded` and demoted brokers."""
     active, ineligible = is_active(image), excluded | demoted_brokers(image)
     changes = (
         partition_change(topic, partition, rules_of(topic), active, prefer_first=True)

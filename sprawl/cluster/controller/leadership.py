@@ -60,7 +60,7 @@ class LeadershipRules:
     diskless_hosts: tuple[int, ...] | None = None
     """The brokers that can lead a diskless topic, alive or not. None for a topic with replicas on disks."""
     slow: frozenset[int] = frozenset()
-    """Brokers that were demoted for a slow disk (`slow_disks.py`). They lead last, and no move waits for them."""
+    """Demoted brokers (`demotion.py`). They lead last, and no move waits for them."""
     held: Callable[[int], Sequence[int]] | None = field(default=None, compare=False)
     """Returns the replicas of a partition that a move must not remove yet (`metadata/replica_holds.py`)."""
     has_new_disk: Callable[[PartitionImage, int], bool] = field(default=lambda *_: False, compare=False)

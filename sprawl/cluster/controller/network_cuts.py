@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Mapping, Set
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import chain, islice
 from typing import Final
 
@@ -44,6 +44,15 @@ class NetworkCuts:
         return sorted(other for pair in self.pairs if broker in pair for other in pair - {broker})
 
 
+@dataclass(frozen=True, slots=True)
+class CutEvidence:
+    """What else is known about the brokers at the ends of a cut."""
+
+    demoted: Set[int] = frozenset()
+    stalled_seconds: Mapping[int, int] = field(default_factory=dict)
+    """The recent stalls on all links of each broker."""
+
+
 class NetworkCutDetector:
     """Detects network partitions from the brokers' reports. Times are in seconds."""
 
@@ -64,7 +73,9 @@ class NetworkCutDetector:
     def report(self, broker: int, unreachable: Iterable[int], now: float) -> None:
         self._reports[broker] = now, tuple(unreachable)
 
-    def detect(self, last_heartbeats: Mapping[int, float], controller: int, now: float) -> NetworkCuts:
+    def detect(
+        self, last_heartbeats: Mapping[int, float], controller: int, now: float, evidence: CutEvidence
+    ) -> NetworkCuts:
         """Derives the current network partitions from the brokers' reports.
 
         `last_heartbeats` has the time of each broker's last heartbeat.
@@ -78,18 +89,27 @@ class NetworkCutDetector:
             for pair, since in self._suspected_at.items()
             if min(last_heartbeats[broker] for broker in pair) >= since + CUT_SECONDS
         )
-        self._cut_off = self._choose_cut_off(pairs, controller)
+        self._cut_off = self._choose_cut_off(pairs, controller, evidence)
         return NetworkCuts(pairs, self._cut_off)
 
-    def _choose_cut_off(self, pairs: Set[Pair], controller: int) -> frozenset[int]:
+    def _choose_cut_off(self, pairs: Set[Pair], controller: int, evidence: CutEvidence) -> frozenset[int]:
         """Selects the broker to cut off in each pair.
 
-        Prefers the broker with the most suspicions, then one that is cut off already, and spares the controller.
+        Prefers a demoted broker, then the one with the most suspicions, then one that is cut off already, then the one
+        whose other links have stalled longer, and spares the controller.
         """
         suspicions = Counter(chain.from_iterable(self._suspected_at))
 
-        def rank(broker: int) -> tuple[int, bool, bool, int]:
-            return suspicions[broker], broker in self._cut_off, broker != controller, broker
+        def rank(broker: int) -> tuple[int, ...]:
+            is_demoted, stalled_seconds = broker in evidence.demoted, evidence.stalled_seconds.get(broker, 0)
+            return (
+                is_demoted,
+                suspicions[broker],
+                broker in self._cut_off,
+                stalled_seconds,
+                broker != controller,
+                broker,
+            )
 
         cut_off: set[int] = set()
         while remaining := [pair for pair in pairs if pair.isdisjoint(cut_off)]:

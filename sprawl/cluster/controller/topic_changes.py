@@ -15,7 +15,7 @@ from uuid import UUID
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.config.topics import TopicConfig
 from sprawl.base.contract.topics import WANTED_REPLICAS
-from sprawl.cluster.controller.slow_disks import demoted_brokers, without_slow
+from sprawl.cluster.controller.demotion import demoted_brokers, without_slow
 from sprawl.cluster.controller.topic_rules import delays, diskless, tiered
 from sprawl.cluster.controller.topic_rules.gate import admit, without_repeated_defaults
 from sprawl.cluster.controller.topic_rules.outcome import Actor, CandidateTopic

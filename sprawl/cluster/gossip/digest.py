@@ -1,20 +1,23 @@
 """A broker's load digest: a few rounded numbers in at most 256 bytes, which are gossiped to all other brokers.
 
-Placement and routing use digests as hints. An unknown value is None, never 0.
+Placement and routing use digests as hints. An unknown value is None, never 0. A digest also lists the broker's worst
+network links, which displace hot partitions if both do not fit.
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass
+from enum import IntFlag
 from typing import Final
 from uuid import UUID
 
 from sprawl.cluster.gossip.packets import MAX_DIGEST_BYTES
 from sprawl_protocol.errors import ProtocolError
-from sprawl_protocol.message import Struct, array, field, int32, int64, uint16, uint32, uuid
+from sprawl_protocol.message import Struct, array, field, int8, int32, int64, uint16, uint32, uuid
 from sprawl_protocol.primitives import NO_ID, Buffer
 
 MAX_PARTITIONS: Final = 6
+MAX_LINKS: Final = 8
 _VERSION: Final = 0
 _RATE_UNIT: Final = 1024
 _CPU_SCALE: Final = 10_000
@@ -25,6 +28,8 @@ _UNKNOWN_32: Final = 2**32 - 1
 _MAX_16: Final = _UNKNOWN_16 - 1
 _MAX_32: Final = _UNKNOWN_32 - 1
 _NO_TIME: Final = -1
+_STALL_UNIT: Final = 0.1
+_UNKNOWN_FLAG: Final = -1
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,6 +38,27 @@ class HotPartition:
     partition: int
     bytes_per_s: float
     """Bytes written to the leader; reads are not counted."""
+
+
+class LinkFault(IntFlag):
+    NONE = 0
+    DOWN = 1
+    """The latest probe failed."""
+    UNSTABLE = 2
+    """Probes have stalled repeatedly, while both brokers were running."""
+    NO_NEW_CONNECTIONS = 4
+    """Established connections work, but new ones fail."""
+
+
+@dataclass(frozen=True, slots=True)
+class LinkReport:
+    """A broker's trouble with the link to one peer."""
+
+    peer: int
+    fault: LinkFault
+    stalled_seconds: float
+    """The total of the last minute's stalls."""
+    age_seconds: float
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,12 +80,24 @@ class Digest:
     """The node's wall clock when it made the digest; None from earlier versions."""
     sync_ms: float | None = None
     """The current fsync latency, or the age of a hanging fsync. Earlier versions do not send it."""
+    links: tuple[LinkReport, ...] = ()
+    """Worst link first; the encoded digest holds at most `MAX_LINKS`."""
+    omitted_links: int = 0
+    is_steady: bool | None = None
+    """True if the event loop has run without pauses for several seconds; None from earlier versions."""
 
 
 class _HotPartitionEntry(Struct):
     topic_id: UUID = field(uuid, default=NO_ID)
     partition: int = field(int32, default=0)
     rate: int = field(uint32, default=0)
+
+
+class _LinkReportEntry(Struct):
+    peer: int = field(int32, default=0)
+    fault: int = field(int8, default=0)
+    stalled_time: int = field(uint16, default=0)
+    age_seconds: int = field(uint32, default=0)
 
 
 class _Digest(Struct, versions="0", flexible="0+"):
@@ -72,11 +110,14 @@ class _Digest(Struct, versions="0", flexible="0+"):
     hottest: list[_HotPartitionEntry] = field(array(_HotPartitionEntry), default_factory=list)
     wall_ms: int = field(int64, default=_NO_TIME, tag=0, tagged="0+")
     sync_time: int = field(uint32, default=_UNKNOWN_32, tag=1, tagged="0+")
+    links: list[_LinkReportEntry] = field(array(_LinkReportEntry), default_factory=list, tag=2, tagged="0+")
+    omitted_links: int = field(uint16, default=0, tag=3, tagged="0+")
+    is_steady: int = field(int8, default=_UNKNOWN_FLAG, tag=4, tagged="0+")
 
 
 def encode(digest: Digest) -> bytes:
     """Encodes rates in KiB, disk space in MiB and fractions in ten-thousandths, each clamped to its range."""
-    data = _Digest(
+    message = _Digest(
         cpu=_quantize(digest.cpu, 1 / _CPU_SCALE, _CPU_SCALE, _UNKNOWN_16),
         net_in=_quantize(digest.net_in, _RATE_UNIT, _MAX_32, _UNKNOWN_32),
         net_out=_quantize(digest.net_out, _RATE_UNIT, _MAX_32, _UNKNOWN_32),
@@ -93,8 +134,20 @@ def encode(digest: Digest) -> bytes:
         ],
         wall_ms=_NO_TIME if digest.wall_ms is None else digest.wall_ms,
         sync_time=_quantize(digest.sync_ms, _SYNC_UNIT_MS, _MAX_32, _UNKNOWN_32),
-    ).encode(_VERSION)
-    assert len(data) <= MAX_DIGEST_BYTES
+        links=[
+            _LinkReportEntry(
+                peer=link.peer,
+                fault=int(link.fault),
+                stalled_time=_quantize(link.stalled_seconds, _STALL_UNIT, _MAX_16, _UNKNOWN_16),
+                age_seconds=_quantize(link.age_seconds, 1, _MAX_32, _UNKNOWN_32),
+            )
+            for link in digest.links[:MAX_LINKS]
+        ],
+        omitted_links=min(digest.omitted_links + len(digest.links[MAX_LINKS:]), _MAX_16),
+        is_steady=_UNKNOWN_FLAG if digest.is_steady is None else int(digest.is_steady),
+    )
+    while len(data := message.encode(_VERSION)) > MAX_DIGEST_BYTES:
+        message.hottest.pop()
     return data
 
 
@@ -115,6 +168,12 @@ def decode(data: Buffer) -> Digest:
         ),
         wall_ms=None if decoded.wall_ms == _NO_TIME else decoded.wall_ms,
         sync_ms=_dequantize(decoded.sync_time, _SYNC_UNIT_MS, _UNKNOWN_32),
+        links=tuple(
+            LinkReport(link.peer, LinkFault(link.fault & 0x7F), link.stalled_time * _STALL_UNIT, link.age_seconds)
+            for link in decoded.links
+        ),
+        omitted_links=decoded.omitted_links,
+        is_steady=None if decoded.is_steady == _UNKNOWN_FLAG else bool(decoded.is_steady),
     )
 
 

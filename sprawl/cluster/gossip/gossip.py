@@ -97,6 +97,8 @@ class Gossip:
         self._datagram: Datagram
         self._seeds: list[Address] = []
         self._on_event = on_event
+        self._decoded: dict[bytes, Digest] = {}
+        """The current digests by their encoding, because several features read them every second."""
         self.refused: Counter[Reason] = Counter()
         """The number of rejected packets since startup, by reason."""
 
@@ -186,11 +188,13 @@ class Gossip:
 
     def digests(self) -> dict[int, Digest]:
         """Returns the latest digest of each live member, by node ID."""
-        decoded = {}
+        previous, self._decoded = self._decoded, {}
+        by_node = {}
         for digest in self._swim.digests():
             with contextlib.suppress(ProtocolError):  # written by a later version
-                decoded[digest.node_id] = digests.decode(digest.content)
-        return decoded
+                decoded = previous.get(digest.content) or digests.decode(digest.content)
+                by_node[digest.node_id] = self._decoded[digest.content] = decoded
+        return by_node
 
     def clocks(self) -> dict[int, int]:
         """Returns the offset of each peer's wall clock from this broker's monotonic clock, in milliseconds."""

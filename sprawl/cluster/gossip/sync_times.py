@@ -23,8 +23,8 @@ from dataclasses import dataclass
 from statistics import median_low
 from typing import Final
 
-from sprawl.base.runtime.pauses import backoff_delay
 from sprawl.cluster.gossip.digest import Digest
+from sprawl.cluster.gossip.probation import Probation
 
 FACTOR: Final = 8
 """The minimum ratio of a slow disk's fsync latency to that of the others."""
@@ -33,11 +33,8 @@ CONFIRM_SECONDS: Final = 4.0
 
 It is longer than an idle broker needs to detect and report that its own disk is slow.
 """
-FIRST_PROBATION: Final = 30.0
-LONGEST_PROBATION: Final = 300.0
 HANG_SECONDS: Final = 5.0
 """A single fsync that takes this long marks the disk as slow, even if others complete."""
-_RELAPSE_WINDOW_SECONDS: Final = 3600.0
 _URGENT_SECONDS: Final = CONFIRM_SECONDS + 3.0
 _SAMPLES: Final = 3
 _LAG_CHECK_SECONDS: Final = 0.05
@@ -96,11 +93,9 @@ class DiskComparison:
         """The brokers that should give up their leaderships, or remain without them."""
         self._hosts: Mapping[int, str] = {}
         self._reports: dict[int, _SyncReport] = {}
-        self._demoted: frozenset[int] = frozenset()
+        self._probation = Probation()
         self._suspected_since: dict[int, float] = {}
         self._healthy_since: dict[int, float] = {}
-        self._recoveries: dict[int, tuple[int, float]] = {}
-        """The number of each broker's recent recoveries, and the time of the last one."""
 
     def compare(
         self, digests: Mapping[int, Digest], hosts: Mapping[int, str], demoted: Set[int], limit_ms: float, now: float
@@ -111,7 +106,7 @@ class DiskComparison:
         """
         self._hosts = hosts
         self._observe_reports(digests, now)
-        self._observe_recoveries(frozenset(demoted), now)
+        self._probation.observe(demoted, now)
 
         self._suspected_since = {
             node: self._suspected_since.get(node, now)
@@ -132,9 +127,9 @@ class DiskComparison:
         recovered = {
             node
             for node, since in self._healthy_since.items()
-            if self._reports[node].received_at >= since + self._probation(node)
+            if self._reports[node].received_at >= since + self._probation.seconds(node)
         }
-        self.slow = frozenset(confirmed | (self._demoted - recovered))
+        self.slow = frozenset(confirmed | (demoted - recovered))
 
     def awaits_reports(self, now: float) -> bool:
         """Returns True while a new suspicion needs further reports from all brokers."""
@@ -155,20 +150,6 @@ class DiskComparison:
                 self._reports[node] = (
                     _SyncReport(digest.sync_ms, digest.wall_ms, now) if is_new else previous_reports[node]
                 )
-
-    def _observe_recoveries(self, demoted: frozenset[int], now: float) -> None:
-        for node in self._demoted - demoted:
-            self._recoveries[node] = self._recoveries.get(node, (0, now))[0] + 1, now
-        self._demoted = demoted
-        self._recoveries = {
-            node: (count, last)
-            for node, (count, last) in self._recoveries.items()
-            if node in demoted or now - last < _RELAPSE_WINDOW_SECONDS
-        }
-
-    def _probation(self, node: int) -> float:
-        relapses, _ = self._recoveries.get(node, (0, 0.0))
-        return backoff_delay(relapses, FIRST_PROBATION, LONGEST_PROBATION)
 
     def _reports_since(self, since: float) -> dict[int, _SyncReport]:
         return {node: report for node, report in self._reports.items() if report.received_at >= since}

@@ -320,10 +320,10 @@ class MetadataQuorum:
 
         await self.transfer_leadership("this broker is shutting down")
 
-    async def transfer_leadership(self, reason: str) -> None:
-        """Resigns if there is another voter. This broker may be elected again."""
+    async def transfer_leadership(self, reason: str, preferred: int = NOBODY) -> None:
+        """Resigns if there is another voter, of which `preferred` stands first. This broker may be elected again."""
         if self._replica.leading and self._replica.raft.successors():
-            await self._resign(reason)
+            await self._resign(reason, preferred)
 
     def set_slow_disk(self, is_slow: bool) -> None:
         """Sets whether this broker's disk is slow.
@@ -332,11 +332,11 @@ class MetadataQuorum:
         """
         self._replica.raft.has_slow_disk = is_slow
 
-    def _resign(self, reason: str) -> Coroutine[Any, Any, None]:
+    def _resign(self, reason: str, preferred: int = NOBODY) -> Coroutine[Any, Any, None]:
         """Steps down immediately. Returns a coroutine that notifies the other voters, which saves them a timeout."""
         raft = self._replica.raft
         epoch = raft.epoch
-        successors = raft.successors()
+        successors = sorted(raft.successors(), key=lambda voter: voter.node_id != preferred)
         self._replica.decide(lambda raft, now: raft.resign(reason, now))
         return self._votes.end_epoch(epoch, successors)
 

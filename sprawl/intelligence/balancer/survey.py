@@ -18,7 +18,7 @@ from sprawl.base.contract.loads import LoadLimit, NodeLoad
 from sprawl.base.reporting.load_causes import remedy
 from sprawl.base.reporting.node_load import is_disk_bound
 from sprawl.broker.healing.healing_service import NodeDisk
-from sprawl.cluster.controller.slow_disks import demoted_brokers
+from sprawl.cluster.controller.demotion import demoted_brokers
 from sprawl.cluster.metadata.image import BrokerImage, MetadataImage, Move, PartitionImage, TopicIdPartition
 from sprawl.cluster.metadata.pinned_topics import pinned_topics
 from sprawl.intelligence.balancer.cluster import NOBODY, ClusterArrays

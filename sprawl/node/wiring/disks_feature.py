@@ -2,7 +2,7 @@
 
 Every second, a broker samples its fsync latency (`cluster/gossip/sync_times.py`) and compares it with its peers' gossip
 digests. An idle broker fsyncs a small file to get a sample. The active controller marks slow brokers in the metadata,
-and moves their partitions (`cluster/controller/slow_disks.py`).
+and moves their partitions (`cluster/controller/demotion.py`).
 
 A slow broker must keep its event loop running, because only its responses redirect waiting producers to the new
 leaders.
@@ -23,10 +23,15 @@ from sprawl.base.contract.loads import DISK, DiskFigures
 from sprawl.base.reporting.slow_disk import SlowDisk
 from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.access import CLUSTER, Operation, Requester, check_access
-from sprawl.cluster.controller.slow_disks import demoted_brokers, mark_slow, marked_slow, supports_demotion
+from sprawl.cluster.controller.demotion import (
+    DemotionReason,
+    demoted_for_disks,
+    mark_slow,
+    marked_slow,
+    supports_demotion,
+)
 from sprawl.cluster.gossip.sync_times import DiskComparison, SyncGauge
 from sprawl.cluster.metadata.addresses import host_label
-from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.wiring.metadata_feature import MetadataFeature
 from sprawl.node.wiring.records_feature import RecordsFeature
@@ -55,10 +60,6 @@ class DisksFeature(NodeFeature):
         self._compared_entries: Mapping[int, int] = {}
         """The marks of slow brokers in the image of the last comparison."""
         self._may_resign_at = -math.inf
-        self._relieved: MetadataImage | None = None
-        """The image in which no slow broker had anything left to give up."""
-        self.report_due = asyncio.Event()
-        """Set if gossip should report the fsync latency immediately."""
         self.days_until_full: Callable[[], float | None] = lambda: None
         """Set by the monitoring. Returns infinity if the disk does not fill, and None if that is not known yet."""
         metadata.calls.serve(DISK, self._describe)
@@ -82,7 +83,7 @@ class DisksFeature(NodeFeature):
     def _slow_disk(self, node: int) -> SlowDisk:
         image, times = self._node.image(), self._comparison.sync_times
         own_ms = times.pop(node, None)
-        return SlowDisk(node, own_ms, times, marked_slow(image).get(node) if node in demoted_brokers(image) else None)
+        return SlowDisk(node, own_ms, times, marked_slow(image).get(node) if node in demoted_for_disks(image) else None)
 
     async def _describe(self, requester: Requester, _: NoQuery) -> DiskFigures:
         """Returns the usage and fsync latency of this broker's disk. Raises `ApiError`."""
@@ -130,12 +131,12 @@ class DisksFeature(NodeFeature):
         me, image, now = node.identity.node_id, node.image(), node.runtime.clock.monotonic()
         limit_ms = node.present().sprawl_slow_disk_ms
         machines = {broker.id: host_label(broker) for broker in image.brokers.values() if not broker.fenced}
-        aside = demoted_brokers(image) & image.brokers.keys() if limit_ms else frozenset()
+        aside = demoted_for_disks(image) & image.brokers.keys() if limit_ms else frozenset()
         comparison.compare(node.gossip.digests(), machines, aside, limit_ms or math.inf, now)
         self._compared_entries = marked_slow(image)
         is_news = (self.sync_ms or 0.0) >= limit_ms > comparison.sync_times.get(me, limit_ms)
         if is_news or comparison.awaits_reports(now):
-            self.report_due.set()
+            node.digest_due.set()
         node.quorum.set_slow_disk(self.is_slow)
         if node.quorum.leading and (comparison.slow or self._compared_entries):
             self._orders_due.set()
@@ -186,7 +187,7 @@ class DisksFeature(NodeFeature):
             try:
                 if quorum.is_active_controller:
                     await self._record_verdicts()
-                    await self._relieve()
+                    await self._metadata.controller.relieve_demoted_brokers()
             except ApiError as problem:
                 log.warning("cannot move partitions away from brokers with slow disks, retrying: %s", problem)
 
@@ -200,7 +201,8 @@ class DisksFeature(NodeFeature):
         recorded = marked_slow(image).keys()
         if recorded != self._compared_entries.keys():
             return  # the comparison predates the current marks
-        slow = self._comparison.slow & (recorded | times.keys()) if supports_demotion(image) else frozenset()
+        is_supported = supports_demotion(image, DemotionReason.SLOW_DISK)
+        slow = self._comparison.slow & (recorded | times.keys()) if is_supported else frozenset()
         records = mark_slow(image, slow, times)
         if not records:
             return
@@ -210,10 +212,3 @@ class DisksFeature(NodeFeature):
             more = {"broker": node, "sync_ms": {str(broker): round(ms, 1) for broker, ms in times.items()}}
             kind = "stepped-aside" if node in slow else "stepped-back"
             events.record(kind, f"node {node}", disk.times_text(), **more)
-
-    async def _relieve(self) -> None:
-        """Asks the controller to relieve slow disks, once per metadata image. Raises `ApiError`."""
-        image = self._node.quorum.proposed
-        if image is not self._relieved:
-            await self._metadata.controller.relieve_slow_disks()
-            self._relieved = image

@@ -2,11 +2,11 @@
 
 - A broker that has been without a lease for a long time stops trusting the leaderships whose followers are silent, and
   redirects clients (`broker/routing/isolation.py`).
-- A broker probes each peer that has not responded to a request, with large packets in both directions, and reports
-  unreachable peers to the controller.
+- A broker reports the peers that fail its probes (`peer_probes.py`) directly to the controller. That is faster than
+  gossip, and works without UDP.
 - The controller moves leaderships away from one side of each partition (`cluster/controller/network_cuts.py`).
 
-A healthy cluster sends no probes or reports.
+`link_health_feature.py` handles intermittent faults, and links to the controller.
 """
 
 from __future__ import annotations
@@ -17,20 +17,21 @@ from asyncio.tasks import sleep
 from collections.abc import Coroutine, Mapping
 from typing import Any, Final
 
-from sprawl.base.contract.nodes import HANDOVER, PROBE, UNREACHABLE_BROKERS, PaddedProbe, UnreachableBrokers
+from sprawl.base.contract.nodes import UNREACHABLE_BROKERS, UnreachableBrokers
 from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.access import Requester
 from sprawl.base.wire.client import ClientError
-from sprawl.cluster.controller import lifecycle
 from sprawl.cluster.controller.brokers import MAX_CHANGES_PER_BATCH
+from sprawl.cluster.controller.demotion import demoted_brokers
 from sprawl.cluster.controller.elections import leadership_rules
 from sprawl.cluster.controller.leadership import all_partitions
-from sprawl.cluster.controller.network_cuts import NetworkCutDetector, NetworkCuts, cut_off_changes
+from sprawl.cluster.controller.network_cuts import CutEvidence, NetworkCutDetector, NetworkCuts, cut_off_changes
+from sprawl.cluster.gossip.link_health import LinkTable
 from sprawl.cluster.metadata.image import MetadataImage, TopicIdPartition
 from sprawl.cluster.metadata.records import MetadataRecord
-from sprawl.cluster.raft import following
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.wiring.metadata_feature import MetadataFeature
+from sprawl.node.wiring.peer_probes import PeerProbes
 from sprawl.node.wiring.records_feature import RecordsFeature
 from sprawl_protocol.errors import ApiError
 
@@ -39,9 +40,6 @@ log = logging.getLogger("sprawl.node.network_feature")
 DOUBT_SECONDS: Final = 5.0
 """Time without a lease after which a node is isolated. The election of a controller takes less."""
 _STEP_SECONDS: Final = 0.5
-_PADDING: Final = "." * 10_000
-"""Fills more than one packet, also with jumbo frames."""
-_CONTROL_CHANNELS: Final = (following.CHANNEL, lifecycle.CHANNEL, HANDOVER.channel, UNREACHABLE_BROKERS.channel)
 
 
 class NetworkFeature(NodeFeature):
@@ -50,19 +48,16 @@ class NetworkFeature(NodeFeature):
         self._metadata = metadata
         self._records = records
         self._isolation = metadata.endpoints.isolation
-        self._suspects: asyncio.Queue[int] = asyncio.Queue()
-        """Has each broker at most once."""
-        self._probed: set[int] = set()
+        self.probes = PeerProbes(node, metadata, self._report)
+        self.links = LinkTable()
         self._detector = NetworkCutDetector(2 * metadata.controller.brokers.heartbeats.times.failover_delay)
         self._reported = asyncio.Event()
         self.cuts = NetworkCuts()
         """Empty on all nodes but the controller."""
-        node.peers.on_failure = self._suspect
-        metadata.calls.serve(PROBE, _echo)
         metadata.calls.serve(UNREACHABLE_BROKERS, self._take_report)
 
     def tasks(self) -> Mapping[str, Coroutine[Any, Any, None]]:
-        return {"isolation": self._watch_isolation(), "probes": self._probe_suspects(), "cuts": self._judge_cuts()}
+        return {"isolation": self._watch_isolation(), "probes": self.probes.run(), "cuts": self._judge_cuts()}
 
     # -- isolation --------------------------------------------------------------------------------------------------
 
@@ -117,52 +112,7 @@ class NetworkFeature(NodeFeature):
             return False
         return any(partition.leader in lost for _, partition in all_partitions(node.image()))
 
-    # -- probes -----------------------------------------------------------------------------------------------------
-
-    def _suspect(self, broker: int) -> None:
-        if broker not in self._probed and self._is_active(broker):
-            self._probed.add(broker)
-            self._suspects.put_nowait(broker)
-
-    def _is_active(self, broker_id: int) -> bool:
-        broker = self._node.image().brokers.get(broker_id)
-        return broker is not None and broker.active
-
-    async def _probe_suspects(self) -> None:
-        async with asyncio.TaskGroup() as group:
-            while True:
-                broker = await self._suspects.get()
-                group.create_task(self._probe(broker), name=f"probe broker {broker}")
-
-    async def _probe(self, broker: int) -> None:
-        """Probes a broker until it answers, or is fenced."""
-        clock, unreachable = self._node.runtime.clock, self._isolation.unreachable
-        while self._is_active(broker) and not await self._answers(broker):
-            if clock.monotonic() - unreachable.setdefault(broker, clock.monotonic()) >= DOUBT_SECONDS:
-                self._give_up_requests(broker)
-            await asyncio.gather(self._report(), sleep(_STEP_SECONDS))
-        if unreachable.pop(broker, None) is not None:
-            if not self._is_active(broker):
-                self._give_up_requests(broker)
-            await self._report()
-        self._probed.discard(broker)
-
-    def _give_up_requests(self, broker: int) -> None:
-        """Abandons the requests to a broker, so that clients retry elsewhere before their timeouts.
-
-        Connections that still carry small packets stay open.
-        """
-        self._node.peers.drop(broker, keep_channels=_CONTROL_CHANNELS)
-
-    async def _answers(self, broker: int) -> bool:
-        try:
-            await self._metadata.calls.ask_node(broker, PROBE, PaddedProbe(_PADDING))
-        except ApiError as refusal:
-            log.debug("broker %d is reachable, but runs an older version or is still starting: %s", broker, refusal)
-        except ClientError as problem:
-            log.debug("broker %d does not respond to a probe: %s", broker, problem)
-            return False
-        return True
+    # -- reports ----------------------------------------------------------------------------------------------------
 
     async def _report(self) -> None:
         report = UnreachableBrokers(self._node.identity.node_id, sorted(self._isolation.unreachable))
@@ -181,7 +131,8 @@ class NetworkFeature(NodeFeature):
     def _judge_now(self) -> None:
         node, control, before = self._node, self._metadata.controller.brokers, self.cuts
         heard = control.heartbeats.last_heartbeat_times() if node.quorum.is_active_controller else {}
-        cuts = self.cuts = self._detector.detect(heard, node.identity.node_id, node.runtime.clock.monotonic())
+        evidence = CutEvidence(demoted_brokers(node.image()), self.links.stalled_seconds())
+        cuts = self.cuts = self._detector.detect(heard, node.identity.node_id, node.runtime.clock.monotonic(), evidence)
         control.cut_off = cuts.cut_off
         for broker in sorted(cuts.cut_off - before.cut_off):
             others = cuts.others(broker)
@@ -214,7 +165,3 @@ class NetworkFeature(NodeFeature):
 
     def _changes(self, image: MetadataImage) -> list[MetadataRecord]:
         return cut_off_changes(image, self.cuts, leadership_rules(self._node.settings, image), MAX_CHANGES_PER_BATCH)
-
-
-async def _echo(_: Requester, probe: PaddedProbe) -> PaddedProbe:
-    return probe

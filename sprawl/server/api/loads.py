@@ -9,7 +9,7 @@ from sprawl.admin.operations.cluster.gossip import joined_findings
 from sprawl.base.contract.calls import NoQuery
 from sprawl.base.contract.gossip import GOSSIP_FINDINGS, GossipFinding
 from sprawl.base.contract.loads import DISK, ClusterBackup, DiskFigures, DiskRow, LoadRow
-from sprawl.cluster.controller.slow_disks import demoted_brokers
+from sprawl.cluster.controller.demotion import demoted_for_disks
 
 
 class LoadRoutes(HttpRoutes):
@@ -36,7 +36,7 @@ class DiskRoutes(HttpRoutes):
         cluster = self._cluster.of(call.caller)
         disks = await cluster.of_each_node(DISK, "did not report its disk usage", since="0.3.0")
         call.silent.update(cluster.missed)
-        aside = demoted_brokers(self._cluster.services.image())
+        aside = demoted_for_disks(self._cluster.services.image())
         return [
             DiskRow(node, node in aside, **structs.asdict(DiskFigures(unknown=disk) if isinstance(disk, str) else disk))
             for node, disk in disks.items()

@@ -10,9 +10,9 @@ from uuid import UUID
 from sprawl.broker.healing.healing import EndGrowth, Healing, HealingAction, MovePartition, SetRamp
 from sprawl.cluster.controller import brokers, elections
 from sprawl.cluster.controller.brokers import RAMP
+from sprawl.cluster.controller.demotion import mark_slow
 from sprawl.cluster.controller.isr_changes import IsrChange, alter_partition
 from sprawl.cluster.controller.leadership import LeadershipRules
-from sprawl.cluster.controller.slow_disks import mark_slow
 from sprawl.cluster.metadata.delta import apply
 from sprawl.cluster.metadata.features import REGISTERED
 from sprawl.cluster.metadata.image import ConfigKind, ListenerImage, MetadataImage

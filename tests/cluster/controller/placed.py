@@ -7,10 +7,10 @@ from dataclasses import replace
 from uuid import UUID
 
 from sprawl.base.contract.replica_status import ReplicaExtent, ReplicaReport, ReplicaStatus, ReportOutcome
+from sprawl.cluster.controller.demotion import mark_slow
 from sprawl.cluster.controller.elections import Election, ElectionType
 from sprawl.cluster.controller.isr_changes import ANY_EPOCH, IsrChange
 from sprawl.cluster.controller.leadership import LeadershipRules
-from sprawl.cluster.controller.slow_disks import mark_slow
 from sprawl.cluster.controller.unclean_choice import ReplicaSurvey, choose_unclean_leader
 from sprawl.cluster.metadata.delta import apply
 from sprawl.cluster.metadata.features import REGISTERED

@@ -2,20 +2,26 @@
 
 from __future__ import annotations
 
-from sprawl.cluster.controller.network_cuts import CUT_SECONDS, NetworkCutDetector, NetworkCuts, cut_off_changes
+from sprawl.cluster.controller.network_cuts import (
+    CUT_SECONDS,
+    CutEvidence,
+    NetworkCutDetector,
+    NetworkCuts,
+    cut_off_changes,
+)
 from tests.cluster.controller.placed import at, placed, rules
 
 CONTROLLER = 3
 
 
-def judged(detector, reports, begin, end, silent=()):
+def judged(detector, reports, begin, end, silent=(), evidence=None):
     """Lets brokers 1 to 5 send heartbeats and their reports twice a second. Returns the last verdict."""
     for step in range(int(2 * begin), int(2 * end) + 1):
         now = step / 2
         for broker, unreachable in reports.items():
             detector.report(broker, unreachable, now)
         heard = {broker: 0.0 if broker in silent else now for broker in range(1, 6)}
-        cuts = detector.detect(heard, CONTROLLER, now)
+        cuts = detector.detect(heard, CONTROLLER, now, evidence or CutEvidence())
     return cuts
 
 
@@ -34,6 +40,12 @@ def test_partition_between_two_brokers_isolates_one_that_is_not_the_controller()
 
 def test_controller_is_isolated_if_several_brokers_cannot_reach_it():
     assert judged(NetworkCutDetector(2.0), {4: [CONTROLLER], 5: [CONTROLLER]}, 0, CUT_SECONDS) == cut(CONTROLLER, 4, 5)
+
+
+def test_broker_whose_other_links_stall_is_isolated_instead_of_its_healthy_peer():
+    stalls = CutEvidence(stalled_seconds={1: 9, 2: 5})
+    assert judged(NetworkCutDetector(2.0), {1: [2]}, 0, CUT_SECONDS, evidence=stalls) == cut(1, 2)
+    assert judged(NetworkCutDetector(2.0), {1: [2]}, 0, CUT_SECONDS, evidence=CutEvidence({1})) == cut(1, 2)
 
 
 def test_paused_broker_is_not_treated_as_a_network_partition():

@@ -8,8 +8,8 @@ import pytest
 
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.cluster.controller import elections, leadership
+from sprawl.cluster.controller.demotion import demoted_brokers, demotion_records, mark_slow
 from sprawl.cluster.controller.elections import leadership_rules
-from sprawl.cluster.controller.slow_disks import demoted_brokers, demotion_records, mark_slow
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.cluster.metadata.settings import ClusterSettings
 from tests.cluster.controller.placed import at, first, then, with_slow

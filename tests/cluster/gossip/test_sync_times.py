@@ -9,7 +9,8 @@ import pytest
 from sprawl.base.runtime.real.runtime import RealRuntime
 from sprawl.base.runtime.sync_meter import SyncMeter
 from sprawl.cluster.gossip.digest import Digest, decode, encode
-from sprawl.cluster.gossip.sync_times import FIRST_PROBATION, LONGEST_PROBATION, DiskComparison, SyncGauge
+from sprawl.cluster.gossip.probation import FIRST_PROBATION, LONGEST_PROBATION
+from sprawl.cluster.gossip.sync_times import DiskComparison, SyncGauge
 
 
 async def test_meter_tracks_the_oldest_in_flight_fsync():

@@ -1,18 +1,21 @@
-"""Marks brokers with a slow disk as demoted in the metadata, and decides on their partitions. It does no I/O.
+"""Marks brokers as demoted in the metadata, and decides on their partitions. It does no I/O.
 
-A demoted broker stays active and keeps replicating, so that it can be restored immediately.
+A broker is demoted for a slow disk or an unstable network. It stays active and keeps replicating, so that it can be
+restored immediately.
 
 - It leads a partition only if no other in-sync replica can.
 - It stays in an ISR, or rejoins it, only where min.insync.replicas requires that.
 - The order of replicas is unchanged, so that preferred leaders are re-elected as after a restart.
 - Diskless partitions are unaffected, because their producers do not wait for a disk.
 
-The marks only apply while all running brokers support them, because an older controller would never remove one.
+The marks of a reason only apply while all running brokers support that reason, because an older controller would never
+remove one. Each reason has its own map, so that no older broker mistakes it for a slow disk.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence, Set
+from enum import Enum
 from itertools import islice
 from typing import Final
 
@@ -23,21 +26,54 @@ from sprawl.cluster.metadata.metadata_map import MetadataMap
 from sprawl.cluster.metadata.records import MetadataRecord, PartitionChangeRecord
 
 _SYNC_MS: Final = MetadataMap("slow disks", key_type=int, value_type=int)
+_UNSTABLE: Final = MetadataMap("unstable networks", key_type=int, value_type=int)
+"""The value is always 1."""
 
 
-def supports_demotion(image: MetadataImage) -> bool:
+class DemotionReason(Enum):
+    """Each row has the text for messages, the marks, their capability, and the setting that disables the demotion."""
+
+    SLOW_DISK = "slow disk", _SYNC_MS, Capability.SLOW_DISKS, "sprawl.slow.disk.ms=0"
+    UNSTABLE_NETWORK = "unstable network", _UNSTABLE, Capability.LINK_HEALTH, "sprawl.network.demotion.enable=false"
+
+    def __init__(self, text: str, marks: MetadataMap[int, int], capability: Capability, switch: str) -> None:
+        self.text = text
+        self.marks = marks
+        self.capability = capability
+        self.switch = switch
+
+
+def supports_demotion(image: MetadataImage, reason: DemotionReason) -> bool:
     """Returns False while a broker of an earlier version runs."""
-    return all(broker.fenced or supports(broker, Capability.SLOW_DISKS) for broker in image.brokers.values())
+    return all(broker.fenced or supports(broker, reason.capability) for broker in image.brokers.values())
+
+
+def demoted_for(image: MetadataImage, reason: DemotionReason) -> frozenset[int]:
+    """Returns the brokers that have a mark with this reason, whether or not it applies."""
+    return frozenset(reason.marks.read(image))
+
+
+def demotions(image: MetadataImage) -> dict[int, DemotionReason]:
+    """Returns the demoted brokers. For a broker with both reasons, it returns the slow disk."""
+    return {
+        broker: reason
+        for reason in reversed(DemotionReason)
+        if (marked := demoted_for(image, reason)) and supports_demotion(image, reason)
+        for broker in marked
+    }
 
 
 def marked_slow(image: MetadataImage) -> dict[int, int]:
-    """Returns each demoted broker's fsync latency at the time of its demotion, in milliseconds."""
+    """Returns the fsync latency of each broker with a slow disk at the time of its demotion, in milliseconds."""
     return _SYNC_MS.read(image)
 
 
 def demoted_brokers(image: MetadataImage) -> frozenset[int]:
-    recorded = marked_slow(image)
-    return frozenset(recorded) if recorded and supports_demotion(image) else frozenset()
+    return frozenset(demotions(image))
+
+
+def demoted_for_disks(image: MetadataImage) -> frozenset[int]:
+    return frozenset(broker for broker, reason in demotions(image).items() if reason is DemotionReason.SLOW_DISK)
 
 
 def mark_slow(image: MetadataImage, slow: Set[int], sync_ms: Mapping[int, float]) -> list[MetadataRecord]:
@@ -45,6 +81,12 @@ def mark_slow(image: MetadataImage, slow: Set[int], sync_ms: Mapping[int, float]
     recorded = marked_slow(image).keys()
     added = [_SYNC_MS.put(broker, round(sync_ms[broker])) for broker in sorted(slow - recorded)]
     return added + [_SYNC_MS.put(broker, None) for broker in sorted(recorded - slow)]
+
+
+def mark_unstable_network(image: MetadataImage, unstable: Set[int]) -> list[MetadataRecord]:
+    """Returns metadata records that mark these brokers, and clear all other marks with this reason."""
+    changed = unstable ^ _UNSTABLE.read(image).keys()
+    return [_UNSTABLE.put(broker, 1 if broker in unstable else None) for broker in sorted(changed)]
 
 
 def without_slow(in_sync: Sequence[int], slow: Set[int], min_isr: int) -> tuple[int, ...]:
@@ -57,7 +99,7 @@ def without_slow(in_sync: Sequence[int], slow: Set[int], min_isr: int) -> tuple[
 
 
 def demotion_records(image: MetadataImage, rules_of: RulesOf, maximum: int) -> list[MetadataRecord]:
-    """Removes slow brokers from leaderships and ISRs.
+    """Removes demoted brokers from leaderships and ISRs.
 
     Returns at most `maximum` records. The rest follows with the next call.
     """
