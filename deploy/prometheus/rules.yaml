@@ -45,13 +45,6 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has not finished starting. Its /readyz page shows what it is waiting for."
-      - alert: SprawlNetworkCut
-        expr: >-
-          sprawl_broker_cut_off > 0
-        for: 0s
-        labels: {severity: critical}
-        annotations:
-          summary: "Broker {{ $labels.broker }} cannot exchange data with other brokers. Check firewalls, routes and the MTU."
       - alert: SprawlClockWrong
         expr: >-
           sprawl_clock_in_doubt > 0
@@ -206,6 +199,27 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "See sprawl-admin alert list."
+      - alert: SprawlNetworkCut
+        expr: >-
+          sprawl_broker_cut_off > 0
+        for: 0s
+        labels: {severity: critical}
+        annotations:
+          summary: "Broker {{ $labels.broker }} cannot exchange data with other brokers. Check firewalls, routes and the MTU."
+      - alert: SprawlNetworkImpaired
+        expr: >-
+          sprawl_network_link_impaired > 0
+        for: 0s
+        labels: {severity: warning}
+        annotations:
+          summary: "The network link from broker {{ $labels.source }} to broker {{ $labels.target }} is {{ $labels.state }}. See sprawl-admin broker network."
+      - alert: SprawlDnsSlow
+        expr: >-
+          sprawl_dns_slow_lookup_seconds >= 0
+        for: 0s
+        labels: {severity: warning}
+        annotations:
+          summary: "DNS lookups on {{ $labels.instance }} are slow or fail. Check the name servers in its /etc/resolv.conf."
       - alert: SprawlPartitionsLeaderless
         expr: >-
           sum(kafka_controller_kafkacontroller_offlinepartitionscount) > 0

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import struct
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, suppress
 from dataclasses import replace
@@ -19,14 +19,18 @@ from urllib.parse import urlencode
 from sprawl.admin.errors import fail, fail_by
 from sprawl.admin.http_api import A, OlderNodeError, address_at, request
 from sprawl.admin.operations.cluster.port_probe import is_port_closed
+from sprawl.admin.operations.cluster_queries import Vantage
 from sprawl.admin.operations.errors import DENIED, FOR_A_MOMENT, NOT_FOUND, USAGE, ClusterRefusedError, must_succeed
 from sprawl.admin.operations.listings import registered_brokers
 from sprawl.admin.operations.retries import refusal_of, with_retries
 from sprawl.admin.target import Target as Target
 from sprawl.admin.target import bootstrap_address
+from sprawl.admin.vantage import addresses_for_clients, first_with_controller, serving_brokers
 from sprawl.base.config import listeners
 from sprawl.base.contract.alerts import Alert
+from sprawl.base.contract.brokers import BrokerRow
 from sprawl.base.contract.loads import ClusterBackup, LoadRow
+from sprawl.base.contract.network import NETWORK_ROUTE, NetworkHealth
 from sprawl.base.contract.replica_status import ReplicaReport
 from sprawl.base.contract.secret_rotation import SecretRotation
 from sprawl.base.contract.traffic_drops import TrafficDrop
@@ -125,6 +129,9 @@ class Session:
         self._http: dict[int, str | None] = {}
         """HTTP addresses of brokers; None for a broker without HTTP."""
         self._refused_certificates: dict[int, str] = {}
+        self._tunneled: set[int] = set()
+        """Brokers whose own address failed at the latest attempt."""
+        self._passed_over = ""
         self._failed_tunnels: dict[tuple[int, tuple[str, int]], _TunnelFailure] = {}
         """By the target broker and the address that was connected to."""
         self.timeout_ms = int(min(timeout * 1000, INT32_MAX))
@@ -182,6 +189,47 @@ class Session:
 
     def refused_certificates(self) -> Mapping[int, str]:
         return dict(self._refused_certificates)
+
+    async def prefer_broker_with_controller(self) -> None:
+        """Raises `ClusterRefusedError`."""
+        await self.brokers()
+        if self._entry_node is None:
+            return
+        current = self._client.address
+        known = dict.fromkeys((*map(bootstrap_address, self._target.bootstrap), *self._addresses.values()))
+        others = [address for address in known if address not in (current, self._addresses.get(self._entry_node))]
+        chosen = await first_with_controller(self._connect, current, others)
+        if chosen is not None and chosen != current:
+            self._passed_over = listeners.address(*current)
+            self._target = replace(self._target, bootstrap=(listeners.address(*chosen), *self._target.bootstrap))
+            for client in (self._client, *self._others.values()):
+                await client.close()
+            await self.brokers()
+
+    async def vantage(self, brokers: Sequence[BrokerRow]) -> Vantage:
+        addresses = {broker.id: (broker.host, broker.port) for broker in brokers}
+        uses = Counter(addresses.values())
+        own = {broker: address for broker, address in addresses.items() if uses[address] == 1}
+        fenced = {broker.id: own[broker.id] for broker in brokers if not broker.is_active and broker.id in own}
+        tunneled = {
+            broker: own[broker]
+            for broker in self._tunneled & own.keys() & self._others.keys()
+            if self._others[broker].connected and broker not in {*fenced, *self._refused_certificates}
+        }
+        serving = await serving_brokers(self._connect, fenced | tunneled)
+        given = await addresses_for_clients(self._connect, self._client.address) if tunneled else None
+        unreachable = {
+            broker: listeners.address(*address)
+            for broker, address in tunneled.items()
+            if broker not in serving and address in (given or ())
+        }
+        return Vantage(self._entry_node, self._passed_over, frozenset(serving & fenced.keys()), unreachable)
+
+    async def network(self) -> NetworkHealth | None:
+        return await self.get_if_served(NETWORK_ROUTE, NetworkHealth)
+
+    async def _connect(self, host: str, port: int) -> KafkaClient:
+        return await _connect(self._runtime, self._target, host, port)
 
     async def coordinator(self, group: str) -> int:
         """Returns the coordinator of a group. Raises `ClusterRefusedError`."""
@@ -422,6 +470,7 @@ class Session:
         """
         address = await self.address(broker)
         self._refused_certificates.pop(broker, None)
+        self._tunneled.discard(broker)
         if self._entry_node is None:
             return await _connect(self._runtime, self._target, *address)
         try:
@@ -433,6 +482,7 @@ class Session:
             direct_problem = str(problem)
             if isinstance(problem, UntrustedBrokerError):
                 self._refused_certificates[broker] = direct_problem
+        self._tunneled.add(broker)
         try:
             return await self._tunnel(broker, (await self._any()).address, is_own=False)
         except ClientError as problem:

@@ -181,6 +181,7 @@ class PretendedCluster:
             "/v1/gossip": lambda: [
                 {"time": self.now - 7_200_000, "node": 5, "finding": "joined", "seen_by": [2, 1, 3, 4], "life": "1"}
             ],
+            "/v1/network": lambda: {"node": 1, "links": [], "demoted": [], "unreported": [], "omitted": 0},
             "/v1/peers": self._peers,
             "/v1/topics/{name}/ranking": self._rankings,
             "/v1/links": lambda: [msgspec.to_builtins(summary(LINK))],

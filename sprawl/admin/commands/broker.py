@@ -47,7 +47,7 @@ from sprawl.admin.options import (
     show_rows,
     shown_again,
 )
-from sprawl.admin.output import Cells, all_cells
+from sprawl.admin.output import Cells, all_cells, show
 from sprawl.admin.plan_output import print_dry_run, print_plan
 from sprawl.admin.session import Session, ask, run
 from sprawl.admin.target import Target
@@ -56,6 +56,7 @@ from sprawl.base.contract.brokers import BrokerStatus, ListedBroker
 from sprawl.base.contract.diagnosis import brokers_named
 from sprawl.base.contract.gossip import GossipFinding
 from sprawl.base.contract.loads import ClientLoadRow, LoadRow
+from sprawl.base.contract.network import NETWORK_ROUTE, NetworkHealth, NetworkLink
 
 app = CommandSet()
 Id = Annotated[int, Argument(help="The broker's ID.", min=0, complete=completion.brokers)]
@@ -100,6 +101,28 @@ def broker_gossip(where: NodeTarget, output: OutputOption = None) -> None:
         output,
         columns=lambda row: {"time": utc(row.time), "node": row.node, "finding": row.finding, "seen by": row.seen_by},
     )
+
+
+@app.command("network")
+def broker_network(where: NodeTarget, output: OutputOption = None) -> None:
+    """List the impaired network links between running brokers: which broker cannot reach which, and since when.
+
+    Example: `sprawl-admin broker network`
+    """
+    health = ask(where, "GET", NETWORK_ROUTE, answer=NetworkHealth)
+    details = {"demoted": health.demoted, "incomplete": health.caveat}
+    facts = {"view of broker": health.node} | {name: value for name, value in details.items() if value}
+    show(health, output, health.links, facts=facts, columns=_link_cells, if_empty="No impaired link is reported.")
+
+
+def _link_cells(link: NetworkLink) -> Cells:
+    return {
+        "from": f"{link.source} ({link.source_host})",
+        "to": f"{link.target} ({link.target_host})",
+        "state": link.state,
+        "stalled/min": f"{link.stalled_seconds:.0f} s",
+        "since": utc(link.since),
+    }
 
 
 @app.command("load")

@@ -22,16 +22,19 @@ from sprawl.admin.operations.cluster.alerts import merged
 from sprawl.admin.operations.cluster.backup import NO_BACKUP, backup_row, bytes_by_topic, usage_in
 from sprawl.admin.operations.cluster.loads import load_row
 from sprawl.admin.operations.cluster.port_probe import is_port_closed
+from sprawl.admin.operations.cluster_queries import Vantage
 from sprawl.admin.operations.errors import ClusterRefusedError
 from sprawl.admin.operations.offsets import Partition, known_offsets
 from sprawl.admin.operations.retries import refusal_of, with_retries
 from sprawl.base.config.http_settings import AlertSilence
 from sprawl.base.contract.alerts import ALERTS, Alert
+from sprawl.base.contract.brokers import BrokerRow
 from sprawl.base.contract.calls import A, NodeCall, NoQuery
 from sprawl.base.contract.client_facts import HTTP_CLIENT_ID
 from sprawl.base.contract.fields import with_fields
 from sprawl.base.contract.groups import OneGroup
 from sprawl.base.contract.loads import BACKUP, LOAD, TRAFFIC, ClusterBackup, LoadRow, TrafficQuery
+from sprawl.base.contract.network import NetworkHealth
 from sprawl.base.contract.replica_status import ReplicaReport
 from sprawl.base.contract.secret_rotation import SecretRotation
 from sprawl.base.contract.topics import SEGMENTS, LocatedSegment, SegmentsQuery
@@ -39,7 +42,7 @@ from sprawl.base.contract.traffic_drops import TRAFFIC_DROPS, TrafficDrop
 from sprawl.base.contract.verdicts import VERDICTS, Verdict, VerdictQuery
 from sprawl.base.runtime import Runtime
 from sprawl.base.runtime.cooperative import cooperatively
-from sprawl.base.security.access import CLUSTER, Operation
+from sprawl.base.security.access import CLUSTER, Operation, check_access
 from sprawl.base.wire.client import ClientError
 from sprawl.base.wire.dispatch import Handler, RequestContext, response_of
 from sprawl.broker.any_node.tunnels import ABOUT_ONE_BROKER
@@ -265,6 +268,17 @@ class CallerQueries:
 
     def refused_certificates(self) -> Mapping[int, str]:
         return {}  # a node does not connect as a client
+
+    async def prefer_broker_with_controller(self) -> None:
+        """Does nothing, because an HTTP request asks for this broker's view."""
+
+    async def vantage(self, brokers: Sequence[BrokerRow]) -> Vantage:
+        return Vantage(self._cluster.services.identity.node_id)
+
+    async def network(self) -> NetworkHealth:
+        """Raises `ApiError` if the caller may not describe the cluster."""
+        check_access(self._cluster.authorizer, self._caller, Operation.DESCRIBE, CLUSTER)
+        return self._cluster.services.link_health.health()
 
     async def coordinator(self, group: str) -> int:
         """Returns the broker ID of a group's coordinator. Raises `ClusterRefusedError`."""

@@ -7,10 +7,13 @@ caller's permissions.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass, field
 from typing import Protocol, TypeVar
 
 from sprawl.base.contract.alerts import Alert
+from sprawl.base.contract.brokers import BrokerRow
 from sprawl.base.contract.loads import ClusterBackup, LoadRow
+from sprawl.base.contract.network import NetworkHealth
 from sprawl.base.contract.replica_status import ReplicaReport
 from sprawl.base.contract.secret_rotation import SecretRotation
 from sprawl.base.contract.traffic_drops import TrafficDrop
@@ -19,6 +22,20 @@ from sprawl_protocol.message import Request, Response
 
 R = TypeVar("R", bound=Response)
 T = TypeVar("T")
+
+
+@dataclass(frozen=True, slots=True)
+class Vantage:
+    """Whose view of the cluster a client has, and what it reaches from its own location."""
+
+    broker: int | None = None
+    """The broker that answers the queries; None for Kafka and older brokers."""
+    passed_over: str = ""
+    """The address of the first broker, if another one answers because it had no controller."""
+    serving_fenced: frozenset[int] = frozenset()
+    """Fenced brokers that serve this client."""
+    unreachable_addresses: Mapping[int, str] = field(default_factory=dict)
+    """The advertised addresses of brokers that this client reaches only through another broker."""
 
 
 class ClusterQueries(Protocol):
@@ -55,6 +72,21 @@ class ClusterQueries(Protocol):
 
     def refused_certificates(self) -> Mapping[int, str]:
         """Returns why this client has rejected the certificates at brokers' own addresses. Call `silent` first."""
+        ...
+
+    async def prefer_broker_with_controller(self) -> None:
+        """Switches to another broker if the current one is isolated, because its metadata may be stale."""
+        ...
+
+    async def vantage(self, brokers: Sequence[BrokerRow]) -> Vantage:
+        """Tries the addresses that were in doubt. Call `silent` first."""
+        ...
+
+    async def network(self) -> NetworkHealth | None:
+        """Returns the impaired links, as `GET /v1/network` does; None if not supported.
+
+        Raises `ClusterRefusedError`.
+        """
         ...
 
     async def coordinator(self, group: str) -> int:

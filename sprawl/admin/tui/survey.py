@@ -38,6 +38,7 @@ from sprawl.base.contract.gossip import GossipFinding, PeerStatus
 from sprawl.base.contract.groups import TotalLag
 from sprawl.base.contract.hotspots import ClusterHotspots
 from sprawl.base.contract.loads import ClusterBackup, ClusterTraffic, DiskRow
+from sprawl.base.contract.network import NETWORK_ROUTE, NetworkHealth
 from sprawl.base.contract.verdicts import Verdict
 from sprawl_protocol.messages import DescribeClusterBroker
 
@@ -203,6 +204,7 @@ class Survey:
         self.hotspots = CachedQuery(_route(HOTSPOTS_ROUTE, ClusterHotspots), 10)
         self.peers = CachedQuery(_route(PEERS, list[PeerStatus]), 3, lambda: pace() / 3)
         self.gossip = CachedQuery(_route("/v1/gossip", list[GossipFinding]), 10)
+        self.network = CachedQuery(_route(NETWORK_ROUTE, NetworkHealth), 3)
         self.backup = CachedQuery(_route(BACKUP, ClusterBackup), 10, pace)
         self.disks = CachedQuery(_route("/v1/disks", list[DiskRow]), 30, lambda: 2 * pace())
         self._queries = [query for query in vars(self).values() if isinstance(query, CachedQuery)]

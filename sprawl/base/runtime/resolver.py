@@ -19,7 +19,7 @@ from typing import Final, TypeVar
 
 T = TypeVar("T")
 
-SLOW_LOOKUP_SECONDS: Final = 1.0
+_SLOW_LOOKUP_SECONDS: Final = 1.0
 _CURRENT_SECONDS: Final = 1.0
 """Time for which an answer counts as current, and is reused without a lookup."""
 _WAIT_SECONDS: Final = 0.1
@@ -105,7 +105,7 @@ class HostResolver:
         }
         running = (SlowLookup(host, now - lookup.started_at, False) for host, lookup in self._lookups.items())
         candidates = [lookup for lookup, _ in self._slow_lookups.values()]
-        candidates += [lookup for lookup in running if lookup.seconds >= SLOW_LOOKUP_SECONDS]
+        candidates += [lookup for lookup in running if lookup.seconds >= _SLOW_LOOKUP_SECONDS]
         return max(candidates, key=lambda lookup: lookup.seconds, default=None)
 
     def _is_current(self, host: str) -> bool:
@@ -138,7 +138,7 @@ class HostResolver:
             return
         error = task.exception()
         has_failed = isinstance(error, OSError) and not _is_unknown_name(error)
-        if (has_failed and host in self._answers) or seconds >= SLOW_LOOKUP_SECONDS:
+        if (has_failed and host in self._answers) or seconds >= _SLOW_LOOKUP_SECONDS:
             self._slow_lookups[host] = SlowLookup(host, seconds, has_failed), task.get_loop().time()
 
 

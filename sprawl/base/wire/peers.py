@@ -56,6 +56,8 @@ _AUTHENTICATE_VERSION: Final = 2
 _MAX_REASON_LENGTH: Final = 300
 _CANCELLABLE: Final = "cancellable-"
 _IDLE_CHANNEL_SECONDS: Final = 10.0
+_SHORT_TIMEOUT_SECONDS: Final = 3.0
+"""Requests with such a timeout are no long polls, so they are slow if they take more than half of it."""
 
 
 class PeerRefusedError(NotConnectedError):
@@ -104,11 +106,16 @@ class PeerConnections:
         address = self._address_of(node_id)
         if address is None:
             raise NotConnectedError(f"the address of broker {node_id} is unknown")
+        clock = self._runtime.clock
+        late_at = clock.monotonic() + timeout / 2
         try:
-            return await self._request_on(self._channel(node_id, channel), address, message, expect, timeout)
+            response = await self._request_on(self._channel(node_id, channel), address, message, expect, timeout)
         except ClientError:
             self.on_failure(node_id)
             raise
+        if timeout <= _SHORT_TIMEOUT_SECONDS and clock.monotonic() > late_at:
+            self.on_failure(node_id)
+        return response
 
     @contextmanager
     def cancellable_channel(self) -> Iterator[str]:

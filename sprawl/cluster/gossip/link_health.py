@@ -109,9 +109,9 @@ class LinkTable:
             totals.update(dict.fromkeys(link.ends, round(link.stalled_seconds)))
         return totals
 
-    def omitted(self) -> dict[int, int]:
-        """Returns the number of links with trouble that did not fit into each broker's digest."""
-        return {broker: digest.omitted_links for broker, (digest, _) in self._digests.items() if digest.omitted_links}
+    def omitted_links(self) -> int:
+        """Returns the number of links with trouble that did not fit into the digests."""
+        return sum(digest.omitted_links for digest, _ in self._digests.values())
 
     def reporting_brokers(self) -> set[int]:
         """Returns the brokers whose links are known. The others are offline, isolated, or run an older version."""

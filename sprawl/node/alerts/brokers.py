@@ -129,27 +129,6 @@ def not_started(watch: WatchedNode) -> Conditions:
 
 
 @AlertKind(
-    "SprawlNetworkCut",
-    Level.CRITICAL,
-    headline="Broker {name} is cut off from other brokers",
-    expr="sprawl_broker_cut_off > 0",
-    summary="Broker $broker cannot exchange data with other brokers. Check firewalls, routes and the MTU.",
-)
-def network_cut(watch: WatchedNode) -> Conditions:
-    """Two brokers can reach the controller but not each other, or the network drops large packets between them. One
-    of the two has handed over the partitions that it led, and partitions may have fewer in-sync replicas. A restart
-    does not help. Check firewalls and routes in both directions, and test the MTU with `ping -M do -s 1472
-    OTHER_HOST`. Once the network is repaired, the broker that handed over its partitions rejoins automatically
-    ([rules](inside/replication.md#broken-networks))."""
-    cuts = watch.services.network.cuts
-    for broker in sorted(cuts.cut_off):
-        cause = f"broker {broker} is running, but cannot exchange data with {one_of(cuts.others(broker))}"
-        cause += ", so other replicas lead its partitions"
-        step = "check firewalls, routes and the MTU between their hosts"
-        yield ActiveCondition(Subject.broker(broker), broker, cause, step)
-
-
-@AlertKind(
     "SprawlClockWrong",
     Level.CRITICAL,
     headline="Clock is wrong",

@@ -433,6 +433,20 @@ class Watch:
             ("broker",),
             lambda: [((str(broker),), 1) for broker in sorted(services.network.cuts.cut_off)],
         )
+        registry.table(
+            "sprawl_network_link_impaired",
+            "1 for each impaired network link between two running brokers. (On the controller.)",
+            ("source", "target", "state"),
+            lambda: [
+                ((str(link.source), str(link.target), link.state.value), 1)
+                for link in (services.link_health.health().links if services.quorum.leading else ())
+            ],
+        )
+        registry.gauge(
+            "sprawl_dns_slow_lookup_seconds",
+            "Duration of the slowest recent DNS lookup that took a second or more, or failed. Absent if there is none.",
+            lambda: None if (lookup := self._runtime.network.resolver.slowest_lookup()) is None else lookup.seconds,
+        )
         registry.gauge(
             "sprawl_clock_in_doubt",
             "1 while this broker's clock disagrees with those of the other brokers.",

@@ -15,6 +15,7 @@ from dataclasses import replace
 from itertools import chain
 from typing import Any, Final
 
+from sprawl.base.contract.network import NetworkHealth, NetworkLink, NetworkLinkState
 from sprawl.base.runtime.pauses import Backoff
 from sprawl.cluster.controller.demotion import DemotionReason, demoted_for, mark_unstable_network, supports_demotion
 from sprawl.cluster.gossip.digest import Digest, LinkFault
@@ -31,6 +32,12 @@ _UPDATE_SECONDS: Final = 1.0
 _URGENT_SECONDS: Final = 5.0
 """Time after a change of this broker's links for which it gossips every second, because digests can be lost."""
 _MAX_CROSS_CHECKS: Final = 8
+_STATES: Final = {
+    LinkFault.UNSTABLE: NetworkLinkState.UNSTABLE,
+    LinkFault.DOWN: NetworkLinkState.DOWN,
+    LinkFault.NO_NEW_CONNECTIONS: NetworkLinkState.NO_NEW_CONNECTIONS,
+}
+"""In order of precedence, so that a link with periodic outages keeps one state."""
 
 
 class LinkHealthFeature(NodeFeature):
@@ -58,6 +65,25 @@ class LinkHealthFeature(NodeFeature):
         """Adds this broker's links to its digest."""
         reports = self._probes.stalls.reports(self._hosts(), self._node.runtime.clock.monotonic())
         return replace(digest, links=tuple(reports), is_steady=self._probes.is_steady)
+
+    def health(self) -> NetworkHealth:
+        """Returns the table for operators."""
+        me, hosts, clock = self._node.identity.node_id, self._hosts(), self._node.runtime.clock
+        links = [
+            NetworkLink(
+                source=link.source,
+                target=link.target,
+                source_host=hosts[link.source],
+                target_host=hosts[link.target],
+                state=next(state for fault, state in _STATES.items() if fault in link.fault),
+                stalled_seconds=round(link.stalled_seconds, 1),
+                since=clock.agreed_ms() - round(1000 * (clock.monotonic() - link.since)),
+            )
+            for link in self.table.impaired()
+            if link.source in hosts and link.target in hosts and any(fault in link.fault for fault in _STATES)
+        ]
+        unreported = sorted(hosts.keys() - self.table.reporting_brokers() - {me})
+        return NetworkHealth(me, links, sorted(self._marks()), unreported, self.table.omitted_links())
 
     def _hosts(self) -> dict[int, str]:
         return {broker.id: host_label(broker) for broker in self._node.image().brokers.values()}

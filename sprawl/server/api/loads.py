@@ -1,4 +1,4 @@
-"""HTTP routes for each broker's load, disk and gossip state, and for the age of the backup."""
+"""HTTP routes for each broker's load, disk, network and gossip state, and for the age of the backup."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from sprawl.admin.operations.cluster.gossip import joined_findings
 from sprawl.base.contract.calls import NoQuery
 from sprawl.base.contract.gossip import GOSSIP_FINDINGS, GossipFinding
 from sprawl.base.contract.loads import DISK, ClusterBackup, DiskFigures, DiskRow, LoadRow
+from sprawl.base.contract.network import NETWORK_ROUTE, NetworkHealth
 from sprawl.cluster.controller.demotion import demoted_for_disks
 
 
@@ -27,6 +28,11 @@ class LoadRoutes(HttpRoutes):
         answers = await self._cluster.calls.ask(GOSSIP_FINDINGS, NoQuery(), call.caller)
         call.silent.update(answers.silent)
         return joined_findings(answers.rows())
+
+    @route("GET", NETWORK_ROUTE)
+    async def describe_network(self, call: ApiCall) -> NetworkHealth:
+        """Impaired network links between running brokers, from the gossip that the responding broker receives."""
+        return await self._cluster.of(call.caller).network()
 
 
 class DiskRoutes(HttpRoutes):

@@ -32,10 +32,14 @@ _CONTROLLERS: Final = 2
 """DescribeCluster's number for the endpoints of controllers."""
 
 
+def quorum_request() -> DescribeQuorumRequest:
+    requested = DescribeQuorumRequestTopicData(topic_name=_TOPIC, partitions=[PartitionIndex(partition_index=0)])
+    return DescribeQuorumRequest(topics=[requested])
+
+
 async def quorum_state(cluster: ClusterQueries) -> tuple[DescribeQuorumResponsePartitionData, Sequence[Node]]:
     """Returns the state of the quorum, and its nodes."""
-    requested = DescribeQuorumRequestTopicData(topic_name=_TOPIC, partitions=[PartitionIndex(partition_index=0)])
-    answer = await cluster.ask(DescribeQuorumRequest(topics=[requested]), DescribeQuorumResponse)
+    answer = await cluster.ask(quorum_request(), DescribeQuorumResponse)
     must_succeed("quorum", answer)
     (state,) = answer.topics[0].partitions
     must_succeed("quorum", state)

@@ -10,6 +10,7 @@ from sprawl.admin.operations.doctor.facts import NO_CONTROLLER, Facts
 from sprawl.admin.operations.doctor.kinds import (
     ProblemKind,
 )
+from sprawl.admin.operations.doctor.network import network_causes
 from sprawl.base.contract.diagnosis import (
     DoctorCheck,
     Finding,
@@ -46,6 +47,8 @@ def check_brokers(facts: Facts) -> Iterator[Finding]:
         step = "give the broker a valid certificate for its advertised address, from a CA that clients trust"
         yield BROKER_UNTRUSTED.about([Subject.broker(broker)], cause, step)
     for broker in (*facts.silent, *facts.fenced):
+        if broker in facts.cut_off:
+            continue  # `network.py` reports it
         subjects = [Subject.broker(broker)]
         start = f"start broker {broker} with its data directory. If it is running"
         if broker in facts.stopped:
@@ -106,10 +109,16 @@ class Recovery(NamedTuple):
 
 def bring_back(facts: Facts, missing: Collection[int]) -> Recovery:
     """Returns the step for missing brokers. A start does not help a broker whose process still runs."""
-    running = {*facts.hung, *facts.silent}.intersection(missing).difference(facts.stopped)
+    cut_off = (facts.cut_off | facts.impaired).intersection(missing)
+    running = {*facts.hung, *facts.silent}.intersection(missing).difference(facts.stopped, cut_off)
     slow = slow_disk_alerts(facts).keys() & (set(missing) - facts.away)
-    down = set(missing) - running - slow
-    steps = (("start", down), (_INVESTIGATE, running), ("check the slow disk of", slow))
+    down = set(missing) - running - slow - cut_off
+    steps = (
+        ("start", down),
+        (_INVESTIGATE, running),
+        ("check the slow disk of", slow),
+        ("repair the network of", cut_off),
+    )
     step = ", and ".join(f"{verb} {brokers_named(brokers)}" for verb, brokers in steps if brokers)
     causes = BROKER_DOWN.of_brokers(down) + BROKER_SILENT.of_brokers(running) + DISK_SLOW.of_brokers(slow)
-    return Recovery(step, causes if down <= facts.away else ())
+    return Recovery(step, causes + network_causes(facts, cut_off) if down <= facts.away else ())

@@ -18,6 +18,7 @@ from sprawl.admin.operations.doctor.kinds import (
 from sprawl.admin.operations.doctor.lag import check_lags, check_verdicts
 from sprawl.admin.operations.doctor.load import check_loads, check_traffic
 from sprawl.admin.operations.doctor.machines import check_machines
+from sprawl.admin.operations.doctor.network import check_network
 from sprawl.admin.operations.doctor.offline import check_leaders
 from sprawl.admin.operations.doctor.partitions import check_damage, check_replicas
 from sprawl.admin.operations.doctor.secret import check_secret
@@ -44,6 +45,7 @@ def diagnose(facts: Facts, *, max_lag: int | None = None) -> list[Finding]:
     Each check that was not skipped has at least one finding; `backup` only with a cloud tier."""
     findings = [
         *check_brokers(facts),
+        *check_network(facts),
         *check_leaders(facts),
         *check_replicas(facts),
         *check_damage(facts),

@@ -96,6 +96,8 @@ def _no_controller(facts: Facts, voters: Sequence[Subject]) -> Finding:
         return NO_MAJORITY.about(voters, cause, step)
     if facts.lacks_majority:
         cause += f". A majority of the voters does not respond: {brokers_named(facts.away_voters)}"
+    if (viewer := facts.vantage.broker) is not None and len(facts.active) + len(facts.fenced) > 1:
+        cause += f". This is the view of broker {viewer}; if only that broker is isolated, the others still serve"
     step = (
         "start voters until a majority is online, each with its data directory, or repair the network between them. "
         "If their addresses have changed, update sprawl.seeds. As a last resort, if the voters' disks are lost "

@@ -125,6 +125,7 @@ async def facts_of(
 
     Raises `ClusterRefusedError` if the brokers and partitions cannot be read."""
     if placed is None:
+        await cluster.prefer_broker_with_controller()
         placed = await layout(cluster)
     brokers = await list_brokers(cluster, placed)
     unknown: dict[DoctorCheck, str] = {}
@@ -169,8 +170,13 @@ async def facts_of(
         access = await attempt(DoctorCheck.SETTINGS, access_settings(cluster), access)
         if access.checked and delay_targets(settings):
             topic_acls = await attempt(DoctorCheck.SETTINGS, entries(cluster, [TOPIC_RULES]), topic_acls)
-    closed_ports = await _closed_ports(cluster, brokers, {*silent, *fenced})
+    closed_ports, vantage = await asyncio.gather(
+        _closed_ports(cluster, brokers, {*silent, *fenced}), cluster.vantage(brokers)
+    )
+    has_links = alerts is not None and DoctorCheck.ALERTS not in unknown and len(brokers) > 1
     facts = Facts(
+        vantage=vantage,
+        network=await attempt(DoctorCheck.ALERTS, cluster.network(), None) if has_links else None,
         access=access,
         topic_acls=topic_acls,
         active=active,

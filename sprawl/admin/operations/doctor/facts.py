@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from sprawl.admin.operations.access.acl_reasons import Settings
+from sprawl.admin.operations.cluster_queries import Vantage
 from sprawl.admin.operations.disks import Disk
 from sprawl.admin.operations.doctor.host_rules import BlindHostRules
 from sprawl.admin.operations.doctor.outages import needed_in_sync
@@ -17,6 +18,7 @@ from sprawl.base.contract.diagnosis import (
     DoctorCheck,
 )
 from sprawl.base.contract.loads import ClusterBackup, LoadRow
+from sprawl.base.contract.network import NetworkHealth
 from sprawl.base.contract.secret_rotation import SecretRotation
 from sprawl.base.contract.traffic_drops import TrafficDrop
 from sprawl.base.contract.verdicts import Verdict
@@ -93,6 +95,23 @@ class Facts:
     """The machine of each broker."""
     racks: Mapping[int, str] = field(default_factory=dict)
     """The rack of each broker that has one."""
+    vantage: Vantage = field(default_factory=Vantage)
+    network: NetworkHealth | None = None
+    """The impaired links between brokers. None without HTTP, and for brokers before 0.10.0."""
+
+    @property
+    def impaired(self) -> set[int]:
+        """Returns the running brokers that have an impaired network link."""
+        if self.network is None:
+            return set()
+        down = set(self.fenced).difference(self.hung).intersection(self.network.unreported)
+        ends = {broker for link in self.network.links for broker in (link.source, link.target)}
+        return ends.difference(down, self.stopped)
+
+    @property
+    def cut_off(self) -> set[int]:
+        """Returns the brokers that are away although they are known to run, so that a restart does not help."""
+        return self.away & (self.impaired | self.vantage.serving_fenced)
 
     @property
     def away(self) -> set[int]:

@@ -75,6 +75,8 @@ def _back_in_sync(facts: Facts, missing: set[int]) -> Recovery:
     if missing <= slow_disk_alerts(facts).keys() - {*facts.fenced}:
         step = f"check the slow disk of {named}; the replicas rejoin once the disk recovers"
         return Recovery(step, DISK_SLOW.of_brokers(missing))
+    if missing <= facts.impaired:
+        return bring_back(facts, missing)
     if missing & facts.away:
         return bring_back(facts, missing & facts.away)
     if unregistered := missing.difference(facts.active):

@@ -28,6 +28,7 @@ from sprawl.base.contract.brokers import BrokerRow, BrokerStatus
 from sprawl.base.contract.diagnosis import Level, counted
 from sprawl.base.contract.gossip import PeerStatus
 from sprawl.base.contract.loads import LoadRow
+from sprawl.base.contract.network import NetworkLinkState
 
 _STATES: Final = {
     BrokerStatus.ACTIVE: marked(Level.OK, "online"),
@@ -99,7 +100,7 @@ class BrokersView(View):
     )
 
     def companions(self) -> Sequence[View]:
-        return GossipStatesView(), DhtView()
+        return GossipStatesView(), DhtView(), NetworkView()
 
     async def fetch(self, access: ClusterAccess) -> ViewContent:
         brokers, rows = await _brokers(access), []
@@ -170,6 +171,27 @@ def _observers(states: Mapping[str, Sequence[int]], state: str) -> Cell:
     if state not in states:
         return None
     return Styled(",".join(map(str, states[state])), Tone.GOOD if state == "alive" else _GOSSIP_TONES[state])
+
+
+class NetworkView(View):
+    """Lists the impaired network links between running brokers."""
+
+    name = "network"
+    command = "broker network"
+    interval = 3.0
+    empty = "No impaired link is reported."
+    columns = header("FROM>", "TO>", "STATE", "(STALLED/MIN>)", "SINCE", "(HOSTS)")
+
+    async def fetch(self, access: ClusterAccess) -> ViewContent:
+        health, rows = await access.survey.network.get(access.session), []
+        for link in health.links:
+            state = marked(Level.CRITICAL if link.state is NetworkLinkState.DOWN else Level.WARNING, link.state)
+            stalled = Styled(f"{link.stalled_seconds:.0f} s", order=link.stalled_seconds)
+            hosts = f"{link.source_host} to {link.target_host}"
+            cells = str(link.source), str(link.target), state, stalled, local(link.since), hosts
+            rows.append(Row(f"{link.source}-{link.target}", cells))
+        notes = (Note("Incomplete", health.caveat, Tone.WARNING),) if health.caveat else ()
+        return ViewContent(tuple(rows), notes, summary=Styled(f"view of broker {health.node}", Tone.FAINT))
 
 
 class DhtView(View):

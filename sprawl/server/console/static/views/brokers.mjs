@@ -11,7 +11,7 @@ import { Table } from "../table.mjs";
 import { count, plural, visible } from "../text.mjs";
 import { Disks } from "./disks.mjs";
 import { Load } from "./load.mjs";
-import { Gossip, Peers } from "./peers.mjs";
+import { Gossip, NetworkLinks, Peers } from "./peers.mjs";
 import { Settings } from "./settings.mjs";
 
 const address = ({ host, port }) => (host?.includes(":") ? `[${host}]:${port}` : `${host}:${port}`);
@@ -83,6 +83,7 @@ export function Brokers() {
   const live = useLive("/v1/brokers");
   return html`<${Heading} title="Brokers" />
     <${Loaded} live=${live} what="brokers">${(rows) => html`<${ByMachine} rows=${rows} />`}<//>
+    <${NetworkLinks} />
     <${Peers} />
     <${Gossip} />
     <${Disks} />

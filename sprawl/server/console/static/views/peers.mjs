@@ -4,7 +4,7 @@ import { silentOf } from "../api.mjs";
 import { Bar } from "../chart.mjs";
 import { html } from "../html.mjs";
 import { useLive } from "../live.mjs";
-import { Badge, Loaded, Panel, Silent } from "../parts.mjs";
+import { Badge, Loaded, Name, Panel, Silent } from "../parts.mjs";
 import { Table } from "../table.mjs";
 import { count, time } from "../text.mjs";
 
@@ -64,5 +64,29 @@ export function Gossip() {
   return html`<${Panel} title="Gossip" note="latest membership changes">
     <${Table} columns=${CHANGES} rows=${data.slice(-SHOWN_CHANGES).reverse()} label="Membership changes" />
     <${Silent} brokers=${silentOf(data)} />
+  <//>`;
+}
+
+const linkEnd = (broker, host) => html`<a href=${`#/brokers/${broker}`}>${broker}</a> <${Name}>${host}<//>`;
+const LINKS = [
+  { title: "From", by: (link) => link.source, of: (link) => linkEnd(link.source, link.source_host) },
+  { title: "To", by: (link) => link.target, of: (link) => linkEnd(link.target, link.target_host) },
+  { title: "State", of: (link) => html`<${Badge} tone=${link.state === "down" ? "bad" : "warn"}>${link.state}<//>` },
+  { title: "Stalled per minute", kind: "number wide", of: (link) => `${Math.round(link.stalled_seconds)} s` },
+  { title: "Since", by: (link) => link.since, of: (link) => time(link.since) },
+];
+
+/** Shows the impaired links between running brokers, and nothing while there are none. */
+export function NetworkLinks() {
+  const { data } = useLive("/v1/network", 5);
+  if (!data?.links.length) return null;
+  const notes = [
+    `view of broker ${data.node}`,
+    data.demoted.length && `demoted: ${data.demoted.join(", ")}`,
+    data.unreported.length && `no report from ${data.unreported.join(", ")}`,
+    data.omitted && `${count(data.omitted)} more not listed`,
+  ];
+  return html`<${Panel} title="Impaired network links" note=${notes.filter(Boolean).join("; ")}>
+    <${Table} columns=${LINKS} rows=${data.links} label="Impaired network links" keyOf=${(link) => `${link.source}-${link.target}`} />
   <//>`;
 }

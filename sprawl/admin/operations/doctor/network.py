@@ -1,0 +1,75 @@
+"""Detects impaired links between running brokers, and brokers that clients at the doctor's location cannot reach."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from sprawl.admin.operations.doctor.facts import Facts
+from sprawl.admin.operations.doctor.kinds import ProblemKind
+from sprawl.base.contract.diagnosis import DoctorCheck, Finding, Level, ProblemId, Subject, brokers_named
+from sprawl.base.contract.network import NetworkLinkState
+
+_PAGE: Final = "cluster.md#bad-networks"
+NETWORK_IMPAIRED: Final = ProblemKind("network-impaired", DoctorCheck.BROKERS, Level.WARNING, _PAGE)
+BROKER_ISOLATED: Final = ProblemKind(
+    "broker-isolated", DoctorCheck.BROKERS, Level.CRITICAL, _PAGE, "Broker {names} cannot reach the controller"
+)
+ADDRESS_UNREACHABLE: Final = ProblemKind(
+    "address-unreachable", DoctorCheck.BROKERS, Level.WARNING, _PAGE, "Clients at this location cannot reach {title}"
+)
+OTHER_VIEW: Final = ProblemKind(
+    "other-view", DoctorCheck.CONTROLLER, Level.ADVICE, _PAGE, "This report shows the view of {title}"
+)
+
+
+def check_network(facts: Facts) -> Iterator[Finding]:
+    yield from _impaired_links(facts)
+    for broker in sorted(facts.vantage.serving_fenced - facts.impaired):
+        cause = "the broker is running and responds to this command, but it is fenced, because no heartbeat arrives"
+        step = f"repair the network between broker {broker} and the other brokers. Its log shows what fails"
+        yield BROKER_ISOLATED.about([Subject.broker(broker)], cause, step)
+    yield from _unreachable_addresses(facts)
+
+    if facts.vantage.passed_over and facts.vantage.broker is not None:
+        cause = f"the broker at {facts.vantage.passed_over} reaches no controller, so its metadata may be stale"
+        yield OTHER_VIEW.about([Subject.broker(facts.vantage.broker)], cause)
+
+
+def network_causes(facts: Facts, brokers: set[int]) -> tuple[ProblemId, ...]:
+    """Refers to the findings that explain why these running brokers are missing."""
+    findings = [finding for finding in check_network(facts) if finding.level is not Level.ADVICE]
+    subjects = set(map(Subject.broker, brokers))
+    return tuple(finding.id for finding in findings if not subjects.isdisjoint(finding.subjects))
+
+
+def _impaired_links(facts: Facts) -> Iterator[Finding]:
+    for problem in () if facts.network is None else facts.network.problems():
+        cause = problem.cause
+        if fenced := set(problem.brokers).intersection(facts.fenced):
+            cause += f". Without heartbeats, the controller has fenced {brokers_named(fenced)}"
+        yield NETWORK_IMPAIRED.about(
+            [Subject.broker(broker) for broker in problem.brokers],
+            cause,
+            f"{problem.step}. To list the links, run",
+            "sprawl-admin broker network",
+            headline=problem.headline,
+            level=Level.CRITICAL if problem.state is NetworkLinkState.DOWN else None,
+        )
+
+
+def _unreachable_addresses(facts: Facts) -> Iterator[Finding]:
+    """A command that reaches no advertised address runs outside the clients' network, as behind a forwarded port."""
+    unreachable = facts.vantage.unreachable_addresses
+    if not unreachable:
+        return
+    addresses = ", ".join(address for _, address in sorted(unreachable.items()))
+    cause = (
+        f"the advertised address does not respond from here ({addresses}), although the cluster reaches it, so clients "
+        "at this location cannot use the partitions that it leads"
+    )
+    step = "if clients run here, check the network, firewalls and DNS on the way to it, or correct advertised.listeners"
+    level = Level.ADVICE if unreachable.keys() >= set(facts.active) - facts.away else None
+    yield ADDRESS_UNREACHABLE.about(
+        [Subject.broker(broker) for broker in sorted(unreachable)], cause, step, level=level
+    )
