@@ -183,6 +183,7 @@ class SimulatedTransport:
 
     def receive_mark(self, segment: Mark) -> None:
         if segment is Mark.RST:
+            self._fabric.release_backlog(self)
             self.reset()
         elif segment is Mark.OPEN:
             self._fabric.accept(self)

@@ -149,6 +149,11 @@ class Fabric:
         else:
             endpoint.abort()
 
+    def release_backlog(self, endpoint: SimulatedTransport) -> None:
+        """Frees the place of a connection that was reset before its server accepted it."""
+        if (server := self._accepting.pop(endpoint, None)) is not None:
+            server.waiting -= 1
+
     def _accept(self, server: Listening, endpoint: SimulatedTransport) -> None:
         if not endpoint.is_closing():
             endpoint.open(server.factory())
