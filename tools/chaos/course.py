@@ -21,7 +21,7 @@ from confluent_kafka import Consumer, KafkaException, TopicPartition
 from tools.chaos import store
 from tools.chaos.clients import Program, java
 from tools.chaos.cluster import ChaosCluster
-from tools.chaos.faults import ChaosKind
+from tools.chaos.faults import OF_NETWORK, ChaosKind
 from tools.chaos.journal import Journal, read_journals
 from tools.chaos.librdkafka import value_of
 from tools.chaos.liveness import GROUPS, Observer, waited
@@ -233,6 +233,10 @@ class Run:
         self.stage = "verdict"
         self.outcome.fired, self.outcome.skipped = self.nemesis.fired, self.nemesis.skipped
         self.outcome.problems += self.cluster.died
+        if OF_NETWORK.isdisjoint(self.plan.kinds):
+            for node in self.cluster.nodes:
+                if "network-demoted" in node.log_path.read_text(errors="replace"):
+                    self._wrong(f"a broker was demoted for its network without a network fault; see {node.log_path}")
         self.outcome.counts = self.outcome.counts or self.counts
         compared = compare([node.data_directory for node in self.cluster.nodes], TOPIC, self.nemesis.flips)
         self.outcome.unread_flips = compared.unread

@@ -8,6 +8,7 @@ from __future__ import annotations
 import random
 from collections.abc import Iterable
 from dataclasses import dataclass, field
+from typing import Final
 
 Member = int
 
@@ -23,19 +24,33 @@ class Weather:
     """Seconds by which one may take longer than another."""
     loss: float = 0.0
     """Share of packets that never arrive."""
+    syn_blocked: bool = False
+    """True if only the packets that open a TCP connection are dropped."""
+    bytes_per_second: float = 0.0
+    """The capacity that all links of one `LinkRules.set` share; 0 for no limit."""
 
 
 CLEAR = Weather()
+_QUEUE_BYTES: Final = 45_000
+"""A narrow link queues 30 full packets, and drops further ones."""
+
+
+@dataclass(slots=True)
+class _NarrowLink:
+    free_at: float = 0.0
 
 
 @dataclass
 class LinkRules:
     rng: random.Random
     _weather: dict[tuple[Member, Member], Weather] = field(default_factory=dict)
+    _narrow: dict[tuple[Member, Member], _NarrowLink] = field(default_factory=dict)
 
     def set(self, links: Iterable[tuple[Member, Member]], weather: Weather) -> None:
         """`links`: (from, to)."""
+        narrow = _NarrowLink()
         for link in links:
+            self._narrow[link] = narrow
             if weather == CLEAR:
                 self._weather.pop(link, None)
             else:
@@ -48,13 +63,20 @@ class LinkRules:
         weather = self._weather.get((source, target))
         return weather is not None and weather.blocked
 
-    def arrival(self, source: Member, target: Member, now: float) -> float | None:
+    def arrival(self, source: Member, target: Member, now: float, size: int = 0, is_syn: bool = False) -> float | None:
         """None: never; `now`: at once."""
         weather = self._weather.get((source, target))
         if weather is None:
             return now
         if weather.blocked or (weather.loss and self.rng.random() < weather.loss):
             return None
+        if is_syn and weather.syn_blocked:
+            return None
+        if weather.bytes_per_second:
+            narrow = self._narrow[source, target]
+            if (narrow.free_at - now) * weather.bytes_per_second > _QUEUE_BYTES:
+                return None
+            now = narrow.free_at = max(narrow.free_at, now) + size / weather.bytes_per_second
         return now + weather.delay + weather.jitter * self.rng.random()
 
 

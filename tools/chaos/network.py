@@ -80,9 +80,9 @@ class Direct(ChaosNetwork):
 class FaultyNetwork(ChaosNetwork):
     """A program carries the data between the nodes, and harms it on order."""
 
-    def __init__(self, module: str, members: str, seed: int) -> None:
+    def __init__(self, module: str, members: str, seed: int, *arguments: str) -> None:
         self._program = subprocess.Popen(
-            [sys.executable, "-m", module, members, str(seed)],
+            [sys.executable, "-m", module, members, str(seed), *arguments],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             text=True,
@@ -122,8 +122,8 @@ class Namespaces(FaultyNetwork):
 
     outside = address(OUTSIDE)
 
-    def __init__(self, nodes: list[int], seed: int) -> None:
-        super().__init__("tools.chaos.switch", ",".join(map(str, nodes)), seed)
+    def __init__(self, nodes: list[int], seed: int, mtu: int = 9000) -> None:
+        super().__init__("tools.chaos.switch", ",".join(map(str, nodes)), seed, str(mtu))
 
     def kafka(self, node: int) -> tuple[str, int]:
         return address(node), KAFKA_PORT

@@ -16,6 +16,7 @@ import json
 import os
 import random
 import selectors
+import socket
 import subprocess
 import sys
 import time
@@ -26,7 +27,8 @@ from tools.chaos.links import LinkRules, Weather
 
 OUTSIDE: Final = 100
 _PREFIX: Final = "10.77.0."
-_MTU: Final = 9000
+_SYN: Final = 0x02
+_SYN_ACK: Final = 0x12
 _BURST: Final = 64
 _IPV4: Final = 4
 
@@ -69,7 +71,7 @@ class Switch:
             if len(packet) < 20 or packet[0] >> 4 != _IPV4 or packet[19] not in self._devices:
                 continue
             now = time.monotonic()
-            arrival = self._rules.arrival(packet[15], packet[19], now)
+            arrival = self._rules.arrival(packet[15], packet[19], now, len(packet), _is_syn(packet))
             if arrival is None:
                 self.dropped += 1
             elif arrival <= now:
@@ -105,25 +107,31 @@ class Switch:
         return True
 
 
-def connect(members: list[int]) -> tuple[dict[int, int], dict[int, int]]:
+def _is_syn(packet: bytes) -> bool:
+    """Returns True for the IPv4 packet that opens a TCP connection."""
+    flags_at = 4 * (packet[0] & 0x0F) + 13
+    return packet[9] == socket.IPPROTO_TCP and len(packet) > flags_at and packet[flags_at] & _SYN_ACK == _SYN
+
+
+def connect(members: list[int], mtu: int) -> tuple[dict[int, int], dict[int, int]]:
     """Devices by member, those of OUTSIDE in this process's network; and networks by member."""
     home = current_network()
     devices, networks = {}, {}
     for member in members:
         new_network()
         networks[member] = current_network()
-        devices[member] = _device(member)
+        devices[member] = _device(member, mtu)
     enter_network(home)
-    devices[OUTSIDE] = _device(OUTSIDE)
+    devices[OUTSIDE] = _device(OUTSIDE, mtu)
     return devices, networks
 
 
-def _device(member: int) -> int:
+def _device(member: int, mtu: int) -> int:
     name = f"chaos{member}"
     device = open_tun(name)
     for command in (
         "ip link set lo up",
-        f"ip link set {name} mtu {_MTU} txqueuelen 2000 up",
+        f"ip link set {name} mtu {mtu} txqueuelen 2000 up",
         f"ip addr add {address(member)}/24 dev {name}",
     ):
         subprocess.run(command.split(), check=True)
@@ -137,7 +145,7 @@ def _say(words: dict[str, Any]) -> None:
 
 def main() -> None:
     members, seed = [int(each) for each in sys.argv[1].split(",")], sys.argv[2]
-    devices, networks = connect(members)
+    devices, networks = connect(members, mtu=int(sys.argv[3]))
     _say({"networks": {member: f"/proc/{os.getpid()}/fd/{number}" for member, number in networks.items()}})
     Switch(devices, LinkRules(random.Random(f"links {seed}"))).run()
 

@@ -76,6 +76,8 @@ class NetworkProblem:
     state: NetworkLinkState
     brokers: tuple[int, ...]
     """The brokers of the faulty host, or of both ends if the evidence points to no single host."""
+    ends: frozenset[int]
+    """All brokers that have one of these links."""
     headline: str
     cause: str
     step: str
@@ -109,7 +111,8 @@ def _problem(links: Sequence[NetworkLink], host: str | None, demoted: Sequence[i
         cause += f" (up to {max(link.stalled_seconds for link in links):.0f} s in the last minute)"
     if relieved := [broker for broker in brokers if broker in demoted]:
         cause += f". Other replicas lead the partitions of {brokers_named(relieved)} until the network recovers"
-    return NetworkProblem(links[0].state, brokers, headline, cause, f"on {where}, check {suspects}")
+    step = f"on {where}, check {suspects}"
+    return NetworkProblem(links[0].state, brokers, frozenset(broker for broker, _ in ends), headline, cause, step)
 
 
 def _ends(link: NetworkLink) -> tuple[tuple[int, str], tuple[int, str]]:

@@ -21,7 +21,7 @@ from sprawl.cluster.controller.demotion import demoted_brokers
 from sprawl.cluster.gossip.probation import FIRST_PROBATION, LONGEST_PROBATION
 from sprawl.cluster.metadata.image import MetadataImage
 from tools.history.availability import RECOVERY_SECONDS
-from tools.simulate.availability import TOPIC, AvailabilityProbes
+from tools.history.availability_probes import TOPIC, AvailabilityProbes
 from tools.simulate.cluster import SimulatedCluster, SimulatedMember
 from tools.simulate.links import names_of
 from tools.simulate.machines import MachineLayout, members_by, until_spread
@@ -90,7 +90,7 @@ class NetworkStory(Story):
             self.simulation, sum(layout.sizes), settings, settings_of=layout.settings_of
         )
         stage = ClientStage(cluster, names_of(cluster), pace, choices, grace=_SESSION_SECONDS)
-        self._probes = AvailabilityProbes(stage, len(cluster.members))
+        self._probes = AvailabilityProbes(stage.runtime, stage.names, len(cluster.members))
         self.availability = self._probes.availability
         check_image = cluster.on_image
         cluster.on_image = lambda image: (check_image(image), self._check_demotions(image))[0]
@@ -102,7 +102,8 @@ class NetworkStory(Story):
     async def begin(self) -> None:
         self._cluster.start()
         self.spawn(self._watch())
-        await self._probes.begin()
+        await self.stage.create(TOPIC, len(self._cluster.members), settings={})
+        await self._probes.create_offsets_topic()
 
     async def play(self, workloads: RunningWorkloads) -> None:
         await until_spread(self._cluster, self.stage.invariants)

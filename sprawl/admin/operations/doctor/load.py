@@ -15,6 +15,7 @@ from sprawl.admin.operations.doctor.kinds import (
     topics_of,
     unchecked,
 )
+from sprawl.admin.operations.doctor.network import network_causes
 from sprawl.base.contract.diagnosis import (
     DoctorCheck,
     Finding,
@@ -49,7 +50,9 @@ def check_loads(facts: Facts) -> Iterator[Finding]:
         if node in facts.silent or node not in facts.active:
             continue  # the broker check reports it
         if load.unknown:
-            yield unchecked(DoctorCheck.LOAD).about(subjects, load.unknown, f"check again, or upgrade broker {node}")
+            causes = network_causes(facts, {node})
+            step = "repair the network, and check again" if causes else f"check again, or upgrade broker {node}"
+            yield unchecked(DoctorCheck.LOAD).about(subjects, load.unknown, step, caused_by=causes)
         elif (alert := alerts.get(node)) is not None:
             cause = alert.cause if load.attribution else load_sentence(load)
             yield OVERLOADED.about(subjects, cause, alert.step or alert.text, alert.command, level=level_of(alert))

@@ -8,7 +8,7 @@ from typing import Final
 from sprawl.admin.operations.doctor.facts import Facts
 from sprawl.admin.operations.doctor.kinds import ProblemKind
 from sprawl.base.contract.diagnosis import DoctorCheck, Finding, Level, ProblemId, Subject, brokers_named
-from sprawl.base.contract.network import NetworkLinkState
+from sprawl.base.contract.network import NetworkLinkState, NetworkProblem
 
 _PAGE: Final = "cluster.md#bad-networks"
 NETWORK_IMPAIRED: Final = ProblemKind("network-impaired", DoctorCheck.BROKERS, Level.WARNING, _PAGE)
@@ -24,7 +24,8 @@ OTHER_VIEW: Final = ProblemKind(
 
 
 def check_network(facts: Facts) -> Iterator[Finding]:
-    yield from _impaired_links(facts)
+    for problem in () if facts.network is None else facts.network.problems():
+        yield _impaired_link(facts, problem)
     for broker in sorted(facts.vantage.serving_fenced - facts.impaired):
         cause = "the broker is running and responds to this command, but it is fenced, because no heartbeat arrives"
         step = f"repair the network between broker {broker} and the other brokers. Its log shows what fails"
@@ -37,25 +38,24 @@ def check_network(facts: Facts) -> Iterator[Finding]:
 
 
 def network_causes(facts: Facts, brokers: set[int]) -> tuple[ProblemId, ...]:
-    """Refers to the findings that explain why these running brokers are missing."""
-    findings = [finding for finding in check_network(facts) if finding.level is not Level.ADVICE]
-    subjects = set(map(Subject.broker, brokers))
-    return tuple(finding.id for finding in findings if not subjects.isdisjoint(finding.subjects))
+    """Refers to the findings that explain why these running brokers are missing or silent."""
+    problems = () if facts.network is None else facts.network.problems()
+    impaired = (_impaired_link(facts, problem).id for problem in problems if not brokers.isdisjoint(problem.ends))
+    return (*impaired, *BROKER_ISOLATED.of_brokers(brokers & facts.vantage.serving_fenced - facts.impaired))
 
 
-def _impaired_links(facts: Facts) -> Iterator[Finding]:
-    for problem in () if facts.network is None else facts.network.problems():
-        cause = problem.cause
-        if fenced := set(problem.brokers).intersection(facts.fenced):
-            cause += f". Without heartbeats, the controller has fenced {brokers_named(fenced)}"
-        yield NETWORK_IMPAIRED.about(
-            [Subject.broker(broker) for broker in problem.brokers],
-            cause,
-            f"{problem.step}. To list the links, run",
-            "sprawl-admin broker network",
-            headline=problem.headline,
-            level=Level.CRITICAL if problem.state is NetworkLinkState.DOWN else None,
-        )
+def _impaired_link(facts: Facts, problem: NetworkProblem) -> Finding:
+    cause = problem.cause
+    if fenced := problem.ends.intersection(facts.fenced):
+        cause += f". Without heartbeats, the controller has fenced {brokers_named(fenced)}"
+    return NETWORK_IMPAIRED.about(
+        [Subject.broker(broker) for broker in problem.brokers],
+        cause,
+        f"{problem.step}. To list the links, run",
+        "sprawl-admin broker network",
+        headline=problem.headline,
+        level=Level.CRITICAL if problem.state is NetworkLinkState.DOWN else None,
+    )
 
 
 def _unreachable_addresses(facts: Facts) -> Iterator[Finding]:
