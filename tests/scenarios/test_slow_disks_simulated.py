@@ -148,7 +148,7 @@ def test_operator_cannot_elect_a_slow_node_but_can_move_replicas_and_turn_the_ru
         await asyncio.sleep(15)
         [refusal] = await machine.run(controller.elect_leaders([Election(TOPIC, led.index, ElectionType.PREFERRED)]))
         assert refusal.code is ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE
-        assert "disk is slow" in refusal.message
+        assert "slow disk" in refusal.message
 
         target = (*led.replicas[:2], *{1, 2, 3, 4}.difference(led.replicas))
         assert await machine.run(controller.reassign([Reassignment(TOPIC, led.index, target)])) == [None]

@@ -179,6 +179,9 @@ def test_mutant_that_fails_by_a_missing_name_is_stale_and_not_caught(words):
         "unclean-election-ignores-the-log-end",
         "empty-leader-hides-the-tier",
         "lagging-leader-hides-the-end-of-the-tier",
+        "last-known-address-is-unused",
+        "transfer-times-out-on-its-duration",
+        "pauses-look-like-a-network-fault",
     ],
 )
 def test_a_planted_bug_is_caught(name):

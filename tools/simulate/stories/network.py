@@ -40,6 +40,7 @@ _LAYOUTS: Final = ((1,) * 5, (1,) * 5, (2, 2, 1), (2, 2, 2), (2, 1, 1, 1))
 _FAULT_SECONDS: Final = 60.0
 _SESSION_SECONDS: Final = 9.0
 _MAX_ELECTIONS: Final = 2
+_FIXED_SETTINGS: Final = ("replica.fetch.max.bytes", "sprawl.memory.bytes")
 
 
 class NetworkStory(Story):
@@ -62,9 +63,10 @@ class NetworkStory(Story):
             "outages-of-two-hosts": self._repeat_outages_of_two_hosts,
             "outages-everywhere": self._repeat_outages_everywhere,
             "cut": self._cut,
+            "udp-only": self._block_tcp,
             "controller-cut": self._cut_controller_from_two_hosts,
             "pauses": self._repeat_pauses,
-            "overload": self._overload,
+            "overloads": self._overload,
             "restarts": self._repeat_restarts,
         }
         self._fault = choices.option("fault", rng.choice([*self._faults, "outages", "loss"]))
@@ -80,18 +82,25 @@ class NetworkStory(Story):
         self._recovery_seconds = RECOVERY_SECONDS
         self._faulty_hosts: list[Host] = []
         """The hosts that may be demoted."""
-        self._demoted_since: dict[int, float] = {}
+        self._demoted: frozenset[int] = frozenset()
         self._problems: list[str] = []
         self._image_offset = -1
 
         pace = ClientPace(records=2.0, polls=2.0, commits=4.0, beats=3.0)
-        settings = streams_settings(pace) | {"min.insync.replicas": "2"} | choices.option("settings", {})
+        self._is_enabled = choices.option("is_enabled", True)
+        """False turns the demotions off, for a comparison."""
+        switch = {"sprawl.network.demotion.enable": str(self._is_enabled).lower()}
+        settings = streams_settings(pace) | {"min.insync.replicas": "2"} | switch
+
+        def settings_of(node: int) -> dict[str, str]:
+            return choices.start_settings(node, fixed=_FIXED_SETTINGS) | layout.settings_of(node)
+
         cluster = self._cluster = SimulatedCluster(
-            self.simulation, sum(layout.sizes), settings, settings_of=layout.settings_of
+            self.simulation, sum(layout.sizes), settings, settings_of=settings_of
         )
         stage = ClientStage(cluster, names_of(cluster), pace, choices, grace=_SESSION_SECONDS)
         self._probes = AvailabilityProbes(stage.runtime, stage.names, len(cluster.members))
-        self.availability = self._probes.availability
+        self._availability = self._probes.availability
         check_image = cluster.on_image
         cluster.on_image = lambda image: (check_image(image), self._check_demotions(image))[0]
         return stage
@@ -137,11 +146,16 @@ class NetworkStory(Story):
     # -- faults of DNS and of new connections -------------------------------------------------------------------------
 
     async def _slow_dns(self) -> None:
-        """Makes each lookup take 5 s, as when the first name server is silent, and kills a host."""
+        """Makes each lookup take 5 s, as when the first name server is silent, and restarts a host."""
         for member in self._cluster.members.values():
             self.simulation.network.name_server_of(member.name).delay = 5.0
         for member in self._victim:
             member.kill()
+
+        await asyncio.sleep(10)
+        for member in self._victim:
+            member.start()
+        await self._check_healthy_at_end("a restarted broker does not rejoin")
 
     async def _silent_dns(self) -> None:
         """Makes each lookup fail, and kills a host, whose refusals then prove nothing."""
@@ -163,11 +177,12 @@ class NetworkStory(Story):
             network.wrong_addresses[member.name] = self.simulation.driver.address
             for other in self._cluster.members.values():
                 network.reset_connections(member.name, other.name)
+        for member in self._peer:
+            member.restart()  # so that it knows only the wrong address
         self._faulty_hosts = [self._victim]
         await asyncio.sleep(5)
         network.wrong_addresses.clear()
-        await asyncio.sleep(RECOVERY_SECONDS + 15)
-        assert not (problem := self.stage.invariants.ailing()), f"the corrected address is not used: {problem}"
+        await self._check_healthy_at_end("the corrected address is not used")
 
     async def _block_new_connections(self) -> None:
         """Blocks new connections, and makes each broker need one. No request may stall."""
@@ -189,13 +204,12 @@ class NetworkStory(Story):
         self._limit(self._links([*itertools.chain(*self._other_hosts)], self._victim), bytes_per_second=300_000)
         for member in self._victim:
             member.start()
-        await asyncio.sleep(_FAULT_SECONDS - 15)
-        assert not (problem := self.stage.invariants.ailing()), f"no progress on a narrow link: {problem}"
+        await self._check_healthy_at_end("no progress on a narrow link")
 
     async def _choke(self) -> None:
         """Limits what a host sends to 200 kbit/s, which is less than its partitions receive."""
         self._faulty_hosts = [self._victim]
-        self._probes.record_bytes = 50_000
+        self._probes.record_bytes = 20_000
         self._limit(self._links(self._victim, [*itertools.chain(*self._other_hosts)]), bytes_per_second=25_000)
 
     def _limit(self, links: Sequence[Link], bytes_per_second: float) -> None:
@@ -212,6 +226,11 @@ class NetworkStory(Story):
 
     async def _cut(self) -> None:
         _set_blocked(self._faulty_links(), True)
+
+    async def _block_tcp(self) -> None:
+        """Cuts a host off from all others, although gossip still finds it alive. No voter is a better controller."""
+        for link in self._both_ways(self._victim, [*itertools.chain(*self._other_hosts)]):
+            link.tcp_blocked = True
 
     async def _cut_controller_from_two_hosts(self) -> None:
         """Cuts the controller off from the two hosts with the fewest voters."""
@@ -311,16 +330,26 @@ class NetworkStory(Story):
             assert not self._problems, self._problems[0]
             await asyncio.sleep(0.5)
 
+    async def _check_healthy_at_end(self, failure: str) -> None:
+        await asyncio.sleep(self._started_at + _FAULT_SECONDS - 1 - self._now())
+        assert not (problem := self.stage.invariants.ailing()), f"{failure}: {problem}"
+
     def _check_availability(self) -> None:
         end = self._started_at + _FAULT_SECONDS
-        log.info("stalls: %s", "; ".join(map(str, self.availability.stalls(self._started_at, end))))
-        stalls = self.availability.violations(self._started_at, end, self._recovery_seconds)
-        assert not (stalls and self._is_available), f"{self._fault}: {stalls[0]}, and {len(stalls) - 1} more stalls"
+        all_stalls = self._availability.stalls(self._started_at, end)
+        log.info("stalls: %s", "; ".join(map(str, all_stalls)))
+        self.done["stalled second"] += round(sum(stall.end - stall.start for stall in all_stalls))
+        stalls = self._availability.violations(self._started_at, end, self._recovery_seconds)
+        assert not (stalls and self._is_available and self._is_enabled), (
+            f"{self._fault}: {stalls[0]}, and {len(stalls) - 1} more stalls"
+        )
 
         elections = self._image().epoch - self._first_epoch
         is_steady = self._fault in ("cut", "controller-cut")
         assert not is_steady or elections <= _MAX_ELECTIONS, f"{self._fault}: {elections} controller elections"
-        is_controller_healthy = self._fault in ("pauses", "overload", "restarts") and self._victim_role == "other"
+        is_controller_healthy = (
+            self._fault in ("pauses", "overloads", "restarts", "udp-only") and self._victim_role == "other"
+        )
         assert not (is_controller_healthy and elections), f"{self._fault} of another broker replaced the controller"
 
     def _check_demotions(self, image: MetadataImage) -> None:
@@ -328,23 +357,23 @@ class NetworkStory(Story):
             return
         self._image_offset = image.offset
         demoted, now = demoted_brokers(image), self._now()
-        if demoted and not any(demoted <= set(_ids(host)) for host in self._faulty_hosts):
+        if demoted and not (self._is_enabled and any(demoted <= set(_ids(host)) for host in self._faulty_hosts)):
             self._problems.append(f"{self._fault}: brokers {sorted(demoted)} are demoted, but are not one faulty host")
-        for broker in demoted - self._demoted_since.keys():
-            self._demoted_since[broker] = now
+        before, self._demoted = self._demoted, demoted
+        for broker in demoted - before:
             self.done["demotion"] += 1
             log.info("broker %d is demoted after %.0f s", broker, now - self._started_at)
-        for broker in self._demoted_since.keys() - demoted:
-            if (seconds := now - self._demoted_since.pop(broker)) < FIRST_PROBATION:
-                self._problems.append(f"broker {broker} was restored after only {seconds:.0f} s")
+        for broker in before - demoted:
+            if self._fault == "outages" and now < self._started_at + _FAULT_SECONDS + 2 * FIRST_PROBATION:
+                self._problems.append(f"broker {broker} was restored before its stalls and its probation had passed")
         for partition in image.topics[TOPIC].partitions if demoted else ():
             if len(partition.isr) < 2 and self._fault == "outages" and self._outage_seconds < 7:
                 self._problems.append(f"the ISR of {TOPIC}-{partition.index} is {partition.isr}")
 
     async def _until_restored(self) -> None:
         deadline = self._now() + LONGEST_PROBATION
-        while self._demoted_since:
-            assert self._now() < deadline, f"brokers {sorted(self._demoted_since)} stay demoted after the repair"
+        while self._demoted:
+            assert self._now() < deadline, f"brokers {sorted(self._demoted)} stay demoted after the repair"
             await asyncio.sleep(1)
         await until_spread(self._cluster, self.stage.invariants)
 

@@ -63,7 +63,8 @@ def check_machines(facts: Facts) -> Iterator[Finding]:
             place = Subject(kind, name)
             if brokers <= facts.away:
                 step, caused_by = bring_back(facts, brokers)
-                yield PLACE_AWAY.about([place], "none of its brokers responds", step, caused_by=caused_by)
+                cause = "its brokers are cut off" if brokers <= facts.cut_off else "none of its brokers responds"
+                yield PLACE_AWAY.about([place], cause, step, caused_by=caused_by)
             elif outage := by_design.without(brokers):
                 level = Level.ADVICE if brokers == facts.machines.keys() else Level.WARNING
                 step = _spreading(facts, outage, kind, len(places))
