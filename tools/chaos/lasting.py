@@ -151,7 +151,7 @@ class LastingFault:
 
     async def choked(self) -> None:
         """Limits what a host sends to 200 kbit/s, which is less than its partitions receive."""
-        self._probes.record_bytes = 50_000
+        self._probes.record_bytes = {self._brokers.index(broker): 80_000 for broker in self._victim}
         self._network.set(towards(self._victim, self._others(self._victim)), Weather(bytes_per_second=0.2 * _MBIT))
         self._faulty = self._victim
 

@@ -36,6 +36,8 @@ TOPIC: Final = "availability"
 COORDINATORS: Final = 3
 """The number of partitions that the offsets topic must have."""
 _OFFSETS_TOPIC: Final = "__consumer_offsets"
+_RECORD_BYTES: Final = 2000
+"""Needs more than one packet."""
 _PORT: Final = 9092
 _INTERVAL_SECONDS: Final = 1.0
 _TIMEOUT_SECONDS: Final = 3.0
@@ -70,8 +72,8 @@ class AvailabilityProbes:
         self._partitions = partitions
         self._leaders: dict[tuple[str, int], tuple[int, str]] = {}
         """The highest known leader epoch of each partition, with its leader's host."""
-        self.record_bytes = 2000
-        """Records of this size need more than one packet."""
+        self.record_bytes: dict[int, int] = {}
+        """The size of the records of each partition, if it differs from the default."""
         self.availability = Availability()
 
     async def create_offsets_topic(self) -> None:
@@ -115,7 +117,9 @@ class AvailabilityProbes:
                     self._leaders[key] = partition.leader_epoch, hosts[partition.leader_id]
 
     def _produce(self, index: int) -> ProduceRequest:
-        batch = build_batch([Record(0, self._runtime.clock.wall_ms(), None, bytes(self.record_bytes))])
+        batch = build_batch(
+            [Record(0, self._runtime.clock.wall_ms(), None, bytes(self.record_bytes.get(index, _RECORD_BYTES)))]
+        )
         data = TopicProduceData(name=TOPIC, partition_data=[PartitionProduceData(index=index, records=bytes(batch))])
         return ProduceRequest(acks=-1, timeout_ms=int(1000 * _TIMEOUT_SECONDS), topic_data=[data])
 

@@ -67,7 +67,12 @@ MUTANTS: Final = (
         "narrow",
     ),
     _bug(
-        "choked-leader-is-not-probed", f"{_PROBES}.suspect", "if broker not in", "if False and broker not in", "choked"
+        "choked-leader-is-not-probed",
+        f"{_PROBES}.suspect",
+        "if broker not in",
+        "if False and broker not in",
+        "choked",
+        scope="link",
     ),
     _bug(
         "stalls-are-forgotten",

@@ -18,8 +18,10 @@ from sprawl.base.contract.calls import NoQuery
 from sprawl.base.contract.loads import DISK
 from sprawl.base.runtime.tasks import cancel_all
 from sprawl.cluster.controller.demotion import demoted_brokers
+from sprawl.cluster.gossip.digest import LinkFault
 from sprawl.cluster.gossip.probation import FIRST_PROBATION, LONGEST_PROBATION
 from sprawl.cluster.metadata.image import MetadataImage
+from sprawl.node.services import Services
 from tools.history.availability import RECOVERY_SECONDS
 from tools.history.availability_probes import TOPIC, AvailabilityProbes
 from tools.simulate.cluster import SimulatedCluster, SimulatedMember
@@ -185,32 +187,37 @@ class NetworkStory(Story):
         await self._check_healthy_at_end("the corrected address is not used")
 
     async def _block_new_connections(self) -> None:
-        """Blocks new connections, and makes each broker need one. No request may stall."""
+        """Blocks new connections, and makes each broker need one, as the doctor does. No request may stall."""
         self._recovery_seconds = 0.0
         for link in self._all_links() if self._scope == "host" else self._faulty_links():
             link.syn_blocked = True
         await asyncio.sleep(5)
         for member in self._cluster.members.values():
-            await member.machine.run(_ask_all_brokers(member))
+            await member.machine.run(_services(member).metadata.calls.ask(DISK, NoQuery()))
 
     # -- narrow links -----------------------------------------------------------------------------------------------
 
     async def _catch_up_on_narrow_link(self) -> None:
         """Restarts a host whose backlog takes longer to fetch than a request's timeout."""
         await asyncio.gather(*(member.stop() for member in self._victim))
-        self._probes.record_bytes = 200_000
+        self._probes.record_bytes = dict.fromkeys(range(len(self._cluster.members)), 200_000)
         await asyncio.sleep(6)
-        self._probes.record_bytes = 2000
+        self._probes.record_bytes = {}
         self._limit(self._links([*itertools.chain(*self._other_hosts)], self._victim), bytes_per_second=300_000)
         for member in self._victim:
             member.start()
         await self._check_healthy_at_end("no progress on a narrow link")
 
     async def _choke(self) -> None:
-        """Limits what a host sends to 200 kbit/s, which is less than its partitions receive."""
+        """Limits what a host sends to 200 kbit/s, which is less than its partitions receive.
+
+        With the scope "link", its heartbeats still reach the controller in time.
+        """
+        targets = [host for host in self._other_hosts if self._scope == "host" or host is not self._controller_host]
         self._faulty_hosts = [self._victim]
-        self._probes.record_bytes = 20_000
-        self._limit(self._links(self._victim, [*itertools.chain(*self._other_hosts)]), bytes_per_second=25_000)
+        led = [part.index for part in self._image().topics[TOPIC].partitions if part.leader in _ids(self._victim)]
+        self._probes.record_bytes = dict.fromkeys(led, 80_000)
+        self._limit(self._links(self._victim, [*itertools.chain(*targets)]), bytes_per_second=25_000)
 
     def _limit(self, links: Sequence[Link], bytes_per_second: float) -> None:
         bottleneck = Bottleneck(bytes_per_second)
@@ -234,7 +241,7 @@ class NetworkStory(Story):
 
     async def _cut_controller_from_two_hosts(self) -> None:
         """Cuts the controller off from the two hosts with the fewest voters."""
-        voters = set(_quorum_voters(self._cluster.members[self._image().controller_id]))
+        voters = set(_services(self._cluster.members[self._image().controller_id]).quorum.voters.ids)
         others = [host for host in (self._victim, *self._other_hosts) if host is not self._controller_host]
         others.sort(key=lambda host: len(voters.intersection(_ids(host))))
         _set_blocked(self._both_ways(self._controller_host, [*others[0], *others[1]]), True)
@@ -333,6 +340,10 @@ class NetworkStory(Story):
     async def _check_healthy_at_end(self, failure: str) -> None:
         await asyncio.sleep(self._started_at + _FAULT_SECONDS - 1 - self._now())
         assert not (problem := self.stage.invariants.ailing()), f"{failure}: {problem}"
+        links = _services(self._cluster.members[self._image().controller_id]).link_health.table.impaired()
+        assert not (down := [link.ends for link in links if LinkFault.DOWN in link.fault]), (
+            f"{failure}: {down} are down"
+        )
 
     def _check_availability(self) -> None:
         end = self._started_at + _FAULT_SECONDS
@@ -395,12 +406,7 @@ def _set_blocked(links: Sequence[Link], is_blocked: bool) -> None:
         link.tcp_blocked = link.udp_blocked = is_blocked
 
 
-def _quorum_voters(member: SimulatedMember) -> Collection[int]:
-    assert member.node is not None and member.node.services is not None
-    return member.node.services.quorum.voters.ids
-
-
-async def _ask_all_brokers(member: SimulatedMember) -> None:
-    """Makes a call on a channel that is not open yet, as the doctor does."""
-    assert member.node is not None and member.node.services is not None
-    await member.node.services.metadata.calls.ask(DISK, NoQuery())
+def _services(member: SimulatedMember) -> Services:
+    assert member.node is not None
+    assert member.node.services is not None
+    return member.node.services

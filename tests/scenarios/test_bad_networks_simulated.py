@@ -1,0 +1,84 @@
+"""A cluster serves while a network fault lasts, and its alerts name the fault. The story `network` has the checks."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from sprawl.base.contract.network import NetworkLinkState
+from sprawl.cluster.controller.elections import Election, ElectionType
+from sprawl_protocol.errors import ErrorCode
+from tests.node.alerts.staged import holding
+from tests.scenarios.busy_cluster import patient_connections, play, services_of  # noqa: F401 - a fixture
+from tools.harness.waiting import eventually
+from tools.simulate.clients import TOPIC
+from tools.simulate.run import simulate
+from tools.simulate.world import WorldPlan
+
+pytestmark = pytest.mark.long
+
+
+def world(fault, **options):
+    defaults = {"scope": "host", "victim": "other", "rhythm": (6, 6), "layout": (1,) * 5}
+    outcome = simulate(WorldPlan("network", 1, workloads=["records"], options=defaults | {"fault": fault} | options))
+    assert not outcome.problems
+    return outcome.done
+
+
+@pytest.mark.parametrize(
+    ("fault", "options"),
+    [
+        ("slow-dns", {"victim": "controller"}),
+        ("wrong-dns", {}),
+        ("no-new-connections", {}),
+        ("choked", {}),
+        ("controller-cut", {}),
+        ("udp-only", {}),
+        ("outages", {"layout": (2, 2, 1), "victim": "controller"}),
+        ("outages-everywhere", {}),
+        ("overloads", {"latency": 0.03}),
+        ("restarts", {}),
+    ],
+)
+def test_cluster_keeps_its_promises_while_a_fault_lasts(fault, options):
+    world(fault, **options)
+
+
+def test_demotion_ends_the_stalls_that_continue_without_it():
+    enabled, disabled = (world("outages", is_enabled=is_enabled) for is_enabled in (True, False))
+    assert (enabled["demotion"], disabled["demotion"]) == (1, 0)
+    assert 2 * enabled["stalled second"] < disabled["stalled second"]
+
+
+def test_alert_events_and_elections_name_the_unstable_host():
+    async def trouble(busy):
+        victim, links = busy.leader_beside_controller(), busy.cluster.world.links
+        index = next(partition.index for partition in busy.partitions if partition.leader == victim.node_id)
+        for _ in range(3):
+            for other in busy.members:
+                if other is not victim:
+                    links.block(victim.name, other.name)
+            await asyncio.sleep(5)
+            links.heal()
+            await asyncio.sleep(5)
+
+        services = services_of(busy.controller)
+        [alert] = holding("SprawlNetworkImpaired", {"services": services})
+        assert [subject.name for subject in alert.subjects] == [str(victim.node_id)]
+        assert not holding("SprawlDiskSlow", {"services": services})
+        health = services.link_health.health()
+        assert health.demoted == [victim.node_id]
+        assert {link.state for link in health.links} == {NetworkLinkState.UNSTABLE}
+        assert len(health.links) == 4
+        electing = services.metadata.controller.elect_leaders([Election(TOPIC, index, ElectionType.PREFERRED)])
+        [error] = await busy.controller.machine.run(electing)
+        assert error.code is ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE
+        assert "sprawl.network.demotion.enable=false" in error.message
+
+        await eventually(busy.is_whole, 200)
+        for kind in ("network-demoted", "network-restored"):
+            assert [event["broker"] for event in await busy.events(kind)] == [victim.node_id]
+        assert not holding("SprawlNetworkImpaired", {"services": services})
+
+    play(trouble, machine_of=str)
