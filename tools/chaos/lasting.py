@@ -357,8 +357,8 @@ def main(
     failed = [name for name, outcome in outcomes.items() if outcome.problems]
     longest = max(outcome.last_stall_ends for outcome in outcomes.values())
     typer.echo(
-        f"{len(outcomes) - len(failed)} of {len(outcomes)} network faults that lasted for {_FAULT_SECONDS:g} s passed on "
-        f"{hosts * brokers_per_host} brokers. The last stall ended {longest:.0f} s after its fault began."
+        f"{len(outcomes) - len(failed)} of {len(outcomes)} network faults that lasted for {_FAULT_SECONDS:g} s "
+        f"passed on {hosts * brokers_per_host} brokers. The last stall ended {longest:.0f} s after its fault began."
         + (f" Failed: {', '.join(failed)}." if failed else "")
     )
     raise typer.Exit(bool(failed))
