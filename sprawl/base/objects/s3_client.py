@@ -10,18 +10,16 @@ from __future__ import annotations
 import asyncio
 import base64
 import hashlib
-import socket  # noqa: TID251 - only for constants
 from contextlib import AsyncExitStack
 from functools import cache, partial
 from typing import Any, Final
 
 from aiobotocore.config import AioConfig
 from aiobotocore.session import AioSession
-from aiohttp.abc import AbstractResolver, ResolveResult
 from botocore.loaders import create_loader
 
 from sprawl.base.runtime import Runtime
-from sprawl.base.runtime.resolver import HostResolver
+from sprawl.base.runtime.real.aiohttp_resolver import AiohttpResolver
 
 _CONNECTIONS: Final = 32
 _RECHECK_SECONDS: Final = 5.0
@@ -82,7 +80,7 @@ class S3Client:
             "s3",
             **self._place,
             config=AioConfig(
-                connector_args={"resolver": _StoreResolver(self._runtime.network.resolver)},
+                connector_args={"resolver": AiohttpResolver(self._runtime.network.resolver)},
                 connect_timeout=5,
                 read_timeout=300,  # `ObjectStore` has shorter timeouts of its own
                 max_pool_connections=_CONNECTIONS,
@@ -94,31 +92,6 @@ class S3Client:
                 user_agent_extra="sprawl",
             ),
         )
-
-
-class _StoreResolver(AbstractResolver):
-    """Gives aiohttp the store's last known addresses while DNS is slow or fails."""
-
-    def __init__(self, resolver: HostResolver) -> None:
-        self._resolver = resolver
-
-    async def resolve(
-        self, host: str, port: int = 0, family: socket.AddressFamily = socket.AF_INET
-    ) -> list[ResolveResult]:
-        return [
-            ResolveResult(
-                hostname=host,
-                host=address,
-                port=port,
-                family=socket.AF_INET6 if ":" in address else socket.AF_INET,
-                proto=socket.IPPROTO_TCP,
-                flags=socket.AI_NUMERICHOST | socket.AI_NUMERICSERV,
-            )
-            for address in await self._resolver.addresses(host)
-        ]
-
-    async def close(self) -> None:
-        """Does nothing, because the runtime owns the resolver."""
 
 
 def _checksum_with_md5(request: Any, **_: Any) -> None:

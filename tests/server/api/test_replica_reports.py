@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 from sprawl.base.contract.replica_loss import ReplicaLoss
+from sprawl.broker.partitions.repair import Repair
 from sprawl.cluster.metadata.image import LOST
 from sprawl.cluster.metadata.records import PartitionChangeRecord
 from sprawl_protocol.primitives import NO_ID
@@ -31,7 +33,8 @@ async def test_loss_of_a_damaged_replica_reaches_those_who_may_describe_its_topi
         assert [report["replicas"] for report in await api.get("/v1/replica-reports")] == [[]]
 
 
-async def test_doctor_advises_no_election_while_the_partition_waits_for_a_repair(tmp_path: Path) -> None:
+async def test_doctor_advises_no_election_while_the_partition_waits_for_a_repair(tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr(Repair, "_restore", AsyncMock(return_value=True))  # an attempt would reset the staged loss
     async with asked(tmp_path) as api:
         await api.world.create("orders")
         services = api.world.built[0]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 from typing import Final
 
 from sprawl.admin.operations.doctor.facts import Facts
@@ -11,13 +12,17 @@ from sprawl.base.contract.diagnosis import DoctorCheck, Finding, Level, ProblemI
 from sprawl.base.contract.network import NetworkLinkState, NetworkProblem
 
 _PAGE: Final = "cluster.md#bad-networks"
-NETWORK_IMPAIRED: Final = ProblemKind("network-impaired", DoctorCheck.BROKERS, Level.WARNING, _PAGE)
+NETWORK_IMPAIRED: Final = ProblemKind(
+    "network-impaired", DoctorCheck.BROKERS, Level.WARNING, _PAGE, "Network of {title} is impaired"
+)
 BROKER_ISOLATED: Final = ProblemKind(
     "broker-isolated", DoctorCheck.BROKERS, Level.CRITICAL, _PAGE, "Broker {names} cannot reach the controller"
 )
 ADDRESS_UNREACHABLE: Final = ProblemKind(
     "address-unreachable", DoctorCheck.BROKERS, Level.WARNING, _PAGE, "Clients at this location cannot reach {title}"
 )
+OUTSIDE_CLIENT_NETWORK: Final = replace(ADDRESS_UNREACHABLE, check=DoctorCheck.SETTINGS, level=Level.ADVICE)
+"""For a command that reaches no advertised address, as behind a forwarded port, where clients probably do not run."""
 OTHER_VIEW: Final = ProblemKind(
     "other-view", DoctorCheck.CONTROLLER, Level.ADVICE, _PAGE, "This report shows the view of {title}"
 )
@@ -59,7 +64,6 @@ def _impaired_link(facts: Facts, problem: NetworkProblem) -> Finding:
 
 
 def _unreachable_addresses(facts: Facts) -> Iterator[Finding]:
-    """A command that reaches no advertised address runs outside the clients' network, as behind a forwarded port."""
     unreachable = facts.vantage.unreachable_addresses
     if not unreachable:
         return
@@ -69,7 +73,5 @@ def _unreachable_addresses(facts: Facts) -> Iterator[Finding]:
         "at this location cannot use the partitions that it leads"
     )
     step = "if clients run here, check the network, firewalls and DNS on the way to it, or correct advertised.listeners"
-    level = Level.ADVICE if unreachable.keys() >= set(facts.active) - facts.away else None
-    yield ADDRESS_UNREACHABLE.about(
-        [Subject.broker(broker) for broker in sorted(unreachable)], cause, step, level=level
-    )
+    kind = OUTSIDE_CLIENT_NETWORK if unreachable.keys() >= set(facts.active) - facts.away else ADDRESS_UNREACHABLE
+    yield kind.about([Subject.broker(broker) for broker in sorted(unreachable)], cause, step)
