@@ -89,6 +89,12 @@ CATALOG: Final = {
             "switch",
             summarize=_chaos_summary,
         ),
+        _tool("Lasting network faults", "chaos.lasting --seed {seed}", 20, "switch"),
+        _tool(
+            "Lasting network faults, simulated",
+            "simulate --story network --first {seed} --seeds 300 --workload records --workload offsets --jobs 2",
+            15,
+        ),
         _tool("Loss of a host", "machine_loss", 10),
         _tool("Loss of a rack", "machine_loss --racks", 10),
         _tool("Slow disks", "limping_disk", 8, "cc"),

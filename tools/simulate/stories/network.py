@@ -42,7 +42,6 @@ _LAYOUTS: Final = ((1,) * 5, (1,) * 5, (2, 2, 1), (2, 2, 2), (2, 1, 1, 1))
 _FAULT_SECONDS: Final = 60.0
 _SESSION_SECONDS: Final = 9.0
 _MAX_ELECTIONS: Final = 2
-_FIXED_SETTINGS: Final = ("replica.fetch.max.bytes", "sprawl.memory.bytes")
 
 
 class NetworkStory(Story):
@@ -94,8 +93,10 @@ class NetworkStory(Story):
         switch = {"sprawl.network.demotion.enable": str(self._is_enabled).lower()}
         settings = streams_settings(pace) | {"min.insync.replicas": "2"} | switch
 
+        fixed = ["replica.fetch.max.bytes"] if self._fault == "narrow" else []  # small fetches would not time out
+
         def settings_of(node: int) -> dict[str, str]:
-            return choices.start_settings(node, fixed=_FIXED_SETTINGS) | layout.settings_of(node)
+            return choices.start_settings(node, fixed=fixed) | layout.settings_of(node)
 
         cluster = self._cluster = SimulatedCluster(
             self.simulation, sum(layout.sizes), settings, settings_of=settings_of
