@@ -12,6 +12,7 @@ import org.apache.kafka.clients.producer.RecordMetadata;
 
 /**
  * Notes where each record was acknowledged and consumed, and compares that with the whole topic at the end.
+ * It replaces `tools.history` here, because Python could not record millions of records at this rate.
  * The first line of its input describes the load. It answers `step=flow` with `flows` after the next acknowledgement,
  * and `step=check` with `result` and its counts.
  */
@@ -22,6 +23,7 @@ public final class KeyedLedger implements KeyedTraffic.Observer {
     private final KeyedTraffic.Order order;
     private final long[] acknowledgedAt;
     private final long[] consumedAt;
+    private final byte[] producerOf;
     private final Semaphore acknowledgements = new Semaphore(0);
     private final AtomicInteger failures = new AtomicInteger();
     private volatile boolean sending = true;
@@ -30,6 +32,7 @@ public final class KeyedLedger implements KeyedTraffic.Observer {
         this.order = order;
         acknowledgedAt = new long[order.number("most")];
         consumedAt = new long[acknowledgedAt.length];
+        producerOf = new byte[acknowledgedAt.length];
     }
 
     public static void main(String[] arguments) {
@@ -65,6 +68,8 @@ public final class KeyedLedger implements KeyedTraffic.Observer {
         BitSet stored = new BitSet();
         int doubled = 0;
         int changed = 0;
+        int reordered = 0;
+        int[][] lastNumbers = new int[order.number("partitions")][order.number("producers")];
         int size = order.number("size");
         var partitions = KeyedTraffic.partitions(order, 0, 1);
         try (var consumer = KeyedTraffic.consumer(order, partitions)) {
@@ -81,6 +86,11 @@ public final class KeyedLedger implements KeyedTraffic.Observer {
                         || !Arrays.equals(record.value(), KeyedTraffic.value(number, size))) {
                         changed++;
                     }
+                    int[] lastOfProducer = lastNumbers[record.partition()];
+                    if (!stored.get(number) && number < lastOfProducer[producerOf[number]]) {
+                        reordered++;
+                    }
+                    lastOfProducer[producerOf[number]] = number;
                     stored.set(number);
                     lastRead = System.nanoTime();
                 }
@@ -100,7 +110,13 @@ public final class KeyedLedger implements KeyedTraffic.Observer {
                 lost++;
             }
         }
-        System.out.println("result " + acknowledged + " " + lost + " " + doubled + " " + changed + " " + failures);
+        System.out.println(
+            "result " + acknowledged + " " + lost + " " + doubled + " " + reordered + " " + changed + " " + failures);
+    }
+
+    @Override
+    public void sending(int number, int producer) {
+        producerOf[number] = (byte) producer;
     }
 
     @Override

@@ -23,6 +23,8 @@ import org.apache.kafka.common.serialization.ByteArraySerializer;
 final class KeyedTraffic implements AutoCloseable {
     /** Is called by the threads of the clients. */
     interface Observer {
+        default void sending(int number, int producer) {}
+
         void acknowledged(int number, RecordMetadata place);
 
         void failed(int number, Exception error);
@@ -158,7 +160,9 @@ final class KeyedTraffic implements AutoCloseable {
         byte[] key = ("customer-" + random.nextInt(KEYS)).getBytes(StandardCharsets.US_ASCII);
         var record = new ProducerRecord<>(order.topic(), key, value(number, size));
         record.headers().add("traceparent", TRACE);
-        producers.get(random.nextInt(producers.size())).send(record, (place, error) -> {
+        int producer = random.nextInt(producers.size());
+        observer.sending(number, producer);
+        producers.get(producer).send(record, (place, error) -> {
             if (error == null) {
                 observer.acknowledged(number, place);
             } else {

@@ -1,6 +1,6 @@
 """Kills a node under keyed traffic again and again, then reads the whole topic: `python -m tools.keyed.kills`.
 
-Exit code 1: an acknowledged or consumed record is lost, duplicated or changed, or a producer got an error. A kill
+Exit code 1: an acknowledged or consumed record is lost, duplicated, reordered or changed, or a send failed. A kill
 leaves the page cache intact; `tools.simulate` tries power failures. The topic grows by 10 MB/s.
 """
 
@@ -69,14 +69,14 @@ def run(options: argparse.Namespace, directory: Path) -> bool:
         kill_repeatedly(server, clients, options)
         seconds = time.monotonic() - began
         clients.order({"step": "check"})
-        acknowledged, lost, duplicated, changed, failed = map(int, clients.answer("result"))
+        acknowledged, lost, duplicated, reordered, changed, failed = map(int, clients.answer("result"))
     tracebacks = server.log_path.read_text(errors="replace").count("Traceback")
     print(
         f"{options.kills} kills in {seconds:.0f} s. {acknowledged:,} records were acknowledged: {lost} lost, "
-        f"{duplicated} duplicated, {changed} changed or moved. {failed} sends failed. "
+        f"{duplicated} duplicated, {reordered} reordered, {changed} changed or moved. {failed} sends failed. "
         f"The log has {tracebacks} tracebacks."
     )
-    return not (lost or duplicated or changed or failed or tracebacks)
+    return not (lost or duplicated or reordered or changed or failed or tracebacks)
 
 
 def main() -> None:
