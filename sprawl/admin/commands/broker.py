@@ -110,7 +110,7 @@ def broker_network(where: NodeTarget, output: OutputOption = None) -> None:
     Example: `sprawl-admin broker network`
     """
     health = ask(where, "GET", NETWORK_ROUTE, answer=NetworkHealth)
-    details = {"demoted": health.demoted, "incomplete": health.caveat}
+    details = {"demoted": health.demoted and brokers_named(health.demoted), "incomplete": health.caveat}
     facts = {"view of broker": health.node} | {name: value for name, value in details.items() if value}
     show(health, output, health.links, facts=facts, columns=_link_cells, if_empty="No impaired link is reported.")
 

@@ -74,7 +74,7 @@ NAMES: Final[Mapping[str, ScreenName]] = {
     "rebalances": _about("group", "", "recent rebalances of a group", RebalancesView, REBALANCES),
     "shares": _plain("Groups", "share", "share groups", ShareGroupsView, ApiKey.SHARE_GROUP_DESCRIBE),
     "transactions": _plain("Groups", "txn", "transactions", TransactionsView, ApiKey.LIST_TRANSACTIONS),
-    "brokers": _plain("Brokers", "b broker", "brokers, gossip and DHT shares", BrokersView),
+    "brokers": _plain("Brokers", "b broker", "brokers, gossip, network links and DHT shares", BrokersView),
     "load": _plain("Brokers", "", "broker load and the most expensive producers", LoadView, LOAD),
     "ring": _plain("Brokers", "r", "leaders and replicas by rack and host", RingView),
     "quorum": _plain("Brokers", "", "voters of the metadata quorum", QuorumView),

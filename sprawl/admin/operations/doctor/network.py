@@ -56,7 +56,7 @@ def _impaired_link(facts: Facts, problem: NetworkProblem) -> Finding:
     return NETWORK_IMPAIRED.about(
         [Subject.broker(broker) for broker in problem.brokers],
         cause,
-        f"{problem.step}. To list the links, run",
+        problem.step,
         "sprawl-admin broker network",
         headline=problem.headline,
         level=Level.CRITICAL if problem.state is NetworkLinkState.DOWN else None,
