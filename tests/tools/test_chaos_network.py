@@ -7,7 +7,7 @@ import random
 from collections import Counter
 
 from tools.chaos.faults import OF_NETWORK, OF_PROCESS, OF_STORE, ChaosKind, draw
-from tools.chaos.links import CLEAR, LinkRules, Weather, between, bridge, towards
+from tools.chaos.links import CLEAR, LinkConditions, LinkRules, between, bridge, towards
 
 
 def rules() -> LinkRules:
@@ -20,7 +20,7 @@ def test_without_faults_packets_arrive_at_once() -> None:
 
 def test_a_blocked_direction_leaves_the_other_open() -> None:
     cut = rules()
-    cut.set(towards([1], [2, 3]), Weather(blocked=True))
+    cut.set(towards([1], [2, 3]), LinkConditions(blocked=True))
     assert cut.arrival(1, 2, 0.0) is None
     assert cut.arrival(1, 3, 0.0) is None
     assert cut.arrival(2, 1, 0.0) == 0.0
@@ -29,7 +29,7 @@ def test_a_blocked_direction_leaves_the_other_open() -> None:
 
 def test_a_partition_ends() -> None:
     cut = rules()
-    cut.set(between([1], [2, 3]), Weather(blocked=True))
+    cut.set(between([1], [2, 3]), LinkConditions(blocked=True))
     cut.set(between([1], [2]), CLEAR)
     assert cut.arrival(2, 1, 0.0) == 0.0
     assert cut.arrival(3, 1, 0.0) is None
@@ -39,7 +39,7 @@ def test_a_partition_ends() -> None:
 
 def test_delay_and_loss_are_drawn_within_their_bounds() -> None:
     bad = rules()
-    bad.set(between([1], [2]), Weather(delay=0.1, jitter=0.05, loss=0.25))
+    bad.set(between([1], [2]), LinkConditions(delay=0.1, jitter=0.05, loss=0.25))
     arrivals = [bad.arrival(1, 2, 10.0) for _ in range(1000)]
     late = [each for each in arrivals if each is not None]
     assert 650 < len(late) < 850
@@ -50,7 +50,7 @@ def test_delay_and_loss_are_drawn_within_their_bounds() -> None:
 
 def test_over_a_bridge_the_halves_see_only_the_middle() -> None:
     cut = rules()
-    cut.set(bridge([1, 2, 3, 4, 5], 3), Weather(blocked=True))
+    cut.set(bridge([1, 2, 3, 4, 5], 3), LinkConditions(blocked=True))
     open_links = {(a, b) for a, b in itertools.permutations(range(1, 6), 2) if cut.arrival(a, b, 0.0) is not None}
     with_middle = {link for link in itertools.permutations(range(1, 6), 2) if 3 in link}
     assert open_links == with_middle | {(1, 2), (2, 1), (4, 5), (5, 4)}

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from tools.chaos.journal import read_journals
-from tools.chaos.liveness import waited
+from tools.chaos.liveness import wait_for_checks
 from tools.chaos.seats import Seat
 
 _WAIT_LIMIT_SECONDS = 4.0
@@ -56,7 +56,7 @@ class Table:
                     found.extend([int(task.name)] * ((task / "comm").read_text().strip() == "rdk:main"))
             return [] if found else ["no main thread"]
 
-        _, wrong = waited([missing], 30, self.seat.check)
+        _, wrong = wait_for_checks([missing], 30, self.seat.check)
         assert not wrong
         return found[0]
 
@@ -86,7 +86,7 @@ def test_a_member_whose_library_is_stuck_gets_a_successor(table: Table, monkeypa
     monkeypatch.setenv("PATH", "")  # a debugger would wait for the halted thread
     stuck = table.seat.member
     halt(table.main_thread())
-    _, wrong = waited([lambda: ["no successor"] * (table.seat.member is stuck)], 60, table.seat.check)
+    _, wrong = wait_for_checks([lambda: ["no successor"] * (table.seat.member is stuck)], 60, table.seat.check)
     assert not wrong
     assert table.told == ["a client is deadlocked by itself: librdkafka member 1"]
     assert table.seat.counts["deadlocked"] == 1
@@ -99,6 +99,6 @@ def test_a_member_whose_library_is_stuck_gets_a_successor(table: Table, monkeypa
 def test_a_member_whose_library_runs_keeps_its_seat(table: Table) -> None:
     table.main_thread()
     first, until = table.seat.member, time.monotonic() + 2 * _WAIT_LIMIT_SECONDS
-    waited([lambda: ["early"] * (time.monotonic() < until)], 60, table.seat.check)
+    wait_for_checks([lambda: ["early"] * (time.monotonic() < until)], 60, table.seat.check)
     assert table.seat.member is first
     assert not table.told

@@ -1,10 +1,11 @@
-"""Chaos: a cluster of real nodes with real clients, harmed on purpose, and judged by what the clients saw.
+"""Chaos tests: injects faults into real brokers under real clients, and checks the clients' histories.
 
-`python -m tools.chaos --nodes 3 --minutes 10`; `docs/inside/chaos.md` says what it does and how to read what it leaves.
+Read `course.py` first, which runs one test. `docs/inside/chaos.md` explains the options and the output.
 
-Who does what: `isolation` gives the run a network and mounts of its own; `switch` is the network between the nodes,
-with the faults that `Rules` (`links`) tell; `nodes` and `cluster` start, kill, freeze and empty nodes; `librdkafka` and
-`ChaosClients.java` are programs that write down all they do (`journal`), and `clients` starts them; `faults` draws what
-happens when, and `nemesis` does it; `liveness` demands that all is well again; `replicas` compares the disks;
-`tools.history` judges what the clients wrote down; `course` is a whole run, `screen` shows it, `report` sums it up.
+- `isolation` creates namespaces, `switch` forwards packets between them, and `links` decides which are dropped.
+- `nodes` and `cluster` start, kill, pause and wipe brokers.
+- `faults` draws a schedule, and `nemesis` injects it.
+- `librdkafka`, `member` and `ChaosClients.java` are the clients, which write journals for `tools.history`.
+- `liveness` checks the recovery after each round, and `replicas` compares the disks at the end.
+- `lasting` and `power` are separate trials, for lasting network faults and for power cuts.
 """

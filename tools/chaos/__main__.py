@@ -37,7 +37,7 @@ def main(
     loopback: Annotated[bool, typer.Option("--loopback", help="No namespaces: relays on the loopback device.")] = False,
     rate: Annotated[float, typer.Option(help="Records per second of each producer.", min=1.0)] = 40.0,
     pause: Annotated[
-        float, typer.Option(help="Largest number of seconds between two faults of a lane.", min=0.1)
+        float, typer.Option(help="Largest number of seconds between two faults of a track.", min=0.1)
     ] = 8.0,
     round_seconds: Annotated[float, typer.Option("--round", help="Seconds with faults between two checks.")] = 60.0,
     tier: Annotated[

@@ -1,4 +1,4 @@
-"""Starts the client programs, hears what they did so far, and tells them to halt and to end."""
+"""Runs client programs, reads their progress reports, and stops them."""
 
 from __future__ import annotations
 
@@ -14,15 +14,15 @@ from tools.bench.kafka_dist import KafkaUnavailableError, obtain
 
 _JAVA_SOURCE: Final = Path(__file__).with_name("ChaosClients.java")
 _JAVA_WRITERS: Final = 11
-"""The number of the first writer in Java; those of librdkafka count from 1."""
+"""The number of the first Java producer. Those of librdkafka start at 1."""
 
 
 class ChaosClientError(Exception):
-    """A client program could not be built, or ended by itself."""
+    """A client program could not be built, or exited unexpectedly."""
 
 
 class Program:
-    """A client program that runs."""
+    """A running client program, which prints its counters as lines of JSON."""
 
     def __init__(self, name: str, command: list[str], log: Path) -> None:
         self.name = name
@@ -37,8 +37,8 @@ class Program:
                 start_new_session=True,
             )
         self._log = log
-        self._listener = threading.Thread(target=self._listen, args=(self._process.stdout,), daemon=True)
-        self._listener.start()
+        self._report_reader = threading.Thread(target=self._read_reports, args=(self._process.stdout,), daemon=True)
+        self._report_reader.start()
 
     @property
     def pid(self) -> int:
@@ -46,7 +46,7 @@ class Program:
 
     @property
     def halted(self) -> bool:
-        """All its writers have their last answers."""
+        """True once all producers have stopped, and have received their last responses."""
         return 0 < self.counts["writers"] == self.counts["halted"]
 
     def check(self) -> None:
@@ -55,7 +55,7 @@ class Program:
             raise ChaosClientError(f"the {self.name} clients ended with {code}; see {self._log}")
 
     def halt(self) -> None:
-        self._tell("halt\n")
+        self._send_command("halt\n")
 
     def end(self, seconds: float = 60.0) -> None:
         assert self._process.stdin is not None
@@ -74,17 +74,17 @@ class Program:
         self._close()
 
     def _close(self) -> None:
-        self._listener.join(10)  # it hears the last words
+        self._report_reader.join(10)  # for the final report
         with self._process:
             pass
 
-    def _tell(self, words: str) -> None:
+    def _send_command(self, command: str) -> None:
         assert self._process.stdin is not None
-        self._process.stdin.write(words)
+        self._process.stdin.write(command)
         self._process.stdin.flush()
 
-    def _listen(self, said: IO[str]) -> None:
-        for line in said:
+    def _read_reports(self, output: IO[str]) -> None:
+        for line in output:
             if line.startswith("{"):
                 self.counts = Counter(json.loads(line))
 

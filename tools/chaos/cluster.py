@@ -1,4 +1,4 @@
-"""The cluster under test: its nodes, its network, who is down on purpose, and who ended without being asked."""
+"""The cluster under test, which distinguishes brokers that a fault has stopped from those that exited unexpectedly."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tools.chaos.nodes import ChaosNode, NodeError
 from tools.chaos.timeline import FaultTimeline
 
 _START_SECONDS: Final = 60.0
-#: Small enough for many segments within minutes; the rest as it ships, but for what a short run needs.
+#: Only the settings that a short run needs differ from the defaults.
 SETTINGS: Final = {
     "offsets.topic.num.partitions": "4",
     "transaction.state.log.num.partitions": "4",
@@ -39,12 +39,12 @@ class ChaosCluster:
         settings: dict[str, str],
         environment: Callable[[int], dict[str, str]] = lambda _: {},
     ) -> None:
-        """`environment`: additional variables of a node."""
+        """`environment` returns a broker's additional environment variables."""
         self.directory = directory
         self.network = network
         self.cluster_id = ""
         self.died: list[str] = []
-        """Nodes that ended without being asked to."""
+        """A description of each unexpected exit."""
         self._timeline = timeline
         self._down: set[int] = set()
         self._lock = threading.RLock()
@@ -94,7 +94,7 @@ class ChaosCluster:
                 self._down.discard(node.number)
 
     def poll(self) -> None:
-        """Notes nodes that ended by themselves, and starts them again as a service manager would."""
+        """Records unexpected exits, and restarts those brokers as a service manager would."""
         with self._lock:
             for node in self.nodes:
                 code = None if node.number in self._down else node.ended_by_itself()
@@ -104,15 +104,15 @@ class ChaosCluster:
                     node.start()
 
     def stop(self) -> list[str]:
-        """Ends all nodes cleanly; what was wrong with that."""
-        wrong = []
+        """Stops all brokers, and returns the errors of their shutdowns."""
+        errors = []
         for node in self.nodes:
             with self.down(node):
                 try:
                     node.stop()
                 except NodeError as error:
-                    wrong.append(str(error))
-        return wrong
+                    errors.append(str(error))
+        return errors
 
     def kill(self) -> None:
         for node in self.nodes:
@@ -120,7 +120,7 @@ class ChaosCluster:
                 node.kill()
 
     def keep_disks(self) -> None:
-        """Copies what the nodes have on disks that will be gone to beside their logs."""
+        """Copies the data directories next to the logs, because the brokers' disks vanish with their namespace."""
         for node in self.nodes:
             if node.data_directory.exists():
                 shutil.copytree(

@@ -1,7 +1,6 @@
-"""A whole run: start, rounds of harm and peace, the last reading, the verdict.
+"""Runs one chaos test: rounds of faults and recovery, a final read of the topic, and the history check.
 
-In: a `Plan`. Out: an `Outcome`, and a directory with the timeline, the clients' journals, the logs of nodes and
-clients, and, if something was wrong, the disks of the nodes.
+The plan's directory receives the timeline, the clients' journals, all logs and, after a failure, the brokers' disks.
 """
 
 from __future__ import annotations
@@ -24,7 +23,7 @@ from tools.chaos.cluster import ChaosCluster
 from tools.chaos.faults import OF_NETWORK, ChaosKind
 from tools.chaos.journal import Journal, read_journals
 from tools.chaos.librdkafka import value_of
-from tools.chaos.liveness import GROUPS, Observer, waited
+from tools.chaos.liveness import GROUPS, Observer, wait_for_checks
 from tools.chaos.nemesis import ChaosNemesis
 from tools.chaos.network import ChaosNetwork, Loopback, Namespaces
 from tools.chaos.nodes import ADMIN
@@ -36,16 +35,15 @@ from tools.history.judge import judge
 
 TOPIC: Final = "orders"
 REPLICAS: Final = 3
-_FIRST_RECORDS: Final = 60.0
+_FIRST_RECORDS_SECONDS: Final = 60.0
 _READ_SECONDS: Final = 180.0
 _HALT_SECONDS: Final = 150.0
 _TIER_SECONDS: Final = 180.0
 _ORPHAN_SECONDS: Final = "90"
 """Age at which the cluster should have deleted unreferenced objects. `store.SETTINGS` gives it 60 s."""
 _TOPIC_CONFIG: Final = {"min.insync.replicas": "2", "retention.ms": "-1"}
-_MOST_SEGMENTS: Final = 100
-"""Limit of segments per partition. A new replica gets them one by one, and must be in sync within
-`liveness_seconds`."""
+_MAX_SEGMENTS: Final = 100
+"""The limit per partition, because a new replica must copy all segments within `liveness_seconds`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,7 +51,7 @@ class ChaosPlan:
     directory: Path
     nodes: int
     seconds: float
-    """Time with faults over all rounds, without the quiet phases."""
+    """The total time with faults, without the recovery phases."""
     seed: int
     kinds: tuple[ChaosKind, ...]
     isolated: bool
@@ -64,7 +62,7 @@ class ChaosPlan:
     padding: int = 100
     round_seconds: float = 60.0
     pause: float = 8.0
-    """Seconds between two faults of a channel, at most."""
+    """The maximum number of seconds between two faults of one track."""
     liveness_seconds: float = 90.0
     disk_mb: int = 512
     settings: dict[str, str] = field(default_factory=dict)
@@ -79,13 +77,13 @@ class ChaosOutcome:
     skipped: Counter[ChaosKind] = field(default_factory=Counter)
     counts: Counter[str] = field(default_factory=Counter)
     settled: list[float] = field(default_factory=list)
-    """Seconds from the end of each round's harm until all was well."""
+    """The recovery time after each round, in seconds."""
     gaps: dict[int, float] = field(default_factory=dict)
     """The longest time without an acknowledgement, by partition."""
     records: int = 0
-    """Found by the last reading."""
+    """The number of records that the final read found."""
     unread_flips: int = 0
-    """Number of flipped bits that no read has found, so that nothing could repair them."""
+    """The number of flipped bits that were never read, and therefore never repaired."""
 
 
 class Run:
@@ -120,25 +118,25 @@ class Run:
             pause=plan.pause,
             whole=self._observer.whole,
             topic=TOPIC,
-            problem=self._wrong,
+            problem=self._report,
             store=self.store,
         )
 
     def go(self) -> ChaosOutcome:
         try:
             self._begin()
-            self._rounds()
+            self._run_rounds()
             self._finish()
         except KeyboardInterrupt:
-            self._wrong("interrupted")
-        except Exception as error:  # noqa: BLE001 - whatever it is, the run is over and what it saw is judged
-            self._wrong(f"{type(error).__name__}: {error}")
+            self._report("interrupted")
+        except Exception as error:  # noqa: BLE001 - whatever it is, the run is over and what it saw is verdict
+            self._report(f"{type(error).__name__}: {error}")
         finally:
-            self.nemesis.rest()
+            self.nemesis.stop()
             for program in self.programs:
                 program.kill()
-            for wrong in self.cluster.stop():
-                self._wrong(wrong)
+            for problem in self.cluster.stop():
+                self._report(problem)
             if self.store is not None:
                 self.store.stop()
             self.network.close()
@@ -150,7 +148,7 @@ class Run:
     def counts(self) -> Counter[str]:
         return sum((program.counts for program in self.programs), Counter[str]())
 
-    # -- its parts --------------------------------------------------------------------------------------------
+    # -- phases -----------------------------------------------------------------------------------------------
 
     def _begin(self) -> None:
         plan = self.plan
@@ -158,7 +156,7 @@ class Run:
         if self.store is not None:
             self.store.start()
         self.cluster.start()
-        roll = max(10.0, plan.seconds / _MOST_SEGMENTS)
+        roll = max(10.0, plan.seconds / _MAX_SEGMENTS)
         config = _TOPIC_CONFIG | {"segment.ms": str(int(roll * 1000))} | (store.TOPIC_CONFIG if plan.tier else {})
         self._observer.create(TOPIC, plan.partitions, REPLICAS, config)
         place = (self.cluster.bootstrap, TOPIC, plan.partitions, self.journals)
@@ -166,29 +164,31 @@ class Run:
         if plan.java:
             self.programs.append(java(*place, rate=plan.rate, padding=plan.padding))
         self.stage = "first records"
-        _, wrong = waited([self._idle_clients, self._observer.out_of_sync], _FIRST_RECORDS, self._scan)
-        if wrong:
-            raise RuntimeError(f"before any harm: {'; '.join(wrong)}")
+        _, problems = wait_for_checks(
+            [self._idle_clients, self._observer.out_of_sync], _FIRST_RECORDS_SECONDS, self._check_processes
+        )
+        if problems:
+            raise RuntimeError(f"before the first fault: {'; '.join(problems)}")
         self.timeline.observe("clients run")
 
-    def _rounds(self) -> None:
+    def _run_rounds(self) -> None:
         rounds = max(1, round(self.plan.seconds / self.plan.round_seconds))
         length = self.plan.seconds / rounds
         for self.round in range(1, rounds + 1):
-            self.stage = "harm"
+            self.stage = "faults"
             self.timeline.observe("round", number=self.round, of=rounds, seconds=round(length))
-            self.nemesis.act()
+            self.nemesis.start()
             end = time.monotonic() + length
             while time.monotonic() < end:
                 time.sleep(0.2)
-                self._scan()
-            self.stage = "peace"
-            self.nemesis.rest()
-            self.timeline.observe("peace")
-            if not self._settle():
+                self._check_processes()
+            self.stage = "recovery"
+            self.nemesis.stop()
+            self.timeline.observe("faults ended")
+            if not self._await_recovery():
                 break
 
-    def _settle(self) -> bool:
+    def _await_recovery(self) -> bool:
         """Returns True if the cluster recovered within the allowed time."""
         groups = list(GROUPS[: len(self.programs)])
         checks = [
@@ -197,33 +197,35 @@ class Run:
             lambda: self._observer.not_writable(TOPIC, self.plan.partitions),
             lambda: self._observer.unstable(groups),
         ]
-        seconds, wrong = waited(checks, self.plan.liveness_seconds, self._scan)
+        seconds, problems = wait_for_checks(checks, self.plan.liveness_seconds, self._check_processes)
         self.outcome.settled.append(seconds)
-        if wrong:
-            self._wrong(f"round {self.round}: {seconds:.0f} s after the last fault: {'; '.join(wrong[:6])}")
+        if problems:
+            self._report(f"round {self.round}: {seconds:.0f} s after the last fault: {'; '.join(problems[:6])}")
             return False
-        self.timeline.observe("all is well", after=round(seconds, 1))
+        self.timeline.observe("recovered", after=round(seconds, 1))
         return True
 
     def _finish(self) -> None:
         self.stage = "last records"
         for program in self.programs:
             program.halt()
-        _, wrong = waited([self._busy_writers], _HALT_SECONDS, self._scan)
-        if wrong:
-            self._wrong("; ".join(wrong))
+        _, problems = wait_for_checks([self._unfinished_producers], _HALT_SECONDS, self._check_processes)
+        if problems:
+            self._report("; ".join(problems))
         self.stage = "last reading"
         ends = self._read_all()
         self.stage = "groups read on"
         groups = list(GROUPS[: len(self.programs)])
-        _, wrong = waited([lambda: self._observer.behind(groups, TOPIC, ends)], self.plan.liveness_seconds, self._scan)
-        if wrong:
-            self._wrong(f"{self.plan.liveness_seconds:.0f} s after the last record: {'; '.join(wrong)}")
+        _, problems = wait_for_checks(
+            [lambda: self._observer.behind(groups, TOPIC, ends)], self.plan.liveness_seconds, self._check_processes
+        )
+        if problems:
+            self._report(f"{self.plan.liveness_seconds:.0f} s after the last record: {'; '.join(problems)}")
         if self.store is not None:
             self.stage = "the tier is verified"
-            _, wrong = waited([self._tier_troubles], _TIER_SECONDS, self._scan)
-            if wrong:
-                self._wrong("; ".join(wrong))
+            _, problems = wait_for_checks([self._tier_problems], _TIER_SECONDS, self._check_processes)
+            if problems:
+                self._report("; ".join(problems))
         self.outcome.counts = self.counts
         for program in self.programs:
             program.end()
@@ -236,27 +238,27 @@ class Run:
         if OF_NETWORK.isdisjoint(self.plan.kinds):
             for node in self.cluster.nodes:
                 if "network-demoted" in node.log_path.read_text(errors="replace"):
-                    self._wrong(f"a broker was demoted for its network without a network fault; see {node.log_path}")
+                    self._report(f"a broker was demoted for its network without a network fault; see {node.log_path}")
         self.outcome.counts = self.outcome.counts or self.counts
         compared = compare([node.data_directory for node in self.cluster.nodes], TOPIC, self.nemesis.flips)
         self.outcome.unread_flips = compared.unread
-        judged = judge(read_journals(self.journals))
-        for wrong in [*compared.problems, *judged.problems]:
-            self._wrong(wrong)
-        self.outcome.gaps = judged.gaps
+        verdict = judge(read_journals(self.journals))
+        for problem in [*compared.problems, *verdict.problems]:
+            self._report(problem)
+        self.outcome.gaps = verdict.gaps
         if self.outcome.problems:
             self.cluster.keep_disks()
         self.timeline.observe("end", problems=len(self.outcome.problems))
         self.timeline.close()
 
-    # -- what it asks -----------------------------------------------------------------------------------------
+    # -- checks -----------------------------------------------------------------------------------------------
 
-    def _scan(self) -> None:
+    def _check_processes(self) -> None:
         self.cluster.poll()
         for program in self.programs:
             program.check()
 
-    def _wrong(self, problem: str) -> None:
+    def _report(self, problem: str) -> None:
         self.timeline.observe("wrong", problem=problem)
         self.outcome.problems.append(problem)
 
@@ -268,23 +270,25 @@ class Run:
             if not program.counts[what]
         ]
 
-    def _tier_troubles(self) -> list[str]:
-        """Compares the store with the cluster, to the last byte. Returns missing, damaged and unreferenced objects."""
+    def _tier_problems(self) -> list[str]:
+        """Verifies every byte of the cloud tier. Returns the missing, damaged and unreferenced objects."""
         command = [str(ADMIN), "tier", "verify", "--from", store.URL, "--deep", "--orphan-age", _ORPHAN_SECONDS]
         done = subprocess.run([*command, "-o", "json"], capture_output=True, text=True, check=False, timeout=120)
         if not done.stdout.strip():
             return [f"the tier cannot be verified: {done.stderr.strip()[-300:]}"]
-        told = json.loads(done.stdout)
-        self.timeline.observe("tier", segments=told["segments"], bytes=told["bytes"], findings=len(told["findings"]))
-        if not told["segments"]:
+        report = json.loads(done.stdout)
+        self.timeline.observe(
+            "tier", segments=report["segments"], bytes=report["bytes"], findings=len(report["findings"])
+        )
+        if not report["segments"]:
             return ["nothing is in the tier"]
-        return [f"in the tier: {each['object']} {each['trouble']}: {each['what']}" for each in told["findings"][:6]]
+        return [f"in the tier: {each['object']} {each['trouble']}: {each['what']}" for each in report["findings"][:6]]
 
-    def _busy_writers(self) -> list[str]:
+    def _unfinished_producers(self) -> list[str]:
         return [f"the {program.name} writers still wait" for program in self.programs if not program.halted]
 
     def _read_all(self) -> dict[int, int]:
-        """Reads every partition from its beginning to its end; the ends."""
+        """Reads all partitions in full, and returns their end offsets."""
         journal = Journal(self.journals, "last-reader", {"kind": "reader"})
         settings: dict[str, Any] = {"bootstrap.servers": self.cluster.bootstrap, "group.id": "last-reader"}
         settings |= {
@@ -295,36 +299,36 @@ class Run:
         }
         consumer = Consumer(settings, logger=logging.getLogger("librdkafka"))
         ends: dict[int, int] = {}
-        limit = time.monotonic() + _READ_SECONDS
+        deadline = time.monotonic() + _READ_SECONDS
         try:
             for partition in range(self.plan.partitions):
                 place = TopicPartition(TOPIC, partition, 0)
-                start, end = _extent(consumer, place, limit)
+                start, end = _watermarks(consumer, place, deadline)
                 if start:
-                    self._wrong(f"{TOPIC}-{partition} begins at {start}: nothing was to be deleted")
+                    self._report(f"{TOPIC}-{partition} begins at {start}: nothing was to be deleted")
                 ends[partition] = end
                 consumer.assign([TopicPartition(TOPIC, partition, start)])
                 journal.observe("assign", [partition])
-                self._read_to(consumer, journal, partition, end, limit)
+                self._read_to(consumer, journal, partition, end, deadline)
                 journal.observe("end", partition, end)
                 journal.observe("revoke", [partition], False)
         except KafkaException as error:
-            self._wrong(f"the last reading: {error}")
+            self._report(f"the last reading: {error}")
         finally:
             consumer.close()
             journal.close()
         return ends
 
-    def _read_to(self, consumer: Consumer, journal: Journal, partition: int, end: int, limit: float) -> None:
+    def _read_to(self, consumer: Consumer, journal: Journal, partition: int, end: int, deadline: float) -> None:
         at = 0
         while at < end:
-            if time.monotonic() > limit:
+            if time.monotonic() > deadline:
                 raise RuntimeError(f"{TOPIC}-{partition} could be read to {at} only, of {end}")
             found = []
             for message in consumer.consume(1000, 1.0):
                 error, offset = message.error(), message.offset()
                 if error is not None:
-                    self._wrong(f"{TOPIC}-{partition} at {at}: {error}")
+                    self._report(f"{TOPIC}-{partition} at {at}: {error}")
                 elif offset is not None:
                     found.append((partition, offset, value_of(message.value())))
                     at = offset + 1
@@ -333,14 +337,13 @@ class Run:
                 self.outcome.records += len(found)
 
 
-def _extent(consumer: Consumer, place: TopicPartition, limit: float) -> tuple[int, int]:
-    """Returns the first and the next offset. Retries if the leader has just moved. Raises `KafkaException` at the
-    limit."""
+def _watermarks(consumer: Consumer, place: TopicPartition, deadline: float) -> tuple[int, int]:
+    """Returns a partition's start and end offsets, with retries until `deadline`. Raises `KafkaException`."""
     while True:
         try:
             found: tuple[int, int] = consumer.get_watermark_offsets(place, 20)
             return found
         except KafkaException:
-            if time.monotonic() > limit:
+            if time.monotonic() > deadline:
                 raise
             time.sleep(0.5)

@@ -1,7 +1,4 @@
-"""The kinds of faults, and a seeded draw of them: what, to which node, for how long, after what pause.
-
-In: a generator, the nodes, the kinds that are possible here. Out: one fault after the other, for ever. Harms nothing.
-"""
+"""The kinds of faults, and an endless seeded schedule of them."""
 
 from __future__ import annotations
 
@@ -14,39 +11,39 @@ from typing import Final
 
 class ChaosKind(Enum):
     KILL = "kill"
-    """kill -9, and a start after a while."""
+    """SIGKILL, and a restart after a delay."""
     PAUSE = "pause"
     """SIGSTOP, then SIGCONT."""
     RESTART = "restart"
-    """A node is stopped in order and started again."""
+    """A clean shutdown and a restart."""
     DRAIN = "drain"
-    """Drained by the operator, killed while it drains or not, and resumed."""
+    """The broker is drained, sometimes killed meanwhile, and resumed."""
     WIPE = "wipe"
-    """Killed; its disk is lost; it is formatted and started again."""
+    """The broker is killed, and restarts with an empty, newly formatted disk."""
     CACHES = "caches"
     """All nodes are killed at once, and lose their directories of diskless partitions."""
     FLIP = "flip"
-    """Killed; a bit of a closed segment is flipped; started again."""
+    """The broker is killed, and restarts with a flipped bit in a closed segment."""
     FULL = "full"
-    """No room on its disk."""
+    """The broker's disk is full."""
     ISOLATE = "isolate"
-    """Cut off from all: nodes and clients."""
+    """The broker is cut off from the other brokers and from clients."""
     SPLIT = "split"
-    """Cut off from the other nodes; clients still reach it."""
+    """The broker is cut off from the other brokers, but not from clients."""
     DEAF = "deaf"
-    """Nothing of what the other nodes send arrives."""
+    """All packets from the other brokers are dropped."""
     MUTE = "mute"
-    """Nothing of what it sends arrives at the other nodes."""
+    """All packets to the other brokers are dropped."""
     BRIDGE = "bridge"
-    """Two halves that see each other only through it."""
+    """The cluster splits into two halves, both of which reach only this broker."""
     SLOW = "slow"
-    """Each packet to and from it takes long."""
+    """The broker's packets are delayed in both directions."""
     LOSS = "loss"
-    """Many packets to and from it are lost."""
+    """The broker loses packets in both directions."""
     STORE_GONE = "store-gone"
     """The object store is killed, and started again after a while."""
     STORE_HANGS = "store-hangs"
-    """The object store takes connections and answers nothing."""
+    """The object store accepts connections, but does not respond."""
 
 
 OF_NETWORK: Final = frozenset(
@@ -69,8 +66,8 @@ OF_DISKLESS: Final = frozenset({ChaosKind.CACHES})
 OF_PROCESS: Final = frozenset(ChaosKind) - OF_NETWORK - OF_STORE
 
 NOWHERE: Final = 0
-"""Number that stands for no node."""
-_LONG: Final = {
+"""The node ID of a fault that strikes no broker."""
+_MAX_SECONDS: Final = {
     ChaosKind.KILL: 8.0,
     ChaosKind.RESTART: 3.0,
     ChaosKind.CACHES: 3.0,
@@ -78,8 +75,8 @@ _LONG: Final = {
     ChaosKind.FLIP: 5.0,
     ChaosKind.PAUSE: 15.0,
 }
-"""Seconds at most; others are drawn up to `_USUALLY`."""
-_USUALLY: Final = 20.0
+"""The maximum duration in seconds, for the kinds that differ from the default."""
+_DEFAULT_MAX_SECONDS: Final = 20.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,12 +92,12 @@ class ChaosFault:
 
 
 def draw(rng: random.Random, nodes: Sequence[int], kinds: Sequence[ChaosKind], *, pause: float) -> Iterator[ChaosFault]:
-    """`pause`: seconds between two at most. Each kind comes once before any comes again."""
+    """Yields faults that are at most `pause` seconds apart. Every kind occurs once before any repeats."""
     while True:
-        turn = list(kinds)
-        rng.shuffle(turn)
-        for kind in turn:
-            seconds = rng.uniform(0.2, 1.0) ** 2 * _LONG.get(kind, _USUALLY)
+        shuffled = list(kinds)
+        rng.shuffle(shuffled)
+        for kind in shuffled:
+            seconds = rng.uniform(0.2, 1.0) ** 2 * _MAX_SECONDS.get(kind, _DEFAULT_MAX_SECONDS)
             yield ChaosFault(
                 kind, rng.choice(list(nodes)), max(0.3, seconds), rng.uniform(0.1, 1.0) * pause, rng.random()
             )

@@ -1,9 +1,4 @@
-"""A network and mounts that belong to this run alone, where the system allows it.
-
-In: the program's own arguments. Out: the same program once more, inside new namespaces, whose end is this program's
-end; or the reason why there are none. Nothing outside changes, and nothing is left behind: namespaces end with the last
-process in them.
-"""
+"""Runs a program again in its own network, mount and PID namespaces, which end with it and leave nothing behind."""
 
 from __future__ import annotations
 
@@ -48,53 +43,53 @@ def obstacle() -> str:
         [*_unshare(), sys.executable, "-c", _PROBE], capture_output=True, text=True, check=False, timeout=60
     )
     if probe.returncode:
-        said = (probe.stderr.strip().splitlines() or [f"exit code {probe.returncode}"])[-1]
-        return f"no namespaces with a network device: {said}"
+        reason = (probe.stderr.strip().splitlines() or [f"exit code {probe.returncode}"])[-1]
+        return f"no namespaces with a network device: {reason}"
     return ""
 
 
 def again_inside(module: str, arguments: list[str]) -> int:
-    """Runs `python -m module` with these arguments in new namespaces and waits for it; its exit code."""
+    """Runs `python -m module` in new namespaces, and returns its exit code."""
     command = [*_unshare(), sys.executable, "-m", module, *arguments]
     child = subprocess.Popen(command, env={**os.environ, _INSIDE: "1"}, start_new_session=True)
 
-    def tell(number: int, _: object) -> None:
+    def forward_signal(number: int, _: object) -> None:
         with suppress(ProcessLookupError):
             os.killpg(child.pid, number)
 
     for number in (signal.SIGINT, signal.SIGTERM):
-        signal.signal(number, tell)
+        signal.signal(number, forward_signal)
     return child.wait()
 
 
 def _unshare() -> list[str]:
-    """Processes have a namespace, too: when the first in it ends, so do all others."""
+    """Returns the command prefix. The PID namespace ensures that all processes end with the first one."""
     user = [] if os.geteuid() == 0 else ["--user", "--map-root-user"]
     return ["unshare", *user, "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc", "--"]
 
 
 def open_tun(name: str) -> int:
-    """A new network device of this namespace; packets are read from and written to the descriptor. Raises OSError."""
+    """Creates a TUN device in this namespace, and returns the descriptor for its packets. Raises `OSError`."""
     device = os.open(_TUN, os.O_RDWR | os.O_NONBLOCK | os.O_CLOEXEC)
     fcntl.ioctl(device, _TUNSETIFF, struct.pack("16sH22x", name.encode(), _IFF_TUN | _IFF_NO_PI))
     return device
 
 
 def current_network() -> int:
-    """A descriptor that stands for this process's network."""
+    """Returns a descriptor for this process's network namespace."""
     return os.open("/proc/self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
 
 
 def new_network() -> None:
-    """This process goes into a network of its own."""
-    _told(_libc.unshare(CLONE_NEWNET))
+    """Moves this process into a new network namespace."""
+    _check_result(_libc.unshare(CLONE_NEWNET))
 
 
 def enter_network(network: int) -> None:
-    _told(_libc.setns(network, CLONE_NEWNET))
+    _check_result(_libc.setns(network, CLONE_NEWNET))
 
 
-def _told(result: int) -> None:
+def _check_result(result: int) -> None:
     if result:
         number = ctypes.get_errno()
         raise OSError(number, os.strerror(number))

@@ -36,7 +36,7 @@ class Journal:
 
 
 def read_journal(path: Path) -> Iterator[Entry]:
-    """A last line that was cut off is left out."""
+    """Yields a journal's entries, and skips an incomplete last line."""
     with path.open() as file:
         for line in file:
             if line.endswith("\n"):

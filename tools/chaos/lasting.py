@@ -32,7 +32,7 @@ from sprawl.base.runtime.tasks import cancel_all
 from sprawl_protocol.messages import MetadataRequest, MetadataResponse
 from tools.bench.kafka_dist import KafkaDist, KafkaServer, obtain
 from tools.chaos import isolation
-from tools.chaos.links import CLEAR, Weather, between, towards
+from tools.chaos.links import CLEAR, LinkConditions, between, towards
 from tools.chaos.name_server import NamedNamespaces, host_name
 from tools.harness.cluster import REPLICATED, SPRAWL_ADMIN, RealCluster
 from tools.harness.load import VerifiedLoad
@@ -132,14 +132,16 @@ class LastingFault:
         self._network.silence_all_name_servers()
 
     async def no_new_connections(self) -> None:
-        self._network.set(between(self._brokers, self._brokers), Weather(syn_blocked=True))
+        self._network.set(between(self._brokers, self._brokers), LinkConditions(syn_blocked=True))
         if not self._is_kafka:
             await asyncio.to_thread(self._doctor)  # needs channels that are not open yet
         self._expected_finding = "blocks new connections"
 
     async def narrow(self) -> None:
         """Starts a host that lacks a backlog, behind a link of 20 Mbit/s."""
-        self._network.set(towards(self._others(self._victim), self._victim), Weather(bytes_per_second=20 * _MBIT))
+        self._network.set(
+            towards(self._others(self._victim), self._victim), LinkConditions(bytes_per_second=20 * _MBIT)
+        )
         for broker in self._victim:
             self._nodes[broker].start(wait=False)
         self._outcome.problems.append(missed := "the backlog was not copied")
@@ -152,14 +154,17 @@ class LastingFault:
     async def choked(self) -> None:
         """Limits what a host sends to 200 kbit/s, which is less than its partitions receive."""
         self._probes.record_bytes = {self._brokers.index(broker): 80_000 for broker in self._victim}
-        self._network.set(towards(self._victim, self._others(self._victim)), Weather(bytes_per_second=0.2 * _MBIT))
+        self._network.set(
+            towards(self._victim, self._others(self._victim)), LinkConditions(bytes_per_second=0.2 * _MBIT)
+        )
         self._faulty = self._victim
 
     async def host_loss(self) -> None:
-        self._network.set(self._links_of_victim(), Weather(loss=0.2))
+        self._network.set(self._links_of_victim(), LinkConditions(loss=0.2))
 
     async def link_loss(self) -> None:
-        self._network.set(self._link_to_peer(), Weather(loss=0.2))
+        self._network.set(self._link_to_peer(), LinkConditions(loss=0.2))
+        self._expected_finding = ""  # under a light load, no request may be slow enough to start the probes
 
     async def host_outages(self) -> None:
         await self._repeat_outages(self._links_of_victim())
@@ -170,14 +175,14 @@ class LastingFault:
     async def controller_cut(self) -> None:
         """Cuts the controller's host off from the two hosts with the fewest voters."""
         others = sorted(self._other_hosts, key=lambda host: len(self._voters.intersection(host)))
-        self._network.set(between(self._controller_host, [*others[0], *others[1]]), Weather(blocked=True))
+        self._network.set(between(self._controller_host, [*others[0], *others[1]]), LinkConditions(blocked=True))
         if len(self._hosts) > 3:
             self._expected_finding = f"Network of host host-{self._controller_host[0]} is down"
 
     async def _repeat_outages(self, links: Sequence[tuple[int, int]]) -> None:
         while True:
-            for weather in (Weather(blocked=True), CLEAR):
-                self._network.set(links, weather)
+            for conditions in (LinkConditions(blocked=True), CLEAR):
+                self._network.set(links, conditions)
                 await asyncio.sleep(6)
 
     def _links_of_victim(self) -> list[tuple[int, int]]:
@@ -287,7 +292,7 @@ class LastingFault:
             )
 
     def _doctor(self) -> str:
-        command = [SPRAWL_ADMIN, "cluster", "doctor", "--bootstrap-server", self._bootstrap]
+        command = [SPRAWL_ADMIN, "cluster", "doctor", "--output", "table", "--bootstrap-server", self._bootstrap]
         result = subprocess.run(command, capture_output=True, text=True, check=False, timeout=_SETTLE_SECONDS)
         return result.stdout + result.stderr
 

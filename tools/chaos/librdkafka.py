@@ -1,7 +1,7 @@
-"""The librdkafka producers of a run, as a program: they write numbered records. `member` reads them.
+"""A program with the librdkafka producers of a chaos test, which write numbered records and keep journals.
 
-In: addresses, a topic, where to keep journals; on standard input `halt` (write no more), then its end.
-Out: journals (`journal.py`), and on standard output a line of JSON per second with how much was done so far.
+It prints its counters once a second. The line `halt` on standard input stops the producers, and the end of the input
+ends the program.
 """
 
 from __future__ import annotations
@@ -22,13 +22,13 @@ from confluent_kafka import KafkaError, KafkaException, Message, Producer
 from tools.chaos.journal import Journal
 
 #: The records of one producer are numbered from its own multiple of this.
-SPACE: Final = 1_000_000_000
-_OUTSTANDING: Final = 60
-"""Records of one partition that wait for their answers: one that answers nothing does not keep the others waiting."""
-_IDEMPOTENT_PATIENCE: Final = 120_000
-_PLAIN_PATIENCE: Final = 15_000
-#: Errors that say by themselves that the record was never sent.
-_SURELY_NOT: Final = frozenset({KafkaError._QUEUE_FULL, KafkaError._PURGE_QUEUE, KafkaError.MSG_SIZE_TOO_LARGE})
+VALUES_PER_PRODUCER: Final = 1_000_000_000
+_MAX_OUTSTANDING: Final = 60
+"""The limit on unacknowledged records per partition, so that an unavailable partition does not block the others."""
+_IDEMPOTENT_TIMEOUT_MS: Final = 120_000
+_PLAIN_TIMEOUT_MS: Final = 15_000
+#: Errors that prove that the record was never sent.
+_NOT_SENT_ERRORS: Final = frozenset({KafkaError._QUEUE_FULL, KafkaError._PURGE_QUEUE, KafkaError.MSG_SIZE_TOO_LARGE})
 
 _quiet = logging.getLogger("librdkafka")
 
@@ -46,7 +46,7 @@ class ClientTally:
 
 
 class ChaosWriter:
-    """Writes to all partitions in turn, so many records a second, until told to halt; then waits for all answers."""
+    """Produces to all partitions in turn at a fixed rate until it is halted, and then waits for all responses."""
 
     def __init__(self, settings: argparse.Namespace, number: int, *, idempotent: bool, tally: ClientTally) -> None:
         self._settings = settings
@@ -54,12 +54,12 @@ class ChaosWriter:
         self._tally = tally
         kind = "idempotent" if idempotent else "plain"
         self._journal = Journal(settings.directory, f"librdkafka-{kind}-{number}", {"kind": f"{kind} producer"})
-        self._values = itertools.count(number * SPACE)
+        self._values = itertools.count(number * VALUES_PER_PRODUCER)
         self._fatal = ""
         self._outstanding: Counter[int] = Counter()
-        self._producer = self._new()
+        self._producer = self._new_producer()
 
-    def _new(self) -> Producer:
+    def _new_producer(self) -> Producer:
         self._fatal = ""
         return Producer(
             {
@@ -67,7 +67,7 @@ class ChaosWriter:
                 "acks": "all",
                 "enable.idempotence": self._idempotent,
                 "linger.ms": 5,
-                "message.timeout.ms": _IDEMPOTENT_PATIENCE if self._idempotent else _PLAIN_PATIENCE,
+                "message.timeout.ms": _IDEMPOTENT_TIMEOUT_MS if self._idempotent else _PLAIN_TIMEOUT_MS,
                 "socket.timeout.ms": 10_000,
                 "request.timeout.ms": 8_000,
                 "socket.connection.setup.timeout.ms": 5_000,
@@ -75,7 +75,7 @@ class ChaosWriter:
                 "reconnect.backoff.max.ms": 1_000,
                 "topic.metadata.refresh.interval.ms": 10_000,
                 "log_level": 0,
-                "error_cb": self._failed,
+                "error_cb": self._on_error,
             },
             logger=_quiet,
         )
@@ -89,23 +89,23 @@ class ChaosWriter:
             due = max(due + pause, time.monotonic() - 1.0)
             self._producer.poll(max(0.0, due - time.monotonic()))
             if self._fatal:
-                self._renew()
-            if self._outstanding[partition] < _OUTSTANDING:
+                self._replace_producer()
+            if self._outstanding[partition] < _MAX_OUTSTANDING:
                 self._send(partition)
-        end = time.monotonic() + _IDEMPOTENT_PATIENCE / 1000 + 10
+        end = time.monotonic() + _IDEMPOTENT_TIMEOUT_MS / 1000 + 10
         while len(self._producer) and time.monotonic() < end and not self._fatal:
             self._producer.flush(0.5)
         if self._fatal or len(self._producer):
-            self._renew()
+            self._replace_producer()
         self._journal.close()
         self._tally.add("halted")
 
-    def _renew(self) -> None:
+    def _replace_producer(self) -> None:
         self._journal.observe("fatal", self._fatal)
         self._tally.add("fatal")
         self._producer.purge()
         self._producer.flush(5)
-        self._producer = self._new()
+        self._producer = self._new_producer()
 
     def _send(self, partition: int) -> None:
         value = next(self._values)
@@ -113,10 +113,10 @@ class ChaosWriter:
         def done(error: KafkaError | None, message: Message) -> None:
             self._outstanding[partition] -= 1
             if error is None:
-                self._journal.observe("ack", partition, value, offset_told(message.offset()))
+                self._journal.observe("ack", partition, value, acknowledged_offset(message.offset()))
                 self._tally.add("acked")
             else:
-                outcome = "fail" if error.code() in _SURELY_NOT else "unknown"
+                outcome = "fail" if error.code() in _NOT_SENT_ERRORS else "unknown"
                 self._journal.observe(outcome, partition, value, str(error))
                 self._tally.add(outcome)
 
@@ -133,18 +133,18 @@ class ChaosWriter:
             self._journal.observe("fail", partition, value, str(error))
             self._tally.add("fail")
 
-    def _failed(self, error: KafkaError) -> None:
+    def _on_error(self, error: KafkaError) -> None:
         if error.fatal():
             self._fatal = str(error)
 
 
-def offset_told(offset: int | None) -> int:
-    """-1 where the acknowledgement of a record that was sent again says only that it is there."""
+def acknowledged_offset(offset: int | None) -> int:
+    """Returns -1 for the acknowledgement of a duplicate, which may have no offset."""
     return -1 if offset is None else offset
 
 
 def value_of(payload: bytes | None) -> int:
-    """-1 for what no producer of a run can have written."""
+    """Returns a record's number, or -1 if no producer of this test can have written it."""
     try:
         return int(payload or b"")
     except ValueError:
@@ -169,15 +169,15 @@ def main() -> None:
     threads = [threading.Thread(target=each.run, args=(halt,)) for each in writers]
     for thread in threads:
         thread.start()
-    threading.Thread(target=_listen, args=(halt, end), daemon=True).start()
+    threading.Thread(target=_read_commands, args=(halt, end), daemon=True).start()
     while not end.wait(1.0):
-        say({**tally.counts, "writers": len(writers)})
+        print_counters({**tally.counts, "writers": len(writers)})
     for thread in threads:
         thread.join(30)
-    say({**tally.counts, "writers": len(writers)})
+    print_counters({**tally.counts, "writers": len(writers)})
 
 
-def _listen(halt: threading.Event, end: threading.Event) -> None:
+def _read_commands(halt: threading.Event, end: threading.Event) -> None:
     for line in sys.stdin:
         if line.strip() == "halt":
             halt.set()
@@ -185,8 +185,8 @@ def _listen(halt: threading.Event, end: threading.Event) -> None:
     end.set()
 
 
-def say(words: dict[str, Any]) -> None:
-    sys.stdout.write(json.dumps(words) + "\n")
+def print_counters(counters: dict[str, Any]) -> None:
+    sys.stdout.write(json.dumps(counters) + "\n")
     sys.stdout.flush()
 
 

@@ -1,7 +1,4 @@
-"""Decides about packets between nodes: deliver, delay or drop, separately for each direction.
-
-Takes a packet, the time and the present faults, and returns the time of arrival or None. Knows no sockets.
-"""
+"""Decides whether a packet between two members is delivered, delayed or dropped. It does no I/O."""
 
 from __future__ import annotations
 
@@ -14,14 +11,14 @@ Member = int
 
 
 @dataclass(frozen=True, slots=True)
-class Weather:
-    """State of one direction of a link."""
+class LinkConditions:
+    """The conditions in one direction of a link."""
 
     blocked: bool = False
     delay: float = 0.0
-    """Seconds that each packet takes."""
+    """The latency in seconds."""
     jitter: float = 0.0
-    """Seconds by which one may take longer than another."""
+    """The maximum random addition to the latency, in seconds."""
     loss: float = 0.0
     """Share of packets that never arrive."""
     syn_blocked: bool = False
@@ -30,7 +27,7 @@ class Weather:
     """The capacity that all links of one `LinkRules.set` share; 0 for no limit."""
 
 
-CLEAR = Weather()
+CLEAR = LinkConditions()
 _QUEUE_BYTES: Final = 45_000
 """A narrow link queues 30 full packets, and drops further ones."""
 
@@ -43,56 +40,56 @@ class _NarrowLink:
 @dataclass
 class LinkRules:
     rng: random.Random
-    _weather: dict[tuple[Member, Member], Weather] = field(default_factory=dict)
+    _conditions: dict[tuple[Member, Member], LinkConditions] = field(default_factory=dict)
     _narrow: dict[tuple[Member, Member], _NarrowLink] = field(default_factory=dict)
 
-    def set(self, links: Iterable[tuple[Member, Member]], weather: Weather) -> None:
-        """`links`: (from, to)."""
+    def set(self, links: Iterable[tuple[Member, Member]], conditions: LinkConditions) -> None:
+        """Sets the conditions of these (source, target) pairs."""
         narrow = _NarrowLink()
         for link in links:
             self._narrow[link] = narrow
-            if weather == CLEAR:
-                self._weather.pop(link, None)
+            if conditions == CLEAR:
+                self._conditions.pop(link, None)
             else:
-                self._weather[link] = weather
+                self._conditions[link] = conditions
 
     def clear(self) -> None:
-        self._weather.clear()
+        self._conditions.clear()
 
     def blocked(self, source: Member, target: Member) -> bool:
-        weather = self._weather.get((source, target))
-        return weather is not None and weather.blocked
+        conditions = self._conditions.get((source, target))
+        return conditions is not None and conditions.blocked
 
     def arrival(self, source: Member, target: Member, now: float, size: int = 0, is_syn: bool = False) -> float | None:
-        """None: never; `now`: at once."""
-        weather = self._weather.get((source, target))
-        if weather is None:
+        """Returns a packet's arrival time, or None if it is dropped."""
+        conditions = self._conditions.get((source, target))
+        if conditions is None:
             return now
-        if weather.blocked or (weather.loss and self.rng.random() < weather.loss):
+        if conditions.blocked or (conditions.loss and self.rng.random() < conditions.loss):
             return None
-        if is_syn and weather.syn_blocked:
+        if is_syn and conditions.syn_blocked:
             return None
-        if weather.bytes_per_second:
+        if conditions.bytes_per_second:
             narrow = self._narrow[source, target]
-            if (narrow.free_at - now) * weather.bytes_per_second > _QUEUE_BYTES:
+            if (narrow.free_at - now) * conditions.bytes_per_second > _QUEUE_BYTES:
                 return None
-            now = narrow.free_at = max(narrow.free_at, now) + size / weather.bytes_per_second
-        return now + weather.delay + weather.jitter * self.rng.random()
+            now = narrow.free_at = max(narrow.free_at, now) + size / conditions.bytes_per_second
+        return now + conditions.delay + conditions.jitter * self.rng.random()
 
 
 def between(one: Iterable[Member], other: Iterable[Member]) -> list[tuple[Member, Member]]:
-    """The connections between two sides, both directions."""
+    """Returns the links between two sides, in both directions."""
     pairs = [(a, b) for a in one for b in other if a != b]
     return pairs + [(b, a) for a, b in pairs]
 
 
 def towards(one: Iterable[Member], other: Iterable[Member]) -> list[tuple[Member, Member]]:
-    """The links from one side to the other, that direction only."""
+    """Returns the links from one side to the other, in that direction only."""
     return [(a, b) for a in one for b in other if a != b]
 
 
 def bridge(members: Iterable[Member], middle: Member) -> list[tuple[Member, Member]]:
-    """Two halves that see each other only through `middle`, which sees all."""
+    """Returns the links to cut so that two halves reach only `middle`, and not each other."""
     rest = [each for each in members if each != middle]
     half = (len(rest) + 1) // 2
     return between(rest[:half], rest[half:])

@@ -1,7 +1,6 @@
-"""Checks that a cluster has recovered after the faults: nodes ready, replicas in sync, partitions writable, groups
-stable.
+"""Checks that a cluster has recovered: brokers are ready, replicas in sync, partitions writable and groups stable.
 
-Returns the remaining problems as lines of text. Asks as any client may.
+The checks use only Kafka's APIs and `/readyz`, and return the remaining problems as lines of text.
 """
 
 from __future__ import annotations
@@ -27,12 +26,12 @@ from confluent_kafka.cimpl import NewTopic
 
 from tools.chaos.cluster import ChaosCluster
 from tools.chaos.journal import Journal
-from tools.chaos.librdkafka import SPACE, offset_told
+from tools.chaos.librdkafka import VALUES_PER_PRODUCER, acknowledged_offset
 
 GROUPS: Final = ("librdkafka-group", "java-group")
 _ASK_SECONDS: Final = 5.0
 _PROBES: Final = 90
-"""The number of the writer that probes partitions."""
+"""The producer number of the probe records."""
 
 _quiet = logging.getLogger("librdkafka")
 
@@ -41,7 +40,7 @@ class Observer:
     def __init__(self, cluster: ChaosCluster, journal: Journal) -> None:
         self._cluster = cluster
         self._journal = journal
-        self._values = itertools.count(_PROBES * SPACE)
+        self._values = itertools.count(_PROBES * VALUES_PER_PRODUCER)
         base: dict[str, Any] = {
             "bootstrap.servers": cluster.bootstrap,
             "socket.timeout.ms": 8_000,
@@ -81,28 +80,28 @@ class Observer:
 
     def out_of_sync(self) -> list[str]:
         """Returns the partitions out of sync, as seen by each node. A node that was cut off may not know yet."""
-        told = (
+        result = (
             self._out_of_sync(AdminClient({"bootstrap.servers": each.bootstrap}, logger=_quiet))
             for each in self._cluster.nodes
         )
-        return next((wrong for wrong in told if wrong), [])
+        return next((problems for problems in result if problems), [])
 
     def _out_of_sync(self, admin: AdminClient) -> list[str]:
         try:
             metadata = admin.list_topics(timeout=_ASK_SECONDS)
         except KafkaException as error:
             return [f"no metadata: {error.args[0].str()}"]
-        wrong = []
+        problems = []
         if len(metadata.brokers) < len(self._cluster.nodes):
-            wrong.append(f"only brokers {sorted(metadata.brokers)} are known")
+            problems.append(f"only brokers {sorted(metadata.brokers)} are known")
         for topic in metadata.topics.values():
             for partition in topic.partitions.values():
                 name = f"{topic.topic}-{partition.id}"
                 if partition.leader < 0:
-                    wrong.append(f"{name} has no leader")
+                    problems.append(f"{name} has no leader")
                 elif len(partition.isrs) < len(partition.replicas):
-                    wrong.append(f"{name}: in sync {sorted(partition.isrs)} of {sorted(partition.replicas)}")
-        return wrong
+                    problems.append(f"{name}: in sync {sorted(partition.isrs)} of {sorted(partition.replicas)}")
+        return problems
 
     def not_writable(self, topic: str, partitions: int) -> list[str]:
         """Writes a record to each partition and waits for the answers."""
@@ -122,7 +121,7 @@ class Observer:
         def done(error: KafkaError | None, message: Message) -> None:
             answers[partition] = "" if error is None else str(error)
             if error is None:
-                self._journal.observe("ack", partition, value, offset_told(message.offset()))
+                self._journal.observe("ack", partition, value, acknowledged_offset(message.offset()))
             else:
                 self._journal.observe("unknown", partition, value, str(error))
 
@@ -130,56 +129,58 @@ class Observer:
         self._producer.produce(topic, str(value).encode(), partition=partition, on_delivery=done)
 
     def unstable(self, groups: list[str]) -> list[str]:
-        wrong = []
-        admin = self._new_admin()  # one that asked before goes on asking the group's former coordinator for minutes
+        problems = []
+        admin = self._new_admin()  # an older client would keep asking the former coordinator for minutes
         for group, answer in admin.describe_consumer_groups(groups, request_timeout=_ASK_SECONDS).items():
             try:
-                told = answer.result(_ASK_SECONDS + 5)
+                result = answer.result(_ASK_SECONDS + 5)
             except KafkaException as error:
-                wrong.append(f"{group} cannot be described: {error.args[0].str()}")
+                problems.append(f"{group} cannot be described: {error.args[0].str()}")
                 continue
-            if told.state != ConsumerGroupState.STABLE:
-                wrong.append(f"{group} is {told.state.name}")
-            elif len(told.members) < 2:
-                wrong.append(f"{group} has {len(told.members)} members")
-        return wrong
+            if result.state != ConsumerGroupState.STABLE:
+                problems.append(f"{group} is {result.state.name}")
+            elif len(result.members) < 2:
+                problems.append(f"{group} has {len(result.members)} members")
+        return problems
 
     def behind(self, groups: list[str], topic: str, ends: dict[int, int]) -> list[str]:
-        """Groups that have not committed all there is."""
-        wrong = []
+        """Returns the groups that have not committed the end offsets."""
+        problems = []
         admin = self._new_admin()
         for group in groups:
             asked = [ConsumerGroupTopicPartitions(group)]
             try:
-                told = admin.list_consumer_group_offsets(asked, request_timeout=_ASK_SECONDS)[group].result(10)
+                result = admin.list_consumer_group_offsets(asked, request_timeout=_ASK_SECONDS)[group].result(10)
             except KafkaException as error:
-                wrong.append(f"{group} has no answer: {error.args[0].str()}")
+                problems.append(f"{group} has no answer: {error.args[0].str()}")
                 continue
-            at = {each.partition: each.offset for each in told.topic_partitions or [] if each.topic == topic}
+            at = {each.partition: each.offset for each in result.topic_partitions or [] if each.topic == topic}
             short = {partition: (at.get(partition), end) for partition, end in ends.items() if at.get(partition) != end}
             if short:
-                wrong.append(f"{group} has not read all, by partition (committed, end): {short}")
-        return wrong
+                problems.append(f"{group} has not read all, by partition (committed, end): {short}")
+        return problems
 
     def describe(self, topic: str) -> str:
-        """Leaders and replicas in sync, for a log."""
-        told = self._admin.describe_topics(TopicCollection([topic]), request_timeout=_ASK_SECONDS)[topic].result(10)
+        """Returns the leaders and ISRs as text, for a log."""
+        result = self._admin.describe_topics(TopicCollection([topic]), request_timeout=_ASK_SECONDS)[topic].result(10)
         return "; ".join(
             f"{each.id}: leader {each.leader.id if each.leader else None}, in sync {[node.id for node in each.isr]}"
-            for each in told.partitions
+            for each in result.partitions
         )
 
 
-def waited(checks: list[Callable[[], list[str]]], seconds: float, stop: Callable[[], None]) -> tuple[float, list[str]]:
-    """Waits until each check has succeeded once, one after the other. Returns the time, and the remaining problems.
+def wait_for_checks(
+    checks: list[Callable[[], list[str]]], seconds: float, stop: Callable[[], None]
+) -> tuple[float, list[str]]:
+    """Waits until each check has passed once, in order. Returns the elapsed time and the remaining problems.
 
-    `stop` is called between questions and may raise.
+    `stop` is called between attempts, and may raise to end the wait.
     """
     began = time.monotonic()
     for check in checks:
-        while wrong := check():
+        while problems := check():
             stop()
             if time.monotonic() - began > seconds:
-                return time.monotonic() - began, wrong
+                return time.monotonic() - began, problems
             time.sleep(0.25)
     return time.monotonic() - began, []

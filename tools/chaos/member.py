@@ -1,7 +1,6 @@
-"""One librdkafka member of a group, as a program: it reads all, and commits once a second what it read.
+"""A program with one librdkafka group member, which keeps a journal and commits once a second.
 
-In: addresses, a topic, where to keep its journal; the end of standard input is its end. Out: the journal
-(`journal.py`), and on standard output a line of JSON per second with how much it read.
+It prints its counters once a second, and ends with its standard input.
 """
 
 from __future__ import annotations
@@ -18,16 +17,16 @@ from typing import Final
 from confluent_kafka import Consumer, KafkaException, Message, TopicPartition
 
 from tools.chaos.journal import Journal
-from tools.chaos.librdkafka import ClientTally, say, value_of
+from tools.chaos.librdkafka import ClientTally, print_counters, value_of
 
-_COMMIT_EVERY: Final = 1.0
+_COMMIT_SECONDS: Final = 1.0
 _LOG_BYTES: Final = 5 * 1024 * 1024
-_MAXIMUM: Final = 500
-"""Records that are noted together."""
+_MAX_POLL_RECORDS: Final = 500
+"""The maximum number of records in one journal entry."""
 
 
 class ChaosMember:
-    """Reads, writes down what it read, commits that."""
+    """Records what it consumes in its journal, before it commits those offsets."""
 
     def __init__(self, settings: argparse.Namespace, tally: ClientTally) -> None:
         self._topic = settings.topic
@@ -35,7 +34,7 @@ class ChaosMember:
         group = "librdkafka-group"
         about = {"kind": "group consumer", "group": group}
         self._journal = Journal(settings.directory, f"librdkafka-member-{settings.number}", about)
-        self._read: dict[int, int] = {}
+        self._uncommitted: dict[int, int] = {}
         """Offsets to commit."""
         self._batch: list[tuple[int, int, int]] = []
         self._consumer = Consumer(
@@ -58,7 +57,7 @@ class ChaosMember:
                 "log_level": 7,
                 "error_cb": lambda _: None,
             },
-            logger=_newest_words(settings.directory / f"librdkafka-member-{settings.number}.log"),
+            logger=_rotating_logger(settings.directory / f"librdkafka-member-{settings.number}.log"),
         )
 
     def run(self, end: threading.Event) -> None:
@@ -66,12 +65,12 @@ class ChaosMember:
         committed = time.monotonic()
         while not end.is_set():
             self._take(self._consumer.poll(0.2))
-            for _ in range(_MAXIMUM):
+            for _ in range(_MAX_POLL_RECORDS):
                 if (message := self._consumer.poll(0)) is None:
                     break
                 self._take(message)
-            self._observe()
-            if self._read and time.monotonic() - committed > _COMMIT_EVERY:
+            self._record_polled()
+            if self._uncommitted and time.monotonic() - committed > _COMMIT_SECONDS:
                 committed = time.monotonic()
                 self._commit()
         self._consumer.close()
@@ -83,55 +82,55 @@ class ChaosMember:
             assert partition is not None and offset is not None, "what was read has a place"
             self._batch.append((partition, offset, value_of(message.value())))
 
-    def _observe(self) -> None:
-        """Writes the entry first, because partitions come and go in the middle of polling."""
+    def _record_polled(self) -> None:
+        """Writes the polled records to the journal. Rebalance callbacks, which run inside a poll, call it first."""
         if self._batch:
             self._journal.observe("poll", self._batch)
             self._tally.add("polled", len(self._batch))
-            self._read.update({partition: offset + 1 for partition, offset, _ in self._batch})
+            self._uncommitted.update({partition: offset + 1 for partition, offset, _ in self._batch})
             self._batch = []
 
     def _commit(self) -> None:
-        self._journal.flush()  # so that nothing is committed that the journal does not have, should this be the end
-        wanted = [TopicPartition(self._topic, partition, offset) for partition, offset in self._read.items()]
+        self._journal.flush()  # so that the journal has every committed record, even after a kill
+        wanted = [TopicPartition(self._topic, partition, offset) for partition, offset in self._uncommitted.items()]
         try:
             done = self._consumer.commit(offsets=wanted, asynchronous=False)
         except KafkaException:
             self._tally.add("commit errors")
             return
-        kept = [[each.partition, each.offset] for each in done or [] if each.error is None]
-        self._journal.observe("commit", kept)
-        for partition, offset in kept:
-            if self._read.get(partition) == offset:
-                del self._read[partition]
+        accepted = [[each.partition, each.offset] for each in done or [] if each.error is None]
+        self._journal.observe("commit", accepted)
+        for partition, offset in accepted:
+            if self._uncommitted.get(partition) == offset:
+                del self._uncommitted[partition]
 
     def _assigned(self, _: Consumer, partitions: list[TopicPartition]) -> None:
-        self._observe()
+        self._record_polled()
         self._journal.observe("assign", [each.partition for each in partitions])
 
     def _revoked(self, _: Consumer, partitions: list[TopicPartition]) -> None:
-        self._observe()
-        if self._read:
+        self._record_polled()
+        if self._uncommitted:
             self._commit()
-        self._gone(partitions, lost=False)
+        self._release(partitions, lost=False)
 
     def _lost(self, _: Consumer, partitions: list[TopicPartition]) -> None:
-        self._observe()
-        self._gone(partitions, lost=True)
+        self._record_polled()
+        self._release(partitions, lost=True)
 
-    def _gone(self, partitions: list[TopicPartition], *, lost: bool) -> None:
+    def _release(self, partitions: list[TopicPartition], *, lost: bool) -> None:
         self._journal.observe("revoke", [each.partition for each in partitions], lost)
         for each in partitions:
-            self._read.pop(each.partition, None)
+            self._uncommitted.pop(each.partition, None)
 
 
-def _newest_words(path: Path) -> logging.Logger:
-    """Keeps the last ten megabytes of a member's log about its group, to explain a member that falls silent."""
+def _rotating_logger(path: Path) -> logging.Logger:
+    """Returns a logger that keeps the last 10 MB of group debug output, to explain a member that stops consuming."""
     handler = RotatingFileHandler(path, maxBytes=_LOG_BYTES, backupCount=1)
     handler.setFormatter(logging.Formatter("%(asctime)s %(message)s"))
-    found = logging.Logger(path.stem)
-    found.addHandler(handler)
-    return found
+    logger = logging.Logger(path.stem)
+    logger.addHandler(handler)
+    return logger
 
 
 def main() -> None:
@@ -141,22 +140,22 @@ def main() -> None:
     parser.add_argument("--directory", type=Path, required=True)
     parser.add_argument("--number", type=int, required=True)
     tally, end = ClientTally(), threading.Event()
-    threading.Thread(target=_listen, args=(end,), daemon=True).start()
-    telling = threading.Thread(target=_tell, args=(tally, end), daemon=True)
-    telling.start()
+    threading.Thread(target=_await_end_of_input, args=(end,), daemon=True).start()
+    reporting = threading.Thread(target=_report_progress, args=(tally, end), daemon=True)
+    reporting.start()
     ChaosMember(parser.parse_args(), tally).run(end)
-    telling.join()
-    say({**tally.counts})
+    reporting.join()
+    print_counters({**tally.counts})
 
 
-def _listen(end: threading.Event) -> None:
+def _await_end_of_input(end: threading.Event) -> None:
     sys.stdin.read()
     end.set()
 
 
-def _tell(tally: ClientTally, end: threading.Event) -> None:
+def _report_progress(tally: ClientTally, end: threading.Event) -> None:
     while not end.wait(1.0):
-        say({**tally.counts})
+        print_counters({**tally.counts})
 
 
 if __name__ == "__main__":

@@ -1,8 +1,7 @@
-"""Provides the addresses of nodes, the commands to start them, and faults of the network between them.
+"""The networks of chaos tests, which provide the brokers' addresses and command prefixes, and inject faults.
 
-There are three kinds with the same interface. `Namespaces` gives each node a network of its own with a switch in
-between. `Loopback` puts a relay in front of each node on 127.0.0.1. Both are programs that take orders. `Direct` has no
-faults.
+`Namespaces` gives each broker a network namespace, connected by a switch. `Loopback` puts a relay in front of each
+broker on 127.0.0.1. `Direct` cannot inject faults.
 """
 
 from __future__ import annotations
@@ -17,7 +16,7 @@ from itertools import chain
 from typing import Any
 
 from sprawl.testing.settings import ReservedPort
-from tools.chaos.links import Weather
+from tools.chaos.links import LinkConditions
 from tools.chaos.switch import OUTSIDE, address
 
 KAFKA_PORT = 9092
@@ -48,9 +47,9 @@ class ChaosNetwork:
         return []
 
     def started(self, node: int, process: int) -> None:
-        """The node has a new process."""
+        """Is called with the ID of each new broker process."""
 
-    def set(self, links: Iterable[tuple[int, int]], weather: Weather) -> None:
+    def set(self, links: Iterable[tuple[int, int]], conditions: LinkConditions) -> None:
         raise NotImplementedError
 
     def clear(self) -> None:
@@ -78,7 +77,7 @@ class Direct(ChaosNetwork):
 
 
 class FaultyNetwork(ChaosNetwork):
-    """A program carries the data between the nodes, and harms it on order."""
+    """A network whose traffic passes through a helper process, which injects faults on command."""
 
     def __init__(self, module: str, members: str, seed: int, *arguments: str) -> None:
         self._program = subprocess.Popen(
@@ -89,26 +88,26 @@ class FaultyNetwork(ChaosNetwork):
             start_new_session=True,
         )
         self._lock = threading.Lock()
-        self._told = self._answer()
+        self._greeting = self._read_response()
 
-    def set(self, links: Iterable[tuple[int, int]], weather: Weather) -> None:
-        self._order({"links": list(links), "weather": asdict(weather)})
+    def set(self, links: Iterable[tuple[int, int]], conditions: LinkConditions) -> None:
+        self._send_command({"links": list(links), "conditions": asdict(conditions)})
 
     def clear(self) -> None:
-        self._order({"clear": True})
+        self._send_command({"clear": True})
 
     def close(self) -> None:
         self._program.communicate(timeout=10)
 
-    def _order(self, order: dict[str, object]) -> None:
+    def _send_command(self, order: dict[str, object]) -> None:
         assert self._program.stdin is not None
         with self._lock:
             self._program.stdin.write(json.dumps(order) + "\n")
             self._program.stdin.flush()
-            told = self._answer()
-        self.carried, self.dropped = told["carried"], told["dropped"]
+            response = self._read_response()
+        self.carried, self.dropped = response["carried"], response["dropped"]
 
-    def _answer(self) -> dict[str, Any]:
+    def _read_response(self) -> dict[str, Any]:
         assert self._program.stdout is not None
         line = self._program.stdout.readline()
         if not line:
@@ -118,7 +117,7 @@ class FaultyNetwork(ChaosNetwork):
 
 
 class Namespaces(FaultyNetwork):
-    """Only inside of `isolation`."""
+    """Gives each broker a network namespace. It works only inside `isolation`."""
 
     outside = address(OUTSIDE)
 
@@ -132,7 +131,7 @@ class Namespaces(FaultyNetwork):
         return address(node), HTTP_PORT
 
     def command(self, node: int) -> list[str]:
-        return ["nsenter", f"--net={self._told['networks'][str(node)]}", "--"]
+        return ["nsenter", f"--net={self._greeting['networks'][str(node)]}", "--"]
 
 
 class Loopback(FaultyNetwork):
@@ -152,13 +151,13 @@ class Loopback(FaultyNetwork):
         return "127.0.0.1", self._ports[node]
 
     def listener(self, node: int) -> tuple[str, int]:
-        return "0.0.0.0", self._own[node].number  # elsewhere than on "any" a node is found where it listens
+        return "0.0.0.0", self._own[node].number  # with a specific address, peers would bypass the relay
 
     def http(self, node: int) -> tuple[str, int]:
         return "127.0.0.1", self._http[node].number
 
     def started(self, node: int, process: int) -> None:
-        self._order({"process": [node, process]})
+        self._send_command({"process": [node, process]})
 
     def close(self) -> None:
         super().close()

@@ -1,7 +1,4 @@
-"""The nodes under test: the `sprawl` command as a user runs it, each on a disk of its own that can be filled and lost.
-
-Every act is synchronous and short, but for `stop`, which waits. Raises `NodeError` when a node does what it must not.
-"""
+"""A broker under test, started with the `sprawl` command, on a disk of its own that can be filled or wiped."""
 
 from __future__ import annotations
 
@@ -19,18 +16,18 @@ from tools.chaos.replicas import Flip
 from tools.harness.sprawl_server import SPRAWL, SprawlServer, is_ready
 
 ADMIN = Path(sys.executable).with_name("sprawl-admin")
-_PIECE = 1 << 20
+_FILL_BYTES = 1 << 20
 
 
 class NodeError(Exception):
-    """A node ended by itself, or not when it was told to."""
+    """A broker exited unexpectedly, or did not stop cleanly."""
 
 
 class ChaosNode(SprawlServer):
     own_session = True
 
     def __init__(self, directory: Path, number: int, network: ChaosNetwork, *, disk_mb: int) -> None:
-        """`disk_mb`: the size of the node's disk; 0 if it cannot have one of its own."""
+        """`disk_mb` is the size of the broker's own disk, or 0 to use the shared file system."""
         super().__init__(directory, options=["--insecure"])
         self.number = number
         self.disk = directory / "disk"
@@ -63,7 +60,7 @@ class ChaosNode(SprawlServer):
         self.settings, self.environment = settings, environment or {}
 
     def format(self, cluster_id: str = "", secret: Path | None = None) -> str:
-        """The cluster's id."""
+        """Formats the data directory, and returns the cluster ID."""
         arguments = ["format", "-d", str(self.data_directory), "--node-id", str(self.number)]
         if cluster_id:
             arguments += ["--cluster-id", cluster_id, "--secret-file", str(secret)]
@@ -95,7 +92,7 @@ class ChaosNode(SprawlServer):
         self.frozen = False
 
     def stop(self, number: signal.Signals = signal.SIGTERM) -> int | None:
-        """Raises `NodeError` unless the exit code is 0. A node that was only about to start may end by the signal."""
+        """Raises `NodeError` unless the broker exits with code 0, or by the signal if it was still starting."""
         if self.process is None:
             return None
         self.thaw()
@@ -129,12 +126,12 @@ class ChaosNode(SprawlServer):
         return len(lost)
 
     def fill(self) -> int:
-        """Takes all the room that is left; how many bytes that was."""
+        """Fills the disk, and returns the number of bytes written."""
         self.full = True
         taken = 0
         with (self.disk / "filler").open("ab", buffering=0) as filler, suppress(OSError):
             while True:
-                taken += filler.write(bytes(_PIECE))
+                taken += filler.write(bytes(_FILL_BYTES))
         with (self.disk / "filler").open("ab", buffering=0) as filler, suppress(OSError):
             while True:
                 taken += filler.write(bytes(512))
@@ -145,7 +142,7 @@ class ChaosNode(SprawlServer):
         self.full = False
 
     def wipe(self) -> None:
-        """The disk is lost, with all that was on it."""
+        """Deletes the data directory."""
         assert not self.running
         shutil.rmtree(self.data_directory)
 

@@ -39,8 +39,7 @@ _RECORDS_BETWEEN_CUTS: Final = 400
 _PATIENCE_SECONDS: Final = 180.0
 _ALARMING: Final = re.compile(r"damage|Traceback|records may be missing")
 _WITHOUT_POWER: Final = re.compile(r"Read-only file system|Input/output error|key-value store .*: File exists")
-"""A node outlives its disk by a moment, and may log these errors then. RocksDB reports the last one if it cannot look
-at its directory."""
+"""Errors that a broker may log in the moment between the loss of its disk and its own end."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,7 +102,7 @@ class PowerTrial:
         self.counts: Counter[str] = Counter()
 
     def run(self, cuts: int) -> list[str]:
-        """Returns the broken promises. Raises `NodeError` if the cluster does not come back."""
+        """Returns the violated guarantees. Raises `NodeError` if the cluster does not recover."""
         while self.counts["cuts"] < cuts:
             self._until_progress()
             self._round()
@@ -152,7 +151,7 @@ class PowerTrial:
                 raise NodeError(f"node {node.number} is not ready; its log is {node.log_path}")
 
     def _cut(self, nodes: Sequence[ChaosNode], flushes: int, *, seconds: float) -> None:
-        """Cuts the power of all nodes once the first of their disks has had so many flushes."""
+        """Cuts the power of these brokers once any of their disks has completed the given number of flushes."""
         disks = [self._disks[node.number] for node in nodes]
         for disk in disks:
             disk.fail_after(flushes)

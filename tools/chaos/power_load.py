@@ -29,7 +29,7 @@ _LARGE: Final = 0.002
 _REPEATED_KEYS: Final = 0.3
 _ABORTED: Final = 0.2
 _FLUSH_SECONDS: Final = (0.5, 3.0, 20.0)
-"""Times after which a transaction is aborted whose records are not all acknowledged."""
+"""The timeouts after which a transaction with unacknowledged records is aborted."""
 _PATIENCE_SECONDS: Final = 600
 _EXAMPLES: Final = 5
 
@@ -140,7 +140,7 @@ class PowerLoad:
         self._transactions.acknowledge_commit(number)
 
     def judge(self) -> list[str]:
-        """Ends the producers, reads all records, and returns the broken promises."""
+        """Stops the producers, reads all records, and returns the violated guarantees."""
         self._halt.set()
         for thread in self._threads:
             thread.join()

@@ -1,12 +1,10 @@
-"""Simulates the network between nodes on machines without namespaces, by a relay for TCP and UDP in front of each
-node.
+"""Injects network faults on hosts without namespaces, through a TCP and UDP relay in front of each broker.
 
-Each node advertises the address of its relay. Arguments: `NODE:RELAY_PORT:NODE_PORT,...` and a seed. Orders and
-answers are those of the switch. In addition, `{"process": [1, 4711]}` tells the process id of a node.
+Each broker advertises its relay's address. The arguments are `NODE:RELAY_PORT:NODE_PORT,...` and a seed. The commands
+and responses are those of `switch.py`, plus `{"process": [1, 4711]}`, which registers a broker's process ID.
 
-The relay recognises the sender by its port (UDP), or by asking the kernel for the process at the other end (TCP). A
-stream cannot lose data, so lost packets come later, like retransmissions. Blocked links hold data until they are
-unblocked.
+The relay identifies a UDP sender by its port, and a TCP sender by the process that owns the socket. A stream cannot
+lose data, so packet loss becomes a delay, and a blocked link holds data until it is unblocked.
 """
 
 from __future__ import annotations
@@ -22,19 +20,19 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-from tools.chaos.links import LinkRules, Weather
+from tools.chaos.links import LinkConditions, LinkRules
 from tools.chaos.switch import OUTSIDE
 
 _HOST: Final = "127.0.0.1"
-_PIECE: Final = 65_536
+_CHUNK_BYTES: Final = 65_536
 _RECHECK_SECONDS: Final = 0.05
-_SENT_AGAIN: Final = 0.25
-"""Seconds until TCP would send a lost packet again."""
+_RETRANSMIT_SECONDS: Final = 0.25
+"""TCP's retransmission delay."""
 
 
 class ChaosRelays:
     def __init__(self, ports: dict[int, tuple[int, int]], rules: LinkRules) -> None:
-        """`ports`: by node, where its relay listens, and where it listens itself."""
+        """`ports` has each broker's relay port and its own port."""
         self._ports = ports
         self._rules = rules
         self._nodes = {own: node for node, (_, own) in ports.items()}
@@ -50,22 +48,22 @@ class ChaosRelays:
                 partial(_Datagrams, self, node), local_addr=(_HOST, port)
             )
             self._sockets[node] = transport
-            await asyncio.start_server(partial(self._carry, node), _HOST, port, limit=_PIECE)
+            await asyncio.start_server(partial(self._relay_connection, node), _HOST, port, limit=_CHUNK_BYTES)
         orders = asyncio.StreamReader()
         await loop.connect_read_pipe(lambda: asyncio.StreamReaderProtocol(orders), sys.stdin)
-        _say({"networks": {}})
+        _respond({"networks": {}})
         while line := await orders.readline():
-            self._obey(json.loads(line))
+            self._run_command(json.loads(line))
 
-    def _obey(self, order: dict[str, Any]) -> None:
+    def _run_command(self, order: dict[str, Any]) -> None:
         if "process" in order:
             node, process = order["process"]
             self._processes[node] = process
         elif order.get("clear"):
             self._rules.clear()
         else:
-            self._rules.set([(a, b) for a, b in order["links"]], Weather(**order["weather"]))
-        _say({"carried": self.carried, "dropped": self.dropped})
+            self._rules.set([(a, b) for a, b in order["links"]], LinkConditions(**order["conditions"]))
+        _respond({"carried": self.carried, "dropped": self.dropped})
 
     # -- datagrams --------------------------------------------------------------------------------------------
 
@@ -79,41 +77,43 @@ class ChaosRelays:
             self.dropped += 1
             return
         self.carried += 1
-        send = self._sockets[source].sendto  # from the sender's own relay: that is the address others know it by
+        send = self._sockets[source].sendto  # the sender's relay has its advertised address
         asyncio.get_running_loop().call_later(arrival - now, send, data, (_HOST, self._ports[target][1]))
 
     # -- streams ----------------------------------------------------------------------------------------------
 
-    async def _carry(self, target: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def _relay_connection(self, target: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         source = self._owner(writer.get_extra_info("peername")[1])
-        there: asyncio.StreamWriter | None = None
+        upstream: asyncio.StreamWriter | None = None
         with suppress(OSError, asyncio.CancelledError):
-            await self._passable(source, target)
-            await self._passable(target, source)
-            back, there = await asyncio.open_connection(_HOST, self._ports[target][1], limit=_PIECE)
-            ways = [
-                asyncio.create_task(self._pour(reader, there, source, target)),
-                asyncio.create_task(self._pour(back, writer, target, source)),
+            await self._await_passage(source, target)
+            await self._await_passage(target, source)
+            back, upstream = await asyncio.open_connection(_HOST, self._ports[target][1], limit=_CHUNK_BYTES)
+            directions = [
+                asyncio.create_task(self._copy_stream(reader, upstream, source, target)),
+                asyncio.create_task(self._copy_stream(back, writer, target, source)),
             ]
-            await asyncio.wait(ways, return_when=asyncio.FIRST_COMPLETED)
-            for way in ways:
-                way.cancel()
-            await asyncio.gather(*ways, return_exceptions=True)
-        for end in (writer, there):
+            await asyncio.wait(directions, return_when=asyncio.FIRST_COMPLETED)
+            for direction in directions:
+                direction.cancel()
+            await asyncio.gather(*directions, return_exceptions=True)
+        for end in (writer, upstream):
             if end is not None:
                 end.close()
 
-    async def _pour(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, source: int, target: int) -> None:
+    async def _copy_stream(
+        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, source: int, target: int
+    ) -> None:
         with suppress(OSError):
-            while piece := await reader.read(_PIECE):
-                await self._passable(source, target)
-                writer.write(piece)
+            while chunk := await reader.read(_CHUNK_BYTES):
+                await self._await_passage(source, target)
+                writer.write(chunk)
                 self.carried += 1
                 await writer.drain()
-        await self._passable(source, target)  # an end is a packet, too
+        await self._await_passage(source, target)  # the FIN crosses the link too
 
-    async def _passable(self, source: int, target: int) -> None:
-        """Waits as long as a packet would take."""
+    async def _await_passage(self, source: int, target: int) -> None:
+        """Waits until a packet would have crossed the link."""
         while True:
             now = time.monotonic()
             arrival = self._rules.arrival(source, target, now)
@@ -122,7 +122,7 @@ class ChaosRelays:
                     await asyncio.sleep(arrival - now)
                 return
             self.dropped += 1
-            await asyncio.sleep(_RECHECK_SECONDS if self._rules.blocked(source, target) else _SENT_AGAIN)
+            await asyncio.sleep(_RECHECK_SECONDS if self._rules.blocked(source, target) else _RETRANSMIT_SECONDS)
 
     def _owner(self, port: int) -> int:
         """Returns the node that owns the socket, or the number for clients."""
@@ -156,8 +156,8 @@ def _inode(port: int) -> str:
     return ""
 
 
-def _say(words: dict[str, Any]) -> None:
-    sys.stdout.write(json.dumps(words) + "\n")
+def _respond(response: dict[str, Any]) -> None:
+    sys.stdout.write(json.dumps(response) + "\n")
     sys.stdout.flush()
 
 

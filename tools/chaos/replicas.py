@@ -1,8 +1,7 @@
-"""Compares the replicas of a partition batch by batch on the disks of stopped nodes.
+"""Compares the replicas of a topic batch by batch, on the disks of stopped brokers.
 
-Takes data directories and the places of flipped bits, and returns the differences. Replicas may end at different
-offsets if one was stopped earlier, and begin at different ones if one has moved more to the cloud tier. In between
-they must be equal, byte for byte. An unrepaired bit that no read has found is counted, but is no error.
+A replica may end earlier because it stopped earlier, or start later because of the cloud tier. The range that two
+replicas share must be identical. A flipped bit that was never read is counted, but is not an error.
 """
 
 from __future__ import annotations
@@ -13,21 +12,20 @@ from pathlib import Path
 from struct import Struct
 
 _HEAD = Struct(">qi")
-"""Head of a batch: base offset, and length of the rest."""
+"""A batch's base offset, and the length of the rest."""
 
 
 @dataclass(frozen=True, slots=True)
 class Flip:
     segment: Path
     at: int
-    """The byte."""
+    """The position of the byte in the segment."""
     bit: int
     byte: int
     """Value of the byte after the fault."""
 
     @property
-    def there(self) -> bool:
-        """Returns True if the bit is not repaired."""
+    def is_unrepaired(self) -> bool:
         try:
             with self.segment.open("rb") as file:
                 file.seek(self.at)
@@ -51,7 +49,7 @@ class ReplicaBatch:
 class Comparison:
     problems: list[str] = field(default_factory=list)
     unread: int = 0
-    """Flipped bits that are still there."""
+    """The number of unrepaired flipped bits."""
 
 
 def compare(directories: Iterable[Path], topic: str, flips: Iterable[Flip] = ()) -> Comparison:
@@ -66,7 +64,7 @@ def compare(directories: Iterable[Path], topic: str, flips: Iterable[Flip] = ())
     for name, replicas in sorted(copies.items()):
         first, *others = replicas
         for other in others:
-            for one, two in _abreast(batches(first), batches(other)):
+            for one, two in _aligned_batches(batches(first), batches(other)):
                 if (one.offset, one.content) == (two.offset, two.content):
                     continue
                 flipped = {flip for flip in known if one.covers(flip) or two.covers(flip)}
@@ -80,7 +78,9 @@ def compare(directories: Iterable[Path], topic: str, flips: Iterable[Flip] = ())
     return comparison
 
 
-def _abreast(one: Iterator[ReplicaBatch], other: Iterator[ReplicaBatch]) -> Iterator[tuple[ReplicaBatch, ReplicaBatch]]:
+def _aligned_batches(
+    one: Iterator[ReplicaBatch], other: Iterator[ReplicaBatch]
+) -> Iterator[tuple[ReplicaBatch, ReplicaBatch]]:
     """Pairs batches from the first offset that both replicas have."""
     first, second = next(one, None), next(other, None)
     if first is None or second is None:

@@ -30,27 +30,27 @@ def summary(plan: ChaosPlan, outcome: ChaosOutcome) -> dict[str, Any]:
 
 
 def show(plan: ChaosPlan, outcome: ChaosOutcome, console: Console) -> None:
-    told = summary(plan, outcome)
-    operations = told["operations"]
+    report = summary(plan, outcome)
+    operations = report["operations"]
     table = Table(show_header=False, box=None, pad_edge=False)
     table.add_row("records sent", f"{operations['sent']:,}")
     table.add_row("acknowledged", f"{operations['acked']:,}")
     table.add_row("outcome unknown", f"{operations['unknown']:,}")
     table.add_row("failed for sure", f"{operations['fail']:,}")
     table.add_row("producers that gave up", str(operations["fatal"]))
-    if told["deadlocked_clients"]:
-        table.add_row("clients that hung by themselves", str(told["deadlocked_clients"]))
+    if report["deadlocked_clients"]:
+        table.add_row("clients that hung by themselves", str(report["deadlocked_clients"]))
     table.add_row("read by groups", f"{operations['polled']:,}")
-    table.add_row("in the log at the end", f"{told['records']:,}")
-    fired = ", ".join(f"{kind} {number}" for kind, number in told["faults"].items())
+    table.add_row("in the log at the end", f"{report['records']:,}")
+    fired = ", ".join(f"{kind} {number}" for kind, number in report["faults"].items())
     table.add_row("faults", f"{sum(outcome.fired.values())}: {fired}")
-    if told["skipped"]:
-        table.add_row("skipped", ", ".join(f"{kind} {number}" for kind, number in told["skipped"].items()))
+    if report["skipped"]:
+        table.add_row("skipped", ", ".join(f"{kind} {number}" for kind, number in report["skipped"].items()))
     if outcome.unread_flips:
         table.add_row("flipped bits nobody read", str(outcome.unread_flips))
     settled = outcome.settled or [0.0]
     table.add_row("all well after a round", f"{max(settled):.1f} s at the latest, of {len(outcome.settled)} rounds")
-    gaps = ", ".join(f"{partition}: {gap} s" for partition, gap in told["longest_gap_seconds"].items())
+    gaps = ", ".join(f"{partition}: {gap} s" for partition, gap in report["longest_gap_seconds"].items())
     table.add_row("longest without an acknowledgement", gaps)
     table.add_row("seed", str(plan.seed))
     table.add_row("result", "[red]violated[/]" if outcome.problems else "[green]passed[/]")

@@ -88,7 +88,7 @@ class Screen:
         )
 
     def _faults(self) -> str:
-        now = [channel.now for channel in self._run.nemesis.channels if channel.now]
+        now = [channel.now for channel in self._run.nemesis.tracks if channel.now]
         return "fault now: " + (", ".join(now) or "none")
 
     def _state(self, node: ChaosNode) -> str:

@@ -1,8 +1,7 @@
-"""librdkafka's clients of a run: a program that writes, and the seats of a group, whose members have a program each.
+"""The librdkafka clients of a chaos test: one program with the producers, and one for each group member.
 
-librdkafka 2.16 can deadlock while a broker leaves (`docs/inside/chaos.md`), and then its member is silent for good.
-Only that is excused: a member whose library's main thread has not run for a while gets a successor. One that is silent
-although that thread runs keeps its seat, and the round fails.
+librdkafka 2.16 can deadlock while a broker leaves (`docs/inside/chaos.md`). A member is therefore replaced if the
+library's main thread has not run for a while. A member that stops consuming for any other reason fails the round.
 """
 
 from __future__ import annotations
@@ -21,19 +20,19 @@ from typing import Final, Protocol
 from tools.chaos.clients import Program
 
 DEADLOCKED_AFTER: Final = 30.0
-"""Seconds that a thread does not run which looks at its timers once a second, whatever the nodes do."""
+"""Idle seconds that prove a deadlock, because the main thread normally wakes for its timers every second."""
 _SEATS: Final = 2
 _STACKS_SECONDS: Final = 30.0
 
 
 class TimelineNote(Protocol):
-    """`Timeline.observe`."""
+    """The signature of `FaultTimeline.observe`."""
 
     def __call__(self, what: str, /, **details: object) -> None: ...
 
 
 class MainThread:
-    """The main thread of librdkafka in another process. Without `/proc` it is never found and never still."""
+    """Watches librdkafka's main thread in another process. Without `/proc`, it never reports the thread as idle."""
 
     def __init__(self, pid: int) -> None:
         self._tasks = Path(f"/proc/{pid}/task")
@@ -42,23 +41,23 @@ class MainThread:
 
     def still(self) -> float:
         """Returns the seconds for which the thread has not run, as far as observed."""
-        runs = self._count()
+        runs = self._context_switches()
         if runs != self._runs or not runs:
             self._runs, self._since = runs, time.monotonic()
         return time.monotonic() - self._since
 
-    def _count(self) -> str:
+    def _context_switches(self) -> str:
         """Returns the thread's context switches."""
         for task in self._tasks.glob("*"):
             with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # threads end at any time
                 if (task / "comm").read_text().strip() == "rdk:main":
-                    said = (task / "status").read_text().splitlines()
-                    return " ".join(line for line in said if "ctxt_switches" in line)
+                    status = (task / "status").read_text().splitlines()
+                    return " ".join(line for line in status if "ctxt_switches" in line)
         return ""
 
 
 class Seat:
-    """A place in the group, and who sits there."""
+    """One member of the group, whose process is replaced after a deadlock."""
 
     def __init__(
         self,
@@ -75,8 +74,8 @@ class Seat:
         self._observe = note
         self._wait_limit = wait_limit
         self._former: Counter[str] = Counter()
-        """Results of former clients in this place."""
-        self._sit()
+        """The counters of the processes that were replaced."""
+        self._start_member()
 
     @property
     def counts(self) -> Counter[str]:
@@ -85,17 +84,17 @@ class Seat:
     def check(self) -> None:
         self.member.check()
         if self._main_thread.still() > self._wait_limit:
-            self._succeed()
+            self._replace_member()
 
-    def _succeed(self) -> None:
+    def _replace_member(self) -> None:
         stacks = self._journals / f"{self.member.name.replace(' ', '-')}.stacks"
         stacks.write_text(_stacks(self.member.pid))
         self.member.kill()
         self._former += self.member.counts + Counter(deadlocked=1)
         self._observe("a client is deadlocked by itself", client=self.member.name, stacks=stacks)
-        self._sit()
+        self._start_member()
 
-    def _sit(self) -> None:
+    def _start_member(self) -> None:
         number = next(self._numbers)
         command = [*self._command, "--directory", str(self._journals), "--number", str(number)]
         self.member = Program(f"librdkafka member {number}", command, self._journals.parent / "librdkafka.log")
@@ -103,7 +102,7 @@ class Seat:
 
 
 class Librdkafka:
-    """All of them, as if they were one program."""
+    """Presents the producers and group members as one `Program`."""
 
     name: Final = "librdkafka"
 
@@ -154,7 +153,7 @@ class Librdkafka:
 
 
 def _stacks(pid: int) -> str:
-    """Returns the kernel stacks of a process, which show the cause of a hang."""
+    """Returns the stack traces of a process's threads, which show the cause of a hang."""
     debugger = shutil.which("gdb")
     if debugger is None:
         return "there is no gdb here that could tell\n"

@@ -1,8 +1,4 @@
-"""The object store under test: a real MinIO beside the clients, which all nodes reach through the network of the run.
-
-In: a directory and an address. Out: what nodes need to know of it, and a program that can be killed or frozen. Its disk
-is never harmed: what an object store took is what a tier may rely on.
-"""
+"""A real MinIO for chaos tests, which can be killed or paused. Its disks are never damaged."""
 
 from __future__ import annotations
 
@@ -59,10 +55,10 @@ class ChaosStore:
             Minio(place, program(), port.number, host=host, drives=tuple(drives) if servers > 1 else ())
             for port, place in zip(ports, places, strict=True)
         ]
-        self._struck = 0
+        self._fault_count = 0
 
     def start(self) -> None:
-        """Nodes and tools that are started from now on find it by the environment, as any AWS tool does."""
+        """Starts all stopped servers, and points the environment of later child processes at the store."""
         stopped = [each for each in self._servers if each.process is None]
         for server in stopped:
             server.launch()
@@ -79,29 +75,29 @@ class ChaosStore:
             asyncio.run(make_bucket(_BUCKET))
 
     def environment(self, node: int) -> dict[str, str]:
-        """Returns the address that a node uses. Nodes take turns."""
+        """Returns the environment that points a broker at one of the servers, in turn."""
         return {"AWS_ENDPOINT_URL_S3": self._servers[node % len(self._servers)].endpoint}
 
     def kill(self) -> None:
-        """Kills a server; another one each time."""
-        self._struck += 1
-        self._one.stop()
+        """Kills the next server in turn."""
+        self._fault_count += 1
+        self._current_victim.stop()
 
     def stop(self) -> None:
         for server in self._servers:
             server.stop()
 
     def freeze(self) -> None:
-        self._struck += 1
+        self._fault_count += 1
         self._signal(signal.SIGSTOP)
 
     def thaw(self) -> None:
         self._signal(signal.SIGCONT)
 
     @property
-    def _one(self) -> Minio:
-        return self._servers[self._struck % len(self._servers)]
+    def _current_victim(self) -> Minio:
+        return self._servers[self._fault_count % len(self._servers)]
 
     def _signal(self, number: signal.Signals) -> None:
-        assert self._one.process is not None
-        self._one.process.send_signal(number)
+        assert self._current_victim.process is not None
+        self._current_victim.process.send_signal(number)

@@ -1,6 +1,6 @@
-"""Connects the nodes' networks: a program with one TUN device per member that forwards packets as `Rules` allow.
+"""Connects the nodes' networks: a program with one TUN device per member that forwards packets as `LinkRules` allow.
 
-Reads orders from standard input, a line of JSON each. `{"links": [[1, 2]], "weather": {"blocked": true}}` sets
+Reads orders from standard input, a line of JSON each. `{"links": [[1, 2]], "conditions": {"blocked": true}}` sets
 directions of links, and `{"clear": true}` clears all. Writes `{"networks": {"1": "/proc/../fd/7"}}` once all devices
 are up, then a line per order with the packets carried and dropped so far. Ends with its input.
 
@@ -23,7 +23,7 @@ import time
 from typing import Any, Final
 
 from tools.chaos.isolation import current_network, enter_network, new_network, open_tun
-from tools.chaos.links import LinkRules, Weather
+from tools.chaos.links import LinkConditions, LinkRules
 
 OUTSIDE: Final = 100
 _PREFIX: Final = "10.77.0."
@@ -57,7 +57,7 @@ class Switch:
             for key, _ in self._selector.select(wait):
                 if key.data is not None:
                     self._read(key.fd)
-                elif not self._obey():
+                elif not self._run_command():
                     return
             self._deliver_late()
 
@@ -92,7 +92,7 @@ class Switch:
         except OSError:
             self.dropped += 1
 
-    def _obey(self) -> bool:
+    def _run_command(self) -> bool:
         piece = os.read(sys.stdin.fileno(), 65_536)
         if not piece:
             return False
@@ -102,8 +102,8 @@ class Switch:
             if order.get("clear"):
                 self._rules.clear()
             else:
-                self._rules.set([(a, b) for a, b in order["links"]], Weather(**order["weather"]))
-            _say({"carried": self.carried, "dropped": self.dropped})
+                self._rules.set([(a, b) for a, b in order["links"]], LinkConditions(**order["conditions"]))
+            _respond({"carried": self.carried, "dropped": self.dropped})
         return True
 
 
@@ -114,7 +114,7 @@ def _is_syn(packet: bytes) -> bool:
 
 
 def connect(members: list[int], mtu: int) -> tuple[dict[int, int], dict[int, int]]:
-    """Devices by member, those of OUTSIDE in this process's network; and networks by member."""
+    """Returns the TUN devices and the network namespaces by member. `OUTSIDE` stays in this process's namespace."""
     home = current_network()
     devices, networks = {}, {}
     for member in members:
@@ -138,15 +138,15 @@ def _device(member: int, mtu: int) -> int:
     return device
 
 
-def _say(words: dict[str, Any]) -> None:
-    sys.stdout.write(json.dumps(words) + "\n")
+def _respond(response: dict[str, Any]) -> None:
+    sys.stdout.write(json.dumps(response) + "\n")
     sys.stdout.flush()
 
 
 def main() -> None:
     members, seed = [int(each) for each in sys.argv[1].split(",")], sys.argv[2]
     devices, networks = connect(members, mtu=int(sys.argv[3]))
-    _say({"networks": {member: f"/proc/{os.getpid()}/fd/{number}" for member, number in networks.items()}})
+    _respond({"networks": {member: f"/proc/{os.getpid()}/fd/{number}" for member, number in networks.items()}})
     Switch(devices, LinkRules(random.Random(f"links {seed}"))).run()
 
 

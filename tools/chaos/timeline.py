@@ -1,4 +1,4 @@
-"""Everything that happened in a run, in order: a line of JSON per event, on the clock of the clients' journals."""
+"""The events of a chaos test as lines of JSON, on the same clock as the clients' journals."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ Listener = Callable[[str], None]
 
 class FaultTimeline:
     def __init__(self, path: Path, *, listener: Listener | None = None) -> None:
-        """`listener` is told each event as a line of text."""
+        """`listener` receives each event as a line of text."""
         self.began = time.monotonic()
         self.recent: deque[str] = deque(maxlen=8)
         self._file = path.open("a", buffering=1)
@@ -28,9 +28,9 @@ class FaultTimeline:
         if node is not None:
             event["node"] = node
         event.update(details)
-        said = " ".join(f"{key}={value}" for key, value in details.items())
+        detail_text = " ".join(f"{key}={value}" for key, value in details.items())
         place = f" node {node}" if node is not None else ""
-        text = f"{now - self.began:8.1f} s  {what}{place}{'  ' if said else ''}{said}"
+        text = f"{now - self.began:8.1f} s  {what}{place}{'  ' if detail_text else ''}{detail_text}"
         with self._lock:
             self._file.write(json.dumps(event, default=str) + "\n")
             self.recent.append(text)

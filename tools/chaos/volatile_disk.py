@@ -39,7 +39,7 @@ _SECTOR_BYTES: Final = {"ext4": (512, 4096), "xfs": (4096,)}
 """Units in which writes are torn. XFS cannot always mount after a block of its metadata was torn."""
 FILE_SYSTEMS: Final = tuple(_FORMAT)
 _SIZE: Final = 2 << 30
-"""Bytes of a disk. Only those that are written take memory."""
+"""The size of a disk. Only written bytes take memory."""
 _DETACH_SECONDS: Final = 120.0
 
 
@@ -68,7 +68,7 @@ class VolatileImage:
             self.flushes_left = None if self.flushes_left is None else self.flushes_left - 1
 
     def power_on(self, sector_sizes: Sequence[int]) -> int:
-        """Lets each unflushed sector keep its writes up to a point of its own. Returns the number of lost writes."""
+        """Reverts a random number of the latest unflushed writes in each sector. Returns the number of lost writes."""
         sector_bytes = self._rng.choice(sector_sizes)
         kept_share = self._rng.choice((0.0, 0.3, 0.5, 0.8, 0.95))
         kept: set[int] = set()
@@ -111,7 +111,7 @@ def _answer(image: VolatileImage, opcode: int, body: bytes) -> bytes:
 
 
 def _serve(device: int, orders: Connection, seed: int) -> None:
-    """Answers the kernel, and takes orders: functions of the image."""
+    """Serves the kernel's FUSE requests, and the commands of the parent process."""
     image = VolatileImage(_SIZE, random.Random(seed))
     while True:
         readable, _, _ = select.select([device, orders], [], [])
@@ -158,7 +158,7 @@ class VolatileDisk:
         self._order(setattr, "flush_seconds", seconds)
 
     def fail_after(self, flushes: int) -> None:
-        """Lets the power fail during a flush, once so many have succeeded."""
+        """Schedules a power failure during the flush that follows this many successful ones."""
         self._order(setattr, "flushes_left", flushes)
 
     def fail_now(self) -> None:
@@ -181,7 +181,7 @@ class VolatileDisk:
         subprocess.run(["mount", "-o", "loop", self._image, self._mount_point], check=True)
 
     def _unmount(self) -> None:
-        """Waits until the loop device has gone, with all that the kernel has cached. Raises `TimeoutError`."""
+        """Waits until the loop device and its cached pages are released. Raises `TimeoutError`."""
         deadline = time.monotonic() + _DETACH_SECONDS
         while subprocess.run(["umount", self._mount_point], capture_output=True, check=False).returncode:
             _pause_until(deadline, f"{self._mount_point} stays busy")

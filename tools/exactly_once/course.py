@@ -13,7 +13,7 @@ from tools.chaos import store
 from tools.chaos.cluster import ChaosCluster
 from tools.chaos.faults import ChaosKind
 from tools.chaos.journal import Journal
-from tools.chaos.liveness import Observer, waited
+from tools.chaos.liveness import Observer, wait_for_checks
 from tools.chaos.nemesis import ChaosNemesis
 from tools.chaos.network import Direct
 from tools.chaos.store import ChaosStore
@@ -103,7 +103,7 @@ def run(
     except Exception as error:  # noqa: BLE001 - ends the run; the logs are kept
         problem(f"{type(error).__name__}: {error}")
     finally:
-        nemesis.rest()
+        nemesis.stop()
         if fleet is not None:
             fleet.kill()
             outcome.applications = fleet.counts
@@ -129,7 +129,7 @@ def _harm(
     workload: ExactlyOnceWorkload,
     problem: Callable[[str], None],
 ) -> None:
-    nemesis.act()
+    nemesis.start()
     end = time.monotonic() + plan.seconds
     while time.monotonic() < end:
         time.sleep(0.2)
@@ -137,7 +137,7 @@ def _harm(
         fleet.poll(may_kill=True)
         for wrong in workload.poll(fleet):
             problem(wrong)
-    nemesis.rest()
+    nemesis.stop()
 
 
 def _finish(
@@ -155,7 +155,7 @@ def _finish(
         ([observer.not_ready, observer.out_of_sync], _WHOLE_SECONDS),
         ([workload.unfinished], workload.wait_limit),
     ):
-        _, wrong = waited(checks, seconds, poll)
+        _, wrong = wait_for_checks(checks, seconds, poll)
         if wrong:
             problem(f"{seconds:.0f} s after the last fault: {'; '.join(wrong[:6])}")
     fleet.stop()

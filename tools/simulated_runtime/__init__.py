@@ -1,8 +1,8 @@
-"""The runtime of a node under simulation: virtual time, a network and disks that fail as they may, all from one seed.
+"""A deterministic `Runtime` with virtual time, and with a network and disks that can fail. One seed decides everything.
 
-Open `simulation.py` first. A world has one scheduler (`scheduler.py`) and one network (`fabric.py`); each
-machine (`node.py`) has a disk (`disk.py`) and runs one process at a time, which has an asyncio loop (`loop.py`) and a
-`Runtime` (`runtime.py`) of its own. Node code is ordinary asyncio and can't tell the difference.
+Read `simulation.py` first. A simulation has one scheduler (`scheduler.py`) and one network (`fabric.py`). Each host
+(`node.py`) has a disk (`disk.py`) and runs one process at a time, with its own event loop (`loop.py`) and `Runtime`
+(`runtime.py`). The broker's code runs on it unchanged.
 """
 
 from tools.simulated_runtime.disk import SimulatedDisk

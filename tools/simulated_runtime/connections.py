@@ -1,11 +1,9 @@
-"""One end of a simulated TCP connection, as asyncio shows it: a transport that drives a protocol.
+"""One end of a simulated TCP connection: an asyncio transport, which calls its protocol on the process's own loop.
 
-In: what the process writes, and segments from the pipe. Out: the protocol's callbacks, always on the process's own
-loop: connection_made, data_received or get_buffer/buffer_updated, pause_writing/resume_writing, eof_received,
-connection_lost. Follows uvloop where it differs from asyncio: what is written is not copied but leaves at the end of
-the turn, so a buffer changed after `write` is sent changed.
+It follows uvloop where that differs from asyncio. Written data is not copied, and is sent at the end of the iteration,
+so a buffer that changes after `write` is sent in its changed form.
 
-States: opening > connected > closing (what was written leaves first) > closed. Never back.
+    opening -> connected -> closing (until written data is sent) -> closed
 """
 
 from __future__ import annotations
@@ -27,16 +25,16 @@ if TYPE_CHECKING:
     from tools.simulated_runtime.node import Process, SimulatedNode
 
 WINDOW: Final = 512 * 1024
-"""Bytes that the two kernels hold for one direction: under way and not yet read."""
+"""The bytes that both kernels buffer in one direction, in transit or unread."""
 _HIGH_WATER: Final = 64 * 1024
 _MAX_READ: Final = 256 * 1024
 _SEGMENT: Final = int(Event.SEGMENT)
-_READ_SHORT: Final = 0.1
-"""Share of reads that get only a part of what is there, so that frames break anywhere."""
+_SHORT_READ_FRACTION: Final = 0.1
+"""The fraction of reads that return only part of the available data, so that frames are split anywhere."""
 
 
 class SimulatedTransport:
-    """A transport. Like uvloop's, it is no subclass of `asyncio.Transport`, so that no code relies on that."""
+    """A transport that, like uvloop's, does not inherit from `asyncio.Transport`, so that no code relies on that."""
 
     def __init__(self, fabric: Fabric, process: Process, number: int, name: tuple[str, int], peer: tuple[str, int]):
         self._extra: dict[str, object] = {"sockname": name, "peername": peer}
@@ -57,12 +55,12 @@ class SimulatedTransport:
         self._unread_size = 0
         self._reading = True
         self._read_due = False
-        self._ended = False  # the peer has said that it sends no more
-        self._end_told = False
-        self._ending = False  # we want to say so once all is sent
-        self._end_sent = False
+        self._has_received_fin = False
+        self._has_reported_eof = False
+        self._wants_fin = False
+        self._has_sent_fin = False
         self._closing = False
-        self._told_lost = False
+        self._is_lost = False
         process.endpoints[self] = None
 
     @property
@@ -82,12 +80,12 @@ class SimulatedTransport:
     def send_mark(self, mark: Mark) -> None:
         self._out.send(mark)
 
-    # Requests of the process
+    # The transport's interface
 
     def write(self, data: Buffer) -> None:
         if not isinstance(data, bytes | bytearray | memoryview):
             raise TypeError(f"data: expected a bytes-like object, got {type(data).__name__}")
-        if self._ending:
+        if self._wants_fin:
             raise RuntimeError("Cannot call write() after write_eof()")
         if self._closing or not self.connected or not data:
             return
@@ -96,7 +94,7 @@ class SimulatedTransport:
         self._wrote()
 
     def writelines(self, list_of_data: Iterable[Buffer]) -> None:
-        if self._ending:
+        if self._wants_fin:
             raise RuntimeError("Cannot call writelines() after write_eof()")
         if self._closing or not self.connected:
             return
@@ -108,8 +106,8 @@ class SimulatedTransport:
             self._wrote()
 
     def write_eof(self) -> None:
-        if not self._closing and not self._ending:
-            self._ending = True
+        if not self._closing and not self._wants_fin:
+            self._wants_fin = True
             self._flush_soon()
 
     def can_write_eof(self) -> bool:
@@ -122,7 +120,7 @@ class SimulatedTransport:
             self._flush_soon()
 
     def abort(self) -> None:
-        if not self._told_lost:
+        if not self._is_lost:
             self._out.clear()
             self._out.send(Mark.RST)
         self.break_off(None)
@@ -167,12 +165,12 @@ class SimulatedTransport:
         assert self._protocol is not None
         return self._protocol
 
-    # Events of the world
+    # Events of the network
 
     def receive(self, segment: bytes) -> None:
         scheduler, size = self._fabric.scheduler, len(segment)
         scheduler.trace.add(scheduler.now, _SEGMENT, self._number, size, crc32(segment))
-        if self._told_lost:
+        if self._is_lost:
             self._peer.refuse_further()
             return
         self._unread.append(segment)
@@ -187,12 +185,12 @@ class SimulatedTransport:
             self.reset()
         elif segment is Mark.OPEN:
             self._fabric.accept(self)
-        elif not self._told_lost:
-            self._ended = True
+        elif not self._is_lost:
+            self._has_received_fin = True
             self._want_read()
 
     def refuse_further(self) -> None:
-        """The other side is gone, and its kernel says so to whatever still arrives there."""
+        """Resets the connection, because the peer's socket is closed and its kernel rejects further data."""
         fabric = self._fabric
         link = fabric.links.between(self._peer.node.name, self.node.name)
         if link.tcp_blocked:
@@ -204,27 +202,27 @@ class SimulatedTransport:
         self.break_off(ConnectionResetError(errno.ECONNRESET, os.strerror(errno.ECONNRESET)))
 
     def break_off(self, error: Exception | None) -> None:
-        """No more bytes pass either way; the protocol hears of it in its next turn."""
-        if self._told_lost:
+        """Ends the connection in both directions. The protocol is notified in the next iteration."""
+        if self._is_lost:
             return
-        self._told_lost = True
+        self._is_lost = True
         self._closing = True
         self.connected = False
         self._reading = False
         self._drop_buffers()
         self._process.endpoints.pop(self, None)
-        self._loop.call_soon(self._tell_lost, error)
+        self._loop.call_soon(self._report_loss, error)
 
     def process_ended(self, *, power_lost: bool) -> None:
-        """The kernel closes what the process left open, unless it died with it."""
-        if not self._told_lost:
+        """Closes the connection as the kernel would after its process died. After a power failure, nothing is sent."""
+        if not self._is_lost:
             if power_lost:
                 self._out.clear()
                 self._fabric.detect_later(self._peer)
             else:
                 self._out.send(Mark.RST if self._unread_size or self._unsent_size else Mark.FIN)
         self.connected = False
-        self._told_lost = True
+        self._is_lost = True
         self._closing = True
         self._drop_buffers()
 
@@ -240,7 +238,7 @@ class SimulatedTransport:
     def _flush_soon(self) -> None:
         if not self._flush_due:
             self._flush_due = True
-            self._loop.at_turn_end(self._flush)
+            self._loop.at_iteration_end(self._flush)
 
     def _flush(self) -> None:
         self._flush_due = False
@@ -254,8 +252,8 @@ class SimulatedTransport:
                 self._loop.call_soon(self._resume_writing)
         if self._unsent:
             return
-        if (self._ending or self._closing) and not self._end_sent:
-            self._end_sent = True
+        if (self._wants_fin or self._closing) and not self._has_sent_fin:
+            self._has_sent_fin = True
             self._out.send(Mark.RST if self._closing and self._unread_size else Mark.FIN)
         if self._closing:
             self.break_off(None)
@@ -293,7 +291,7 @@ class SimulatedTransport:
     # Receiving.
 
     def _want_read(self) -> None:
-        if self._reading and not self._read_due and self.connected and (self._unread or self._ended):
+        if self._reading and not self._read_due and self.connected and (self._unread or self._has_received_fin):
             self._read_due = True
             self._loop.call_soon(self._read_ready)
 
@@ -304,21 +302,21 @@ class SimulatedTransport:
         try:
             if self._unread:
                 self._deliver()
-            elif self._ended and not self._end_told:
-                self._end_told = True
+            elif self._has_received_fin and not self._has_reported_eof:
+                self._has_reported_eof = True
                 assert isinstance(self._protocol, asyncio.Protocol | asyncio.BufferedProtocol)
                 if not self._protocol.eof_received():
                     self.close()
         except Exception as error:  # noqa: BLE001 - a protocol that fails loses its connection, as in asyncio
             self._fail(error)
             return
-        if self._unread or (self._ended and not self._end_told):
+        if self._unread or (self._has_received_fin and not self._has_reported_eof):
             self._want_read()
 
     def _deliver(self) -> None:
         rng = self._fabric.scheduler.rng
         maximum = self._unread_size if self._unread_size < _MAX_READ else _MAX_READ
-        if maximum > 1 and rng.random() < _READ_SHORT:
+        if maximum > 1 and rng.random() < _SHORT_READ_FRACTION:
             maximum = rng.randrange(1, maximum)
         protocol = self._protocol
         if isinstance(protocol, asyncio.BufferedProtocol):
@@ -369,7 +367,7 @@ class SimulatedTransport:
         )
         self.abort()
 
-    def _tell_lost(self, error: Exception | None) -> None:
+    def _report_loss(self, error: Exception | None) -> None:
         if self._protocol is not None:
             protocol, self._protocol = self._protocol, None
             protocol.connection_lost(error)

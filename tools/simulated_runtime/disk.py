@@ -1,7 +1,6 @@
-"""The disk of one simulated machine: it outlives the processes that use it, and fails as a test asks.
+"""The disk of a simulated host, which outlives its processes.
 
-In: what the file system, the key-value stores and the small state do; faults. Out: times, drawn by seed, and errors.
-Faults are attributes, to be changed at any moment. Never forgets what was synced, unless told to.
+Faults are attributes that a test may change at any time. Synced data is lost only through such a fault.
 """
 
 from __future__ import annotations
@@ -23,25 +22,24 @@ if TYPE_CHECKING:
     from tools.simulated_runtime.keyvalue import StoreContents
 
 SECTOR: Final = 512
-_TORN_MOST: Final = 8
+_MAX_TORN_SECTORS: Final = 8
 
 
 class Inode:
-    """A file's bytes, as the page cache has them and as the disk would have them after a power failure.
+    """A file's contents in the page cache, and the part of them that survives a power failure.
 
-    In: appends, truncations, completed syncs. Out: the bytes; and after `lose_power`, one of the states that a disk may
-    be found in, drawn by seed: what was synced is there, what was not may be there, in part, or as garbage. Never less
-    than what was synced, unless the disk failed (`doom`) or a test damaged it (`flip`).
+    After `lose_power`, synced bytes remain, whereas unsynced ones are kept, truncated or garbled at random. Only a
+    failed fsync (`mark_sync_failed`) or injected damage (`flip`) loses synced bytes.
 
-    `data[:stable]` is on the disk; `undone` is what the disk still has there instead of `data[stable:]`. Bytes
-    below `stable` that were overwritten since the last sync are old or new, sector by sector.
+    `data[:stable]` is on the disk. After an unsynced truncation, the disk may still have `_truncated_tail` instead of
+    `data[stable:]`. Each sector with an unsynced overwrite has its old or its new contents.
     """
 
     __slots__ = (
-        "_doomed",
+        "_lost_ranges",
         "_overwritten",
         "_stable",
-        "_undone",
+        "_truncated_tail",
         "damaged",
         "data",
         "modified_ms",
@@ -62,8 +60,8 @@ class Inode:
         self.store: StoreContents | None = None  # a key-value store that lives here instead of bytes
         self.state: dict[str, str] | None = None  # or small state
         self._stable = 0
-        self._undone = b""
-        self._doomed: list[tuple[int, int]] = []
+        self._truncated_tail = b""
+        self._lost_ranges: list[tuple[int, int]] = []
         self._overwritten: dict[int, tuple[int, bytes]] = {}
         """Position and former bytes of each overwrite that is not synced, by its number."""
         self.overwrites = 0
@@ -81,10 +79,10 @@ class Inode:
     @property
     def intact(self) -> int:
         """Returns the number of stable bytes before the first one that a failed sync has lost."""
-        return min([self._stable, *(start for start, _ in self._doomed)])
+        return min([self._stable, *(start for start, _ in self._lost_ranges)])
 
     def synced_data(self) -> bytes:
-        """Returns the bytes that surely outlast a power failure. Unsynced overwrites are left out."""
+        """Returns the bytes that are certain to survive a power failure, without unsynced overwrites."""
         data = bytearray(self.data)
         for offset, old in reversed(self._overwritten.values()):
             data[offset : offset + len(old)] = old
@@ -92,18 +90,18 @@ class Inode:
 
     def truncate(self, size: int) -> None:
         if size < self._stable:
-            self._undone = bytes(self.data[size : self._stable]) + self._undone
+            self._truncated_tail = bytes(self.data[size : self._stable]) + self._truncated_tail
             self._stable = size
         del self.data[size:]
         self.submitted = min(self.submitted, size)
-        self._doomed = [(start, min(end, size)) for start, end in self._doomed if start < size]
+        self._lost_ranges = [(start, min(end, size)) for start, end in self._lost_ranges if start < size]
         self.unreadable = [(start, min(end, size)) for start, end in self.unreadable if start < size]
 
     def cut(self, size: int) -> None:
         """Truncates the file durably, as another program would."""
         self.sizes_before_cuts.append(len(self.data))
         self.truncate(size)
-        self._undone = b""
+        self._truncated_tail = b""
         self._overwritten = {
             number: (offset, old[: size - offset])
             for number, (offset, old) in self._overwritten.items()
@@ -116,11 +114,11 @@ class Inode:
                 raise OSError(errno.EIO, strerror(errno.EIO), path)
 
     def rewrite(self, offset: int) -> None:
-        """The bytes from `offset` on are dirty again: the next sync writes also those of a sync that failed."""
-        again = [max(start, offset) for start, end in self._doomed if end > offset]
-        self._doomed = [(start, min(end, offset)) for start, end in self._doomed if start < offset]
-        if again and not self._undone:
-            self._stable = min(self._stable, *again)
+        """Marks the bytes from `offset` as dirty, so that the next fsync also writes those that a failed one lost."""
+        lost_starts = [max(start, offset) for start, end in self._lost_ranges if end > offset]
+        self._lost_ranges = [(start, min(end, offset)) for start, end in self._lost_ranges if start < offset]
+        if lost_starts and not self._truncated_tail:
+            self._stable = min(self._stable, *lost_starts)
 
     def write_at(self, offset: int, data: bytes) -> None:
         end = offset + len(data)
@@ -128,27 +126,27 @@ class Inode:
             self.overwrites += 1
             self._overwritten[self.overwrites] = (offset, bytes(self.data[offset:end]))
         self.data[offset:end] = data
-        self._doomed = _without(self._doomed, offset, end)
+        self._lost_ranges = _without(self._lost_ranges, offset, end)
         if self.unreadable:
             self.unreadable = _without(self.unreadable, offset, end)
 
     def synced(self, size: int, overwrites: int = 0) -> None:
-        """A sync that began when the file had `size` bytes, and so many overwrites, has succeeded."""
+        """Records the success of an fsync, given the file's size and number of overwrites at its start."""
         self._overwritten = {number: old for number, old in self._overwritten.items() if number > overwrites}
         self._stable = max(self._stable, min(size, len(self.data)))
-        self._undone = b""
+        self._truncated_tail = b""
 
-    def doom(self, size: int) -> None:
-        """A sync failed: the kernel calls the pages clean, but they never reach the disk, whatever is synced later."""
+    def mark_sync_failed(self, size: int) -> None:
+        """Records a failed fsync. The kernel marks the pages as clean, so no later fsync writes them."""
         if size > self._stable:
-            self._doomed.append((self._stable, size))
+            self._lost_ranges.append((self._stable, size))
 
     def replace(self, data: bytes) -> None:
-        """New content, at once on the disk."""
+        """Replaces the contents durably."""
         self.data[:] = data
         self._stable = len(data)
-        self._undone = b""
-        self._doomed.clear()
+        self._truncated_tail = b""
+        self._lost_ranges.clear()
         self._overwritten.clear()
         self.unreadable.clear()
 
@@ -159,23 +157,23 @@ class Inode:
         if self._overwritten:
             self._undo_overwrites(rng)
         unsynced = len(self.data) - self._stable
-        if self._undone and rng.random() < 0.5:
-            self.data[self._stable :] = self._undone
+        if self._truncated_tail and rng.random() < 0.5:
+            self.data[self._stable :] = self._truncated_tail
         elif unsynced:
             chance = rng.random()
             kept = 0 if chance < 0.3 else unsynced if chance < 0.5 else rng.randrange(unsynced + 1)
             del self.data[self._stable + kept :]
             if kept and rng.random() < tearing:
                 self._tear(rng)
-        for start, end in self._doomed:
-            self._spoil(start, min(end, len(self.data)), rng)
-        self._doomed.clear()
+        for start, end in self._lost_ranges:
+            self._garble(start, min(end, len(self.data)), rng)
+        self._lost_ranges.clear()
         self._stable = len(self.data)
-        self._undone = b""
+        self._truncated_tail = b""
         self.unreadable = [(start, min(end, self._stable)) for start, end in self.unreadable if start < self._stable]
 
     def _undo_overwrites(self, rng: random.Random) -> None:
-        """Each sector keeps its writes up to a point of its own."""
+        """Reverts a random number of the latest unsynced writes in each sector."""
         share = rng.choice((0.0, 0.1, 0.5, 1.0))
         kept: set[int] = set()
         for offset, old in reversed(self._overwritten.values()):
@@ -189,14 +187,14 @@ class Inode:
         self._overwritten.clear()
 
     def _tear(self, rng: random.Random) -> None:
-        """Sectors reach the disk in any order: some of those kept never did."""
+        """Garbles some unsynced sectors, because sectors reach the disk in any order."""
         first, last = self._stable // SECTOR, (len(self.data) - 1) // SECTOR
-        for _ in range(rng.randrange(1, _TORN_MOST + 1)):
+        for _ in range(rng.randrange(1, _MAX_TORN_SECTORS + 1)):
             sector = rng.randrange(first, last + 1)
             start = max(sector * SECTOR, self._stable)
-            self._spoil(start, min((sector + 1) * SECTOR, len(self.data)), rng)
+            self._garble(start, min((sector + 1) * SECTOR, len(self.data)), rng)
 
-    def _spoil(self, start: int, end: int, rng: random.Random) -> None:
+    def _garble(self, start: int, end: int, rng: random.Random) -> None:
         if end > start:
             size = end - start
             self.data[start:end] = bytes(size) if rng.random() < 0.5 else rng.randbytes(size)
@@ -221,26 +219,26 @@ class SimulatedDisk:
         self.sync_seconds = (0.0003, 0.004)
         self.read_seconds = (0.00005, 0.001)
         self.slowness = 1.0
-        """Every time is multiplied by this."""
+        """A factor on all latencies."""
         self.bytes_per_second: float | None = None
         """If set, the fsyncs and cold reads of files share one queue with this throughput, as on a network volume."""
         self._queue_ends_at = 0.0
         self.limp: Callable[[], float] = lambda: 0.0
-        """Returns the seconds by which a sync that begins now takes longer."""
+        """Returns the extra latency of an fsync that starts now."""
         self.thread_limps: list[float] | None = None
-        """Collects these seconds while a thread works, because they do not delay the event loop."""
+        """Collects the extra fsync latencies while a thread runs, because they must not block the event loop."""
         self.evicted: set[str] = set()
         """Files whose last block is not in the page cache, so that an append blocks the event loop for a read."""
         self.cold_prefix = ""
         """Files whose path has another prefix are always in the page cache."""
         self.cold_reads = 0.05
-        """Share of reads that the page cache can't answer."""
+        """The fraction of reads that miss the page cache."""
         self.tearing = 0.5
-        """Chance that of the unsynced bytes a power failure leaves, some sectors are garbage."""
+        """The probability that a power failure garbles some of the unsynced sectors that it keeps."""
         self.failing_syncs = 0
-        """Number of next syncs that fail with EIO. The data that they should have synced are lost."""
+        """The number of upcoming fsyncs that fail with EIO, and lose their data."""
         self.failing_suffix = ""
-        """Only the syncs of paths with this end fail."""
+        """Restricts `failing_syncs` to paths with this suffix."""
         self.failing_reads = 0
         self.failing_appends = 0
         self.names = Names()
@@ -249,7 +247,7 @@ class SimulatedDisk:
         self._inodes = 0
 
     def corrupt(self, path: str, offset: int, mask: int = 0x01) -> None:
-        """Flip bits of one byte of a file; or, for a key-value store or small state, damage it beyond opening."""
+        """Flips bits of one byte in a file, or damages a key-value store or state file so that it cannot be opened."""
         files = self.names.below(path)
         for inode in files:
             if inode.store is not None or inode.state is not None:
@@ -287,7 +285,7 @@ class SimulatedDisk:
         self.names.sync_entry(path)
 
     def wipe(self) -> None:
-        """A new, empty disk in the place of the old."""
+        """Replaces the disk with an empty one."""
         self.names = Names()
         self.used = 0
 
@@ -337,7 +335,7 @@ class SimulatedDisk:
         self.used += size
 
     def within_quota(self, inode: Inode, end: int) -> int:
-        """Returns how far a write may go that would end at `end`."""
+        """Returns the offset up to which the quota allows a write that would end at `end`."""
         if self.quota_shortfall:
             return min(end, max(len(inode.data), end - self.quota_shortfall))
         return end if self.quota_block is None else min(end, -(-len(inode.data) // self.quota_block) * self.quota_block)
@@ -375,7 +373,7 @@ Tree = dict[str, Inode | None]
 
 @lru_cache(1 << 14)
 def normal(path: str) -> str:
-    """The one absolute form of a path. Relative paths begin at the root: a node has no working directory."""
+    """Returns the canonical absolute path. A relative path starts at the root."""
     return posixpath.normpath("/" + path).replace("//", "/")
 
 
@@ -392,12 +390,12 @@ class _Change:
     inode: Inode | None = None
     target: str = ""
     directories: tuple[str, str] = field(init=False)
-    """A sync of either makes the change durable. Each sync looks at all pending changes."""
+    """The source and target directories, an fsync of either of which makes the change durable."""
 
     def __post_init__(self) -> None:
-        self._note_directories()
+        self._update_directories()
 
-    def _note_directories(self) -> None:
+    def _update_directories(self) -> None:
         self.directories = posixpath.dirname(self.path), posixpath.dirname(self.target)
 
     def apply(self, tree: Tree) -> None:
@@ -412,13 +410,13 @@ class _Change:
                 tree[self.target + name[len(self.path) :]] = tree.pop(name)
 
     def follow(self, old: str, new: str) -> None:
-        """The directory that this happened in has got another name since."""
+        """Updates the paths after a parent directory was renamed."""
         if _within(self.path, old):
             self.path = new + self.path[len(old) :]
-            self._note_directories()
+            self._update_directories()
         if self.kind is _NameChange.MOVE and _within(self.target, old):
             self.target = new + self.target[len(old) :]
-            self._note_directories()
+            self._update_directories()
 
 
 def _within(path: str, directory: str) -> bool:
@@ -426,11 +424,10 @@ def _within(path: str, directory: str) -> bool:
 
 
 class Names:
-    """The directory tree of a simulated disk: which names are there, and which would be after a power failure.
+    """The directory tree of a simulated disk, and the part of it that survives a power failure.
 
-    In: creations, renames, removals, synced directories. Out: the inode of a name; and after `lose_power`, what a
-    journaling file system keeps: everything made durable, and of the rest the first so many operations, drawn by seed.
-    A file in a directory that was never made durable itself is gone with it.
+    Like a journaling file system, it keeps all synced changes and a random prefix of the others. A file is lost with
+    its directory if that was never made durable.
     """
 
     __slots__ = ("_durable", "_pending", "_tree")
@@ -464,7 +461,7 @@ class Names:
         return sorted(posixpath.basename(name) for name in self._children(path))
 
     def below(self, path: str) -> list[Inode]:
-        """All files at or under `path`."""
+        """Returns all files at or under `path`."""
         path = normal(path)
         prefix = "" if path == "/" else path
         return [inode for name, inode in self._tree.items() if inode is not None and _within(name, prefix)]
@@ -524,14 +521,17 @@ class Names:
         self._pending = left
 
     def _apply_within(self, removed: str, changes: list[_Change]) -> list[_Change]:
-        """Returns the other changes. Those of a removed directory must not strike the next one of its name."""
+        """Makes the changes inside a removed directory durable, and returns the others.
+
+        Otherwise they would affect a later directory with the same name.
+        """
         for change in changes:
             if _within(change.path, removed):
                 change.apply(self._durable)
         return [change for change in changes if not _within(change.path, removed)]
 
     def sync_entry(self, path: str) -> None:
-        """Make what happened in the directory of `path` durable, as SQLite and RocksDB do for their own files."""
+        """Syncs the parent directory of `path`, as SQLite and RocksDB do for their files."""
         self.sync(posixpath.dirname(normal(path)))
 
     def lose_power(self, rng: random.Random) -> None:

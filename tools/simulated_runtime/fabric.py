@@ -1,8 +1,4 @@
-"""The network between all nodes: names, ports, who listens where, who is connected to whom.
-
-In: requests of the nodes' networks. Out: connections and datagrams that obey the links. Never decides when: the links
-and the scheduler do.
-"""
+"""The network that all simulated hosts share: their names, listeners and connections, and the links between them."""
 
 from __future__ import annotations
 
@@ -67,10 +63,10 @@ class Fabric:
         self.scheduler = scheduler
         self.links = Links()
         self.give_up = 60.0
-        """Seconds after which TCP gives up a connection whose segments or acknowledgements don't get through."""
+        """Seconds without an acknowledgement after which TCP aborts a connection."""
         self.connect_timeout = 20.0
         self.detection = (5.0, 30.0)
-        """Seconds after which the peer of a machine that lost power is told, had it nothing to send itself."""
+        """The range of seconds until keepalives detect that an idle connection's peer has lost power."""
         self.has_dns = False
         """True if connections look up host names. Otherwise a name is as good as an address."""
         self.wrong_addresses: dict[str, str] = {}
@@ -90,9 +86,9 @@ class Fabric:
     def trace(self, event: Event, a: int, b: int, c: int) -> None:
         self.scheduler.trace.add(self.scheduler.now, event, a, b, c)
 
-    def resolve(self, host: str, seeker: SimulatedNode) -> SimulatedNode:
+    def resolve(self, host: str, source: SimulatedNode) -> SimulatedNode:
         if host in _LOOPBACK or host in _ANY:
-            return seeker
+            return source
         node = self._nodes.get(host)
         if node is None:
             raise socket.gaierror(socket.EAI_NONAME, f"no node is called {host!r}")
@@ -124,24 +120,24 @@ class Fabric:
                     end.reset()
 
     def connect_ends(self, client: Process, server: Listening, port: int, loopback: bool) -> SimulatedTransport:
-        """Called when the client knows that it is connected; the server learns of it with the next segment."""
+        """Creates both ends of a connection once the client has its SYN-ACK. The server accepts it later."""
         self._connection_count += 2
         number = self._connection_count
         client_address = "127.0.0.1" if loopback else client.node.address
         server_address = "127.0.0.1" if loopback else server.process.node.address
         here, there = (client_address, self.free_port(client.node)), (server_address, port)
-        near = SimulatedTransport(self, client, number, here, there)
-        far = SimulatedTransport(self, server.process, number + 1, there, here)
-        near.join(far)
-        far.join(near)
-        self._accepting[far] = server
+        client_end = SimulatedTransport(self, client, number, here, there)
+        server_end = SimulatedTransport(self, server.process, number + 1, there, here)
+        client_end.join(server_end)
+        server_end.join(client_end)
+        self._accepting[server_end] = server
         self._connections = [ends for ends in self._connections if ends[0].connected or ends[1].connected]
-        self._connections.append((near, far))
-        near.send_mark(Mark.OPEN)
-        return near
+        self._connections.append((client_end, server_end))
+        client_end.send_mark(Mark.OPEN)
+        return client_end
 
     def accept(self, endpoint: SimulatedTransport) -> None:
-        """The connection has reached the server's kernel: hand it over in the process's next turn."""
+        """Passes a connection that has reached the server's kernel to its process."""
         server = self._accepting.pop(endpoint)
         server.waiting -= 1
         if server.process.alive and server in self.listening.values():
@@ -159,7 +155,7 @@ class Fabric:
             endpoint.open(server.factory())
 
     def detect_later(self, endpoint: SimulatedTransport) -> None:
-        """Keepalives go unanswered for a while; then the kernel gives the connection up."""
+        """Aborts a connection once its keepalives would have timed out."""
         minimum, maximum = self.detection
         delay = self.scheduler.rng.uniform(minimum, maximum)
         self.scheduler.after(delay, self._detected, endpoint)
@@ -176,7 +172,7 @@ class Fabric:
 
 @dataclass(slots=True)
 class Bottleneck:
-    """A slow line on which all TCP connections of some links take turns."""
+    """A narrow link that the TCP connections of several `Link`s share."""
 
     bytes_per_second: float
     free_at: float = 0.0
@@ -189,21 +185,21 @@ class Bottleneck:
 
 @dataclass(slots=True)
 class Link:
-    """Conditions from one node to another. Times in seconds, chances from 0 to 1. May be changed at any moment."""
+    """The conditions in one direction between two hosts, in seconds and probabilities. They may change at any time."""
 
     latency: float = 0.0003
     distance: float = 0.0
-    """Further latency between two sites, which faults leave as it is."""
+    """Additional latency between two sites, which faults do not change."""
     jitter: float = 0.0002
     bandwidth: float = 1e9
     bottleneck: Bottleneck | None = None
     tcp_blocked: bool = False
     tcp_rejected: bool = False
-    """True if a firewall answers each packet with a refusal, as a machine does where nothing listens."""
+    """True if a firewall answers each packet with a reset, like a host on which nothing listens."""
     syn_blocked: bool = False
     """True if only the packets that open a connection are dropped, as with a full connection-tracking table."""
     largest_segment: int | None = None
-    """Bytes. Larger TCP segments are dropped, as on a path whose MTU is too small."""
+    """The size in bytes above which TCP segments are dropped, as on a path whose MTU is too small."""
     tcp_loss: float = 0.0
     """The chance that a whole write is lost."""
     packet_loss: float = 0.0
@@ -219,12 +215,9 @@ class Link:
 
 
 class Links:
-    """Draws delays and losses of messages between nodes from the seed.
+    """The link for each ordered pair of hosts, so that faults can be asymmetric.
 
-    Each link has one direction, so that partitions can have one too. Links hold no messages; connections and datagrams
-    do.
-
-    All pairs. A pair not spoken of has the default conditions; a node's link to itself is never cut by `split`.
+    A link has the `default` conditions until it is changed. `split` never cuts a host's link to itself.
     """
 
     __slots__ = ("_links", "_names", "default")
@@ -245,7 +238,7 @@ class Links:
         return link
 
     def all(self) -> list[Link]:
-        """Every link between two different nodes."""
+        """Returns all links between different hosts."""
         return [self.between(source, target) for source in self._names for target in self._names if source != target]
 
     def block(self, source: str, target: str, *, both_ways: bool = True, tcp: bool = True, udp: bool = True) -> None:
@@ -256,7 +249,7 @@ class Links:
             self.block(target, source, both_ways=False, tcp=tcp, udp=udp)
 
     def split(self, *groups: Iterable[str], tcp: bool = True, udp: bool = True) -> None:
-        """Nothing passes between nodes of different groups. A node in no group reaches all."""
+        """Blocks the links between different groups. A host that is in no group still reaches all others."""
         of_node = {name: index for index, group in enumerate(groups) for name in group}
         for source, side in of_node.items():
             for target, other in of_node.items():
@@ -269,7 +262,7 @@ class Links:
                 self.block(name, other, tcp=tcp, udp=udp)
 
     def heal(self) -> None:
-        """Lift all blocks and losses; latencies stay."""
+        """Removes all blocks and packet loss, but keeps the latencies."""
         for link in self._links.values():
             link.tcp_blocked = link.tcp_rejected = link.syn_blocked = link.udp_blocked = False
             link.largest_segment = None

@@ -1,7 +1,7 @@
-"""Files and directories as one simulated process sees them.
+"""The files and directories of a simulated process.
 
-In: paths, appends, reads, syncs. Out: what the page cache has; after a crash of the machine, what `Inode.lose_power`
-left. Never anything once the process is dead: every operation of a dead process raises.
+Reads return the page cache's contents, and after a power failure whatever `Inode.lose_power` kept. Every operation of a
+dead process raises `OSError`.
 """
 
 from __future__ import annotations
@@ -130,7 +130,7 @@ class SimulatedFile:
         def finish() -> None:
             error = disk.sync_error(self._path)
             if error is not None:
-                inode.doom(size)
+                inode.mark_sync_failed(size)
                 raise error
             inode.synced(size, overwrites)
             self._process.trace(Event.SYNC, inode.stable, 0)
@@ -144,12 +144,12 @@ class SimulatedFile:
         self._check()
         disk, inode = self._process.node.disk, self._inode
 
-        def again() -> None:
+        def mark_dirty() -> None:
             disk.fail_append(self._path)
             inode.check_readable(self._path, offset, self.size - offset)
             inode.rewrite(offset)
 
-        await self._process.later(disk.read_time(self.size - offset), again)
+        await self._process.later(disk.read_time(self.size - offset), mark_dirty)
 
     def truncate(self, size: int) -> None:
         self._check()
@@ -180,11 +180,7 @@ class SimulatedFile:
 
 
 class SimulatedFileSystem:
-    """The file system as one simulated process sees it.
-
-    In: paths. Out: names, files, small files whole. Never an operation of a dead process. What the interface says
-    blocks makes the process's next turn late.
-    """
+    """A process's file system. An operation that blocks in the real runtime delays the next event loop iteration."""
 
     __slots__ = ("_process", "syncs")
 
@@ -227,9 +223,9 @@ class SimulatedFileSystem:
 
     def remove_tree(self, path: str) -> None:
         disk = self._disk()
-        gone = disk.names.below(path)
+        removed = disk.names.below(path)
         disk.names.remove_tree(path)
-        disk.give_space(sum(len(inode.data) for inode in gone))
+        disk.give_space(sum(len(inode.data) for inode in removed))
         self._changed(path)
 
     def sync_dir(self, path: str) -> None:
@@ -291,12 +287,12 @@ class SimulatedFileSystem:
         key = normal(path)
         if key in disk.locks:
             raise BlockingIOError(f"{path} is locked by another process")
-        mine = object()
-        disk.locks[key] = mine
+        owner = object()
+        disk.locks[key] = owner
         self._process.locks.append(key)
 
         def release() -> None:
-            if disk.locks.get(key) is mine:
+            if disk.locks.get(key) is owner:
                 del disk.locks[key]
 
         return release

@@ -1,4 +1,4 @@
-"""The twins of the RocksDB store and of the SQLite state, which live on a simulated disk."""
+"""Simulated versions of the RocksDB store and the SQLite state file, which keep their data on a simulated disk."""
 
 from __future__ import annotations
 
@@ -21,10 +21,7 @@ Change = tuple[bytes, bytes | None]
 
 
 class StoreContents:
-    """An ordered map that forgets, from the end, what was not flushed at a power failure.
-
-    The disk keeps it, not the process. A batch is there whole or not at all.
-    """
+    """An ordered map on the disk, with atomic batches. A power failure loses a suffix of the unflushed batches."""
 
     __slots__ = ("_flushed", "_unflushed", "fails_reads", "keys", "opened", "values")
 
@@ -48,17 +45,17 @@ class StoreContents:
         self._unflushed.append(changes)
 
     def flush(self) -> None:
-        self._settle(len(self._unflushed))
+        self._make_durable(len(self._unflushed))
 
     def process_died(self, rng: random.Random, *, power_lost: bool) -> None:
-        """The write-ahead log is in the page cache: kill -9 loses nothing, and a power failure leaves a prefix."""
+        """Applies a crash. RocksDB's log is in the page cache, so only a power failure loses batches."""
         self.opened = False
         if power_lost:
-            self._settle(0 if rng.random() < 0.5 else rng.randrange(len(self._unflushed) + 1))
+            self._make_durable(0 if rng.random() < 0.5 else rng.randrange(len(self._unflushed) + 1))
             self.values = dict(self._flushed)
             self.keys = sorted(self.values)
 
-    def _settle(self, count: int) -> None:
+    def _make_durable(self, count: int) -> None:
         for changes in self._unflushed[:count]:
             for key, value in changes:
                 if value is None:
@@ -113,9 +110,9 @@ class SimulatedStore:
     def delete_range(self, start: bytes, end: bytes) -> None:
         self._check()
         keys = self._contents.keys
-        doomed = keys[bisect_left(keys, start) : bisect_left(keys, end)]
-        if doomed:
-            self._contents.write([(key, None) for key in doomed])
+        deleted = keys[bisect_left(keys, start) : bisect_left(keys, end)]
+        if deleted:
+            self._contents.write([(key, None) for key in deleted])
 
     def flush(self) -> None:
         self._check()
@@ -129,7 +126,7 @@ class SimulatedStore:
         self._contents.flush()
 
     def close(self) -> None:
-        """RocksDB writes out what is in memory when it is closed."""
+        """Closes the store, and flushes it as RocksDB does."""
         if not self._closed and self._process.alive:
             self._closed = True
             self._contents.flush()
@@ -173,10 +170,7 @@ def _contents_of(inode: Inode) -> StoreContents | None:
 
 
 class SimulatedState(SmallState):
-    """The twin of the SQLite state: JSON by name, durable when set.
-
-    In: JSON values. Out: copies of them. Never loses what was set; a damaged file does not open.
-    """
+    """JSON values by name, each durable as soon as it is set. A damaged file cannot be opened."""
 
     __slots__ = ("_closed", "_path", "_process", "_values")
 

@@ -1,11 +1,11 @@
-"""The asyncio loop of one simulated process. All loops of a world share one scheduler.
+"""The event loop of one simulated process. All loops of a simulation share one scheduler.
 
-In: what asyncio asks of a loop: callbacks, timers, futures, tasks. Out: turns. A turn runs the callbacks that were
-ready when it began, first come first served, as asyncio promises; it takes a little virtual time, drawn by seed, which
-is what interleaves the nodes differently under each seed and keeps a node that never sleeps from stopping the world.
+Each iteration runs the callbacks that were ready when it began, in order, as asyncio guarantees. It takes a short
+random virtual time, so that each seed interleaves the processes differently, and a process that never sleeps cannot
+stop the clock.
 
-A loop may be paused (nothing runs; time goes on), busy (the next turn comes later) or dead (nothing will run again).
-Never sockets or threads: those are asked of the runtime.
+A loop can be paused, busy (its next iteration is delayed) or dead. It has no sockets or threads, which come from the
+`Runtime`.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from operator import call
 from typing import Any, Final, TypeVar, TypeVarTuple, cast
 from weakref import ref
 
-from tools.simulated_runtime.scheduler import MOST_CANCELLED, Event, Scheduler
+from tools.simulated_runtime.scheduler import MAX_CANCELLED_TIMERS, Event, Scheduler
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
@@ -29,16 +29,16 @@ ErrorHandler = Callable[[asyncio.AbstractEventLoop, dict[str, Any]], object]
 
 log = logging.getLogger(__name__)
 
-_TURN_LEAST: Final = 2e-6
-_TURN_SPREAD: Final = 30e-6
-_TURN: Final = int(Event.ITEMS_PER_ITERATION)
-_FEW_TASKS: Final = 100
+_MIN_ITERATION_SECONDS: Final = 2e-6
+_ITERATION_JITTER_SECONDS: Final = 30e-6
+_ITERATION_EVENT: Final = int(Event.ITEMS_PER_ITERATION)
+_MIN_TRACKED_TASKS: Final = 100
 _END_OF_SLEEP: Final[Callable[..., None]] = asyncio.futures._set_result_unless_cancelled  # type: ignore[attr-defined]
 """Callback of `asyncio.sleep`."""
 
 
 class NumberedFuture(asyncio.Future[T]):
-    """Hashed by a number, not by its address: asyncio keeps futures in sets and goes through them in hash order."""
+    """A future that is hashed by a sequence number, because asyncio iterates over sets of futures in hash order."""
 
     number: int
     """Set by the loop, because an `__init__` in Python would double the cost of a future."""
@@ -60,7 +60,7 @@ class NumberedTask(asyncio.Task[T]):
 
 
 class _SimulatedHandle(list[Any]):
-    """A callback with its arguments and context. A list is made in C, and there are hundreds per simulated second."""
+    """A callback with its arguments and context. It is a list, which is cheaper to create than an object."""
 
     __slots__ = ()
     __hash__ = object.__hash__  # type: ignore[assignment]
@@ -74,7 +74,7 @@ class _SimulatedHandle(list[Any]):
 
 
 class _SimulatedTimer(_SimulatedHandle):
-    """The same with its scheduler."""
+    """A handle whose fourth item is its scheduler."""
 
     __slots__ = ()
 
@@ -86,7 +86,7 @@ class _SimulatedTimer(_SimulatedHandle):
             self[0] = self[1] = None
             scheduler: Scheduler = self[3]
             scheduler.cancelled += 1
-            if scheduler.cancelled > MOST_CANCELLED:
+            if scheduler.cancelled > MAX_CANCELLED_TIMERS:
                 scheduler.forget_cancelled()
 
 
@@ -96,25 +96,26 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
         self.alive = True
         self.errors: list[dict[str, Any]] = []
         self.tasks: dict[int, asyncio.Task[Any]] = {}
-        self._made: list[ref[asyncio.Task[Any]]] = []
-        """Tasks of this loop, some of which are done. asyncio knows them, too, but among those of all worlds there were
-        that no garbage collection has found."""
-        self._most_made = _FEW_TASKS
+        self._task_refs: list[ref[asyncio.Task[Any]]] = []
+        """This loop's tasks, including some finished ones. `asyncio.all_tasks` would also scan the uncollected tasks of
+        earlier simulations.
+        """
+        self._prune_above = _MIN_TRACKED_TASKS
         self._scheduler = scheduler
         self._index = index
         self._offset = offset
         self._ready: deque[_SimulatedHandle] = deque()
-        self._at_turn_end: list[Callable[[], None]] = []
-        self._in_turn = False
-        self._turn_due = False
+        self._iteration_end_actions: list[Callable[[], None]] = []
+        self._is_in_iteration = False
+        self._is_iteration_due = False
         self._paused = False
         self._busy_until = 0.0
         self._computes_until = 0.0
-        self._numbers = 0
+        self._last_number = 0
         self._handler: ErrorHandler | None = None
         self.set_debug(False)
 
-    # Requests of asyncio
+    # asyncio's interface
 
     def time(self) -> float:
         return self._scheduler.now + self._offset
@@ -124,8 +125,8 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
     ) -> asyncio.Handle:
         handle = _SimulatedHandle((callback, args, copy_context() if context is None else context))
         self._ready.append(handle)
-        if not self._turn_due:
-            self._ask_for_turn()
+        if not self._is_iteration_due:
+            self._schedule_iteration()
         return cast("asyncio.Handle", handle)
 
     def call_soon_threadsafe(
@@ -161,10 +162,10 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
 
     def create_future(self) -> asyncio.Future[Any]:
         future: NumberedFuture[Any] = NumberedFuture(loop=self)
-        future.number = self._numbers = self._numbers + 1
+        future.number = self._last_number = self._last_number + 1
         return future
 
-    def create_task(  # type: ignore[override]  # generators are no coroutines here
+    def create_task(  # type: ignore[override]  # generator-based coroutines are unsupported
         self,
         coro: Coroutine[Any, Any, T],
         *,
@@ -173,12 +174,12 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
         **_: Any,
     ) -> asyncio.Task[T]:
         task = NumberedTask(coro, self, name, context)
-        self._made.append(ref(task))
-        if len(self._made) > self._most_made:
-            self._made = [each for each in self._made if (one := each()) is not None and not one.done()]
-            self._most_made = 2 * len(self._made) + _FEW_TASKS
+        self._task_refs.append(ref(task))
+        if len(self._task_refs) > self._prune_above:
+            self._task_refs = [known for known in self._task_refs if (live := known()) is not None and not live.done()]
+            self._prune_above = 2 * len(self._task_refs) + _MIN_TRACKED_TASKS
         if not self.alive:
-            _forget(task)
+            _silence_pending_warning(task)
             _discard(coro)
         return task
 
@@ -190,27 +191,27 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
     def run_until_complete(  # type: ignore[override]  # generators are no coroutines here
         self, future: Coroutine[Any, Any, T] | asyncio.Future[T]
     ) -> T:
-        """Let the whole world run until `future` is done, for a virtual hour at most."""
+        """Runs the whole simulation until `future` is done, for at most one virtual hour."""
         return self.run_for(future, 3600.0)
 
     def run_for(self, future: Coroutine[Any, Any, T] | asyncio.Future[T], limit: float) -> T:
-        waited = asyncio.ensure_future(future, loop=self)
-        if waited.done():
-            return waited.result()
+        awaited = asyncio.ensure_future(future, loop=self)
+        if awaited.done():
+            return awaited.result()
 
         def stop(_: object) -> None:
             self._scheduler.stop()
 
-        waited.add_done_callback(stop)
+        awaited.add_done_callback(stop)
         try:
             self._scheduler.run(limit)
         finally:
-            waited.remove_done_callback(stop)
-        result: T = waited.result()
+            awaited.remove_done_callback(stop)
+        result: T = awaited.result()
         return result
 
     def is_running(self) -> bool:
-        return self._in_turn
+        return self._is_in_iteration
 
     def is_closed(self) -> bool:
         return not self.alive
@@ -251,21 +252,21 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
     async def shutdown_default_executor(self, timeout: float | None = None) -> None:
         pass
 
-    # Events of the world
+    # The simulation's interface
 
     def next_number(self) -> int:
-        self._numbers += 1
-        return self._numbers
+        self._last_number += 1
+        return self._last_number
 
-    def at_turn_end(self, act: Callable[[], None]) -> None:
-        """Do `act` once the running turn has ended; at once if none is running."""
-        if self._in_turn:
-            self._at_turn_end.append(act)
+    def at_iteration_end(self, action: Callable[[], None]) -> None:
+        """Calls `action` at the end of the current iteration, or immediately outside an iteration."""
+        if self._is_in_iteration:
+            self._iteration_end_actions.append(action)
         else:
-            act()
+            action()
 
     def charge(self, seconds: float) -> None:
-        """The node has done something that took this long: its next turn comes so much later."""
+        """Delays the next iteration, as if the process had been blocked for this long."""
         self._busy_until = max(self._busy_until, self._scheduler.now) + seconds
 
     def compute(self, seconds: float) -> float:
@@ -280,62 +281,62 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
     def resume(self) -> None:
         if self._paused:
             self._paused = False
-            if self._ready and not self._turn_due:
-                self._ask_for_turn()
+            if self._ready and not self._is_iteration_due:
+                self._schedule_iteration()
 
     def die(self) -> None:
-        """Nothing that waits here will ever run; the tasks are kept, so that nothing of them is finalized yet."""
+        """Stops the loop permanently. It keeps the unfinished tasks, so that their cleanup code does not run yet."""
         if not self.alive:
             return
         self.alive = False
-        for made in self._made:
-            task = made()
+        for task_ref in self._task_refs:
+            task = task_ref()
             if task is None:
                 continue
             asyncio._unregister_task(task)  # each later `asyncio.run` would scan the tasks of all dead worlds
             if not task.done():
-                _forget(task)
+                _silence_pending_warning(task)
                 self.tasks[hash(task)] = task
         self._ready.clear()
-        self._at_turn_end.clear()
+        self._iteration_end_actions.clear()
 
-    def _ask_for_turn(self) -> None:
+    def _schedule_iteration(self) -> None:
         if self.alive and not self._paused:
-            self._turn_due = True
-            self._scheduler.soon(self._next_turn(), self._turn)
+            self._is_iteration_due = True
+            self._scheduler.soon(self._next_iteration_at(), self._run_iterations)
 
-    def _next_turn(self) -> float:
+    def _next_iteration_at(self) -> float:
         scheduler = self._scheduler
         begin = scheduler.now if scheduler.now > self._busy_until else self._busy_until
-        return begin + _TURN_LEAST + scheduler.rng.random() * _TURN_SPREAD
+        return begin + _MIN_ITERATION_SECONDS + scheduler.rng.random() * _ITERATION_JITTER_SECONDS
 
     def _timer_due(self, handle: _SimulatedTimer) -> None:
         if self.alive and handle[0] is not None:
             self._ready.append(handle)
-            if not self._turn_due and not self._paused:
-                self._turn_due = True
-                begin = self._next_turn()
+            if not self._is_iteration_due and not self._paused:
+                self._is_iteration_due = True
+                begin = self._next_iteration_at()
                 if self._scheduler.skip_to(begin):
-                    self._turn(None)
+                    self._run_iterations(None)
                 else:
-                    self._scheduler.at(begin, self._turn)
+                    self._scheduler.at(begin, self._run_iterations)
 
-    def _turn(self, _: None) -> None:
-        """Runs one turn, and those that follow it as long as nothing else in the world happens in between."""
+    def _run_iterations(self, _: None) -> None:
+        """Runs one iteration, and further ones until another event of the simulation is due."""
         if not self.alive or self._paused:
-            self._turn_due = False
+            self._is_iteration_due = False
             return
         scheduler = self._scheduler
         _set_running_loop(self)
         try:
             while True:
                 self._run_ready()
-                if not self._ready or self._turn_due or not self.alive or self._paused:
+                if not self._ready or self._is_iteration_due or not self.alive or self._paused:
                     return
-                self._turn_due = True
-                begin = self._next_turn()
+                self._is_iteration_due = True
+                begin = self._next_iteration_at()
                 if not scheduler.skip_to(begin):
-                    scheduler.at(begin, self._turn)
+                    scheduler.at(begin, self._run_iterations)
                     return
         finally:
             _set_running_loop(None)
@@ -344,15 +345,15 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
         ready = self._ready
         count = len(ready)
         scheduler = self._scheduler
-        scheduler.trace.add(scheduler.now, _TURN, self._index, count)
-        self._in_turn = True
+        scheduler.trace.add(scheduler.now, _ITERATION_EVENT, self._index, count)
+        self._is_in_iteration = True
         try:
             if count == 1 and ready[0][0] is _END_OF_SLEEP:
-                # The task that slept goes on in the same turn, because there is nothing else to do before.
+                # Nothing else is ready, so the task that slept resumes in the same iteration.
                 _END_OF_SLEEP(*ready.popleft()[1])
                 count = len(ready)
             for _ in range(count):
-                if not ready:  # the node died in its own turn
+                if not ready:  # the node died in this iteration
                     break
                 handle = ready.popleft()
                 callback = handle[0]
@@ -366,15 +367,15 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
                     context = {"message": f"Exception in callback {callback!r}", "exception": error}
                     self.call_exception_handler(context)
         finally:
-            self._in_turn = False
-            self._turn_due = False
-        if self._at_turn_end:
-            acts, self._at_turn_end = self._at_turn_end, []
-            for act in acts:
+            self._is_in_iteration = False
+            self._is_iteration_due = False
+        if self._iteration_end_actions:
+            actions, self._iteration_end_actions = self._iteration_end_actions, []
+            for action in actions:
                 if self._computes_until > scheduler.now:
-                    scheduler.at(self._computes_until, call, act)
+                    scheduler.at(self._computes_until, call, action)
                 else:
-                    act()
+                    action()
 
 
 def _discard(coro: Coroutine[Any, Any, Any]) -> None:
@@ -385,6 +386,6 @@ def _discard(coro: Coroutine[Any, Any, Any]) -> None:
     coro.close()
 
 
-def _forget(task: asyncio.Task[Any]) -> None:
-    """No complaint when a task of a dead process goes away unfinished."""
+def _silence_pending_warning(task: asyncio.Task[Any]) -> None:
+    """Suppresses the warning about a pending task of a dead process."""
     task._log_destroy_pending = False  # type: ignore[attr-defined]

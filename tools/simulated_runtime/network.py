@@ -1,7 +1,6 @@
-"""The network as one simulated process sees it: listen, connect, datagrams.
+"""The `Network` of a simulated process. An address is a host's name, its 10.x address, or the loopback address.
 
-In: addresses, which are node names, their 10.x addresses, or the loopback. Out: listeners, transports, endpoints.
-TLS is not played: both sides must ask for it or neither, and what passes is not encrypted.
+TLS is not simulated. Both sides must agree on whether to use it, but nothing is encrypted.
 """
 
 from __future__ import annotations
@@ -134,7 +133,7 @@ class SimulatedNetwork:
 
 
 class _TcpHandshake:
-    """SYN, sent again with doubling pauses, until the target's kernel says yes or no or the time is up."""
+    """Resends a SYN with exponential backoff, until the target's kernel accepts or refuses it, or time runs out."""
 
     def __init__(self, fabric: Fabric, process: Process, target: SimulatedNode, port: int, loopback: bool) -> None:
         self.answered: asyncio.Future[Listening] = process.loop.create_future()
@@ -203,10 +202,7 @@ Arrival = tuple[bytes, tuple[str, int]]
 
 
 class SimulatedDatagram:
-    """A simulated UDP endpoint: datagrams may be lost, doubled, late or out of order, as the link says.
-
-    In: datagrams. Out: datagrams, whole or not at all. Never more than `LIMIT` waiting.
-    """
+    """A UDP endpoint whose datagrams may be lost, duplicated, delayed or reordered. It queues at most `LIMIT`."""
 
     __slots__ = ("_arrived", "_closed", "_fabric", "_loopback_only", "_port", "_readers", "process")
 

@@ -1,8 +1,7 @@
-"""A simulated machine and the process that runs on it.
+"""A simulated host and the process that runs on it.
 
-In: coroutines to run there, and what befalls a machine: kill -9, power failure, a pause, a stall, a wrong clock. Out:
-their results. The disk, the address and the clock belong to the machine and outlive its processes; the loop, the open
-files and the connections belong to the process and die with it, without a line of its cleanup code being run.
+The disk, the address and the clock belong to the host, and outlive its processes. The event loop, open files and
+connections belong to the process, which dies without running any cleanup code.
 """
 
 from __future__ import annotations
@@ -25,15 +24,15 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-_EPHEMERAL: Final = 32768
+_FIRST_EPHEMERAL_PORT: Final = 32768
 
 
 class NodeDownError(Exception):
-    """The process that was to give a result died first."""
+    """The process died before it returned the awaited result."""
 
 
 class Process:
-    """One run of a node's program, from boot to its end."""
+    """One process on a host, from its start until it is killed."""
 
     def __init__(self, node: SimulatedNode, fabric: Fabric, rng: random.Random) -> None:
         self.node = node
@@ -60,8 +59,7 @@ class Process:
         self._fabric.trace(event, self.node.index, a, b)
 
     def later(self, seconds: float, work: Callable[[], T]) -> asyncio.Future[T]:
-        """Runs `work` after a delay, like a thread. It runs even if its caller stopped waiting, unless the node
-        died."""
+        """Runs `work` after a delay, like a thread: even if its caller is cancelled, but not if the process dies."""
         future: asyncio.Future[T] = self.loop.create_future()
 
         def finish(_: None) -> None:
@@ -104,7 +102,7 @@ def _no_command(arguments: Sequence[str], _: bytes) -> int:
 
 
 class SimulatedNode:
-    """Booted when made. `runtime` is that of the process that runs now."""
+    """A host, which starts with a running process. `runtime` and `loop` belong to the current process."""
 
     def __init__(self, name: str, index: int, fabric: Fabric) -> None:
         rng = fabric.scheduler.rng
@@ -113,12 +111,12 @@ class SimulatedNode:
         self.address = f"10.0.{index // 250}.{index % 250 + 1}"
         self.clock = SimulatedClock(fabric.scheduler, 1000.0 + rng.random() * 1e5, rng.randrange(-500, 501))
         self.disk = SimulatedDisk(rng)
-        self.next_port = _EPHEMERAL
+        self.next_port = _FIRST_EPHEMERAL_PORT
         self.up = True
         self.power_failures = 0
         self.ended: list[Process] = []
         self.commands: Callable[[Sequence[str], bytes], int] = _no_command
-        """Simulates the programs on the node."""
+        """Simulates an external program, given its arguments and standard input. Returns its exit code."""
         self._fabric = fabric
         self.process = self._new_process()
 
@@ -131,7 +129,7 @@ class SimulatedNode:
         return self.process.loop
 
     def run(self, work: Coroutine[Any, Any, T]) -> asyncio.Future[T]:
-        """Start `work` on this node, await it on the caller's. Raises `NodeDownError` there if the node dies."""
+        """Runs `work` on this host, for a caller on any loop. The future raises `NodeDownError` if the process dies."""
         self.process.check()
         caller = asyncio.get_running_loop()
         result: asyncio.Future[T] = caller.create_future()
@@ -150,21 +148,21 @@ class SimulatedNode:
             else:
                 result.set_result(done.result())
 
-        def give_up(result: asyncio.Future[T]) -> None:
+        def cancel_task(result: asyncio.Future[T]) -> None:
             if result.cancelled() and not task.done():
                 task.cancel()
 
         task.add_done_callback(finish)
-        result.add_done_callback(give_up)
+        result.add_done_callback(cancel_task)
         return result
 
     def kill(self) -> None:
-        """kill -9: the process is gone; the kernel closes its sockets and keeps the page cache."""
+        """Kills the process, as SIGKILL does. The kernel closes its sockets, and keeps the page cache."""
         self._trace("kill")
         self.process.end(power_lost=False)
 
     def crash(self) -> None:
-        """Power failure: unsynced writes may be lost, peers hear nothing. The machine stays down until `boot`."""
+        """Cuts the power until `boot`. Unsynced writes may be lost, and peers are not notified."""
         self._trace("crash")
         self.process.end(power_lost=True)
         if self.up:
@@ -173,7 +171,7 @@ class SimulatedNode:
             self.disk.lose_power()
 
     def boot(self) -> SimulatedRuntime:
-        """A new process, after `kill` or `crash`. What it runs is up to `run`."""
+        """Starts a new, idle process after `kill` or `crash`."""
         assert not self.process.alive, f"{self.name} is running"
         self._trace("boot")
         self.up = True
@@ -182,7 +180,7 @@ class SimulatedNode:
         return self.process.runtime
 
     def pause(self) -> None:
-        """SIGSTOP: nothing of it runs; its kernel still takes connections and bytes."""
+        """Suspends the process, as SIGSTOP does. The kernel still accepts connections and data."""
         self._trace("pause")
         self.process.loop.pause()
 
@@ -191,7 +189,7 @@ class SimulatedNode:
         self.process.loop.resume()
 
     def stall(self, seconds: float) -> None:
-        """The loop does something long before it comes to anything else."""
+        """Blocks the event loop for this long."""
         self._trace(f"stall {seconds}")
         self.process.loop.charge(seconds)
 

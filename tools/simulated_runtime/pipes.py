@@ -1,7 +1,7 @@
-"""One direction of a TCP connection: in order, nothing lost, nothing twice, or else broken.
+"""One direction of a TCP connection, which delivers each segment once and in order, or breaks.
 
-In: segments from one endpoint. Out: the same to the other endpoint, later. Loss and partitions show as delay, since TCP
-sends again; after `give_up` seconds of silence the sender is told that the connection timed out. Never reorders.
+Packet loss and partitions appear as delays, because TCP retransmits. After `Fabric.give_up` seconds of silence, the
+sender gets a timeout.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 class Mark(Enum):
-    """Marks that a segment carries instead of bytes."""
+    """A control segment, which carries no data."""
 
     OPEN = "open"
     FIN = "fin"
@@ -29,7 +29,7 @@ Segment = bytes | Mark
 
 _FIRST_RETRY: Final = 0.2
 _LONGEST_RETRY: Final = 2.0
-_TURN_BYTES: Final = 16 * 1024
+_BOTTLENECK_SEGMENT_BYTES: Final = 16 * 1024
 _PACKET_BYTES: Final = 1400
 
 
@@ -38,7 +38,7 @@ class Pipe:
         "_arriving",
         "_back",
         "_fabric",
-        "_has_turn",
+        "_is_in_bottleneck",
         "_last",
         "_link",
         "_missing_packets",
@@ -60,7 +60,7 @@ class Pipe:
         self._queue: deque[tuple[float, Segment]] = deque()
         self._last = 0.0
         self._missing_packets = 0
-        self._has_turn = False
+        self._is_in_bottleneck = False
         self._arriving = False
         self._retry = _FIRST_RETRY
         self._silent_since: float | None = None
@@ -90,7 +90,7 @@ class Pipe:
             return
         link = self._link
         lost = link.tcp_loss > 0.0 and scheduler.rng.random() < link.tcp_loss
-        if link.packet_loss > 0.0 and not self._has_turn:
+        if link.packet_loss > 0.0 and not self._is_in_bottleneck:
             lost = lost or self._loses_packets(queue[0][1])
         if link.tcp_rejected:
             self._arriving = False
@@ -98,11 +98,11 @@ class Pipe:
             self._source.reset()
             return
         if lost or link.tcp_blocked or not self._sink.node.up or self._is_too_large(queue[0][1]):
-            self._try_again()
+            self._retransmit()
             return
-        if link.bottleneck is not None and not self._has_turn:
-            self._has_turn = True
-            scheduler.at(link.bottleneck.pass_through(self._cut_turn(), scheduler.now), self._arrive)
+        if link.bottleneck is not None and not self._is_in_bottleneck:
+            self._is_in_bottleneck = True
+            scheduler.at(link.bottleneck.pass_through(self._next_bottleneck_segment(), scheduler.now), self._arrive)
             return
         while queue and queue[0][0] <= scheduler.now and not self._is_too_large(queue[0][1]):
             segment = queue.popleft()[1]
@@ -111,11 +111,11 @@ class Pipe:
             else:
                 self.in_flight -= len(segment)  # type: ignore[arg-type]
                 self._sink.receive(segment)  # type: ignore[arg-type]
-            if self._has_turn:
-                self._has_turn = False
+            if self._is_in_bottleneck:
+                self._is_in_bottleneck = False
                 break
         if self._back.tcp_blocked and self._source.connected:
-            self._watch_for_answer()
+            self._await_ack()
         else:
             self._silent_since = None
             self._retry = _FIRST_RETRY
@@ -131,42 +131,49 @@ class Pipe:
         self._missing_packets = sum(rng.random() < self._link.packet_loss for _ in range(packets))
         return self._missing_packets > 0
 
-    def _cut_turn(self) -> int:
-        """Makes one segment of the bytes that pass a bottleneck in one turn. Returns its size."""
+    def _next_bottleneck_segment(self) -> int:
+        """Combines the bytes that pass the bottleneck next into one segment, and returns its size."""
         queue, now, data = self._queue, self._fabric.scheduler.now, b""
-        while queue and queue[0][0] <= now and len(data) < _TURN_BYTES and isinstance(first := queue[0][1], bytes):
+        while (
+            queue
+            and queue[0][0] <= now
+            and len(data) < _BOTTLENECK_SEGMENT_BYTES
+            and isinstance(first := queue[0][1], bytes)
+        ):
             data += first
             queue.popleft()
-        queue.extendleft((now, part) for part in (data[_TURN_BYTES:], data[:_TURN_BYTES]) if part)
-        return min(len(data), _TURN_BYTES)
+        queue.extendleft(
+            (now, part) for part in (data[_BOTTLENECK_SEGMENT_BYTES:], data[:_BOTTLENECK_SEGMENT_BYTES]) if part
+        )
+        return min(len(data), _BOTTLENECK_SEGMENT_BYTES)
 
     def _is_too_large(self, segment: Segment) -> bool:
         largest = self._link.largest_segment
         return largest is not None and not isinstance(segment, Mark) and len(segment) > largest
 
-    def _try_again(self) -> None:
-        if self._gave_up():
+    def _retransmit(self) -> None:
+        if self._abort_if_timed_out():
             self._arriving = False
             return
         scheduler = self._fabric.scheduler
         scheduler.after(self._retry * (0.75 + scheduler.rng.random() / 2), self._arrive)
         self._retry = min(self._retry * 2, _LONGEST_RETRY)
 
-    def _watch_for_answer(self) -> None:
-        """Arrived, but the acknowledgement can't come back."""
+    def _await_ack(self) -> None:
+        """Starts the sender's timeout for a segment that has arrived, but whose acknowledgement is blocked."""
         if self._silent_since is None:
             self._silent_since = self._fabric.scheduler.now
-            self._fabric.scheduler.after(_LONGEST_RETRY, self._check_for_answer)
+            self._fabric.scheduler.after(_LONGEST_RETRY, self._check_for_ack)
 
-    def _check_for_answer(self, _: None) -> None:
+    def _check_for_ack(self, _: None) -> None:
         if self._silent_since is None or not self._source.connected:
             return
         if not self._back.tcp_blocked:
             self._silent_since = None
-        elif not self._gave_up():
-            self._fabric.scheduler.after(_LONGEST_RETRY, self._check_for_answer)
+        elif not self._abort_if_timed_out():
+            self._fabric.scheduler.after(_LONGEST_RETRY, self._check_for_ack)
 
-    def _gave_up(self) -> bool:
+    def _abort_if_timed_out(self) -> bool:
         now = self._fabric.scheduler.now
         if self._silent_since is None:
             self._silent_since = now

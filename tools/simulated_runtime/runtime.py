@@ -1,8 +1,4 @@
-"""The parts of the simulated runtime in one hand: what a process of a simulated node is given.
-
-In: a process. Out: a `Runtime`, in which time, chance, network and disk are the world's. Never a thread: `in_thread`
-does the work after a while, when no other code runs.
-"""
+"""The `Runtime` of a simulated process. It has no threads, so `in_thread` runs its work inline after a short delay."""
 
 from __future__ import annotations
 
@@ -25,8 +21,8 @@ if TYPE_CHECKING:
 
 R = TypeVar("R")
 
-_THREAD_LEAST: Final = 50e-6
-_THREAD_SPREAD: Final = 2e-3
+_MIN_THREAD_SECONDS: Final = 50e-6
+_THREAD_JITTER_SECONDS: Final = 2e-3
 
 
 class SimulatedRuntime:
@@ -54,18 +50,20 @@ class SimulatedRuntime:
 
     async def in_thread(self, work: Callable[[], R]) -> R:
         self._process.check()
-        disk, limps = self._process.node.disk, list[float]()
+        disk, sync_delays = self._process.node.disk, list[float]()
 
         def in_own_thread() -> R:
-            disk.thread_limps = limps
+            disk.thread_limps = sync_delays
             try:
                 return work()
             finally:
                 disk.thread_limps = None
 
-        result = await self._process.later(_THREAD_LEAST + self.rng.random() * _THREAD_SPREAD, in_own_thread)
-        if any(limps):
-            await self._process.later(sum(limps), lambda: None)
+        result = await self._process.later(
+            _MIN_THREAD_SECONDS + self.rng.random() * _THREAD_JITTER_SECONDS, in_own_thread
+        )
+        if any(sync_delays):
+            await self._process.later(sum(sync_delays), lambda: None)
         return result
 
     async def in_disk_thread(self, work: Callable[[], R]) -> R:
@@ -84,7 +82,7 @@ class SimulatedRuntime:
 
 
 class SimulatedWorker:
-    """A simulated worker: no process of its own, but work that is done after a while, and forgotten with its node."""
+    """Stands in for a worker process. It answers after a short delay, and dies with its host's process."""
 
     def __init__(self, process: Process, rng: random.Random, function: str) -> None:
         module, _, name = function.partition(":")
@@ -92,14 +90,14 @@ class SimulatedWorker:
         self._rng = rng
         self._answer: Callable[[bytes], bytes] | None = getattr(import_module(module), name)()
         self._free_at = 0.0
-        """End of the last question's work, also if nobody waits for its answer."""
+        """The time at which the latest request is finished, even if its caller has left."""
 
     async def ask(self, *message: Buffer) -> bytes:
         self.check()
         answer = self._answer
         assert answer is not None, "checked"
         now = self._process.clock.monotonic()
-        self._free_at = max(now, self._free_at) + _THREAD_LEAST + self._rng.random() * _THREAD_SPREAD
+        self._free_at = max(now, self._free_at) + _MIN_THREAD_SECONDS + self._rng.random() * _THREAD_JITTER_SECONDS
         return await self._process.later(self._free_at - now, lambda: answer(b"".join(message)))
 
     def check(self) -> None:
@@ -114,10 +112,9 @@ _EPOCH_MS: Final = 1_750_000_000_000
 
 
 class SimulatedClock(Clock):
-    """A simulated machine's clock: virtual time, seen wrongly.
+    """A host's view of virtual time. Its wall clock has its own error, and its monotonic clock its own origin.
 
-    In: virtual time. Out: wall time with the machine's own error, and monotonic time with its own start. `jump` moves
-    the wall clock, as an operator or NTP might; the monotonic one never goes back.
+    `jump` changes only the wall clock, as an operator or NTP would.
     """
 
     def __init__(self, scheduler: Scheduler, offset: float, wall_error_ms: int) -> None:

@@ -1,7 +1,7 @@
-"""Virtual time: a heap of what will happen when.
+"""Virtual time, as a heap of scheduled actions.
 
-In: acts with their time. Out: they happen, in order of time and, at one time, in the order they were asked for. Time
-stands still while an act runs and jumps to the next. Never looks at a real clock.
+Actions run in the order of their times, and then in the order in which they were scheduled. Time stands still while an
+action runs, and then jumps to the next one. No real clock is read.
 """
 
 from __future__ import annotations
@@ -17,26 +17,29 @@ from heapq import heapify, heappop, heappush, heappushpop
 from typing import Any, Final
 
 _COLLECT_EVERY: Final = 200_000
-"""Acts between two garbage collections. Python's own times depend on what the process did before, and finalizers run
-then: so collection is off during a run, and done at counts that are the same in every run."""
+"""The number of actions between full garbage collections.
+
+Automatic collection is disabled during a run, because its timing depends on the process's history, and finalizers would
+make the run nondeterministic.
+"""
 _COLLECT_YOUNG_EVERY: Final = 2_000
-"""The same for objects made since the last collection. Memory that is used again is in the processor's caches."""
+"""The number of actions between collections of young objects, whose memory is still in the CPU's caches."""
 
-MOST_CANCELLED: Final = 1000
+MAX_CANCELLED_TIMERS: Final = 1000
 
-Act = Callable[[Any], None]
+Action = Callable[[Any], None]
 
 
 class DeadlockError(Exception):
-    """Nothing is left to happen, and what was waited for has not."""
+    """The awaited result is still missing, but no action is scheduled."""
 
 
 class TimeLimitError(Exception):
-    """The run took more virtual time than it was given."""
+    """The run exceeded its limit of virtual time."""
 
 
 class Scheduler:
-    """`rng` is the one source of chance in the world: every draw from it is part of the trace's cause."""
+    """Runs the scheduled actions. All randomness of a simulation derives from its `rng`."""
 
     __slots__ = ("_end", "_heap", "_sequence", "_soon", "_stopping", "cancelled", "now", "rng", "trace")
 
@@ -44,34 +47,34 @@ class Scheduler:
         self.now = 0.0
         self.rng = random.Random(seed)
         self.trace = trace
-        self._heap: list[tuple[float, int, Act, Any]] = []
-        self._soon: tuple[float, int, Act, Any] | None = None
-        """One act that is not in the heap, because it is most likely the next."""
+        self._heap: list[tuple[float, int, Action, Any]] = []
+        self._soon: tuple[float, int, Action, Any] | None = None
+        """An action that bypasses the heap, because it is probably the next one."""
         self._sequence = 0
         self.cancelled = 0
-        """Timers that were cancelled since they were last taken out of the heap."""
+        """The number of cancelled timers since the heap was last pruned."""
         self._stopping = False
         self._end = 0.0
 
-    def at(self, when: float, act: Act, argument: Any = None) -> None:
+    def at(self, when: float, action: Action, argument: Any = None) -> None:
         self._sequence += 1
-        heappush(self._heap, (when if when > self.now else self.now, self._sequence, act, argument))
+        heappush(self._heap, (when if when > self.now else self.now, self._sequence, action, argument))
 
-    def after(self, delay: float, act: Act, argument: Any = None) -> None:
+    def after(self, delay: float, action: Action, argument: Any = None) -> None:
         self._sequence += 1
-        heappush(self._heap, (self.now + delay, self._sequence, act, argument))
+        heappush(self._heap, (self.now + delay, self._sequence, action, argument))
 
-    def soon(self, when: float, act: Act) -> None:
-        """Does the same as `at`, and costs less if nothing else happens before."""
+    def soon(self, when: float, action: Action) -> None:
+        """Schedules an action like `at`, but more cheaply if it turns out to be the next one."""
         self._sequence += 1
-        entry = (when, self._sequence, act, None)
+        entry = (when, self._sequence, action, None)
         if self._soon is None:
             self._soon = entry
         else:
             heappush(self._heap, entry)
 
     def skip_to(self, when: float) -> bool:
-        """Lets time jump to `when`, as if an act were due then. Returns False if another act or the end comes first."""
+        """Advances time to `when`. Returns False instead if another action or the end of the run comes first."""
         if self._stopping or when > self._end or (self._heap and self._heap[0][0] <= when):
             return False
         if self._soon is not None and self._soon[0] <= when:
@@ -80,7 +83,7 @@ class Scheduler:
         return True
 
     def forget_cancelled(self) -> None:
-        """Cancelled timers stay in the heap until due, but must not outnumber the rest."""
+        """Removes cancelled timers from the heap once they outnumber the other entries."""
         if self.cancelled * 2 > len(self._heap):
             self._heap = [entry for entry in self._heap if not (isinstance(entry[3], list) and entry[3][0] is None)]
             heapify(self._heap)
@@ -90,7 +93,7 @@ class Scheduler:
         self._stopping = True
 
     def run(self, limit: float) -> None:
-        """Let things happen until `stop` is called. Raises `DeadlockError`, `TimeLimitError`."""
+        """Runs actions until `stop` is called. Raises `DeadlockError`, `TimeLimitError`."""
         self._stopping = False
         collecting = gc.isenabled()
         gc.disable()
@@ -104,29 +107,29 @@ class Scheduler:
 
     def _run(self, end: float) -> None:
         self._end = end
-        acts = 0
+        action_count = 0
         while not self._stopping:
             soon = self._soon
             if soon is not None:
                 self._soon = None
-                when, _, act, argument = heappushpop(self._heap, soon)
+                when, _, action, argument = heappushpop(self._heap, soon)
             elif self._heap:
-                when, _, act, argument = heappop(self._heap)
+                when, _, action, argument = heappop(self._heap)
             else:
                 raise DeadlockError("nothing is left to happen")
             if when > end:
-                self.at(when, act, argument)
+                self.at(when, action, argument)
                 raise TimeLimitError(f"not done by virtual time {end:.3f} s")
             self.now = when
-            act(argument)
-            acts += 1
-            if acts % _COLLECT_YOUNG_EVERY == 0:
-                gc.collect(0 if acts % _COLLECT_EVERY else 2)
+            action(argument)
+            action_count += 1
+            if action_count % _COLLECT_YOUNG_EVERY == 0:
+                gc.collect(0 if action_count % _COLLECT_EVERY else 2)
 
 
 _PACK: Final = struct.Struct("<dBqqq").pack
 _CHUNK: Final = 2048
-"""Events that are hashed together."""
+"""The number of events per hash update."""
 
 
 class Event(IntEnum):

@@ -1,9 +1,6 @@
-"""A world of simulated nodes: one seed, one course of events.
+"""A simulation of several hosts. The same seed and the same code produce the same trace in any process.
 
-In: a seed, nodes, a coroutine to run (the test). Out: its result, the errors that no code caught, and the trace. The
-same seed and the same code give the same trace, in any process. Never real time, real chance, real I/O.
-
-The test runs on a node of its own, `driver`, which has a runtime too and serves as the place for clients:
+The test and its clients run on a host of their own, `driver`:
 
     with Simulation(seed=7) as world:
         a, b = world.node("a"), world.node("b")
@@ -35,7 +32,7 @@ class UncaughtError(Exception):
 
 class Simulation:
     def __init__(self, seed: int, *, record: bool = False, strict: bool = True) -> None:
-        """`record` keeps every event as a line; `strict` lets `run` fail on errors that no code caught."""
+        """With `record`, the trace keeps each event as a line. With `strict`, an unhandled error fails `run`."""
         self.seed = seed
         self.trace = Trace(record=record)
         self._strict = strict
@@ -54,7 +51,7 @@ class Simulation:
         return self._scheduler.now
 
     def node(self, name: str) -> SimulatedNode:
-        """A new machine, booted, with an empty disk. Its name serves as its host name."""
+        """Adds a running host with an empty disk. `name` is also its host name."""
         if name in self.nodes:
             raise ValueError(f"there is a node {name!r} already")
         node = SimulatedNode(name, len(self.nodes), self.network)
@@ -62,21 +59,21 @@ class Simulation:
         self.network.add_node(node)
         return node
 
-    def at(self, when: float, act: Callable[[], None]) -> None:
-        """Do something to the world at virtual second `when`."""
+    def at(self, when: float, action: Callable[[], None]) -> None:
+        """Schedules `action` at the virtual time `when`."""
 
         def run(_: None) -> None:
             self.observe(f"act at {when}")
-            act()
+            action()
 
         self._scheduler.at(when, run)
 
     def observe(self, text: str) -> None:
-        """Make it part of the trace."""
+        """Adds a text to the trace."""
         self.trace.text(self.now, Event.NOTE, 0, text)
 
     def run(self, main: Coroutine[Any, Any, T], *, on: SimulatedNode | None = None, limit: float = 3600.0) -> T:
-        """Let the world run until `main` is done, `limit` virtual seconds at most. The others stay as they are then."""
+        """Runs the simulation until `main` is done, for at most `limit` virtual seconds. Other tasks stay pending."""
         node = self.driver if on is None else on
         hooks = sys.get_asyncgen_hooks()
         sys.set_asyncgen_hooks(firstiter=None, finalizer=_finish_generator)
@@ -96,7 +93,7 @@ class Simulation:
 
     @property
     def errors(self) -> list[tuple[str, dict[str, Any]]]:
-        """Node name and asyncio's description of each error that no code caught."""
+        """The host name and asyncio's exception context of each unhandled error."""
         return [(loop.name, error) for loop in self._loops() for error in loop.errors]
 
     def check_errors(self) -> None:
@@ -107,7 +104,7 @@ class Simulation:
             raise UncaughtError(f"seed {self.seed}: {lines}") from first
 
     def close(self) -> None:
-        """End every process and its tasks, quietly: what their cleanup code wants of the world is refused."""
+        """Ends all processes and their tasks, and ignores the errors of their cleanup code."""
         for loop in self._loops():
             loop.die()
         hook, sys.unraisablehook = sys.unraisablehook, _ignore
@@ -141,7 +138,7 @@ class Simulation:
 
 
 def _finish_generator(generator: AsyncGenerator[Any, Any]) -> None:
-    """An asynchronous generator was left in the middle: finish it on the loop that runs, if any does."""
+    """Closes an abandoned asynchronous generator on the running loop, if there is one."""
     loop = asyncio._get_running_loop()
     if loop is not None and not loop.is_closed():
         loop.create_task(generator.aclose())

@@ -1,7 +1,7 @@
-"""Ends a simulated node before a chosen change of its disk: the k-th write, sync, rename or removal.
+"""Crashes a simulated host before a chosen disk change: its k-th write, fsync, rename or removal.
 
-`Tripwire.runtime` wraps a runtime. Each method of its files and stores counts as a change unless it is known to read
-only, so that a new method of the runtime cannot escape.
+`Tripwire.runtime` wraps a runtime. Every method of its files and stores counts as a change unless it is listed as
+read-only, so that new methods are covered automatically.
 """
 
 from __future__ import annotations
@@ -16,14 +16,15 @@ _READS: Final = frozenset(
     | {"total_bytes", "close", "part", "read", "read_now", "get", "scan", "scan_back"}
 )
 _SYNCS: Final = ("sync", "flush")
-"""Beginnings of the names of methods that change only what a power failure leaves."""
+"""Name prefixes of the methods that only make earlier changes durable."""
 
 
 class Tripwire:
     def __init__(self, at: int, trip: Callable[[], None], *, power: bool = True) -> None:
-        """`trip` is called before the change number `at`, counted from 0, from the moment the wire is `armed`.
+        """Calls `trip` before change number `at`, counted from 0 once `armed` is set.
 
-        Without `power`, only the process dies. Syncs do not count then, because the disk is the same before and after.
+        With `power=False` only the process dies, so fsyncs do not count, because they do not change what it finds
+        afterward.
         """
         self.armed = False
         self.passed = 0
@@ -63,7 +64,7 @@ class _WiredRuntime:
 
 
 class _Wired:
-    """Stands in front of a file system, a file or a key-value store."""
+    """A proxy for a file system, a file or a key-value store, which counts its changes."""
 
     def __init__(self, target: Any, wire: Tripwire, path: str) -> None:
         """`path` is empty for a file system, whose methods take a path first."""

@@ -28,7 +28,7 @@ def test_cpu_time_advances_the_clock_and_delays_the_end_of_the_iteration() -> No
     async def compute_twice() -> float:
         host = world.driver
         began = host.clock.monotonic()
-        host.loop.at_turn_end(lambda: iteration_ends.append(world.now))
+        host.loop.at_iteration_end(lambda: iteration_ends.append(world.now))
         host.compute(1.0)
         host.compute(2.0)
         return host.clock.monotonic() - began
