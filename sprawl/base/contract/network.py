@@ -106,7 +106,9 @@ def _problem(links: Sequence[NetworkLink], host: str | None, demoted: Sequence[i
 
     directions = some_names([f"{link.source} to {link.target}" for link in links], 4)
     since = datetime.fromtimestamp(min(link.since for link in links) / 1000, UTC)
-    cause = f"the brokers are running, but requests from broker {directions} {symptom}, since {since:%Y-%m-%d %H:%M} UTC"
+    cause = (
+        f"the brokers are running, but requests from broker {directions} {symptom}, since {since:%Y-%m-%d %H:%M} UTC"
+    )
     if links[0].state is NetworkLinkState.UNSTABLE:
         cause += f" (up to {max(link.stalled_seconds for link in links):.0f} s in the last minute)"
     if relieved := [broker for broker in brokers if broker in demoted]:
