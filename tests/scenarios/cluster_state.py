@@ -24,7 +24,7 @@ async def until_whole(world: Simulation, cluster: SimulatedCluster, seen: list[S
     """Every node and replica is back, and every producer has been answered since all trouble ended, which is now."""
     clock, invariants = world.driver.runtime.clock, Invariants(cluster)
     now = clock.monotonic()
-    while (reason := invariants.ailing()) or any(known.last_ack <= now for known in seen):
+    while (reason := invariants.unhealthy_reason()) or any(known.last_ack <= now for known in seen):
         assert clock.monotonic() < now + 60, reason or "nothing acknowledged once all was well"
         await asyncio.sleep(0.1)
 

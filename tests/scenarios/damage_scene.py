@@ -61,7 +61,7 @@ class DamageScene:
         return writer
 
     async def until_healthy(self):
-        await until(lambda: not self.invariants.ailing())
+        await until(lambda: not self.invariants.unhealthy_reason())
 
     async def check_complete(self):
         await self.until_healthy()

@@ -24,7 +24,7 @@ def play(steps):
             seeds = ",".join(f"n{other}:{PORT}" for other in range(3) if other != node)
             cluster.add(node, 0, {"sprawl.seeds": seeds, "leader.imbalance.check.interval.seconds": "1"})
         cluster.start()
-        await eventually(lambda: not Invariants(cluster).ailing())
+        await eventually(lambda: not Invariants(cluster).unhealthy_reason())
         operator = Operator(cluster.world, cluster)
         await operator.make_topic(0, 1, 2)
         await steps(operator, cluster)

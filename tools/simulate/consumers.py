@@ -1,8 +1,7 @@
-"""Consumers of a simulated cluster, which judge as they read.
+"""Simulated consumers and offset committers, which check each response as it arrives.
 
-In: a partition. Out: what was read at each offset, shared by all readers (`Ledger`), and a `HistoryError` as soon as
-two of them see different things, offsets go back, or a committed offset is forgotten. They read while there are faults,
-so they see what is only wrong for a moment.
+They raise `HistoryError` if two consumers read different records at one offset, if an offset is skipped, or if a
+committed offset is lost. They run during faults, so they also detect transient errors.
 """
 
 from __future__ import annotations
@@ -35,17 +34,18 @@ from tools.simulate.clients import ClientLinks
 from tools.simulate.commits import CommitJournal
 from tools.simulated_runtime import SimulatedRuntime
 
-_PAUSE: Final = 0.1
+_BACKOFF_SECONDS: Final = 0.1
 _MAX_WAIT_MS: Final = 1000
-_STRANGE: Final = 0.02
-"""Part of the polls with an impossible leader epoch, which must be refused (KIP-320)."""
-_FUTURE: Final = 100_000
-_HOME: Final = 0.05
-"""Part of a follower's polls after which the reader asks the leader, like clients with outdated metadata."""
+_INVALID_EPOCH_RATE: Final = 0.02
+"""The fraction of fetches with a future leader epoch, which the broker must reject (KIP-320)."""
+_INVALID_EPOCH_OFFSET: Final = 100_000
+_RETURN_TO_LEADER_RATE: Final = 0.05
+"""The fraction of fetches from a follower after which the consumer returns to the leader, as after a metadata refresh.
+"""
 
 
 class SimulatedReader:
-    """Tails one partition from its beginning; now and then it begins again."""
+    """Consumes one partition from its start, and occasionally seeks back."""
 
     def __init__(
         self,
@@ -57,13 +57,15 @@ class SimulatedReader:
         pause: float,
         rack: str,
     ) -> None:
-        """`pause`: seconds from one poll to the next; 0: it waits at the leader for what comes. `rack`: where it is; it
-        goes where the leader sends it (KIP-392)."""
+        """Creates a consumer that fetches every `pause` seconds, or long-polls if that is 0.
+
+        It follows the leader's preferred read replica for its `rack` (KIP-392).
+        """
         self._rack = rack
-        self._near = ""
-        self.sent_elsewhere = 0
+        self._preferred_replica = ""
+        self.redirects = 0
         self._runtime = runtime
-        self._wait = pause
+        self._interval = pause
         self._links = links
         self._topic = topic
         self._partition = partition
@@ -77,48 +79,50 @@ class SimulatedReader:
     async def run(self) -> None:
         while True:
             try:
-                await self._step()
+                await self._poll_once()
             except (ClientError, OSError):
-                self._leader = self._near = ""
-                await asyncio.sleep(_PAUSE)
-            if self._wait and self._leader:
-                await asyncio.sleep(self._wait * (0.5 + self._runtime.rng.random()))
+                self._leader = self._preferred_replica = ""
+                await asyncio.sleep(_BACKOFF_SECONDS)
+            if self._interval and self._leader:
+                await asyncio.sleep(self._interval * (0.5 + self._runtime.rng.random()))
 
-    async def _step(self) -> None:
+    async def _poll_once(self) -> None:
         if not self._leader:
             name, epoch = (await self._links.leadership(self._topic)).get(self._partition, ("", -1))
-            if not name or epoch < self._epoch:  # as clients do: what is older than what is known is not believed
-                await asyncio.sleep(_PAUSE)
+            if not name or epoch < self._epoch:  # like real clients, ignore stale metadata
+                await asyncio.sleep(_BACKOFF_SECONDS)
                 return
             self._leader, self._epoch = name, epoch
-        asked = self._near or self._leader
-        client = await self._links.to(asked)
-        strange = self._runtime.rng.random() < _STRANGE
-        wanted = FetchPartition(
+        broker = self._preferred_replica or self._leader
+        client = await self._links.to(broker)
+        has_invalid_epoch = self._runtime.rng.random() < _INVALID_EPOCH_RATE
+        requested = FetchPartition(
             partition=self._partition,
-            current_leader_epoch=self._epoch + (_FUTURE if strange else 0),
+            current_leader_epoch=self._epoch + (_INVALID_EPOCH_OFFSET if has_invalid_epoch else 0),
             fetch_offset=self.position,
             partition_max_bytes=1 << 18,
         )
         request = FetchRequest(
-            max_wait_ms=0 if self._wait else _MAX_WAIT_MS,
+            max_wait_ms=0 if self._interval else _MAX_WAIT_MS,
             min_bytes=1,
-            topics=[FetchTopic(topic=self._topic, partitions=[wanted])],
+            topics=[FetchTopic(topic=self._topic, partitions=[requested])],
             rack_id=self._rack,
         )
         answer = await client.request(request, version=12, expect=FetchResponse)
         if answer.error_code:
-            self._leader = self._near = ""
-            await asyncio.sleep(_PAUSE)
+            self._leader = self._preferred_replica = ""
+            await asyncio.sleep(_BACKOFF_SECONDS)
             return
         data = answer.responses[0].partitions[0]
         error = ErrorCode(data.error_code)
-        if strange:
+        if has_invalid_epoch:
             if data.records:  # a relay whose leader is silent answers without an error, and without records
-                raise HistoryError(f"{self._ledger.name}: {asked} answers in a leader epoch that does not exist yet")
+                raise HistoryError(f"{self._ledger.name}: {broker} answers in a leader epoch that does not exist yet")
             return
-        if self._near and (error is not ErrorCode.NONE or self._runtime.rng.random() < _HOME):
-            self._near = ""  # whatever a follower does not know, the leader does
+        if self._preferred_replica and (
+            error is not ErrorCode.NONE or self._runtime.rng.random() < _RETURN_TO_LEADER_RATE
+        ):
+            self._preferred_replica = ""  # after any error from a follower, ask the leader
             if error is not ErrorCode.NONE:
                 return
         if error is ErrorCode.OFFSET_OUT_OF_RANGE:
@@ -128,15 +132,15 @@ class SimulatedReader:
             )
         if error is not ErrorCode.NONE:
             self._leader = ""
-            await asyncio.sleep(_PAUSE)
+            await asyncio.sleep(_BACKOFF_SECONDS)
             return
         if data.preferred_read_replica >= 0:
-            self._near = f"n{data.preferred_read_replica}"
-            self.sent_elsewhere += 1
+            self._preferred_replica = f"n{data.preferred_read_replica}"
+            self.redirects += 1
             return
         if any(header.base_offset >= data.high_watermark for _, header in headers(data.records or b"")):
-            raise HistoryError(f"{self._ledger.name}: {asked} sends records behind its high watermark")
-        self._take(bytes(data.records or b""))
+            raise HistoryError(f"{self._ledger.name}: {broker} sends records behind its high watermark")
+        self._consume(bytes(data.records or b""))
         if self.position and self._runtime.rng.random() < 0.01:
             self._seek(self._runtime.rng.randrange(self.position))
 
@@ -144,7 +148,7 @@ class SimulatedReader:
         self.position = offset
         self.journal.append(["seek", self._runtime.clock.monotonic(), self._partition, offset])
 
-    def _take(self, records: bytes) -> None:
+    def _consume(self, records: bytes) -> None:
         read: list[tuple[int, int, int]] = []
         for position, header in headers(records):
             if header.next_offset <= self.position:
@@ -164,7 +168,7 @@ class SimulatedReader:
 
 
 class SimulatedCommitter:
-    """Commits offsets for a group of its own, each greater than the last, and looks whether they are remembered."""
+    """Commits increasing offsets for a group of its own, and checks that OffsetFetch returns them."""
 
     def __init__(
         self,
@@ -180,23 +184,23 @@ class SimulatedCommitter:
         self._group = group
         self._topic = topic
         self._partition = partition
-        self._wait = pause
+        self._interval = pause
         self._coordinator = ""
         self.acknowledged = -1
         self.sent = -1
         self.journal = CommitJournal(group, topic, partition)
         self.unknown: set[int] = set()
-        """Commits that were not answered: they may take effect at any time."""
+        """Commits without a response, which may still take effect."""
 
     async def run(self) -> None:
         while True:
             try:
-                await self._step()
+                await self._poll_once()
             except (ClientError, OSError):
                 self._coordinator = ""
-            await asyncio.sleep(self._wait * (0.5 + self._runtime.rng.random()))
+            await asyncio.sleep(self._interval * (0.5 + self._runtime.rng.random()))
 
-    async def _step(self) -> None:
+    async def _poll_once(self) -> None:
         client = await self._client()
         if client is None:
             return
@@ -218,10 +222,10 @@ class SimulatedCommitter:
         return await self._links.to(self._coordinator)
 
     async def _commit(self, client: KafkaClient) -> None:
-        wanted = self.sent = self.sent + 1
-        self.unknown.add(wanted)
-        self.journal.sent(wanted)
-        partition = OffsetCommitRequestPartition(partition_index=self._partition, committed_offset=wanted)
+        requested = self.sent = self.sent + 1
+        self.unknown.add(requested)
+        self.journal.sent(requested)
+        partition = OffsetCommitRequestPartition(partition_index=self._partition, committed_offset=requested)
         answer = await client.request(
             OffsetCommitRequest(
                 group_id=self._group, topics=[OffsetCommitRequestTopic(name=self._topic, partitions=[partition])]
@@ -232,12 +236,12 @@ class SimulatedCommitter:
         if answer.topics[0].partitions[0].error_code:
             self._coordinator = ""
         else:
-            self.acknowledged = wanted
-            self.unknown.discard(wanted)
-            self.journal.acknowledged(wanted, self._runtime.clock.monotonic())
+            self.acknowledged = requested
+            self.unknown.discard(requested)
+            self.journal.acknowledged(requested, self._runtime.clock.monotonic())
 
     async def poll(self, client: KafkaClient) -> bool:
-        """Returns True if there was an answer. Raises `HistoryError` if an acknowledged record is missing."""
+        """Fetches the committed offset, and returns False on an error. Raises `HistoryError` if a commit is lost."""
         before = self.acknowledged
         topic = OffsetFetchRequestTopics(name=self._topic, partition_indexes=[self._partition])
         answer = await client.request(

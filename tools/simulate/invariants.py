@@ -1,6 +1,6 @@
 """Checks conditions that must always hold inside a cluster, whatever faults strike it.
 
-Looks at the nodes again and again, and raises `InvariantError` if one of these is broken:
+`poll` inspects the running nodes, and raises `InvariantError` if one of these invariants is violated:
 
 - A partition has at most one leader per leader epoch, in the metadata and on the nodes.
 - A follower that knows a new leader takes no more records from the former one.
@@ -49,12 +49,12 @@ from sprawl_protocol.identifiers import uuid_of
 from sprawl_protocol.records import headers, records_of
 from tools.simulate.cluster import DIRECTORY, SimulatedCluster, SimulatedMember
 
-_MOST_READ: Final = 1 << 22
-_MOST_VOTERS: Final = 3
+_MAX_READ_BYTES: Final = 1 << 22
+_MAX_VOTERS: Final = 3
 
 
 class InvariantError(AssertionError):
-    """Two parts of the cluster believe what can't both be true."""
+    """An invariant of the cluster is violated."""
 
 
 class Invariants:
@@ -62,74 +62,73 @@ class Invariants:
         self._cluster = cluster
         self._leaders: dict[tuple[TopicIdPartition, int], int] = {}
         self._led_since: dict[tuple[TopicIdPartition, int], tuple[float, int]] = {}
-        """Time at which the leader of an epoch was elected."""
+        """The election time and the leader of each leader epoch."""
         self._newest_epochs: dict[TopicIdPartition, int] = {}
         self._recorded: MetadataImage | None = None
-        """The newest metadata from which leaders were noted."""
-        cluster.on_image = self._note_leaders
+        """The newest committed image, whose leaders are in `_led_since`."""
+        cluster.on_image = self._record_leaders
         self._quorum_leaders: dict[int, int] = {}
-        self._most_voters = 0
+        self._peak_voters = 0
         self._metadata: dict[int, tuple[int, int]] = {}
-        """Metadata offset to its epoch and the checksum of the image there."""
+        """The quorum epoch and the image's checksum at each metadata offset."""
         self._votes: dict[ReplicaKey, tuple[int, int]] = {}
-        """Quorum epoch, and who was voted for in it."""
+        """Each replica's quorum epoch, and its vote in that epoch."""
         self._committed: dict[TopicIdPartition, int] = {}
         self._watermarks: dict[Partition, int] = {}
         self._images: dict[int, MetadataImage] = {}
         self._newest: MetadataImage | None = None
         """Newest image ever seen. The node that has it may be down."""
-        self._polled_at: dict[Partition, _Looks] = {}
-        """The state of each open replica at the last look. What has not changed is not checked again."""
+        self._polled_states: dict[Partition, _ReplicaState] = {}
+        """The state of each open replica at the last poll. An unchanged replica is not checked again."""
         self._writers: dict[int, JournalWriter] = {}
-        """The writer of each node's journal at the last look."""
+        """The writer of each node's diskless journal at the last poll."""
         self._seals: dict[JournalWriter, int] = {}
-        """Numbers of the seals that other nodes have put into the journals of nodes that run."""
-        self._quorum_looks: dict[int, tuple[object, ...]] = {}
-        """The same for the quorum's replicas, by node."""
-        self.looks = 0
+        """The object number at which another node has sealed a running node's journal."""
+        self._quorum_states: dict[int, tuple[object, ...]] = {}
+        """The state of each node's quorum replica at the last poll."""
 
-    # -- at every look ----------------------------------------------------------------------------------------------
+    # -- at every poll ----------------------------------------------------------------------------------------------
 
     def poll(self) -> None:
-        """Raises `InvariantError`."""
-        self.looks += 1
+        """Checks all invariants. Raises `InvariantError`."""
         replicas: dict[TopicIdPartition, dict[int, Partition]] = defaultdict(dict)
         """Open replicas of a partition by node."""
-        looked_at: dict[Partition, _Looks] = {}
+        states: dict[Partition, _ReplicaState] = {}
         image_before = self._newest
         for member in self._cluster.up:
             services = member.node.services if member.node is not None else None
             if services is None:
                 continue
-            self._look_at_quorum(member)
-            self._look_at_image(member, services.quorum.image)
+            self._check_quorum_state(member)
+            self._check_metadata_logs_agree(member, services.quorum.image)
             if services.tiers.service is not None and services.tiers.service.diskless is not None:
-                self._look_at_journal(member, services.tiers.service.diskless.writer)
+                self._check_diskless_journal(member, services.tiers.service.diskless.writer)
             for partition in services.records.partitions:
                 replicas[partition.topic_id, partition.index][member.node_id] = partition
-                looked_at[partition] = looks = _polls(partition)
-                if looks == self._polled_at.get(partition):
+                states[partition] = state = _replica_state(partition)
+                if state == self._polled_states.get(partition):
                     continue
-                if partition not in self._polled_at:
-                    _look_at_recovered(member, partition.log)
-                self._look_at_watermark(member, partition)
-                self._check_disk(member, partition)
+                if partition not in self._polled_states:
+                    _check_failed_syncs_were_rewritten(member, partition.log)
+                self._check_high_watermark(member, partition)
+                self._check_durable_records_are_synced(member, partition)
                 if partition.leading:
-                    _look_at_stable_offset(member, partition)
+                    _check_last_stable_offset(member, partition)
                     key = (partition.topic_id, partition.index)
-                    self._led_by(key, partition.leader_epoch, member.node_id, partition.topic)
+                    self._check_one_leader_per_epoch(key, partition.leader_epoch, member.node_id, partition.topic)
 
-        self._look_at_committed_metadata()
+        self._check_metadata_is_on_a_majority()
         image = self.newest_image()
         if image is not None and (self._newest is None or image.offset > self._newest.offset):
             self._newest = image
-        if self._newest is not image_before or looked_at != self._polled_at:
-            self._look_at_committed(replicas)
+        if self._newest is not image_before or states != self._polled_states:
+            self._check_isr_has_committed_records(replicas)
             for by_node in replicas.values():
-                self._look_at_fencing(by_node)
-        self._polled_at = looked_at
+                self._check_former_leader_is_fenced(by_node)
+        self._polled_states = states
 
-    def _look_at_quorum(self, member: SimulatedMember) -> None:
+    def _check_quorum_state(self, member: SimulatedMember) -> None:
+        """Checks that a node acts on its stored epoch and vote, and that a quorum epoch has one leader."""
         assert member.node is not None
         assert member.node.services is not None
         replica = member.node.services.quorum._replica
@@ -138,31 +137,32 @@ class Invariants:
         assert isinstance(replica._state, DeferredState), "nodes store their state in a thread"
         on_disk = replica._state._state
         assert isinstance(on_disk, KeptTwice), "nodes of a simulated cluster keep their state twice"
-        looks = (replica, on_disk._rows.get(QUORUM_KEY), replica.raft.state, replica.raft.role)
-        if self._quorum_looks.get(member.node_id) == looks:
+        state = (replica, on_disk._rows.get(QUORUM_KEY), replica.raft.state, replica.raft.role)
+        if self._quorum_states.get(member.node_id) == state:
             return
-        self._quorum_looks[member.node_id] = looks
-        _look_at_recovered(member, member.node.services.quorum._log._replica)
-        kept, believed = load_quorum_state(replica._state), replica.raft.state
-        if (believed.epoch, believed.voted_id) != (kept.epoch, kept.voted_id):
+        self._quorum_states[member.node_id] = state
+        _check_failed_syncs_were_rewritten(member, member.node.services.quorum._log._replica)
+        kept, in_memory = load_quorum_state(replica._state), replica.raft.state
+        if (in_memory.epoch, in_memory.voted_id) != (kept.epoch, kept.voted_id):
             raise InvariantError(
-                f"node {member.node_id} is in quorum epoch {believed.epoch} and voted for {believed.voted_id}; it "
+                f"node {member.node_id} is in quorum epoch {in_memory.epoch} and voted for {in_memory.voted_id}; it "
                 f"stores epoch {kept.epoch} and {kept.voted_id}"
             )
-        self._look_at_vote(member, replica.me, load_quorum_state(on_disk))
+        self._check_one_vote_per_epoch(member, replica.me, load_quorum_state(on_disk))
         if replica.raft.role is Role.LEADER:
             epoch = replica.raft.epoch
             known = self._quorum_leaders.setdefault(epoch, member.node_id)
             if known != member.node_id:
                 raise InvariantError(f"nodes {known} and {member.node_id} both lead the quorum in epoch {epoch}")
 
-    def _look_at_committed_metadata(self) -> None:
+    def _check_metadata_is_on_a_majority(self) -> None:
+        """Checks that the voters whose disks lack committed metadata cannot form a majority."""
         quorums = [member.node.services.quorum for member in self._cluster.up if member.node and member.node.services]
         replicas = [quorum._replica for quorum in quorums if quorum._replica.started and not quorum._replica._stopped]
         for leader in (quorum for quorum in quorums if quorum.leading):
-            self._most_voters = max(self._most_voters, len(leader.voters))
-            if len(leader.voters) == 1 and self._most_voters >= _MOST_VOTERS:
-                raise InvariantError(f"the quorum had {self._most_voters} voters, and now commits on one disk")
+            self._peak_voters = max(self._peak_voters, len(leader.voters))
+            if len(leader.voters) == 1 and self._peak_voters >= _MAX_VOTERS:
+                raise InvariantError(f"the quorum had {self._peak_voters} voters, and now commits on one disk")
             committed = leader._replica.raft.high_watermark
             lacking = {
                 replica.me for replica in replicas if replica.log.durable_offset < committed
@@ -170,8 +170,8 @@ class Invariants:
             if len(lacking) >= leader.voters.majority:
                 raise InvariantError(f"the metadata are committed up to {committed}, but most voters' disks lack that")
 
-    def _look_at_vote(self, member: SimulatedMember, me: ReplicaKey, kept: QuorumState) -> None:
-        """Checks the vote on the disk, because no answer may be given before it is there."""
+    def _check_one_vote_per_epoch(self, member: SimulatedMember, me: ReplicaKey, kept: QuorumState) -> None:
+        """Checks that the stored quorum epoch never decreases, and that its vote never changes."""
         epoch, voted = self._votes.get(me, (0, NOBODY))
         if kept.epoch < epoch:
             raise InvariantError(f"node {member.node_id} was in quorum epoch {epoch}, and is in {kept.epoch}")
@@ -179,7 +179,7 @@ class Invariants:
             raise InvariantError(f"node {member.node_id} voted for {voted} in epoch {epoch}, then for {kept.voted_id}")
         self._votes[me] = (kept.epoch, kept.voted_id)
 
-    def _look_at_committed(self, replicas: Mapping[TopicIdPartition, dict[int, Partition]]) -> None:
+    def _check_isr_has_committed_records(self, replicas: Mapping[TopicIdPartition, dict[int, Partition]]) -> None:
         """Checks that in-sync and eligible replicas have all committed records on their disks."""
         for topic in self._newest.topics.values() if self._newest is not None else ():
             for each in topic.partitions:
@@ -195,7 +195,7 @@ class Invariants:
                         self._committed[key] = max(mark, partition.high_watermark)
                         newer |= insync.partition_epoch > each.partition_epoch
                 if newer:
-                    continue  # the leader has heard of another in-sync set than any node that is up
+                    continue  # the leader's ISR is newer than that in any running node's image
                 committed = self._committed.get(key, 0)
                 counted = {*each.isr, *each.eligible_leader_replicas}
                 if any(partition.config.diskless_enable for partition in here.values()):
@@ -209,10 +209,13 @@ class Invariants:
                         f"{log.durable_offset}"
                     )
 
-    def _look_at_fencing(self, replicas: Mapping[int, Partition]) -> None:
-        """The leader has no record of an earlier epoch behind the start of its own, so it cannot have sent one."""
+    def _check_former_leader_is_fenced(self, replicas: Mapping[int, Partition]) -> None:
+        """Checks that a follower appends no records from a former leader once it knows the new epoch.
+
+        The new leader has no records of an earlier epoch after the start of its own, so it cannot have sent them.
+        """
         for node, follower in replicas.items():
-            before, log = self._polled_at.get(follower), follower.log
+            before, log = self._polled_states.get(follower), follower.log
             leader = replicas.get(follower.replica.leader)
             if before is None or before.damaged or leader is None or leader is follower or not leader.leading:
                 continue
@@ -225,7 +228,7 @@ class Invariants:
                     f"{log.log_end_offset} from the leader of epoch {log.last_epoch}"
                 )
 
-    def _check_disk(self, member: SimulatedMember, partition: Partition) -> None:
+    def _check_durable_records_are_synced(self, member: SimulatedMember, partition: Partition) -> None:
         log = partition.log
         if log.config.durability is not Durability.FSYNC:
             return
@@ -237,22 +240,23 @@ class Invariants:
         inode = member.machine.disk.names.get(active.file.path)
         size, stable = active.size + log.tail.logged_bytes, inode.intact
         if stable < size and log.generation.has_entries:
-            stable = _stable_with_entries(member, log, stable)
+            stable = _synced_bytes_with_wal(member, log, stable)
         if stable < size:
             raise InvariantError(
                 f"{partition} on node {member.node_id} calls offset {log.durable_offset} durable: of {size} "
                 f"bytes only {stable} are on the disk"
             )
 
-    def _look_at_journal(self, member: SimulatedMember, writer: JournalWriter) -> None:
+    def _check_diskless_journal(self, member: SimulatedMember, writer: JournalWriter) -> None:
+        """Checks that durable records are in the store, and that a node abandons its journal only at a seal."""
         former, self._writers[member.node_id] = self._writers.get(member.node_id, writer), writer
         if former is not writer and former.sealed.is_set():
             last = former._under_way[0][0]
-            if self._stored(former, last.header.number) == last.data:
+            if self._journal_object(former, last.header.number) == last.data:
                 raise InvariantError(f"node {member.node_id} gave up journal {former.journal} at an object of its own")
         first = None
         for wanted, _ in writer._under_way:
-            if first is None and self._stored(writer, wanted.header.number) != wanted.data:
+            if first is None and self._journal_object(writer, wanted.header.number) != wanted.data:
                 first = wanted.header.number
             for part, section in zip(wanted.header.parts, wanted.sections, strict=True):
                 if first is not None and not section.ended and section.log.durable_offset > part.base_offset:
@@ -260,18 +264,18 @@ class Invariants:
                         f"{section.log} calls offset {part.base_offset} durable, but object {first} is not stored"
                     )
         first = self._seals.get(writer, writer.next_number if first is None else first)
-        if self._stored(writer, first) == seal_of(writer.journal):
+        if self._journal_object(writer, first) == seal_of(writer.journal):
             self._seals[writer] = first
         elif writer in self._seals:
             raise InvariantError(f"node {member.node_id} has not seen the seal of its journal yet, and it is gone")
 
-    def _stored(self, writer: JournalWriter, number: int) -> bytes:
-        """Returns an object of a journal; nothing if it does not exist."""
+    def _journal_object(self, writer: JournalWriter, number: int) -> bytes:
+        """Returns an object of a diskless journal, or empty bytes if it does not exist."""
         assert self._cluster.tier is not None, "a journal needs one"
         found = self._cluster.tier.bucket.objects.get(key_of(writer.journal, number))
         return b"" if found is None else found[0]
 
-    def _look_at_image(self, member: SimulatedMember, image: MetadataImage) -> None:
+    def _check_metadata_logs_agree(self, member: SimulatedMember, image: MetadataImage) -> None:
         if self._images.get(member.node_id) is image or image.offset < 0:
             return
         self._images[member.node_id] = image
@@ -285,14 +289,14 @@ class Invariants:
         for topic in image.topics.values():
             for each in topic.partitions:
                 if each.leader >= 0:
-                    self._led_by((topic.id, each.index), each.leader_epoch, each.leader, topic.name)
+                    self._check_one_leader_per_epoch((topic.id, each.index), each.leader_epoch, each.leader, topic.name)
 
-    def _led_by(self, key: TopicIdPartition, epoch: int, leader: int, topic: str) -> None:
+    def _check_one_leader_per_epoch(self, key: TopicIdPartition, epoch: int, leader: int, topic: str) -> None:
         known = self._leaders.setdefault((key, epoch), leader)
         if known != leader:
             raise InvariantError(f"{topic}-{key[1]} has two leaders in epoch {epoch}: nodes {known} and {leader}")
 
-    def _note_leaders(self, image: MetadataImage) -> None:
+    def _record_leaders(self, image: MetadataImage) -> None:
         if self._recorded is not None and image.offset <= self._recorded.offset:
             return
         self._recorded = image
@@ -302,8 +306,9 @@ class Invariants:
                 self._led_since.setdefault(((topic.id, each.index), each.leader_epoch), (now, each.leader))
                 self._newest_epochs[topic.id, each.index] = each.leader_epoch
 
-    def _look_at_watermark(self, member: SimulatedMember, partition: Partition) -> None:
-        if partition.replica.lost:  # what was damaged is cut off; nobody counts on it
+    def _check_high_watermark(self, member: SimulatedMember, partition: Partition) -> None:
+        """Checks that the high watermark never decreases, and on a leader covers only durable records."""
+        if partition.replica.lost:  # the damaged part is truncated, and the replica has left the ISR
             self._watermarks.pop(partition, None)
             return
         before = self._watermarks.get(partition, 0)
@@ -314,7 +319,7 @@ class Invariants:
         end = partition.log.durable_offset
         if partition.leading and partition.high_watermark > end:
             raise InvariantError(f"{partition} on node {member.node_id}: high watermark beyond what is durable there")
-        if partition.high_watermark <= end:  # a follower's disk may yet take back what is not durable
+        if partition.high_watermark <= end:  # a follower may still lose records that are not durable
             self._watermarks[partition] = partition.high_watermark
 
     def check_undamaged(self, member: SimulatedMember, *, allows_disputes: bool = False) -> None:
@@ -327,7 +332,7 @@ class Invariants:
                 raise InvariantError(f"the leader of {partition} lacks offsets {partition.replica.disputed}")
 
     def check_acknowledged(self, topic: str, index: int, offset: int) -> None:
-        """Raises `InvariantError` if the newest leader has written this record itself, and has not committed it."""
+        """Checks that an acknowledged record is committed, if the current leader appended it."""
         for member in self._cluster.up:
             services = member.node.services if member.node is not None else None
             partition = None if services is None else services.records.partitions.find(topic, index)
@@ -340,7 +345,7 @@ class Invariants:
                     f"{partition.high_watermark}"
                 )
 
-    # -- what is known of the whole ---------------------------------------------------------------------------------
+    # -- cluster state ----------------------------------------------------------------------------------------------
 
     def replicas(self) -> list[tuple[int, ...]]:
         """Returns the replicas of each partition that clients write to."""
@@ -348,7 +353,7 @@ class Invariants:
         return [each.replicas for topic in topics for each in topic.partitions if len(each.replicas) > 1]
 
     def follow_repaired_cluster(self) -> None:
-        """A repaired cluster may have lower metadata offsets than the former one had."""
+        """Resets the newest known image, because a repaired cluster may have lower metadata offsets."""
         self._recorded = self.newest_image()
 
     def agreed_epoch(self, group: str) -> int | None:
@@ -367,7 +372,7 @@ class Invariants:
         return epoch
 
     def terms(self, topic: str) -> list[tuple[float, int, int]]:
-        """All leaders that a topic has had: since when, of which partition, and which node."""
+        """Returns the election time, partition and leader of each of a topic's leader epochs, in order."""
         image = self.newest_image()
         topic_id = image.topics[topic].id if image is not None else None
         return sorted(
@@ -386,7 +391,7 @@ class Invariants:
         return self._recorded
 
     def leaders(self) -> list[int]:
-        """The nodes that lead something, and the one that leads the quorum."""
+        """Returns the nodes that lead a partition or the quorum."""
         image = self.newest_image()
         led = [each.leader for topic in image.topics.values() for each in topic.partitions] if image else []
         quorum = [m.node_id for m in self._cluster.up if m.node and m.node.services and m.node.services.quorum.leading]
@@ -402,8 +407,8 @@ class Invariants:
                     found[member.node_id] = partition
         return found
 
-    def ailing(self) -> str:
-        """Returns the first reason why the cluster is not whole: inactive nodes, or replicas without sync or data."""
+    def unhealthy_reason(self) -> str:
+        """Returns why the cluster is not fully healthy, or an empty string if all nodes and replicas are in sync."""
         image = self.newest_image()
         if image is None:
             return "no node has any metadata"
@@ -418,9 +423,9 @@ class Invariants:
                 return f"node {member.node_id} has not caught up with the metadata"
             if uuid_of(member.node.services.identity.directory_id) not in broker.directories and broker.directories:
                 return f"node {member.node_id} is not known with its new disk"
-        return self._ailing_voters(image) or self._ailing_partitions(image)
+        return self._unhealthy_voters(image) or self._unhealthy_partitions(image)
 
-    def _ailing_voters(self, image: MetadataImage) -> str:
+    def _unhealthy_voters(self, image: MetadataImage) -> str:
         leaders = [m for m in self._cluster.up if m.node and m.node.services and m.node.services.quorum.leading]
         if not leaders:
             return "the quorum has no leader"
@@ -430,7 +435,7 @@ class Invariants:
             if (refusal := leader.node.services.quorum._proposals.rejection) is not None:
                 return f"the controller rejects changes: {refusal}"
             voters = leader.node.services.quorum.voters
-            if len(voters) < wanted_size(len(self._cluster.members), _MOST_VOTERS):
+            if len(voters) < wanted_size(len(self._cluster.members), _MAX_VOTERS):
                 return f"the quorum has {len(voters)} voters"
             for key in voters.keys:
                 broker = image.brokers.get(key.node_id)
@@ -438,7 +443,7 @@ class Invariants:
                     return f"the voter {key.node_id} is gone"
         return ""
 
-    def _ailing_partitions(self, image: MetadataImage) -> str:
+    def _unhealthy_partitions(self, image: MetadataImage) -> str:
         for topic in image.topics.values():
             for each in topic.partitions:
                 name = f"{topic.name}-{each.index}"
@@ -458,9 +463,10 @@ class Invariants:
     # -- at the end -------------------------------------------------------------------------------------------------
 
     async def compare(self, damaged: Callable[[SimulatedMember], bool]) -> int:
-        """Compares the committed parts of all replicas and returns the number of batches. Raises `InvariantError`.
+        """Checks that all replicas have the same committed batches, and returns their number.
 
-        `damaged` tells if a disk has damage that no read has found. Unreadable data are no contradiction then.
+        A read error is tolerated on a node for which `damaged` returns True, because its disk has injected damage.
+        Raises `InvariantError`.
         """
         image = self.newest_image()
         assert image is not None, "no node has any metadata"
@@ -488,7 +494,7 @@ class Invariants:
         for node, (log, high_watermark) in sorted(logs.items()):
             member = self._cluster.members[node]
             try:
-                batches = await member.machine.run(_committed(log, high_watermark))
+                batches = await member.machine.run(_committed_checksums(log, high_watermark))
             except ApiError:
                 if damaged(member):
                     continue
@@ -501,7 +507,7 @@ class Invariants:
         return compared
 
 
-class _Looks(NamedTuple):
+class _ReplicaState(NamedTuple):
     high_watermark: int
     durable_offset: int
     written_offset: int
@@ -514,11 +520,11 @@ class _Looks(NamedTuple):
     truncates: bool
 
 
-def _stable_with_entries(member: SimulatedMember, log: Log, stable: int) -> int:
-    """Returns the bytes of the active segment that are synced there, or in the write-ahead log behind them."""
-    names, laps_path = member.machine.disk.names, f"{DIRECTORY}/{WAL_DIRECTORY}"
-    lap_files = names.entries(laps_path) if names.exists(laps_path) else ()
-    wal_segments = [(WalSegmentName.parse(name), names.get(f"{laps_path}/{name}").synced_data()) for name in lap_files]
+def _synced_bytes_with_wal(member: SimulatedMember, log: Log, stable: int) -> int:
+    """Returns how many bytes of the active segment are synced, in the segment itself or in the write-ahead log."""
+    names, wal_path = member.machine.disk.names, f"{DIRECTORY}/{WAL_DIRECTORY}"
+    wal_files = names.entries(wal_path) if names.exists(wal_path) else ()
+    wal_segments = [(WalSegmentName.parse(name), names.get(f"{wal_path}/{name}").synced_data()) for name in wal_files]
     for generation in stored_generations(member.machine.runtime.files, log.directory):
         for entry in read_wal_segments(wal_segments, None).entries.get(
             log_id(log.topic_id, log.partition) + generation, ()
@@ -528,19 +534,19 @@ def _stable_with_entries(member: SimulatedMember, log: Log, stable: int) -> int:
     return stable
 
 
-def _look_at_recovered(member: SimulatedMember, log: Log) -> None:
-    """No later sync writes the bytes of a failed one, so a start must write them again."""
+def _check_failed_syncs_were_rewritten(member: SimulatedMember, log: Log) -> None:
+    """Checks that a restarted node has rewritten the bytes of a failed fsync, which no later fsync would write."""
     names = member.machine.disk.names
     for path in (segment.file.path for segment in log.segments.all):
         if not log.failed and names.exists(path) and names.get(path).intact < names.get(path).stable:
             raise InvariantError(f"node {member.node_id} relies on bytes of {path} that a failed sync has lost")
 
 
-def _polls(partition: Partition) -> _Looks:
-    """Returns everything that the conditions of one replica depend on."""
+def _replica_state(partition: Partition) -> _ReplicaState:
+    """Returns all state on which the invariants of one replica depend."""
     replica, log = partition.replica, partition.log
     insync = replica.insync
-    return _Looks(
+    return _ReplicaState(
         replica.high_watermark,
         log.durable_offset,
         log.written_offset,
@@ -554,7 +560,7 @@ def _polls(partition: Partition) -> _Looks:
     )
 
 
-async def _committed(log: Log, high_watermark: int) -> dict[int, tuple[int, int]]:
+async def _committed_checksums(log: Log, high_watermark: int) -> dict[int, tuple[int, int]]:
     """Returns the checksum and leader epoch of each local batch below the high watermark, by offset.
 
     For a compacted topic it returns those of each record, because replicas rewrite their batches at different times.
@@ -562,7 +568,7 @@ async def _committed(log: Log, high_watermark: int) -> dict[int, tuple[int, int]
     found: dict[int, tuple[int, int]] = {}
     offset, until = log.local_start_offset, min(high_watermark, log.log_end_offset)
     while offset < until:
-        read = await log.reader.read(offset, _MOST_READ, until)
+        read = await log.reader.read(offset, _MAX_READ_BYTES, until)
         data = b"".join(read.buffers)
         if not data:
             break
@@ -582,11 +588,11 @@ async def _committed(log: Log, high_watermark: int) -> dict[int, tuple[int, int]
     return found
 
 
-def _look_at_stable_offset(member: SimulatedMember, partition: Partition) -> None:
-    """Another leader would not have the marker.
+def _check_last_stable_offset(member: SimulatedMember, partition: Partition) -> None:
+    """Checks that the last stable offset does not pass an aborted transaction until its marker is replicated.
 
-    After a restart the high watermark begins at the first record on the disk. That may be within a transaction whose
-    marker was replicated before.
+    Otherwise the next leader could lack the marker. After a restart, the high watermark starts at the first local
+    record, which may be inside a transaction whose marker was replicated earlier.
     """
     if partition.high_watermark in (partition.log.log_end_offset, partition.log.local_start_offset):
         return

@@ -115,7 +115,7 @@ async def until_spread(cluster: SimulatedCluster, invariants: Invariants) -> Non
     problem = ""
     try:
         async with asyncio.timeout(_SPREADING):
-            while problem := invariants.ailing() or next(_shared_places(cluster), ""):
+            while problem := invariants.unhealthy_reason() or next(_shared_places(cluster), ""):
                 await asyncio.sleep(0.25)
     except TimeoutError:
         raise InvariantError(f"not spread within {_SPREADING:g} s: {problem}") from None

@@ -181,7 +181,7 @@ class DamageStory(Story):
 
     async def _until_healthy(self) -> None:
         deadline = self.simulation.now + SETTLING
-        while reason := self.stage.invariants.ailing():
+        while reason := self.stage.invariants.unhealthy_reason():
             assert self.simulation.now < deadline, f"not healthy after {SETTLING:g} s: {reason}"
             await asyncio.sleep(0.25)
 

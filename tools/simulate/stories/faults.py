@@ -253,7 +253,7 @@ class FaultsStory(Story):
         self._nemesis = Nemesis(
             self.simulation,
             cluster,
-            lambda: not invariants.ailing(),
+            lambda: not invariants.unhealthy_reason(),
             invariants.leaders,
             invariants.replicas,
             self.done,
@@ -353,7 +353,7 @@ class FaultsStory(Story):
         reason = ""
         try:
             async with asyncio.timeout(SETTLING):
-                while reason := self._invariants.ailing():
+                while reason := self._invariants.unhealthy_reason():
                     await asyncio.sleep(0.25)
         except TimeoutError:
             endings = {member.name: member.endings[-1] for member in self._cluster.members.values() if member.endings}

@@ -171,10 +171,12 @@ class LostDiskStory(Story):
         return self.stage.cluster.members[broker].node.services.records.partitions.find(FRAGILE_TOPIC, 0)
 
     async def _until_healthy(self) -> None:
-        await self.until(lambda: not self.stage.invariants.ailing(), "a healthy cluster")
+        await self.until(lambda: not self.stage.invariants.unhealthy_reason(), "a healthy cluster")
 
     async def until(self, condition: Callable[[], bool], goal: str) -> None:
         deadline = self.simulation.now + SETTLING
         while not condition():
-            assert self.simulation.now < deadline, f"waited in vain for {goal}: {self.stage.invariants.ailing()}"
+            assert self.simulation.now < deadline, (
+                f"waited in vain for {goal}: {self.stage.invariants.unhealthy_reason()}"
+            )
             await asyncio.sleep(0.25)

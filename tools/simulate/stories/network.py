@@ -340,7 +340,7 @@ class NetworkStory(Story):
 
     async def _check_healthy_at_end(self, failure: str) -> None:
         await asyncio.sleep(self._started_at + _FAULT_SECONDS - 1 - self._now())
-        assert not (problem := self.stage.invariants.ailing()), f"{failure}: {problem}"
+        assert not (problem := self.stage.invariants.unhealthy_reason()), f"{failure}: {problem}"
         links = _services(self._cluster.members[self._image().controller_id]).link_health.table.impaired()
         assert not (down := [link.ends for link in links if LinkFault.DOWN in link.fault]), (
             f"{failure}: {down} are down"

@@ -86,7 +86,7 @@ class RotationStory(Story):
             await asyncio.sleep(0.25)
 
     async def finish(self) -> None:
-        await self._until("a whole cluster", lambda: not self.stage.invariants.ailing(), 120)
+        await self._until("a whole cluster", lambda: not self.stage.invariants.unhealthy_reason(), 120)
         self.simulation.check_errors()
 
 
