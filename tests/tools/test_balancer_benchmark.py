@@ -11,15 +11,18 @@ from tools.bench.balancer.trial import BalancerRunResult
 
 def test_table_compares_each_round_with_its_own_baseline() -> None:
     loads = {1: 0.3, 2: 0.3, 3: 1.8}
-    off = [BalancerRunResult(200, 1000, loads, {}, []), BalancerRunResult(200, math.inf, loads, {}, [])]
+    off = [BalancerRunResult(200, p99_ms, loads, {}, [], quiet_p99_ms=30) for p99_ms in (1000, math.inf)]
     default = [
-        BalancerRunResult(40, 250, loads, {1: 0.7, 3: 0.8}, [-20.2, -20.1]),
+        BalancerRunResult(40, 250, loads, {1: 0.7, 3: 0.8}, [-20.2, -20.1], quiet_p99_ms=20),
         BalancerRunResult(40, 250, loads, {}, []),
     ]
     table = markdown({("busy", BalancerVariant.OFF): off, ("busy", BalancerVariant.DEFAULT): default})
     assert table.splitlines()[2:] == [
-        "| busy | off | 200; 200 | 1,000; undelivered |  |  |  | 30/30/180; 30/30/180 |",
-        "|  | default | 40; 40 | 250; 250 | 0.25; - | 2, first at -20 s; none | 70/-/80; - | 30/30/180; 30/30/180 |",
+        "| busy | off | 200; 200 | 1,000; undelivered |  |  |  | 30/30/180; 30/30/180 | 30; 30 |",
+        (
+            "|  | default | 40; 40 | 250; 250 | 0.25; - | 2, first at -20 s; none | 70/-/80; - | 30/30/180; 30/30/180 "
+            "| 20; undelivered |"
+        ),
     ]
 
 

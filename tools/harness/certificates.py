@@ -10,6 +10,8 @@ from pathlib import Path
 
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.asymmetric.rsa import RSAPrivateKey
+from cryptography.hazmat.primitives.asymmetric.rsa import generate_private_key as generate_rsa_key
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import (
     BestAvailableEncryption,
@@ -23,7 +25,7 @@ from cryptography.x509.oid import NameOID
 
 @dataclass(frozen=True)
 class Signed:
-    key: ec.EllipticCurvePrivateKey
+    key: ec.EllipticCurvePrivateKey | RSAPrivateKey
     certificate: x509.Certificate
 
     def key_pem(self, password: str = "") -> str:
@@ -63,10 +65,11 @@ class Authority:
         days: float = 30,
         age: float = 1,
         usage: x509.ExtensionType | None = None,
+        rsa: bool = False,
     ) -> Signed:
         """`names` are host names and addresses. `age`: days since the certificate was valid. `usage` limits its
         purposes."""
-        key = ec.generate_private_key(ec.SECP256R1())
+        key = generate_rsa_key(65537, 2048) if rsa else ec.generate_private_key(ec.SECP256R1())
         whole = named(CN=subject) if isinstance(subject, str) else subject
         return Signed(
             key, _certificate(whole, self.name, key, self.key, names, ca=False, days=days, age=age, usage=usage)

@@ -19,6 +19,8 @@ from tools.bench.balancer.cluster import BROKERS, EqualBrokers
 _RECORD_BYTES: Final = 1000
 _NOMINAL_RECORDS_PER_SECOND: Final = 30.0
 """Total of all topics before calibration."""
+_QUIET_RECORDS_PER_SECOND: Final = 3.0
+"""A higher rate would be a significant load for a broker with a tenth of a core."""
 
 
 class BalancerVariant(Enum):
@@ -62,6 +64,12 @@ class BalancerScenario:
             name = next(name for name in names if cluster.create_topic(name, self.partitions)[busiest] == leader)
             topics.append(TopicWorkload(name, self.partitions, rate, _RECORD_BYTES, self.zipf_exponent))
         return topics
+
+    def create_quiet_topic(self, cluster: EqualBrokers) -> TopicWorkload:
+        """Creates a topic with little traffic, whose leader is the broker that the surge overloads."""
+        names = (f"quiet-{number}" for number in itertools.count(1))
+        name = next(name for name in names if cluster.create_topic(name, 1) == [BROKERS[-1]])
+        return TopicWorkload(name, 1, _QUIET_RECORDS_PER_SECOND, _RECORD_BYTES)
 
 
 SCENARIOS: Final = {

@@ -16,8 +16,11 @@ _MAX_STALL_MS: Final = 100.0
 def markdown(results: Mapping[tuple[str, BalancerVariant], Sequence[BalancerRunResult]]) -> str:
     """Returns the table. `results` has the rounds of each scenario title and variant."""
     lines = [
-        "| scenario | balancer | p50, ms | p99, ms | p99 vs. off | moves | predicted load, % | measured load, % |",
-        "|---|---|---|---|---|---|---|---|",
+        (
+            "| scenario | balancer | p50, ms | p99, ms | p99 vs. off | moves | predicted load, % | measured load, % "
+            "| quiet topic's p99, ms |"
+        ),
+        "|---|---|---|---|---|---|---|---|---|",
     ]
     for (title, variant), rounds in results.items():
         is_off = variant is BalancerVariant.OFF
@@ -31,6 +34,7 @@ def markdown(results: Mapping[tuple[str, BalancerVariant], Sequence[BalancerRunR
             [] if is_off else [_moves(result.move_seconds) for result in rounds],
             [] if is_off else [_loads(result.predicted) for result in rounds],
             [_loads(result.loads) for result in rounds],
+            [_milliseconds(result.quiet_p99_ms) for result in rounds],
         ]
         lines.append(f"| {' | '.join('; '.join(cell) for cell in cells)} |")
     stall_ms = max(result.client_stall_ms for rounds in results.values() for result in rounds)

@@ -11,7 +11,7 @@ import math
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from statistics import median
 from typing import Any, Final
@@ -45,6 +45,8 @@ class BalancerRunResult:
     move_seconds: Sequence[float]
     """Time of each move, including reverts, relative to the start of the surge."""
     client_stall_ms: float = 0.0
+    quiet_p99_ms: float = math.inf
+    """The latency of a quiet topic that shares the overloaded broker at first."""
 
 
 class ScenarioTrials:
@@ -63,7 +65,9 @@ class ScenarioTrials:
         with equal_brokers(directory, settings) as cluster:
             topics = scenario.create_topics(cluster)
             names = [traffic.topic for traffic in topics]
+            quiet_topic = scenario.create_quiet_topic(cluster)
             cluster.warm_up()
+            quiet = LatencyClients(cluster.bootstrap, [quiet_topic], 1.0, groups=1, single_consumer=True)
             clients = LatencyClients(
                 cluster.bootstrap,
                 topics,
@@ -72,7 +76,7 @@ class ScenarioTrials:
                 single_consumer=scenario.single_consumer,
                 uses_aiokafka=scenario.uses_aiokafka,
             )
-            with closing(clients):
+            with closing(clients), closing(quiet):
                 time.sleep(_CONNECT_SECONDS / 2)
                 cluster.limit(self._cores)
                 time.sleep(_CONNECT_SECONDS / 2)
@@ -82,6 +86,9 @@ class ScenarioTrials:
                 self._wait(cluster, surge_at)
                 clients.level = self._reference * scenario.surge
                 result = self._measure(cluster, clients, surge_at)
+                quiet.drain()
+                start, end = (surge_at + seconds for seconds in scenario.window)
+                result = replace(result, quiet_p99_ms=quiet.percentile_ms(99, start, end))
             if scenario.recurs and self._recorded is None:
                 self._recorded = RecordedPeak.read(cluster, names, round(surge_at / 60))
             return result

@@ -39,7 +39,7 @@ _TIMEOUT_SECONDS: Final = 180
 class ClusterSecurity:
     """A certificate authority, and the broker settings that Sprawl and Kafka share."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, *, rsa: bool = False) -> None:
         authority = Authority()
         self.authority_file = authority.file(directory / "ca.pem")
         self.settings = {
@@ -48,7 +48,7 @@ class ClusterSecurity:
                 f'org.apache.kafka.common.security.plain.PlainLoginModule required username="admin" '
                 f'password="{PASSWORD}" user_admin="{PASSWORD}" user_{USER}="{PASSWORD}";'
             ),
-            "ssl.keystore.location": authority.sign("broker", "127.0.0.1").pem(directory / "broker.pem"),
+            "ssl.keystore.location": authority.sign("broker", "127.0.0.1", rsa=rsa).pem(directory / "broker.pem"),
             "ssl.keystore.type": "PEM",
             "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
             "super.users": "User:admin",
