@@ -59,6 +59,9 @@ class CommittedOffset(Struct, frozen=True, gc=False, eq=False):
             and self.origin is previous.origin
         )
 
+    def differs_only_in_offset(self, other: CommittedOffset) -> bool:
+        return astuple(self)[1:] == astuple(other)[1:]
+
     def belongs_to(self, topic_id: UUID) -> bool:
         """Returns whether the offset belongs to this topic, and not to another topic of the same name."""
         return UNKNOWN_TOPIC_ID in (topic_id, self.topic_id) or topic_id == self.topic_id
@@ -107,11 +110,16 @@ class GroupOffsets:
 
     def get(self, topic: str, partition: int, topic_id: UUID = UNKNOWN_TOPIC_ID) -> CommittedOffset | None:
         """Returns a committed offset. With a topic ID, it ignores offsets for an earlier topic of the same name."""
-        committed = self._topics.get(topic, {}).get(partition)
-        return committed if committed is not None and committed.belongs_to(topic_id) else None
+        partitions = self._topics.get(topic)
+        committed = None if partitions is None else partitions.get(partition)
+        if committed is None or topic_id is UNKNOWN_TOPIC_ID:
+            return committed
+        return committed if committed.belongs_to(topic_id) else None
 
     def put(self, topic: str, partition: int, committed: CommittedOffset) -> None:
-        topic_offsets = self._topics.setdefault(topic, {})
+        topic_offsets = self._topics.get(topic)
+        if topic_offsets is None:
+            topic_offsets = self._topics[topic] = {}
         previous = topic_offsets.get(partition)
         self._count += previous is None
         committed_ms = committed.committed_ms

@@ -7,6 +7,8 @@ record.
 
 from __future__ import annotations
 
+import struct
+from collections.abc import Iterable
 from dataclasses import dataclass
 from functools import lru_cache
 from sys import intern
@@ -172,14 +174,15 @@ _OFFSET_VALUE_WRITTEN: Final = 4
 _OFFSET_VALUE_WITH_EXPIRY: Final = 1
 """The only version with a retention time chosen by the client."""
 _GROUP_VALUE_WRITTEN: Final = 3
+_OFFSET: Final = struct.Struct(">q")
+_OFFSET_AT: Final = 2
+"""In every version of `OffsetCommitValue`, the offset follows the version number."""
 
 
 @rejects_unencodable
 def encode(record: GroupsRecord) -> KeyValue:
     if isinstance(record, OffsetRecord):
-        make_key = _cached_offset_key if len(record.group_id) <= _MAX_CACHED_ID_LENGTH else _offset_key
-        value = None if record.committed is None else _encode_offset(record.committed)
-        return make_key(record.group_id, record.topic, record.partition), value
+        return _key_of(record), None if record.committed is None else _encode_offset(record.committed)
     if isinstance(record, SavedOffsetRecord):
         place = record.place
         key = SavedOffsetKey(
@@ -203,6 +206,33 @@ def encode(record: GroupsRecord) -> KeyValue:
     if record.stored is None:
         return group_key, None
     return group_key, _metadata_of(record.stored).stored(_GROUP_VALUE_WRITTEN)
+
+
+@rejects_unencodable
+def encode_all(records: Iterable[GroupsRecord]) -> list[KeyValue]:
+    """Encodes each record like `encode`.
+
+    The values of one commit usually differ only in their offsets, and copying the rest takes a fifth of the time.
+    """
+    encoded: list[KeyValue] = []
+    template: CommittedOffset | None = None
+    head = tail = b""
+    for record in records:
+        if not isinstance(record, OffsetRecord) or (committed := record.committed) is None:
+            encoded.append(encode(record))
+            continue
+
+        if template is None or not committed.differs_only_in_offset(template):
+            template = committed
+            value = _encode_offset(committed)
+            head, tail = value[:_OFFSET_AT], value[_OFFSET_AT + _OFFSET.size :]
+        encoded.append((_key_of(record), head + _OFFSET.pack(committed.offset) + tail))
+    return encoded
+
+
+def _key_of(record: OffsetRecord) -> bytes:
+    make_key = _cached_offset_key if len(record.group_id) <= _MAX_CACHED_ID_LENGTH else _offset_key
+    return make_key(record.group_id, record.topic, record.partition)
 
 
 def _offset_key(group_id: str, topic: str, partition: int) -> bytes:

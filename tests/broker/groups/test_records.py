@@ -9,9 +9,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from sprawl.base.contract.fields import with_fields
 from sprawl.broker.groups.consumer.records import TargetRecord
 from sprawl.broker.groups.offsets import CommittedOffset
-from sprawl.broker.groups.records import GroupRecord, GroupsRecord, OffsetRecord, decode, encode
+from sprawl.broker.groups.records import GroupRecord, GroupsRecord, OffsetRecord, decode, encode, encode_all
 from sprawl.broker.groups.requests import StoredGroup, StoredMember
 from sprawl_protocol.errors import ProtocolError
 
@@ -93,3 +94,16 @@ def test_unknown_record_types_are_skipped(kind: int) -> None:
 def test_damaged_records_raise_their_own_error_only(key: bytes, value: bytes | None) -> None:
     with suppress(ProtocolError):
         decode(key, value)
+
+
+@given(st.lists(committed, min_size=1, max_size=3), st.lists(st.integers(-1, 2**63 - 1), max_size=4), st.booleans())
+def test_commit_of_many_offsets_is_encoded_like_each_record(
+    templates: list[CommittedOffset], offsets: list[int], expires: bool
+) -> None:
+    records = [
+        OffsetRecord("g", "t", index, with_fields(template, offset=offset, expires_ms=5 if expires else None))
+        for template in templates
+        for index, offset in enumerate(offsets)
+    ]
+    records.insert(1, OffsetRecord("g", "t", 0, None))
+    assert encode_all(records) == [encode(record) for record in records]

@@ -25,6 +25,10 @@ WRITTEN_AT = 1_000
 class Routing:
     def __init__(self, led: Partition) -> None:
         self._led = led
+        self.open_partitions = self
+
+    def of_topic(self, *_: object) -> dict[int, Partition]:
+        return {0: self._led}
 
     async def find_once_open(self, *_: object) -> Partition:
         return self._led

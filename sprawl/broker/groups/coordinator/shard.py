@@ -249,7 +249,7 @@ class Shard:
         With a producer ID, the offset is pending until the transaction of that producer ends.
         """
         self._apply_offset(record, producer_id)
-        if record.committed is not None:
+        if record.committed is not None and (record.group_id not in self.groups or record.group_id in self._tentative):
             self._ensure_group(record.group_id, now)
 
     def apply_saved(self, record: SavedOffsetRecord) -> None:
@@ -516,7 +516,9 @@ class Shard:
         current = self.offsets(group_id)
         for key, new in offsets.items():
             previous = current.get(key.topic, key.partition)
-            if previous is not None and previous.topic_id != new.topic_id and is_live_or_kept(image, previous.topic_id):
+            if previous is None or previous.topic_id is new.topic_id:  # comparing two UUIDs is slow
+                continue
+            if previous.topic_id != new.topic_id and is_live_or_kept(image, previous.topic_id):
                 place = SavedPartition(SaveReason.TOPIC_DELETED, previous.topic_id, key.partition)
                 yield SavedOffsetRecord(group_id, place, previous)
 
