@@ -43,6 +43,7 @@ MODULES: Final = """
     sprawl.node.collectors.traffic
     sprawl.base.config.append_rules
     sprawl.broker.diskless.replica
+    sprawl.broker.handlers.boundary_offsets
     sprawl.broker.handlers.fetch
     sprawl.broker.handlers.offsets
     sprawl.broker.handlers.produce
@@ -90,11 +91,13 @@ MODULES: Final = """
     sprawl.storage.log.writing
     sprawl.base.wire.connection
     sprawl.base.wire.dispatch
+    sprawl.base.wire.fair_queue
+    sprawl.base.wire.flow_control
     sprawl.base.wire.memory
     sprawl.base.wire.pacing
     sprawl.base.wire.pipeline
-    sprawl.base.wire.produce_turns
     sprawl.base.wire.produce_window
+    sprawl.base.wire.scheduler
     sprawl.base.wire.tls_channel
     sprawl_protocol.asking
     sprawl_protocol.batches

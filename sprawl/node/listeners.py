@@ -22,9 +22,9 @@ from sprawl.base.runtime import Runtime
 from sprawl.base.security.peers import PeerSession
 from sprawl.base.wire.admission import Admission, AdmissionRules, ConnectionLimits, Unlimited
 from sprawl.base.wire.dispatch import Dispatcher, Throttle
+from sprawl.base.wire.flow_control import FlowControl
 from sprawl.base.wire.listener import KafkaListener
 from sprawl.base.wire.memory import RequestMemory, ResponseMemory
-from sprawl.base.wire.produce_turns import ProduceTurns
 from sprawl.cluster.metadata.addresses import HOST_LABEL, HTTP_LABEL, START_LABEL, WEIGHT_LABEL
 from sprawl.cluster.metadata.image import ListenerImage
 from sprawl.cluster.metadata.kept_settings import KEPT_LABEL, kept_label
@@ -73,7 +73,7 @@ class Listeners:
         self.admission = Admission(lambda: self._admission_rules)
         self.harm = ClientHarm()
         self.waits = RequestWaits()
-        self.turns = ProduceTurns()
+        self.flow = FlowControl(runtime.clock.monotonic, runtime.clock.cpu_seconds)
         self._draining = False
 
     def limit_connections(self, rules: AdmissionRules) -> None:
@@ -99,7 +99,7 @@ class Listeners:
                 ids=ids,
                 admission=self.admission,
                 tls=self._tls_of(endpoint),
-                turns=self.turns,
+                flow=self.flow,
                 harm=self.harm,
                 waits=self.waits,
                 proxies=self._config.for_listener(endpoint.name).sprawl_trusted_proxies,

@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 from sprawl.base.wire.client import KafkaClient
+from sprawl.base.wire.scheduler import FETCH, PRODUCE, WorkScheduler
 from sprawl.broker.quotas.long_requests import WorkKind
 from sprawl.node.services import Services
 from tests.simulated_cluster import run_cluster
@@ -38,6 +39,34 @@ def test_mechanism_becomes_active_and_no_client_is_worse_off(name: str) -> None:
 
     assert not outcome.problem, command_of(plan)
     assert outcome.done[MECHANISMS[name].active_event]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("story", "workloads", "options"),
+    [
+        ("faults", ("records", "group", "share-group", "transactions"), {}),
+        ("flow", None, {"mechanism": "relay"}),
+        ("flow", None, {"mechanism": "read-scheduler"}),
+    ],
+    ids=["groups", "relays", "cold reads"],
+)
+def test_clients_make_progress_while_the_scheduler_is_saturated(
+    story: str, workloads: tuple[str, ...] | None, options: dict[str, str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    waited = Counter[int]()
+    submit = WorkScheduler.submit
+
+    def count_and_submit(scheduler: WorkScheduler, kind: int, *arguments: Any) -> None:
+        waited[kind] += 1
+        submit(scheduler, kind, *arguments)
+
+    monkeypatch.setattr(WorkScheduler, "submit", count_and_submit)
+    plan = WorldPlan(story, 10, 15.0, workloads, options | {"saturated": True})
+
+    assert not simulate(plan).problem, command_of(plan)
+    assert waited[PRODUCE]
+    assert waited[FETCH]
 
 
 def client_names(plan: WorldPlan) -> list[str]:
@@ -81,8 +110,8 @@ def progress_error_after(fault: Callable[[Services], Coroutine[Any, Any, None]])
 
 def test_unanswered_request_fails_the_progress_check() -> None:
     async def stall(broker: Services) -> None:
-        broker.listeners.turns.is_open = False
         client = await KafkaClient(broker.runtime).connect("127.0.0.1", PORT)
+        broker.listeners.flow.scheduler.is_open = False
         await client.send(produce_request(("orders", 0), 100), VERSION)
         await asyncio.sleep(1)
 
@@ -91,10 +120,10 @@ def test_unanswered_request_fails_the_progress_check() -> None:
 
 def test_progress_check_reports_each_mechanism_that_stays_in_use() -> None:
     async def leak(broker: Services) -> None:
-        turns = broker.listeners.turns
-        turns.window._used += 1
-        turns.wait(lambda: None)
-        turns.pacer._last_slot = inf
+        flow = broker.listeners.flow
+        flow.window._used += 1
+        flow.scheduler.is_open = False
+        flow.pacer._last_slot = inf
         broker.records.read_scheduler.begin_producer_wait()
         for _ in range(100):  # each one blocks the volume for a second
             broker.logs.volume.sync_in_background(1 << 30, asyncio.get_running_loop().create_future)

@@ -7,12 +7,14 @@ import gc
 import logging
 import warnings
 from collections import Counter
+from contextlib import nullcontext
 from dataclasses import dataclass, field
 from time import process_time
 from typing import Final
 
 from tools.simulate.cluster import COPY_REFUSED
 from tools.simulate.flow.broker_state import tracked_relays
+from tools.simulate.flow.cpu_cost import saturated_scheduler
 from tools.simulate.flow.progress import ProgressCheck
 from tools.simulate.losses import NamedLosses
 from tools.simulate.operators.buckets import BucketStory
@@ -107,6 +109,7 @@ WORKLOADS: Final[dict[str, type[Workload]]] = {
     )
 }
 _CHECK_SECONDS: Final = 2 * SETTLING
+_SATURATED: Final = "saturated"
 
 
 @dataclass(slots=True)
@@ -146,6 +149,7 @@ def simulate(plan: WorldPlan) -> WorldOutcome:
 def compose(simulation: Simulation, plan: WorldPlan, earlier: Story | None = None) -> tuple[Story, list[Workload]]:
     """Raises `ValueError`."""
     choices = WorldChoices(plan)
+    choices.unused_options.discard(_SATURATED)
     story = STORIES[plan.story](simulation, choices, earlier)
     names = plan.workloads
     if names is None:
@@ -162,8 +166,9 @@ def _simulate_variant(outcome: WorldOutcome, earlier: Story | None) -> Story:
     with Simulation(outcome.plan.seed, strict=False) as simulation:
         story, workloads = compose(simulation, outcome.plan, earlier)
         log.info("workloads: %s", ", ".join(workload.name for workload in workloads))
+        saturation = saturated_scheduler(simulation) if outcome.plan.options.get(_SATURATED) else nullcontext()
         try:
-            with tracked_relays(), story.patched():
+            with tracked_relays(), saturation, story.patched():
                 simulation.run(_run(story, workloads, outcome), limit=story.limit_seconds)
         except Exception as problem:
             log.exception("the world has failed")

@@ -31,6 +31,10 @@ class Clock(ABC):
     def monotonic(self) -> float:
         """Seconds from an arbitrary start; never goes back. The same clock as `loop.time()`."""
 
+    def cpu_seconds(self) -> float:
+        """Returns the CPU time of the calling thread. A clock that cannot measure it returns the monotonic time."""
+        return self.monotonic()
+
     def suspended_ms(self) -> int:
         """Returns the time for which the machine was suspended. The monotonic clock does not count it."""
         return 0

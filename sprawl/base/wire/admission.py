@@ -122,6 +122,11 @@ class Admission:
         """Returns the reason why clients are waiting for a slot, or an empty string if none are."""
         return self._full_reason if self.waiting else ""
 
+    @property
+    def room(self) -> float:
+        """The number of further connections that would be admitted or queued."""
+        return max(self._rules().total - self._admitted, 0) + _MAX_WAITING
+
     def enter(self, connection: Connection) -> bool:
         """Counts a new connection. Returns False if it must be closed immediately."""
         rules = self._rules()

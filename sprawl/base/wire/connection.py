@@ -22,10 +22,11 @@ from sprawl.base.security.access import Principal
 from sprawl.base.security.logins import ConnectionLogin, LoginPhase
 from sprawl.base.wire.admission import ConnectionLimits
 from sprawl.base.wire.dispatch import Dispatcher, Hangup, Pending, dispatch_token
+from sprawl.base.wire.flow_control import FlowControl
 from sprawl.base.wire.idle_close import close_between_requests
 from sprawl.base.wire.memory import ArrivingRequest, Progress, RequestMemory, ResponseMemory, UnreadResponses
 from sprawl.base.wire.pipeline import Pipeline
-from sprawl.base.wire.produce_turns import ProduceTurns
+from sprawl.base.wire.scheduler import BROKER_LOGIN, LOGIN
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.errors import ObsoleteVersionError, ProtocolError
 from sprawl_protocol.framing import FrameReader
@@ -60,6 +61,7 @@ class Connection(asyncio.BufferedProtocol):
         "_at_eof",
         "_dispatcher",
         "_draining",
+        "_flow",
         "_held",
         "_idle_close",
         "_last_activity",
@@ -111,11 +113,11 @@ class Connection(asyncio.BufferedProtocol):
         zero_copy_transport: Callable[[asyncio.Transport, asyncio.BaseProtocol], FileTransport | None] = lambda *_: (
             None
         ),
-        turns: ProduceTurns | None = None,
+        flow: FlowControl | None = None,
     ) -> None:
         """Creates the protocol for an accepted socket.
 
-        See `Network` for `zero_copy_transport`. All connections of a broker share `turns`.
+        See `Network` for `zero_copy_transport`. All connections of a broker share `flow`.
         """
         self.id = connection_id
         self.client_host = "unknown"
@@ -145,7 +147,9 @@ class Connection(asyncio.BufferedProtocol):
         self._zero_copy_transport = zero_copy_transport
         self._sends_files = False
         self._sent_at = 0.0
-        self._pipeline = Pipeline(self, memory, turns or ProduceTurns(), now)
+        self._flow = flow or FlowControl(now)
+        self.state.scheduler = self._flow.scheduler
+        self._pipeline = Pipeline(self, memory, self._flow, now)
         self.reading_paused = False
         self._writing_paused = False
         self._unread_responses = UnreadResponses(response_memory)
@@ -188,6 +192,15 @@ class Connection(asyncio.BufferedProtocol):
     @property
     def principal(self) -> Principal:
         return self.state.principal
+
+    @property
+    def login_kind(self) -> int:
+        """The scheduler's kind for this connection's TLS handshake and authentication."""
+        return BROKER_LOGIN if self._flow.is_broker_host(self.client_host) else LOGIN
+
+    def run_handshake(self, step: Callable[[], None]) -> None:
+        """Runs a step of the TLS handshake, now or in its turn."""
+        self._flow.scheduler.run(self.login_kind, self.client_host, step)
 
     def set_client(self, host: str, port: int) -> None:
         self.client_host = self.state.client_host = host
@@ -497,7 +510,7 @@ class Connection(asyncio.BufferedProtocol):
             if login.phase is LoginPhase.OPEN:
                 login.expire()
                 self._pending_login = login
-            elif not self._pipeline.in_flight:
+            elif not self._pipeline.in_flight and self._pipeline.queued_for is None:
                 self.hang_up(f"did not authenticate within {self._limits_after_login.login_seconds:g} s")
                 return
 
@@ -524,7 +537,7 @@ class Connection(asyncio.BufferedProtocol):
             api = type(pending.request).__name__.removesuffix("Request")
             return self._waiting_request(api, pending.waits_for(self.state), seconds)
         if pipeline.queued_for is not None:
-            return self._waiting_request("Produce", pipeline.queued_for, now - pipeline.queued_at)
+            return self._waiting_request(pipeline.next_api, pipeline.queued_for, now - pipeline.queued_at)
 
         if self._muted is not None or self.queued or self._writing_paused:
             return None
@@ -617,7 +630,7 @@ class Connection(asyncio.BufferedProtocol):
             self._held
             or self._muted is not None
             or self._draining
-            or self._pipeline.queued_for is not None
+            or self._pipeline.has_queued_produce
             or self._partial_request.waits
             or (bool(self._pipeline.received) and (self.queued or self._writing_paused))
             or self._is_full(waiting)

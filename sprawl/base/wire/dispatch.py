@@ -18,6 +18,7 @@ from sprawl.base.security.access import ANONYMOUS, Principal
 from sprawl.base.security.logins import ConnectionLogin
 from sprawl.base.security.peers import PeerIdentity
 from sprawl.base.wire.produce_window import WindowShare
+from sprawl.base.wire.scheduler import WorkScheduler
 from sprawl_protocol.api import CONTROLLER_APIS, ApiKey
 from sprawl_protocol.compiler import put_varint
 from sprawl_protocol.errors import ApiError, ErrorCode, ObsoleteVersionError, ProtocolError
@@ -94,12 +95,16 @@ class ConnectionState:
     """Time for which the socket is not read after the next response (KIP-219)."""
     latest: RequestContext | None = None
     """The context of the latest request."""
+    scheduler: WorkScheduler | None = None
+    """The broker's scheduler, or None for a request without a socket."""
 
     # Produce and Fetch
     producer: Any = None
     """The Produce handler's validation budget and append queue."""
     consumer: Any = None
     """The implicit fetch session of a client that does not use sessions."""
+    fetched_topic: str | int | None = None
+    """The first topic in the latest fetch response that had changes: the scheduler's subject for the next fetch."""
     is_idempotent: bool | None = None
     """Whether the producer's batches have sequence numbers, or None until it has sent one."""
     uses_acks_zero: bool = False
@@ -207,6 +212,11 @@ class RequestContext:
     def is_inter_broker(self) -> bool:
         """True if another broker sent the request, for itself or a client. Such a request is never forwarded again."""
         return self.is_forwarded or self.peer is not None
+
+    @property
+    def scheduler(self) -> WorkScheduler | None:
+        """The scheduler in which the request's later work waits, or None if it never waits, as for another broker."""
+        return self.connection.scheduler if self.peer is None else None
 
     def when_closed(self, callback: Callable[[], None]) -> None:
         self.connection.when_closed(callback)

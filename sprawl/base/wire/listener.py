@@ -9,6 +9,7 @@ import asyncio
 import itertools
 import logging
 from asyncio.tasks import sleep
+from collections import Counter
 from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING, cast
@@ -27,9 +28,10 @@ from sprawl.base.security.peers import PeerSession
 from sprawl.base.wire.admission import Admission, ConnectionLimits
 from sprawl.base.wire.connection import Connection
 from sprawl.base.wire.dispatch import Dispatcher
+from sprawl.base.wire.flow_control import FlowControl
 from sprawl.base.wire.memory import RequestMemory, ResponseMemory
-from sprawl.base.wire.produce_turns import ProduceTurns
 from sprawl.base.wire.proxy_protocol import ProxyGate, reject_header_before_tls
+from sprawl.base.wire.scheduler import ACCEPT, BROKER_ACCEPT
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.framing import SCRATCH_BYTES
 
@@ -38,6 +40,9 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("sprawl.wire.listener")
 
+_SETUP_SECONDS = 0.00015
+"""Approximate cost of creating a connection's transport and state."""
+_MAX_AWAITING_SETUP = 4096
 _SWEEP_SECONDS = 1.0
 _CHECKS_PER_ITERATION = 200
 """Number of connections checked per event loop iteration, which takes 0.5 ms."""
@@ -64,14 +69,14 @@ class KafkaListener:
         ids: itertools.count[int],
         admission: Admission | None = None,
         tls: ListenerTls | None = None,
-        turns: ProduceTurns | None = None,
+        flow: FlowControl | None = None,
         harm: ClientHarm | None = None,
         waits: RequestWaits | None = None,
         proxies: Sequence[str] = (),
     ) -> None:
         """Creates a listener that is not bound yet.
 
-        A broker's listeners share `admission` and `turns`. Without `admission`, connections are unlimited. `tls` is
+        A broker's listeners share `admission` and `flow`. Without `admission`, connections are unlimited. `tls` is
         None for plaintext. `proxies` are the addresses that send a PROXY header.
         """
         self.name = name
@@ -89,7 +94,9 @@ class KafkaListener:
         self._proxies = ProxyGate(proxies) if proxies else None
         self._harm = harm or ClientHarm()
         self._waits = waits or RequestWaits()
-        self._turns = turns or ProduceTurns()
+        self._flow = flow or FlowControl(clock.monotonic)
+        self._awaiting_setup: Counter[int] = Counter()
+        """Number of accepted sockets that wait for their turn, by the scheduler's kind."""
         self._scratch = bytearray(SCRATCH_BYTES)
         self._log_limiter = LogLimiter()
         self._listener: ListeningSocket | None = None
@@ -119,7 +126,7 @@ class KafkaListener:
             self.host if shares_port else host_to_bind(self.host),
             self._port,
             backlog=self._limits.backlog,
-            preamble=None if self.tls is None and self._proxies is None else self._read_proxy_header,
+            preamble=self._prepare,
         )
         self._sweeper = restarting(self._sweep, f"sweep {self.name}")
 
@@ -177,13 +184,36 @@ class KafkaListener:
         if self._listener is not None:
             await self._listener.wait_closed()
 
-    async def _read_proxy_header(self, accepted: AcceptedSocket) -> ProtocolFactory:
-        """Reads the PROXY header, if one is required, and returns the protocol factory.
+    async def _wait_for_setup(self, host: str) -> None:
+        """Waits for a new connection's turn. Raises `OSError` if too many wait already.
+
+        Connections wait here instead of in the kernel's queue, where another broker could not overtake them.
+        """
+        kind = BROKER_ACCEPT if self._flow.is_broker_host(host) else ACCEPT
+        if self._awaiting_setup[kind] >= min(_MAX_AWAITING_SETUP, self._admission.room):
+            if self._log_limiter.due((self.name, "setup"), self._clock.monotonic()):
+                log.warning(
+                    "%s: closing new connections, because %d wait for the broker already. Their clients will retry",
+                    self.name,
+                    self._awaiting_setup[kind],
+                )
+            raise ConnectionAbortedError("too many connections wait for their setup")
+
+        self._awaiting_setup[kind] += 1
+        try:
+            await self._flow.scheduler.wait_for_turn(kind, host, _SETUP_SECONDS)
+        finally:
+            self._awaiting_setup[kind] -= 1
+
+    async def _prepare(self, accepted: AcceptedSocket) -> ProtocolFactory:
+        """Waits for a turn, reads the PROXY header if one is required, and returns the protocol factory.
 
         Raises `OSError` if the connection must be closed.
         """
+        await self._wait_for_setup(accepted.peer[0])
         try:
             client = None if self._proxies is None else await self._proxies.client_of(accepted)
+            client = client or accepted.peer
             if self.tls is None:
                 return partial(self._accept, client)
             await reject_header_before_tls(accepted)
@@ -213,7 +243,7 @@ class KafkaListener:
             self._scratch,
             self._log_limiter,
             self._network.zero_copy_transport,
-            self._turns,
+            self._flow,
         )
         if client is not None:
             connection.set_client(*client)
@@ -236,6 +266,7 @@ class KafkaListener:
 
         del self._connections[connection]
         self._admission.leave(connection)
+        self._observe_broker(connection)
         self._observe_certificate(connection)
         if connection.has_sent_request and not connection.is_node:
             self._harm.disconnected(connection)
@@ -262,12 +293,17 @@ class KafkaListener:
                 if connection not in self._connections:
                     continue
                 connection.check_deadlines(now)
+                self._observe_broker(connection)
                 self._observe_certificate(connection)
 
                 request = connection.oldest_wait(now)
                 if request is not None and request.seconds >= oldest.get(request.waits_for, request).seconds:
                     oldest[request.waits_for] = request
         return oldest
+
+    def _observe_broker(self, connection: Connection) -> None:
+        if (peer := connection.state.peer) is not None:
+            self._flow.broker_hosts[peer.node_id] = connection.client_host
 
     def _observe_certificate(self, connection: Connection) -> None:
         if connection.certificate is not None and connection.has_sent_request and not connection.is_node:

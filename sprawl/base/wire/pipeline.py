@@ -1,12 +1,14 @@
 """Processes one connection's requests, and sends the responses in request order.
 
 - Produce requests overlap. The broker appends their records in arrival order, and waits for the disk and the replicas
-  of several requests concurrently. All connections share a time budget for them (`produce_turns.py`),
-  and heavy writers share a window (`produce_window.py`).
+  of several requests concurrently. Heavy writers share a window (`produce_window.py`).
 - Every other request runs alone, as in Kafka, so requests take effect in the order in which the client sent them, for
   example a fetch followed by a commit.
 - A relay carries the requests of many clients (`broker/any_node/relay.py`). They all overlap, and responses are sent in
   any order.
+
+While the broker is busy, the next request waits for its turn (`scheduler.py`). A connection has at most one entry in
+the scheduler, so waiting never reorders its requests.
 """
 
 from __future__ import annotations
@@ -17,6 +19,7 @@ from typing import TYPE_CHECKING, Final
 
 from sprawl.base.contract.loads import WaitCause
 from sprawl.base.reporting.request_waits import intended_wait
+from sprawl.base.runtime.timed_work import TimedWork
 from sprawl.base.wire.dispatch import (
     ConnectionState,
     Hangup,
@@ -27,21 +30,21 @@ from sprawl.base.wire.dispatch import (
     close_unstarted_coroutine,
     log_handler_failure,
 )
+from sprawl.base.wire.flow_control import FlowControl
 from sprawl.base.wire.memory import RequestMemory
 from sprawl.base.wire.pacing import ProducerPace, pauses_silently
-from sprawl.base.wire.produce_turns import ProduceTurns
 from sprawl.base.wire.produce_window import WindowShare, WindowWriter
+from sprawl.base.wire.scheduler import FETCH, LOGIN, PRODUCE
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.framing import api_key_of
 from sprawl_protocol.message import Response
-from sprawl_protocol.messages import ProduceRequest, ProduceResponse
+from sprawl_protocol.messages import REQUESTS, ProduceRequest, ProduceResponse
 from sprawl_protocol.primitives import Buffer
 
 if TYPE_CHECKING:
     from sprawl.base.wire.connection import Connection
 
-_PRODUCE: Final = int(ApiKey.PRODUCE)
 _COALESCE_THRESHOLD: Final = 2
 """Number of in-flight requests above which the responses of one event loop iteration are sent together. librdkafka
 sends a request for each batch, and a socket write takes as long as the rest of such a request.
@@ -50,6 +53,27 @@ _CLIENT_MAX_IN_FLIGHT: Final = 5
 """The Java producer's default limit. Only a client that exceeds it can build up a backlog in its socket."""
 _LONG_POLL_APIS: Final = frozenset({ApiKey.FETCH, ApiKey.SHARE_FETCH, ApiKey.JOIN_GROUP, ApiKey.SYNC_GROUP})
 """APIs whose requests may wait for a long time, which is pointless once the client has disconnected."""
+_LOGIN_APIS: Final = frozenset({ApiKey.API_VERSIONS, ApiKey.SASL_HANDSHAKE, ApiKey.SASL_AUTHENTICATE})
+_MEMBER_APIS: Final = frozenset(
+    {
+        ApiKey.JOIN_GROUP,
+        ApiKey.SYNC_GROUP,
+        ApiKey.HEARTBEAT,
+        ApiKey.LEAVE_GROUP,
+        ApiKey.OFFSET_COMMIT,
+        ApiKey.CONSUMER_GROUP_HEARTBEAT,
+        ApiKey.SHARE_GROUP_HEARTBEAT,
+        ApiKey.STREAMS_GROUP_HEARTBEAT,
+        ApiKey.SHARE_FETCH,
+        ApiKey.SHARE_ACKNOWLEDGE,
+    }
+)
+"""APIs whose requests have a `group_id`."""
+
+
+def _is_cluster_traffic(state: ConnectionState) -> bool:
+    """Returns True for another broker's own requests. A relay carries those of clients."""
+    return state.peer is not None and state.relay_resolver is None
 
 
 class Pipeline:
@@ -57,13 +81,15 @@ class Pipeline:
 
     __slots__ = (
         "_connection",
+        "_flow",
         "_flush_scheduled",
+        "_group_id",
         "_has_backlog",
         "_memory",
         "_now",
         "_pace",
+        "_scheduler",
         "_share",
-        "_turns",
         "_waiting_since",
         "_writer",
         "in_flight",
@@ -73,7 +99,7 @@ class Pipeline:
     )
 
     def __init__(
-        self, connection: Connection, memory: RequestMemory, turns: ProduceTurns, now: Callable[[], float]
+        self, connection: Connection, memory: RequestMemory, flow: FlowControl, now: Callable[[], float]
     ) -> None:
         # An empty deque takes 0.7 KB more than a list, and there may be 10,000 connections.
         self.received: list[Buffer] = []
@@ -86,12 +112,15 @@ class Pipeline:
         self._connection: Connection | None = connection
         """The connection, or None once it is lost."""
         self._memory = memory
-        self._turns = turns
+        self._flow = flow
+        self._scheduler = flow.scheduler
+        self._group_id: object = None
+        """The group of the latest request of a group member. The next one is not parsed until its turn."""
         self._now = now
         self._pace: ProducerPace | None = None
         self._writer: WindowWriter | None = None
         self._share: WindowShare | None = None
-        """The share of the produce window for the next request, while that request waits for a produce turn."""
+        """The share of the produce window for the next request, while that request waits for its turn."""
         self._flush_scheduled = False
         self._has_backlog = False
         """True if the last read has left requests in the socket."""
@@ -106,6 +135,16 @@ class Pipeline:
     @property
     def has_produced(self) -> bool:
         return self._writer is not None
+
+    @property
+    def has_queued_produce(self) -> bool:
+        """True if a produce request is waiting. Its socket is not read meanwhile, so the producer's batches grow."""
+        return self.queued_for is not None and self._is_produce_next()
+
+    @property
+    def next_api(self) -> str | None:
+        request = REQUESTS.get(api_key_of(self.received[0]))  # type: ignore[call-overload]
+        return None if request is None else str(request.__name__).removesuffix("Request")
 
     def most_overdue_request(self, now: float) -> tuple[Pending | None, float]:
         """Returns the most overdue in-flight request, and the seconds by which it exceeds its intended wait."""
@@ -134,7 +173,7 @@ class Pipeline:
             self._memory.release(len(frame))
         self.received.clear()
         if self._writer is not None:
-            self._turns.window.cancel_wait(self._writer)
+            self._flow.window.cancel_wait(self._writer)
         self.queued_for = None
 
     def close(self) -> None:
@@ -154,8 +193,12 @@ class Pipeline:
 
     # -- starting -------------------------------------------------------------------------------------------
 
-    def start_ready_requests(self) -> None:
-        """Starts received requests in order, until one has to wait."""
+    def start_ready_requests(self, turn_ends: float | None = None) -> None:
+        """Starts received requests in order, until one has to wait.
+
+        If the connection has a turn, the first request starts in any case. Produce requests continue until `turn_ends`,
+        because those that start together share their writes to the log and to the socket.
+        """
         connection = self._connection
         in_flight = self.in_flight
         if connection is None:
@@ -163,22 +206,46 @@ class Pipeline:
 
         while self.received and self.queued_for is None:
             api_key = api_key_of(self.received[0])
-            is_produce = api_key == _PRODUCE
-            may_overlap = not in_flight or (is_produce and in_flight[-1].served.api_key == _PRODUCE)
+            is_produce = api_key == PRODUCE
+            may_overlap = not in_flight or (is_produce and in_flight[-1].served.api_key == PRODUCE)
             if not may_overlap and connection.state.relay_resolver is None:
                 break
             if not connection.may_start(api_key):
                 break
 
-            if not is_produce:
+            if not is_produce and _is_cluster_traffic(connection.state):
                 self._start_next(connection)
-            elif self._turns.is_open:
+            elif turn_ends is None and not self._scheduler.is_open:
+                self._wait_for_turn(connection, api_key)
+            elif is_produce:
                 self._start_produce(connection)
+                if turn_ends is not None and not (self._is_produce_next() and self._now() < turn_ends):
+                    turn_ends = None
             else:
-                self._mark_queued(WaitCause.PRODUCE_TURN)
-                self._turns.wait(self._on_turn_granted)
+                self._start_other(connection, api_key)
+                turn_ends = None
 
         connection.update_backpressure()
+
+    def _is_produce_next(self) -> bool:
+        return bool(self.received) and api_key_of(self.received[0]) == PRODUCE
+
+    def _wait_for_turn(self, connection: Connection, api_key: int) -> None:
+        kind = api_key
+        subject: object = connection.client_id
+        if api_key in _LOGIN_APIS or connection.awaits_login:
+            kind = connection.login_kind
+            subject = connection.client_host
+        elif api_key == PRODUCE:
+            subject = connection.id
+        elif api_key == FETCH:
+            subject = connection.state.fetched_topic
+        elif api_key in _MEMBER_APIS:
+            subject = self._group_id
+        elif api_key not in REQUESTS:  # it will be rejected, and must not create a kind
+            kind = LOGIN
+        self._mark_queued(WaitCause.PRODUCE_TURN)
+        self._scheduler.submit(kind, subject, self._on_turn_granted)
 
     def restart_wait(self, now: float) -> None:
         """Resets the measured wait, because a quota, a limit or the client caused it, rather than broker load."""
@@ -191,21 +258,31 @@ class Pipeline:
         self.queued_at = self._now()
 
     def _on_turn_granted(self) -> None:
+        self._continue(self._now() + self._scheduler.turn_seconds)
+
+    def _continue(self, turn_ends: float | None) -> None:
         self.queued_for = None
-        self.start_ready_requests()
+        self.start_ready_requests(turn_ends)
         if self._share is not None and self.queued_for is None:  # the connection was throttled or closed meanwhile
-            self._turns.window.release(self._share, self._now(), is_sample=False)
+            self._flow.window.release(self._share, self._now(), is_sample=False)
             self._share = None
 
     def _on_window_granted(self, share: WindowShare) -> None:
         self._share = share
         self.restart_wait(self._now())
-        self._on_turn_granted()
+        self._continue(None)
+
+    def _start_other(self, connection: Connection, api_key: int) -> None:
+        started_at = self._now()
+        pending = self._start_next(connection)
+        if pending is not None and api_key in _MEMBER_APIS:
+            self._group_id = getattr(pending.request, "group_id", None)
+        self._scheduler.spend(api_key, started_at, self._now())
 
     def _start_produce(self, connection: Connection) -> None:
         """Starts the next request, or queues the connection for the produce window."""
         started_at = self._now()
-        window = self._turns.window
+        window = self._flow.window
         state = connection.state
         writer = self._writer = self._writer or WindowWriter()
 
@@ -222,7 +299,7 @@ class Pipeline:
         overlaps = len(self.received) + len(self.in_flight) > 1
         pending = self._start_next(connection)
         ended = self._now()
-        self._turns.spend(ended - started_at)
+        self._scheduler.spend(PRODUCE, started_at, ended)
 
         if pending is not None and pending.answer is None and not (state.is_closed or state.waits_for_store):
             pending.admission = share
@@ -242,7 +319,7 @@ class Pipeline:
         batches = 0
         for topic in request.topic_data:
             batches += len(topic.partition_data)
-        self._turns.pacer.starting(pace, started_at, started_at - pending.arrival)
+        self._flow.pacer.starting(pace, started_at, started_at - pending.arrival)
         pace.count(batches, pending.size, ended - started_at, overlaps, self._has_backlog)
 
     def _start_next(self, connection: Connection) -> Pending | None:
@@ -284,15 +361,18 @@ class Pipeline:
         elif outcome is None or isinstance(outcome, Response):
             self._respond(connection, pending, outcome)
         else:
-            self._await_in_task(pending, outcome)
+            self._await_in_task(connection, pending, outcome)
 
     def _resume_when_settled(self, pending: Pending, later: Later) -> None:
         pending.work = later
         later.when_settled(lambda settled: self._resume(pending, settled))
 
-    def _await_in_task(self, pending: Pending, work: Awaitable[Response | None]) -> None:
+    def _await_in_task(self, connection: Connection, pending: Pending, work: Awaitable[Response | None]) -> None:
         pending.outcome = work
-        task = pending.work = asyncio.ensure_future(self._await(pending, work))
+        is_scheduled = not _is_cluster_traffic(connection.state)
+        if is_scheduled:
+            self._scheduler.reserve_task(pending.served.api_key)
+        task = pending.work = asyncio.ensure_future(self._await(pending, work, is_scheduled))
         task.add_done_callback(lambda _: close_unstarted_coroutine(pending.outcome))
 
     def _resume(self, pending: Pending, outcome: Outcome) -> None:
@@ -306,10 +386,12 @@ class Pipeline:
         if (self.received or connection.reading_paused) and not self._flush_scheduled:
             self.start_ready_requests()
 
-    async def _await(self, pending: Pending, work: Awaitable[Response | None]) -> None:
+    async def _await(self, pending: Pending, work: Awaitable[Response | None], is_scheduled: bool) -> None:
         pending.outcome = None  # it has begun, so it needs no closing
+        cpu_seconds = self._scheduler.cpu_seconds
+        timed = TimedWork(work, cpu_seconds)
         try:
-            response = await self._response_to(pending, work)
+            response = await self._response_to(pending, timed if is_scheduled else work)
         except Hangup as reason:
             if self._connection is None:
                 return
@@ -318,7 +400,11 @@ class Pipeline:
                 return
             self._connection.close_after_response()
             response = reason.answer
+
+        began = cpu_seconds() if is_scheduled else 0.0
         self._resume(pending, response)
+        if is_scheduled:
+            self._scheduler.record_task(pending.served.api_key, timed.seconds + cpu_seconds() - began)
 
     async def _response_to(self, pending: Pending, work: Awaitable[Response | None]) -> Response | None:
         """Converts a failure to an error response. Raises `Hangup`."""
@@ -358,11 +444,11 @@ class Pipeline:
     def _leave_window(self, pending: Pending, *, is_sample: bool) -> None:
         if (admission := pending.admission) is not None:
             pending.admission = None
-            self._turns.window.release(admission, self._now(), is_sample=is_sample)
+            self._flow.window.release(admission, self._now(), is_sample=is_sample)
 
     def _pause_ms(self, state: ConnectionState, pending: Pending) -> int:
         """Returns the producer's pause. A relay gets the negated round time instead, which older brokers ignore."""
-        pacer = self._turns.pacer
+        pacer = self._flow.pacer
         if state.relay_resolver is not None:
             return -int(pacer.round * 1000)
         leader_pacing_round = state.leader_pacing_round

@@ -69,6 +69,8 @@ class TlsChannel:
         self._received_bytes = 0
         """Bytes received since the channel last yielded to other connections."""
         self._has_handshake = False
+        self._awaits_turn = False
+        """True while a step of the handshake waits in the scheduler."""
         self._is_connected = False
         """True once the connection uses this channel, and must be notified of its loss."""
         self._backlog: deque[memoryview | FilePart] = deque()
@@ -198,9 +200,21 @@ class TlsChannel:
             self._received_bytes = 0
             transport.pause_reading()  # uvloop would read up to 8 MiB in one iteration
             asyncio.get_running_loop().call_soon(self._continue_reading)
-        self._process_incoming()
+
+        if self._has_handshake:
+            self._process_incoming()
+        elif not self._awaits_turn:
+            self._awaits_turn = True
+            self._connection.run_handshake(self._take_turn)
+
+    def _take_turn(self) -> None:
+        if self._awaits_turn:
+            self._awaits_turn = False
+            if not self._closing and self._open_transport() is not None:
+                self._process_incoming()
 
     def eof_received(self) -> None:
+        self._take_turn()  # the client's last request may have arrived with the end of its handshake
         if self._is_connected and not self._closing:
             self._busy_at_eof = self._connection.eof_received()
         self._drop_backlog()

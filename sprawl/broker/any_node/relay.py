@@ -384,6 +384,7 @@ class _RelayedClients:
             has_window=has_window,
         )
         self._client_template = ConnectionState(own.client_host, ANONYMOUS, own.listener, 0, is_behind_relay=True)
+        self._client_template.scheduler = own.connection.scheduler
         if has_window:
             self._client_template.supports_file_regions = own.connection.supports_file_regions
             self._client_template.certificate_hash = own.connection.certificate_hash

@@ -58,6 +58,8 @@ _SKIPS_ASSIGNMENT_SINCE: Final = 9
 _MEMBERS_LEAVE_SINCE: Final = 3
 _SYNC_NAMES_PROTOCOL_SINCE: Final = 5
 _NOT_FOUND_SINCE: Final = 6
+_RESPONSE_SECONDS: Final = 0.00008
+"""Approximate cost of building and sending one member's response."""
 
 
 def described_groups(
@@ -74,6 +76,12 @@ def described_groups(
         if request.include_authorized_operations and not answer.error_code:
             answer.authorized_operations = authorized_operations(authorizer, context, group(answer.group_id))
     return answers
+
+
+async def _wait_for_turn(context: RequestContext, request: JoinGroupRequest | SyncGroupRequest) -> None:
+    """Spreads out the responses of a rebalance, which become ready for all members together."""
+    if (scheduler := context.scheduler) is not None:
+        await scheduler.wait_for_turn(int(request.API_KEY), request.group_id, _RESPONSE_SECONDS)
 
 
 class GroupHandlers(ApiHandlers):
@@ -112,6 +120,7 @@ class GroupHandlers(ApiHandlers):
                 may_skip_assignment=version >= _SKIPS_ASSIGNMENT_SINCE,
             ),
         )
+        await _wait_for_turn(context, request)
         if answer.error is ErrorCode.NONE:
             self._coordinator.activity.joined(
                 request.group_id,
@@ -162,6 +171,7 @@ class GroupHandlers(ApiHandlers):
                 ),
             ),
         )
+        await _wait_for_turn(context, request)
         return SyncGroupResponse(
             error_code=int(answer.error),
             protocol_type=answer.protocol_type,

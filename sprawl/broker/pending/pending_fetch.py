@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import struct
 from asyncio.tasks import sleep
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass
 from functools import partial
 from typing import Final
@@ -22,6 +22,7 @@ from sprawl.base.security.access import Authorizer
 from sprawl.base.wire.dispatch import Later, RequestContext
 from sprawl.base.wire.memory import INITIAL_WINDOW, ResponseMemory
 from sprawl.base.wire.produce_window import ProduceWindow
+from sprawl.base.wire.scheduler import FETCH, IDLE_FETCH
 from sprawl.broker.partitions.fetch_sessions import INITIAL_EPOCH, NOT_SENT, FetchSession, SessionPartition
 from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.partitions.throttle import LeaderThrottle
@@ -143,7 +144,22 @@ class PendingFetch(Later):
         self._abandon()  # also after a wakeup, because a closed connection never starts `_proceed_slowly`
 
     def _time_out(self) -> None:
+        scheduler = self.context.scheduler
+        if scheduler is None:
+            self._finish()
+        else:
+            scheduler.run(FETCH if self.size else IDLE_FETCH, _first_topic(self.rows), self._finish)
+
+    def _finish(self) -> None:
         self._resume(is_last=True)
+
+    def _wake(self) -> None:
+        """Continues after a change in a partition. One record may wake hundreds of fetches, so they take turns."""
+        scheduler = self.context.scheduler
+        if scheduler is None:
+            self._resume()
+        else:
+            scheduler.run(FETCH, _first_topic(self.session.due), self._resume)
 
     def _resume(self, is_last: bool = False) -> None:
         timeout = self._timeout
@@ -177,9 +193,9 @@ class PendingFetch(Later):
         self._yield_at_size = self.size + PASS_BYTES
         if self.size:
             self._hold_memory()
-        session.resume = self._resume
+        session.resume = self._wake
         if session.has_changes:
-            asyncio.get_running_loop().call_soon(self._resume)
+            asyncio.get_running_loop().call_soon(self._wake)
         return None
 
     async def _proceed_slowly(self, due: list[SessionPartition], first_work: Work, deadline: float) -> FetchResponse:
@@ -374,6 +390,8 @@ class PendingFetch(Later):
             self.session.move_served_to_end()
 
         is_full = self.request.session_epoch <= INITIAL_EPOCH
+        if self.rows:
+            self.context.connection.fetched_topic = _first_topic(self.rows)
         self.session.answered_at = self.node.clock.monotonic()
         response = self.session.respond(self.rows, self.context.api_version, is_full=is_full)
         response.throttle_time_ms = self.throttle_time_ms()
@@ -387,6 +405,12 @@ class PendingFetch(Later):
             self.session.withdraw()
         if self._slow is not None:
             self._slow.held.clear()
+
+
+def _first_topic(entries: Iterable[SessionPartition]) -> str | int | None:
+    for entry in entries:
+        return entry.topic.name or entry.topic.id.int
+    return None
 
 
 async def _failed(problem: Exception) -> FetchResponse:

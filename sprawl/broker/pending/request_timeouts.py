@@ -13,10 +13,6 @@ from typing import Final
 _MAX_SCAN_SECONDS: Final = 1.0
 """Maximum time until an empty queue is dropped. Clients choose their timeouts, so queues must not accumulate."""
 _CLOCK_TOLERANCE: Final = 1e-6
-EXPIRIES_PER_ITERATION: Final = 16
-"""Consumers that started together keep timing out together. Other requests run between such portions of them."""
-MAX_DELAY_SECONDS: Final = 0.1
-"""A timeout that is this late expires regardless of `EXPIRIES_PER_ITERATION`."""
 
 
 class RequestTimeout:
@@ -75,8 +71,7 @@ class RequestTimeouts:
         now = loop.time()
         expired: list[RequestTimeout] = []
         for timeout in queue:
-            delay = 0.0 if len(expired) < EXPIRIES_PER_ITERATION else MAX_DELAY_SECONDS
-            if timeout.deadline + delay > now + _CLOCK_TOLERANCE:
+            if timeout.deadline > now + _CLOCK_TOLERANCE:
                 break
             expired.append(timeout)
 

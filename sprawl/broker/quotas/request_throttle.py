@@ -18,11 +18,12 @@ from __future__ import annotations
 import math
 from collections.abc import Awaitable, Callable, Generator
 from dataclasses import dataclass, field
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from sprawl.base.contract.client_facts import ClientFactKind
 from sprawl.base.reporting.client_counters import ClientCounters
 from sprawl.base.runtime import Clock
+from sprawl.base.runtime.timed_work import TimedWork
 from sprawl.base.wire.dispatch import Handler, Later, Outcome, Postponed, RequestContext, Settled
 from sprawl.broker.partitions.fetch_sessions import FetchSessions
 from sprawl.broker.quotas.client_quotas import ClientQuotas
@@ -35,8 +36,6 @@ from sprawl_protocol.messages import (
     ShareFetchRequest,
     ShareFetchResponse,
 )
-
-T = TypeVar("T")
 
 MAX_REQUEST_TIME: Final = 1.0
 """Maximum throttle time in seconds for the request quota: one window, as in Kafka."""
@@ -216,36 +215,6 @@ class _Left:
     until: float
     waiting: set[int] = field(default_factory=set)
     """Open connections of the client that are throttled until then."""
-
-
-class TimedWork(Generic[T]):
-    """Awaits a result, and counts the time that the event loop spends on it, without the time of waiting."""
-
-    def __init__(self, work: Awaitable[T], now: Callable[[], float]) -> None:
-        self._work = work
-        self._now = now
-        self.seconds = 0.0
-
-    def __await__(self) -> Generator[Any, Any, T]:
-        steps: Any = self._work.__await__()
-        problem = None
-        while True:
-            began = self._now()
-            try:
-                awaited = next(steps) if problem is None else steps.throw(problem)
-            except StopIteration as end:
-                result: T = end.value
-                return result
-            finally:
-                self.seconds += self._now() - began
-            problem = None
-            try:
-                yield awaited
-            except GeneratorExit:
-                steps.close()
-                raise
-            except BaseException as thrown:  # noqa: BLE001 - the awaited work handles it, cancellation included
-                problem = thrown
 
 
 class _ChargedWork(TimedWork[Response | None]):

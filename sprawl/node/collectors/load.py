@@ -18,7 +18,7 @@ from sprawl.base.reporting.producer_traffic import ProducerTraffic
 from sprawl.base.reporting.request_waits import RequestWaits
 from sprawl.base.runtime.build import IS_COMPILED
 from sprawl.base.runtime.cooperative import ITEMS_PER_ITERATION
-from sprawl.base.wire.produce_turns import ProduceTurns
+from sprawl.base.wire.flow_control import FlowControl
 from sprawl.broker.partitions.partition import Partition
 from sprawl.node.collectors.traffic import Traffic
 from sprawl_protocol.api import ApiKey
@@ -36,7 +36,7 @@ class NodeLoadMetrics:
         loop_use: Callable[[], LoopUse],
         now: Callable[[], float],
         *,
-        turns: ProduceTurns,
+        flow: FlowControl,
         waits: RequestWaits,
         latency_ms: Callable[[], int],
         is_diskless: bool,
@@ -53,7 +53,7 @@ class NodeLoadMetrics:
         self._totals: dict[Partition, tuple[int, ...]] = {}
         self._previous: dict[tuple[str, int], PartitionCounts] = {}
         self._is_diskless = is_diskless
-        self._turns = turns
+        self._flow = flow
         self._waits = waits
         self._latency_ms = latency_ms
         self._producers = producers
@@ -83,7 +83,7 @@ class NodeLoadMetrics:
         )
         registry.gauge(
             "sprawl_produce_wait_seconds",
-            "Mean time that a Produce request is queued before processing starts.",
+            "Mean time that a Produce request is queued before processing starts, or a Fetch if that is longer.",
             lambda: None if self.latest.wait_ms is None else self.latest.wait_ms / 1000,
         )
         registry.gauge(
@@ -99,7 +99,7 @@ class NodeLoadMetrics:
         registry.counter(
             "sprawl_produce_window_delayed_total",
             "Produce requests of bulk producers that waited for the produce window.",
-            lambda: turns.window.delayed_requests,
+            lambda: flow.window.delayed_requests,
         )
         registry.gauges_by(
             "waits_for",
@@ -141,8 +141,9 @@ class NodeLoadMetrics:
         if use.usual_lag is None:
             use = LoopUse()  # startup work does not count as load
         records_per_second = sum(counts.records for counts in producers) / seconds
-        delay = self._turns.pacer.take_delay()
-        wait = None if use.usual_lag is None else delay.wait + use.usual_lag
+        delay = self._flow.pacer.take_delay()
+        queue_time = max(delay.wait, self._flow.scheduler.take_fetch_wait())  # a record waits in both queues
+        wait = None if use.usual_lag is None else queue_time + use.usual_lag
         within_ms = self._latency_ms()
         produce_p50_ms = percentile_ms(produce_times, 50)
         answer = 0.0 if self._is_diskless else (produce_p50_ms or 0.0) / 1000

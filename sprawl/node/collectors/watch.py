@@ -148,7 +148,7 @@ class Watch:
             self.traffic,
             self.loop_use,
             clock.monotonic,
-            turns=listeners.turns,
+            flow=listeners.flow,
             waits=listeners.waits,
             latency_ms=lambda: services.settings.broker(services.image()).sprawl_capacity_latency_ms,
             is_diskless=services.config.diskless_storage_system_enable,

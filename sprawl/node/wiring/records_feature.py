@@ -133,7 +133,7 @@ class RecordsFeature(NodeFeature):
         )
 
         def new_fetcher(leader: int) -> ReplicaFetcher:
-            pace, window = _pace(config), node.listeners.turns.window
+            pace, window = _pace(config), node.listeners.flow.window
             return ReplicaFetcher(
                 node_id, leader, node.peers, clock, lambda: self.lifecycle.epoch, throttle, pace, window
             )
@@ -251,10 +251,10 @@ class RecordsFeature(NodeFeature):
             read_scheduler=self.read_scheduler,
             memory=node.listeners.answers,
             traffic=self.traffic,
-            window=node.listeners.turns.window,
+            window=node.listeners.flow.window,
         )
-        node.listeners.turns.pacer.is_enabled = lambda: node.present().sprawl_produce_pacing_enable
-        node.listeners.turns.window.is_enabled = lambda: node.present().sprawl_produce_window_enable
+        node.listeners.flow.pacer.is_enabled = lambda: node.present().sprawl_produce_pacing_enable
+        node.listeners.flow.window.is_enabled = lambda: node.present().sprawl_produce_window_enable
         self._produce = ProduceHandlers(
             self.router,
             access,

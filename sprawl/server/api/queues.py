@@ -33,9 +33,10 @@ from sprawl.base.contract.queues import (
 )
 from sprawl.base.contract.records import MAX_RECORDS, DecodedParts
 from sprawl.base.runtime.cooperative import cooperatively
+from sprawl.base.runtime.timed_work import TimedWork
 from sprawl.base.security.access import Operation, check_access, group, topic
 from sprawl.broker.quotas.long_requests import WorkKind
-from sprawl.broker.quotas.request_throttle import MAX_REQUEST_TIME, TimedWork
+from sprawl.broker.quotas.request_throttle import MAX_REQUEST_TIME
 from sprawl.broker.reading.budget import LARGEST_RECORD, ReadBudget
 from sprawl.broker.reading.left_out import LeftOut
 from sprawl.broker.reading.quota import ReadQuota

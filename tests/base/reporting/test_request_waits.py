@@ -69,7 +69,7 @@ def test_queued_request_reports_its_flow_control(reason):
         broker.quiet_client()
         await asyncio.sleep(1)
         broker.client(1_000_000, 1, path=CommitPath(3600))
-        broker.turns.is_open = reason is not WaitCause.PRODUCE_TURN
+        broker.flow.scheduler.is_open = reason is not WaitCause.PRODUCE_TURN
         client = Client(broker)
         client.send(5_000_000)
         await asyncio.sleep(0.3)

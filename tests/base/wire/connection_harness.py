@@ -76,7 +76,7 @@ class Harness:
         memory: RequestMemory | None = None,
         log_limiter: LogLimiter | None = None,
         zero_copy_transport: Callable[..., Any] = lambda *_: None,
-        turns: Any = None,
+        flow: Any = None,
         is_starting: bool = False,
     ) -> None:
         self.dispatcher = Dispatcher(routes, closed=is_starting)
@@ -97,7 +97,7 @@ class Harness:
             self.lost.append,
             log_limiter=log_limiter,
             zero_copy_transport=zero_copy_transport,
-            turns=turns,
+            flow=flow,
         )
         self.transport.full = self.connection.pause_writing
         self.connection.connection_made(self.transport)

@@ -5,8 +5,8 @@ from collections import deque
 from functools import lru_cache
 
 from sprawl.base.wire.admission import ConnectionLimits
+from sprawl.base.wire.flow_control import FlowControl
 from sprawl.base.wire.memory import RequestMemory
-from sprawl.base.wire.produce_turns import ProduceTurns
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.asking import frame_request
 from sprawl_protocol.messages import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
@@ -48,8 +48,8 @@ class Broker:
         self.loop = asyncio.get_running_loop()
         self.path = CommitPath(latency, bandwidth)
         self.memory = RequestMemory(memory)
-        self.turns = ProduceTurns()
-        self.window = self.turns.window
+        self.flow = FlowControl(self.loop.time)
+        self.window = self.flow.window
         self.clients = []
 
     def client(self, size, in_flight, pause=0.0, **options):
@@ -99,7 +99,7 @@ class Client(Harness):
         self.latencies = []
         self.acknowledged_bytes = 0
         self.socket = deque()
-        super().__init__({ApiKey.PRODUCE: self.handle}, ConnectionLimits(), memory=broker.memory, turns=broker.turns)
+        super().__init__({ApiKey.PRODUCE: self.handle}, ConnectionLimits(), memory=broker.memory, flow=broker.flow)
         self.transport.writelines = self._read_responses
         self.transport.resume_reading = self._resume_reading
         self.transport.abort = self.transport.close = lambda: broker.loop.call_soon(self.disconnect)

@@ -7,8 +7,8 @@ from types import SimpleNamespace
 import pytest
 
 from sprawl.base.wire.admission import ConnectionLimits
+from sprawl.base.wire.flow_control import FlowControl
 from sprawl.base.wire.pacing import INTERVAL_SECONDS, LONGEST_ROUND, RELEASE_SECONDS, Pacer, ProducerPace
-from sprawl.base.wire.produce_turns import ProduceTurns
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.asking import frame_request
 from sprawl_protocol.messages import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
@@ -149,9 +149,9 @@ class FloodedNode:
     """Each request takes 8 ms, and two connections send five at a time."""
 
     def __init__(self, transactional_id=None, version="4.3.2"):
-        turns = ProduceTurns()
+        flow = FlowControl(float)
         self.responses = []
-        self.clients = [Harness({ApiKey.PRODUCE: self._produce}, ConnectionLimits(), turns=turns) for _ in range(2)]
+        self.clients = [Harness({ApiKey.PRODUCE: self._produce}, ConnectionLimits(), flow=flow) for _ in range(2)]
         for client in self.clients:
             client.connection.state.software_name = JAVA
             client.connection.state.software_version = version

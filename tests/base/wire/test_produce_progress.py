@@ -1,4 +1,4 @@
-"""The produce window, produce turns and request memory answer every request, whatever handlers and clients do."""
+"""The produce window, the scheduler and request memory answer every request, whatever handlers and clients do."""
 
 import asyncio
 from collections import Counter
@@ -8,6 +8,7 @@ import pytest
 
 from sprawl.base.wire.dispatch import Hangup, Postponed
 from sprawl.base.wire.produce_window import MAX_WAIT_SECONDS
+from sprawl.base.wire.scheduler import PRODUCE
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import ProduceResponse
 from tests.base.wire.modeled_broker import Broker, Client, simulated
@@ -25,7 +26,9 @@ class RandomClient(Client):
         self.rng = rng
 
     def handle(self, context, request):
-        self.broker.turns.spend(self.rng.choice([0, 0, 0.001, 0.02]))
+        scheduler = self.broker.flow.scheduler
+        scheduler.record_task(PRODUCE, self.rng.choice([0, 0, 0.001, 0.02]))
+        scheduler.reserve_task(PRODUCE)
         match self.rng.choices(list(OUTCOMES), list(OUTCOMES.values()))[0]:
             case "postponed":
                 context.connection.mute_seconds = 0.1
@@ -60,7 +63,7 @@ def check_invariants(broker):
     assert window._is_full or not window._waiting, "requests wait for a window that has room"
     assert all(broker.loop.time() - waiter.since < MAX_WAIT_SECONDS + 0.01 for waiter in window._waiting.values())
     assert not any(client.connection._pipeline._writer in window._waiting for client in broker.clients if client.lost)
-    assert not (broker.turns.is_open and broker.turns._waiting), "requests wait for a turn that is open"
+    assert not (broker.flow.scheduler.is_open and broker.flow.scheduler.queued), "requests wait for a turn that is open"
 
 
 async def random_traffic(seed):
@@ -87,7 +90,7 @@ async def random_traffic(seed):
                 client.send(rng.choice(SIZES), acks=0 if rng.random() < 0.02 else -1)
         check_invariants(broker)
         waits.update(
-            window=len(broker.window._waiting), turns=len(broker.turns._waiting), memory=broker.memory.contended
+            window=len(broker.window._waiting), turns=broker.flow.scheduler.queued, memory=broker.memory.contended
         )
 
     deadline = broker.loop.time() + DRAIN_SECONDS
@@ -99,7 +102,7 @@ async def random_traffic(seed):
     quiet.is_stopped = True
     await asyncio.sleep(MAX_WAIT_SECONDS)
     assert broker.window.is_idle
-    assert broker.turns.is_idle
+    assert broker.flow.scheduler.is_open
     assert broker.memory.taken == 0
     writers = filter(None, (client.connection._pipeline._writer for client in broker.clients))
     assert not any(writer.unacknowledged or writer.overdue for writer in writers)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import random
 import ssl
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
@@ -121,6 +122,9 @@ class Served:
 
     def connection_made(self, transport: Any) -> None:
         self.transport = transport
+
+    def run_handshake(self, step: Callable[[], None]) -> None:
+        step()
 
     def log_in(self, principal: Principal, certificate_hash: bytes) -> None:
         self.principal, self.certificate_hash = principal, certificate_hash
@@ -371,3 +375,18 @@ async def test_half_closed_channel_delivers_requests_and_survives_the_clients_al
     channel.connection_lost(None)
     assert served.received == b"in transit"
     assert not served.lost
+
+
+async def test_request_that_arrives_with_the_end_of_a_waiting_handshake_survives_a_disconnect() -> None:
+    served = Served(busy=True)
+    steps: list[Callable[[], None]] = []
+    served.run_handshake = steps.append
+    channel, transport = opened(served)
+    assert not transport.outgoing.pending, "the first step waits for its turn"
+
+    steps.pop()()
+    channel.data_received(transport.encrypted(b"commit"))
+    assert served.received == b""
+    channel.eof_received()
+    steps.pop()()
+    assert served.received == b"commit"

@@ -11,6 +11,7 @@ from sprawl.base.runtime.cooperative import ITEMS_PER_ITERATION
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.base.security.access import AllowAll, Principal
 from sprawl.base.wire.dispatch import RequestContext, response_of
+from sprawl.base.wire.scheduler import WorkScheduler
 from sprawl.broker.partitions.fetch_sessions import FetchSessions
 from sprawl_protocol.messages import FetchPartition, FetchRequest, FetchTopic
 from sprawl_protocol.records import Record, build_batch, read_header
@@ -19,7 +20,7 @@ from tests.broker.partitions.building import partition, send
 from tests.unguarded import fetch_handlers
 
 
-def fetch(partitions, max_wait_ms=0):
+def fetch(partitions, max_wait_ms=0, scheduler=None):
     """Fetches without a session, as librdkafka does. One partition may stand for many."""
     sessions = FetchSessions(10, 60.0, random.Random(1))
     handlers = fetch_handlers(Router(partitions), sessions, AllowAll(), RealRuntime().clock, 100 << 20)
@@ -32,6 +33,7 @@ def fetch(partitions, max_wait_ms=0):
         topics=[FetchTopic(topic="orders", partitions=wanted)],
     )
     context = RequestContext(11, "test", "", Principal("User", "one"), "PLAINTEXT", 0)
+    context.connection.scheduler = scheduler
     return asyncio.ensure_future(response_of(handlers.fetch(context, request)))
 
 
@@ -73,3 +75,20 @@ async def test_append_to_any_partition_completes_a_large_fetch(tmp_path):
         assert sum(bool(row.records) for row in answer.responses[0].partitions) == 1
         assert not grown.watchers
         assert not idle.watchers
+
+
+@pytest.mark.parametrize("has_record", [True, False], ids=["record", "timeout"])
+async def test_waiting_fetch_resumes_only_in_its_turn(tmp_path, has_record):
+    async with partition(tmp_path) as led:
+        scheduler = WorkScheduler(float, float)
+        scheduler.is_open = False  # until the test runs a turn
+        fetching = fetch([led], 60_000 if has_record else 1, scheduler)
+        if has_record:
+            batch = memoryview(build_batch([Record(0, 1_000, None, b"x")]))
+            await led.append(batch, read_header(batch), all_replicas=True).wait()
+        while not scheduler.queued:
+            assert not fetching.done()
+            await asyncio.sleep(0.001)
+
+        scheduler._run_turn()
+        assert bool((await fetching).responses[0].partitions[0].records) == has_record

@@ -5,7 +5,7 @@ import weakref
 
 import pytest
 
-from sprawl.broker.pending.request_timeouts import EXPIRIES_PER_ITERATION, MAX_DELAY_SECONDS, RequestTimeouts
+from sprawl.broker.pending.request_timeouts import RequestTimeouts
 from tools.simulated_runtime import Simulation
 
 
@@ -48,24 +48,6 @@ def test_each_request_times_out_at_its_own_deadline():
             assert request.ended_at == pytest.approx(deadline, abs=0.001, rel=0)
 
     run(scenario)
-
-
-@pytest.mark.parametrize(("late", "largest_portion"), [(0, EXPIRIES_PER_ITERATION), (MAX_DELAY_SECONDS, 100)])
-async def test_simultaneous_timeouts_expire_in_chunks_unless_overdue(monkeypatch, late, largest_portion):
-    now = asyncio.get_running_loop().time()
-    monkeypatch.setattr(asyncio.get_running_loop(), "time", lambda: now)
-    timeouts = RequestTimeouts()
-    portions = [[]]
-    for number in range(100):
-        timeouts.start(0, lambda number=number: portions[-1].append(number))
-
-    now += late
-    for _ in range(20):
-        await asyncio.sleep(0)
-        portions.append([])
-
-    assert [number for portion in portions for number in portion] == list(range(100))
-    assert max(map(len, portions)) == largest_portion
 
 
 def test_cancelled_timeout_does_not_end_or_delay_the_others():

@@ -9,7 +9,7 @@ from math import inf
 from typing import Final
 from unittest.mock import patch
 
-from sprawl.base.wire import produce_turns
+from sprawl.base.wire import scheduler
 from sprawl.broker.pending.read_scheduler import ReadScheduler
 from sprawl.broker.quotas import long_requests
 from sprawl.broker.quotas.fair_slots import FairSlots
@@ -55,7 +55,7 @@ class FlowMechanism:
 
 def _is_pacer_idle(broker: Services) -> bool:
     """The pacer has no queue and no timer, so it is idle once the last slot that it assigned has passed."""
-    return broker.listeners.turns.pacer._last_slot <= broker.runtime.clock.monotonic()
+    return broker.listeners.flow.pacer._last_slot <= broker.runtime.clock.monotonic()
 
 
 def _is_memory_active(broker: Services) -> bool:
@@ -99,8 +99,8 @@ MECHANISMS: Final = {
             draw_traffic=traffic.imports,
             traffic_seconds=5.0,
             off_settings={"sprawl.produce.window.enable": "false"},
-            is_active=lambda broker: broker.listeners.turns.window.delayed_requests > 0,
-            is_idle=lambda broker: broker.listeners.turns.window.is_idle,
+            is_active=lambda broker: broker.listeners.flow.window.delayed_requests > 0,
+            is_idle=lambda broker: broker.listeners.flow.window.is_idle,
             exempt={ClientRole.IMPORT: _EXEMPT_SHARE},
             weight=6,
         ),
@@ -108,9 +108,9 @@ MECHANISMS: Final = {
             name="turns",
             draw_traffic=traffic.librdkafka_flood,
             traffic_seconds=3.0,
-            off_patch=lambda: patch.object(produce_turns, "BUDGET_SECONDS", inf),
-            is_active=lambda broker: bool(broker.listeners.turns._waiting),
-            is_idle=lambda broker: broker.listeners.turns.is_idle,
+            off_patch=lambda: patch.object(scheduler, "TURN_SECONDS", inf),
+            is_active=lambda broker: broker.listeners.flow.scheduler.queued > 0,
+            is_idle=lambda broker: broker.listeners.flow.scheduler.is_open,
             exempt={ClientRole.FLOOD: _EXEMPT_SHARE},
         ),
         FlowMechanism(

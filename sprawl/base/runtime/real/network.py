@@ -118,41 +118,12 @@ def notifier(environment: Mapping[str, str]) -> Callable[[bytes], None] | None:
     return send
 
 
-BURST: Final = 1000
-PER_SECOND: Final = 500
-MIN_PER_SECOND: Final = 200
-"""The rate on a busy event loop, which has few iterations per second."""
-_MIN_PER_ITERATION: Final = 5
-_MAX_PER_ITERATION: Final = 100
+_ACCEPTS_PER_ITERATION: Final = 5
+_ACCEPTS_WITH_PREAMBLE: Final = 32
+"""A Kafka listener's preamble schedules the expensive part, so accepting a socket takes only about 30 µs."""
 _HANDSHAKE_SECONDS: Final = 10.0
 """The timeout for a client's TLS handshake."""
 _ACCEPT_RETRY_SECONDS: Final = 1.0
-
-
-class AcceptRateLimiter:
-    """A token bucket for connections."""
-
-    __slots__ = ("_filled_at", "_has_backlog", "_tokens")
-
-    def __init__(self) -> None:
-        self._tokens = float(BURST)
-        self._filled_at = 0.0
-        self._has_backlog = False
-
-    def batch_size(self, now: float) -> int:
-        """Returns the number of connections to accept in one iteration, which grows with the time that they waited.
-
-        Otherwise the clients that have reconnected after a restart would keep the others out until their sessions end.
-        """
-        waited = now - self._filled_at if self._has_backlog else 0.0
-        return min(max(round(waited * MIN_PER_SECOND), _MIN_PER_ITERATION), _MAX_PER_ITERATION)
-
-    def take(self, connections: int, now: float) -> float:
-        """Counts connections, and returns the seconds to wait before the next one."""
-        self._tokens = min(BURST, self._tokens + PER_SECOND * (now - self._filled_at)) - connections
-        self._filled_at = now
-        self._has_backlog = connections >= _MIN_PER_ITERATION
-        return max(0.0, -self._tokens / PER_SECOND)
 
 
 class PeekedSocket:
@@ -177,12 +148,7 @@ class PeekedSocket:
 
 
 class Acceptor:
-    """Accepts connections at a limited rate, so that a connection storm does not delay requests.
-
-    A burst is accepted immediately, because all clients reconnect together after a restart. Beyond `PER_SECOND`,
-    further clients wait in the listen backlog. Opening and closing a connection takes 0.3 ms, so a storm uses at most a
-    sixth of a core.
-    """
+    """Accepts a few connections per event loop iteration, so that a connection storm does not block the loop."""
 
     __slots__ = (
         "_factory",
@@ -190,7 +156,6 @@ class Acceptor:
         "_listening",
         "_loop",
         "_preamble",
-        "_rate_limiter",
         "_resume_timer",
         "_tls",
         "port",
@@ -210,7 +175,6 @@ class Acceptor:
         self._tls = tls
         self._preamble = preamble
         self._loop = asyncio.get_running_loop()
-        self._rate_limiter = AcceptRateLimiter()
         self._handshakes: set[asyncio.Task[object]] = set()
         self._resume_timer: asyncio.TimerHandle | None = None
 
@@ -243,24 +207,16 @@ class Acceptor:
             self._loop.remove_reader(listener)
 
     def _accept(self, listening: socket.socket) -> None:
-        accepted = 0
-        wait = 0.0
-        batch_size = self._rate_limiter.batch_size(self._loop.time())
         try:
-            while accepted < batch_size:
+            for _ in range(_ACCEPTS_PER_ITERATION if self._preamble is None else _ACCEPTS_WITH_PREAMBLE):
                 connection, _ = listening.accept()
-                accepted += 1
                 self._open(connection)
         except (BlockingIOError, InterruptedError, ConnectionAbortedError):
             pass
         except OSError as error:
             log.warning("cannot accept a connection: %s; retrying in %.0f s", error, _ACCEPT_RETRY_SECONDS)
-            wait = _ACCEPT_RETRY_SECONDS
-
-        wait = max(wait, self._rate_limiter.take(accepted, self._loop.time()))
-        if wait:
             self._pause()
-            self._resume_timer = self._loop.call_later(wait, self._resume)
+            self._resume_timer = self._loop.call_later(_ACCEPT_RETRY_SECONDS, self._resume)
 
     def _open(self, connection: socket.socket) -> None:
         connection.setblocking(False)

@@ -121,6 +121,7 @@ class RealClock(Clock):
         return time.time_ns() // 1_000_000
 
     monotonic = staticmethod(time.monotonic)
+    cpu_seconds = staticmethod(time.thread_time)
 
     def suspended_ms(self) -> int:
         if not hasattr(time, "CLOCK_BOOTTIME"):

@@ -37,7 +37,7 @@ from sprawl.broker.groups.member_starts import MemberStartsRecord, can_pack_star
 from sprawl.broker.groups.migration import ClassicSuccessor, GroupMigration
 from sprawl.broker.groups.modern_group import ModernGroup
 from sprawl.broker.groups.offsets import CommittedOffset, GroupOffsets, TopicNamePartition
-from sprawl.broker.groups.records import GroupRecord, GroupsRecord, OffsetRecord, PauseRecord, encode
+from sprawl.broker.groups.records import GroupRecord, GroupsRecord, OffsetRecord, PauseRecord, encode, encode_all
 from sprawl.broker.groups.requests import (
     NO_MEMBER,
     Decisions,
@@ -72,8 +72,6 @@ _ROUTINE_ERRORS: Final = frozenset({ErrorCode.NONE, ErrorCode.MEMBER_ID_REQUIRED
 
 _STEP_GROUPS: Final = 50
 """Groups to create per step while a partition loads. A step takes a few milliseconds."""
-_MIN_RESPONSES_PER_ITERATION: Final = 8
-_MAX_RESPONSE_ITERATIONS: Final = 32
 _STEP_OFFSETS: Final = 500
 """Offsets to scan or delete per step. A step takes a few milliseconds."""
 
@@ -286,7 +284,7 @@ class GroupCoordinatorShard:
             pending = self.pending_offsets(group_id) & offsets.keys()
             records.extend(OffsetRecord(group_id, key.topic, key.partition, None) for key in pending)
             records.extend(_records_of(group_id, offsets))
-            return [encode(record) for record in records]
+            return encode_all(records)
 
         return self._put_offsets(group_id, build, records)
 
@@ -308,7 +306,7 @@ class GroupCoordinatorShard:
                 self._shard.displaced_offset_records(group_id, offsets, self._image())
             )  # takes effect at once
             records.extend(_records_of(group_id, offsets))
-            return [encode(record) for record in records]
+            return encode_all(records)
 
         await self.wait_for_write(self._put_offsets(group_id, build, records, transaction.producer).wait())
 
@@ -633,8 +631,10 @@ class GroupCoordinatorShard:
         return answer
 
     def _execute(self, group: ClassicGroup, decisions: Decisions) -> None:
-        answers = [(self._tickets.pop(ticket)[1], answer) for ticket, answer in decisions.answers]
-        _respond_in_batches(answers, max(_MIN_RESPONSES_PER_ITERATION, len(answers) // _MAX_RESPONSE_ITERATIONS + 1))
+        for ticket, answer in decisions.answers:
+            _, future = self._tickets.pop(ticket)
+            if not future.done():  # the request may have been cancelled
+                future.set_result(answer)
         for write in decisions.writes:
             record = GroupRecord(group.group_id, write.group)
             self._writer.write_encoded(partial(encode, record), partial(self._group_written, group, write.id))
@@ -771,12 +771,3 @@ def _change_count(record: GroupsRecord) -> int:
 
 def _records_of(group_id: str, offsets: Offsets) -> list[OffsetRecord]:
     return [OffsetRecord(group_id, key.topic, key.partition, committed) for key, committed in offsets.items()]
-
-
-def _respond_in_batches(answers: Sequence[tuple[asyncio.Future[GroupResult], GroupResult]], size: int) -> None:
-    """Sends `size` responses per event loop iteration, so that a large group does not block other requests."""
-    for future, answer in answers[:size]:
-        if not future.done():  # the request may have been cancelled
-            future.set_result(answer)
-    if len(answers) > size:
-        asyncio.get_running_loop().call_soon(_respond_in_batches, answers[size:], size)

@@ -46,18 +46,6 @@ async def test_sync_group_responds_only_after_the_assignment_is_written() -> Non
 
 
 @on_virtual_time
-async def test_large_group_gets_its_responses_over_a_limited_number_of_iterations() -> None:
-    async with Coordinating() as it:
-        joins = [asyncio.create_task(it.join()) for _ in range(400)]
-        await joins[0]
-        assert sum(join.done() for join in joins) < 50
-
-        for _ in range(32):
-            await asyncio.sleep(0)
-        assert {join.result().error for join in joins} == {ErrorCode.NONE}
-
-
-@on_virtual_time
 async def test_member_ids_begin_with_the_client_id() -> None:
     async with Coordinating() as it:
         first, second = await asyncio.gather(it.join(), it.join())
