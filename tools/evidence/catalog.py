@@ -115,8 +115,8 @@ CATALOG: Final = {
         EvidenceTrial("franz-go 1.22's tests"),
     ),
     EvidenceTopic.LOAD: (
-        _tool("Event loop stalls", "fleet stalls", 20, "compiler", is_compiled=True),
-        _tool("Memory with 1,000 consumers", "fleet memory", 10, "compiler", is_compiled=True),
+        _tool("Latency of an unrelated client during bursts", "bench.bursts", 15, "compiler", "history"),
+        _tool("50,000 empty groups", "bench.leftovers groups", 4, "compiler", is_compiled=True),
         _tool("Restart with 2,000 consumers", "fleet restart", 5, "compiler", is_compiled=True),
     ),
 }

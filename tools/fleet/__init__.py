@@ -1,1 +1,1 @@
-"""Trials with thousands of TLS clients: `python -m tools.fleet stalls|memory|restart`. They need Linux and Go."""
+"""Trials with thousands of TLS clients: `python -m tools.fleet stalls|restart`. They need Linux and Go."""

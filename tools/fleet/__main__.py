@@ -8,7 +8,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from tools.fleet.consumers import memory_trial, restart_trial
+from tools.fleet.consumers import restart_trial
 from tools.fleet.stalls import stalls_trial
 
 
@@ -21,11 +21,6 @@ def main() -> None:
     stalls.add_argument("--consumers", type=int, default=1000)
     stalls.add_argument("--show", type=int, default=3, help="iterations per phase, by duration and by CPU time")
     stalls.set_defaults(trial=stalls_trial)
-
-    memory = trials.add_parser("memory", help="replace all consumers repeatedly, and report the broker's memory")
-    memory.add_argument("--consumers", type=int, default=1000)
-    memory.add_argument("--replacements", type=int, default=20)
-    memory.set_defaults(trial=memory_trial)
 
     restart = trials.add_parser("restart", help="restart a broker whose consumers use TLS and SCRAM")
     restart.add_argument("--consumers", type=int, default=2000)

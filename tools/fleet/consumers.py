@@ -1,25 +1,20 @@
-"""Trials of one broker whose consumers are replaced, or all reconnect together."""
+"""A trial of one broker whose consumers all reconnect together."""
 
 from __future__ import annotations
 
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-import psutil
-
 from sprawl.base.contract.diagnosis import counted
 from tools.bench.production.clusters import BenchmarkCluster, ClusterSecurity, sprawl_server
-from tools.bench.production.fleet import FLEET_LOADS, FLEET_TOPICS, FleetLoad, RunningFleet, running_fleet
+from tools.bench.production.fleet import FLEET_TOPICS, FleetLoad, RunningFleet, running_fleet
 from tools.harness.waiting import Deadline
 
-_MAX_GROWTH: Final = 1.25
 _STAY_SECONDS: Final = 6.0
 """Long enough for each consumer to fetch, and to send a heartbeat."""
-_TRIM_SECONDS: Final = 12.0
 _SESSION_SECONDS: Final = 45.0
 _RESUME_SECONDS: Final = 180.0
 _LIMIT_MESSAGES: Final = ("did not authenticate", "unauthenticated connections", "new clients must wait")
@@ -38,32 +33,6 @@ def _one_broker(directory: Path) -> Iterator[BenchmarkCluster]:
         cluster = BenchmarkCluster(server, security, 1)
         cluster.create_topics(FLEET_TOPICS, {})
         yield cluster
-
-
-def memory_trial(directory: Path, consumers: int, replacements: int) -> bool:
-    with _one_broker(directory) as cluster:
-        broker = psutil.Process(cluster.server.pid)
-
-        def measure(moment: str) -> float:
-            megabytes = broker.memory_info().rss / 1e6
-            print(f"{moment}: {megabytes:.0f} MB, {len(broker.net_connections('tcp')):,} sockets", flush=True)
-            return megabytes
-
-        measure("without consumers")
-        sizes = []
-        for number in range(replacements + 1):
-            with running_fleet(cluster, replace(FLEET_LOADS["idle"], clients=consumers)):
-                time.sleep(_STAY_SECONDS)
-                sizes.append(measure(f"after {number} replacements"))
-        time.sleep(_TRIM_SECONDS)
-        measure("after the consumers have left")
-
-    print(
-        f"With {consumers:,} consumers, the broker used {sizes[1]:.0f} MB after their first replacement, and "
-        f"{sizes[-1]:.0f} MB after {replacements} replacements with new group IDs. The target is at most "
-        f"{_MAX_GROWTH - 1:.0%} more. Each empty group uses memory until it expires."
-    )
-    return sizes[-1] <= _MAX_GROWTH * sizes[1]
 
 
 def restart_trial(directory: Path, consumers: int) -> bool:

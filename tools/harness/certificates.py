@@ -99,7 +99,7 @@ def named(**parts: str) -> x509.Name:
 def _certificate(
     subject: x509.Name,
     issuer: x509.Name,
-    key: ec.EllipticCurvePrivateKey,
+    key: ec.EllipticCurvePrivateKey | RSAPrivateKey,
     signer: ec.EllipticCurvePrivateKey,
     names: tuple[str, ...],
     *,

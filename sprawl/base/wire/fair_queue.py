@@ -1,7 +1,7 @@
 """Orders waiting work by weighted fair queueing, on two levels. It has no clock and no I/O.
 
-Time is divided among *kinds* of work, and within a kind among its *subjects*. The one that will have used the least time
-after its next work goes first, so light work overtakes a burst. The work of one subject keeps its order.
+Time is divided among *kinds* of work, and within a kind among its *subjects*. The one that will have used the least
+time after its next work goes first, so light work overtakes a burst. The work of one subject keeps its order.
 """
 
 from __future__ import annotations
@@ -58,8 +58,7 @@ class _Share:
         return child
 
     def take_child(self) -> _Share:
-        child = heappop(self.heap)[2]
-        return child
+        return heappop(self.heap)[2]
 
     def return_child(self, child: _Share, cost: float) -> None:
         self._floor = max(self._floor + cost / (len(self.heap) + 1), child.used)

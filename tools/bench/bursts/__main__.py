@@ -34,6 +34,8 @@ from tools.bench.production.load import UsageMeter
 from tools.harness.server import Server, family
 
 _TOP: Final = Path(__file__).resolve().parents[3]
+_RELEASE_0_9_0: Final = "958c971"
+_SOURCE_FOLDERS: Final = ("sprawl", "protocol", "tools")
 _TOPICS: Final = FLEET_TOPICS | {TOPIC: 1} | {f"{PREFIX}idle-{number}": 100 for number in range(15)}
 """About 3,000 partitions."""
 _KAFKA_WARM_UP_ROUNDS: Final = 3
@@ -61,15 +63,22 @@ class BurstContender:
             result.cores.append(meter.read().cores)
 
 
-def _build_of(checkout: Path) -> Path:
-    """Compiles a checkout with its own tool. Another checkout is copied first, because it may be read-only."""
-    if not (checkout / "tools").exists():
+def _build_of(source: str) -> Path:
+    """Compiles a checkout or a commit with its own tool. Another checkout is copied, because it may be read-only."""
+    checkout = Path(source).resolve()
+    if (checkout / "sprawl").exists() and not (checkout / "tools").exists():
         return checkout  # a build
+
     if checkout != _TOP:
         copy = _TOP / "build" / "compared" / checkout.name
-        for folder in "sprawl", "protocol", "tools":
+        copy.mkdir(parents=True, exist_ok=True)
+        for folder in _SOURCE_FOLDERS:
             shutil.rmtree(copy / folder, ignore_errors=True)
-            shutil.copytree(checkout / folder, copy / folder, ignore=shutil.ignore_patterns("__pycache__"))
+            if checkout.exists():
+                shutil.copytree(checkout / folder, copy / folder, ignore=shutil.ignore_patterns("__pycache__"))
+        if not checkout.exists():
+            archive = subprocess.check_output(["git", "archive", source, *_SOURCE_FOLDERS], cwd=_TOP)
+            subprocess.run(["tar", "-x"], input=archive, cwd=copy, check=True)
         checkout = copy
 
     environment = os.environ | {"PYTHONPATH": os.pathsep.join(map(str, (checkout, checkout / "protocol")))}
@@ -99,7 +108,7 @@ def _start_contenders(options: argparse.Namespace, directory: Path, stack: ExitS
                 quotas.limit(process.pid, options.cores)
         return BurstContender(name, cluster, bystander)
 
-    builds = {"this checkout": _build_of(options.build.resolve()), options.name: _build_of(options.baseline.resolve())}
+    builds = {"this checkout": _build_of(options.build), options.name: _build_of(options.baseline)}
     contenders = [
         start(name, sprawl_server(Path(tempfile.mkdtemp(dir=directory)), security, options.brokers, build))
         for name, build in builds.items()
@@ -135,9 +144,11 @@ def _foreign_cpu_seconds() -> float:
 
 def _parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m tools.bench.bursts", description=__doc__)
-    parser.add_argument("baseline", type=Path, help="another checkout, or a build of `python -m tools.compiled`")
+    parser.add_argument(
+        "baseline", nargs="?", default=_RELEASE_0_9_0, help="a checkout, a commit, or a compiled build (default: 0.9.0)"
+    )
     parser.add_argument("--name", default="0.9.0", help="the baseline's name in the output")
-    parser.add_argument("--build", type=Path, default=_TOP, help="measure this checkout or build instead")
+    parser.add_argument("--build", default=str(_TOP), help="measure this checkout, commit or build instead")
     parser.add_argument("--bursts", nargs="+", choices=BURSTS, default=list(BURSTS))
     parser.add_argument("--rounds", type=int, default=6)
     parser.add_argument("--seconds", type=float, default=6.0, help="the duration of a round")
