@@ -369,10 +369,9 @@ class Pipeline:
 
     def _await_in_task(self, connection: Connection, pending: Pending, work: Awaitable[Response | None]) -> None:
         pending.outcome = work
-        is_scheduled = not _is_cluster_traffic(connection.state)
-        if is_scheduled:
-            self._scheduler.reserve_task(pending.served.api_key)
-        task = pending.work = asyncio.ensure_future(self._await(pending, work, is_scheduled))
+        is_sample = not _is_cluster_traffic(connection.state) and self._scheduler.reserve_task(pending.served.api_key)
+        steps = self._await_and_measure(pending, work) if is_sample else self._await(pending, work)
+        task = pending.work = asyncio.ensure_future(steps)
         task.add_done_callback(lambda _: close_unstarted_coroutine(pending.outcome))
 
     def _resume(self, pending: Pending, outcome: Outcome) -> None:
@@ -386,12 +385,10 @@ class Pipeline:
         if (self.received or connection.reading_paused) and not self._flush_scheduled:
             self.start_ready_requests()
 
-    async def _await(self, pending: Pending, work: Awaitable[Response | None], is_scheduled: bool) -> None:
+    async def _await(self, pending: Pending, work: Awaitable[Response | None]) -> None:
         pending.outcome = None  # it has begun, so it needs no closing
-        cpu_seconds = self._scheduler.cpu_seconds
-        timed = TimedWork(work, cpu_seconds)
         try:
-            response = await self._response_to(pending, timed if is_scheduled else work)
+            response = await self._response_to(pending, work)
         except Hangup as reason:
             if self._connection is None:
                 return
@@ -400,11 +397,12 @@ class Pipeline:
                 return
             self._connection.close_after_response()
             response = reason.answer
-
-        began = cpu_seconds() if is_scheduled else 0.0
         self._resume(pending, response)
-        if is_scheduled:
-            self._scheduler.record_task(pending.served.api_key, timed.seconds + cpu_seconds() - began)
+
+    async def _await_and_measure(self, pending: Pending, work: Awaitable[Response | None]) -> None:
+        timed = TimedWork(self._await(pending, work), self._scheduler.cpu_seconds)
+        await timed
+        self._scheduler.record_task(pending.served.api_key, timed.seconds)
 
     async def _response_to(self, pending: Pending, work: Awaitable[Response | None]) -> Response | None:
         """Converts a failure to an error response. Raises `Hangup`."""

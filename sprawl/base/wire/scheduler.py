@@ -45,7 +45,9 @@ _MAX_CHARGE_SECONDS: Final = 0.005
 charged one turn at most, because it repays each turn by waiting for all other subjects."""
 _ACCEPT_WEIGHT: Final = 16.0
 """Factor on the cost of a new connection, so that a busy broker completes logins before it begins further ones."""
-_ESTIMATE_GAIN: Final = 0.125
+_ESTIMATE_GAIN: Final = 0.25
+_TASKS_PER_SAMPLE: Final = 11
+"""Measuring a task takes about 15 µs. The number is prime, so that it does not follow a pattern of requests."""
 
 
 class WorkScheduler:
@@ -65,6 +67,8 @@ class WorkScheduler:
         """CPU time at the end of the latest turn."""
         self._reserved = 0.0
         self._task_seconds: dict[int, float] = {}
+        self._tasks: dict[int, int] = {}
+        """Number of tasks so far, by kind."""
         self._fetches = 0
         self._fetch_wait = 0.0
 
@@ -102,9 +106,14 @@ class WorkScheduler:
 
     # Work that continues in a task runs outside of any turn, so it is charged in advance.
 
-    def reserve_task(self, kind: int) -> None:
-        """Adds the usual cost of this kind's tasks to the work that is running."""
+    def reserve_task(self, kind: int) -> bool:
+        """Adds the usual cost of this kind's tasks to the work that is running.
+
+        Returns True if the caller should measure this task for `record_task`.
+        """
         self._reserved += self._task_seconds.get(kind, 0.0)
+        tasks = self._tasks[kind] = self._tasks.get(kind, 0) + 1
+        return tasks <= _TASKS_PER_SAMPLE or tasks % _TASKS_PER_SAMPLE == 0
 
     def record_task(self, kind: int, seconds: float) -> None:
         seconds = min(seconds, _MAX_CHARGE_SECONDS)
