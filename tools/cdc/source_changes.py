@@ -154,7 +154,7 @@ class SourceChangeTrial:
         return all(results)
 
     def _topics(self) -> Iterator[str]:
-        return (f"{name}.changes.{table}" for table, change in _CHANGES.items() for name in change.formats)
+        return (f"{name}.changes.{table}" for table in _CHANGES for name in _FORMATS)
 
     def _run_on(self, table: str, statements: str) -> None:
         self._database.run(statements.replace("$t", f"changes.{table}"))
@@ -239,12 +239,13 @@ class SourceChangeTrial:
 
 
 def _routed(name: str) -> dict[str, str]:
-    """Returns the settings of a connector that sends the partitions of a table to one topic."""
+    """Returns the settings of a connector that sends the partitions of a table to one topic, and skips their parent."""
     return {
         "topic.prefix": name,
         "slot.name": name,
         "publication.name": name,
         "schema.include.list": "changes",
+        "table.exclude.list": "changes.truncated_part",
         "signal.data.collection": "changes.signals",
         "transforms": "route",
         "transforms.route.type": "org.apache.kafka.connect.transforms.RegexRouter",

@@ -68,7 +68,7 @@ class SourceChanges:
     """The latest of each source table."""
     key_changes: Sequence[KeyChange] = ()
     untruncated_rows: int = 0
-    """Number of rows that precede a truncate event of one of several source tables, and do not name their own."""
+    """Number of rows that precede a truncate event, and name either no source table or its apparent parent."""
 
     @classmethod
     def parse(cls, fields: Mapping[str, Any]) -> SourceChanges:
@@ -89,7 +89,7 @@ class SourceChanges:
                 )
         if self.untruncated_rows:
             yield (
-                "one of several source tables was truncated, and rows that do not name their table were kept "
+                "one of several source tables was truncated, and rows that may belong to it were kept "
                 f"({self.untruncated_rows:,})"
             )
 

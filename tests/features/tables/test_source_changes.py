@@ -127,9 +127,9 @@ async def test_truncate_event_deletes_only_the_rows_of_its_source_table(tmp_path
     await truncate_one_source(tmp_path / "intact")
     bug = Mutant(
         "a truncate event applies to all source tables",
-        "sprawl.features.tables.converter.source_changes:SourceChangeScan.scan",
-        "precedes & as_mask(compute.equal(sources, source)) if source else precedes",
-        "precedes",
+        "sprawl.features.tables.converter.source_changes:SourceChangeScan._applies",
+        'event.source in (source, "")',
+        "True",
     )
     with planted(bug), pytest.raises(AssertionError):
         await truncate_one_source(tmp_path / "planted")
@@ -143,6 +143,14 @@ async def test_rows_without_a_source_are_truncated_only_if_there_is_one(tmp_path
     topic.change({"id": 2}, "c", {"n": 2}, table=other_table)
     topic.change(None, "t", table="a")
     await topic.assert_rows(numbers, doubtful)
+
+
+async def test_rows_that_a_snapshot_read_through_the_parent_of_a_truncated_partition_are_doubtful(tmp_path):
+    topic = UpsertTopic(tmp_path)
+    topic.change({"id": 1}, "r", {"n": 1}, table="orders")
+    topic.change({"id": 2}, "r", {"n": 2}, table="orders_2026")
+    topic.change(None, "t", table="orders_2025")
+    await topic.assert_rows([1, 2], doubtful=1)
 
 
 def connect_key(_, fields):

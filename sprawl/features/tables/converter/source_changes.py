@@ -36,7 +36,7 @@ class SourceChangeScan:
         self._truncations = {event.source: event for event in stored.truncations}
         self._has_scanned = False
         self._untruncated: list[NDArray[np.int64]] = []
-        """The rows without a source table that precede a truncate event."""
+        """The rows that precede a truncate event, and may belong to its table."""
         self._shapes: list[tuple[int, NDArray[np.int16]]] = []
         """The first row of each batch, and its rows' indexes into `ColumnIdentities.shapes`."""
         self._first_times: dict[int, int] = {}
@@ -58,18 +58,22 @@ class SourceChangeScan:
         if not self._truncations:
             return truncated
 
-        sources = _sources(kafka)
-        for source in self._truncations.keys() & {"", *source_tables(kafka)}:
-            precedes = _precedes(kafka, self._truncations[source])
-            truncated |= precedes & as_mask(compute.equal(sources, source)) if source else precedes
-        if sources.null_count:
-            precedes = np.logical_or.reduce([_precedes(kafka, event) for event in self._truncations.values()])
-            precedes &= as_mask(sources.is_null())
-            if len({*self._sources, *self._truncations} - {""}) <= 1:
-                truncated |= precedes
-            else:
-                self._untruncated.append(first_row + np.flatnonzero(precedes))
+        doubtful = truncated.copy()
+        sources = _sources(kafka).fill_null("")
+        for source in sources.unique().to_pylist():
+            rows = as_mask(compute.equal(sources, source))
+            for event in self._truncations.values():
+                if self._applies(event, source):
+                    truncated |= rows & _precedes(kafka, event)
+                elif not source or event.source.startswith(f"{source}_"):  # it may be the parent of a partition
+                    doubtful |= rows & _precedes(kafka, event)
+        self._untruncated.append(first_row + np.flatnonzero(doubtful))
         return truncated
+
+    def _applies(self, event: TruncateEvent, source: str) -> bool:
+        if event.source in (source, ""):
+            return True
+        return not source and {*self._sources, *self._truncations} <= {event.source, ""}
 
     def _record_shapes(self, first_row: int, kafka: pa.StructArray, indexes: NDArray[np.int16]) -> None:
         self._shapes.append((first_row, indexes))
