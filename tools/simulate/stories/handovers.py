@@ -254,7 +254,7 @@ class HandoverStory(Story):
             await client.request(request, timeout=15)
 
     async def _until_healthy(self) -> None:
-        await self._until(self.stage.invariants.ailing)
+        await self._until(self.stage.invariants.unhealthy_reason)
 
     async def _until(self, obstacle: Callable[[], str]) -> None:
         deadline = self.simulation.now + SETTLING
