@@ -5,6 +5,8 @@ replication, transactions, share groups and forwarding. Brokers therefore report
 brokers of such a pair keep sending heartbeats, one of them is marked as cut off:
 
 - It leads a partition only if no other replica can, so that all leaders and coordinators reach each other.
+- A leader that reaches fewer than min.insync.replicas replicas is replaced by one that reaches enough, even if that
+  one is cut off.
 - A follower leaves the ISR of a leader that it cannot reach.
 
 The state is not stored in the metadata. A new controller detects it again from the reports.
@@ -20,7 +22,7 @@ from typing import Final
 
 from sprawl.cluster.controller.leadership import LeadershipRules, RulesOf, all_partitions, is_active, partition_change
 from sprawl.cluster.metadata.image import MetadataImage, PartitionImage, TopicImage
-from sprawl.cluster.metadata.records import MetadataRecord, PartitionChangeRecord
+from sprawl.cluster.metadata.records import NO_LEADER, MetadataRecord, PartitionChangeRecord
 
 CUT_SECONDS: Final = 3.0
 """Time for which both brokers must send heartbeats without reaching each other. A probe needs less time to reach a
@@ -51,6 +53,7 @@ class CutEvidence:
     demoted: Set[int] = frozenset()
     stalled_seconds: Mapping[int, int] = field(default_factory=dict)
     """The recent stalls on all links of each broker."""
+    hosts: Mapping[int, str] = field(default_factory=dict)
 
 
 class NetworkCutDetector:
@@ -95,18 +98,20 @@ class NetworkCutDetector:
     def _choose_cut_off(self, pairs: Set[Pair], controller: int, evidence: CutEvidence) -> frozenset[int]:
         """Selects the broker to cut off in each pair.
 
-        Prefers a demoted broker, then the one with the most suspicions, then one that is cut off already, then the one
-        whose other links have stalled longer, and spares the controller.
+        Prefers a demoted broker, then the one that is separated from the most hosts, and from the most brokers. Among
+        equals, it keeps its earlier choice, prefers the one whose other links have stalled, and spares the controller.
         """
         suspicions = Counter(chain.from_iterable(self._suspected_at))
+        host_pairs = {frozenset(evidence.hosts.get(broker) for broker in pair) for pair in self._suspected_at}
+        host_suspicions = Counter(chain.from_iterable(host_pairs))
 
         def rank(broker: int) -> tuple[int, ...]:
-            is_demoted, stalled_seconds = broker in evidence.demoted, evidence.stalled_seconds.get(broker, 0)
             return (
-                is_demoted,
+                broker in evidence.demoted,
+                host_suspicions[evidence.hosts.get(broker)],
                 suspicions[broker],
                 broker in self._cut_off,
-                stalled_seconds,
+                evidence.stalled_seconds.get(broker, 0),
                 broker != controller,
                 broker,
             )
@@ -123,7 +128,7 @@ def cut_off_changes(image: MetadataImage, cuts: NetworkCuts, rules_of: RulesOf, 
         _new_leader(image, topic, partition, cuts, rules_of(topic))
         or _without_cut_followers(image, topic, partition, cuts, rules_of(topic))
         for topic, partition in all_partitions(image)
-        if not cuts.cut_off.isdisjoint(partition.isr)
+        if not cuts.cut_off.isdisjoint(partition.replicas)
     )
     return list(islice(filter(None, changes), maximum))
 
@@ -131,16 +136,21 @@ def cut_off_changes(image: MetadataImage, cuts: NetworkCuts, rules_of: RulesOf, 
 def _new_leader(
     image: MetadataImage, topic: TopicImage, partition: PartitionImage, cuts: NetworkCuts, rules: LeadershipRules
 ) -> PartitionChangeRecord | None:
-    if partition.leader not in cuts.cut_off:
+    if partition.leader == NO_LEADER:
         return None
     active = is_active(image)
 
-    def may_lead(broker: int) -> bool:
-        return broker not in cuts.cut_off and active(broker)
+    def handicap(broker: int) -> tuple[bool, bool]:
+        reached = sum(active(replica) and not cuts.separates(broker, replica) for replica in partition.replicas)
+        cannot_commit = rules.diskless_hosts is None and reached < rules.min_isr(partition.replicas)
+        return cannot_commit, broker in cuts.cut_off
 
-    def rank(broker: int) -> tuple[bool, bool]:
+    def may_lead(broker: int) -> bool:
+        return active(broker) and handicap(broker) < handicap(partition.leader)
+
+    def rank(broker: int) -> tuple[bool, ...]:
         """Ranks leader candidates. A follower that cannot reach the leader lacks the newest acks=1 records."""
-        return cuts.separates(partition.leader, broker), broker in rules.slow
+        return *handicap(broker), cuts.separates(partition.leader, broker), broker in rules.slow
 
     in_sync = [replica for replica in partition.replicas if replica in partition.isr and may_lead(replica)]
     if in_sync:

@@ -27,6 +27,7 @@ from sprawl.cluster.controller.elections import leadership_rules
 from sprawl.cluster.controller.leadership import all_partitions
 from sprawl.cluster.controller.network_cuts import CutEvidence, NetworkCutDetector, NetworkCuts, cut_off_changes
 from sprawl.cluster.gossip.link_health import LinkTable
+from sprawl.cluster.metadata.addresses import host_label
 from sprawl.cluster.metadata.image import MetadataImage, TopicIdPartition
 from sprawl.cluster.metadata.records import MetadataRecord
 from sprawl.node.feature import NodeFeature, NodeParts
@@ -131,7 +132,8 @@ class NetworkFeature(NodeFeature):
     def _judge_now(self) -> None:
         node, control, before = self._node, self._metadata.controller.brokers, self.cuts
         heard = control.heartbeats.last_heartbeat_times() if node.quorum.is_active_controller else {}
-        evidence = CutEvidence(demoted_brokers(node.image()), self.links.stalled_seconds())
+        hosts = {broker.id: host_label(broker) for broker in node.image().brokers.values()}
+        evidence = CutEvidence(demoted_brokers(node.image()), self.links.stalled_seconds(), hosts)
         cuts = self.cuts = self._detector.detect(heard, node.identity.node_id, node.runtime.clock.monotonic(), evidence)
         control.cut_off = cuts.cut_off
         for broker in sorted(cuts.cut_off - before.cut_off):

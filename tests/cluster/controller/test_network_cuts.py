@@ -81,3 +81,22 @@ def test_follower_that_cannot_reach_its_leader_leaves_the_isr():
 def test_isolated_sole_isr_member_stays_leader():
     assert changes(at([1], 1, [1]), cut(1, 2)) == []
     assert changes(at([1, 2, 3], 1, [1]), cut(1, 2, 3)) == []
+
+
+def test_host_that_is_separated_from_two_others_is_isolated_with_all_its_brokers():
+    evidence = CutEvidence(hosts={1: "a", 2: "a", 3: "b", 4: "c", 5: "d"})
+    cuts = judged(NetworkCutDetector(2.0), {4: [1, 2], 5: [1, 2]}, 0, CUT_SECONDS, evidence=evidence)
+    assert cuts.cut_off == {1, 2}
+
+
+def test_leader_without_enough_reachable_replicas_hands_over_even_to_an_isolated_one():
+    cuts = NetworkCuts(frozenset({frozenset((1, 2)), frozenset((1, 3))}), frozenset({2, 3}))
+
+    def changes_of(partition):
+        return cut_off_changes(placed(partition), cuts, lambda _: rules(min_isr=2), 10)
+
+    (record,) = changes_of(at([1, 2, 3], 1, [1, 2, 3]))
+    assert record.leader == 2
+    (record,) = changes_of(at([1, 2, 3], 2, [1, 2, 3]))
+    assert record.isr == [2, 3]
+    assert changes_of(at([1, 2, 3], 2, [2, 3])) == []

@@ -215,7 +215,7 @@ class NetworkStory(Story):
         With the scope "link", its heartbeats still reach the controller in time.
         """
         targets = [host for host in self._other_hosts if self._scope == "host" or host is not self._controller_host]
-        self._faulty_hosts = [self._victim]
+        self._faulty_hosts = [self._victim] if self._scope == "host" else [self._victim, *targets]
         led = [part.index for part in self._image().topics[TOPIC].partitions if part.leader in _ids(self._victim)]
         self._probes.record_bytes = dict.fromkeys(led, 80_000)
         self._limit(self._links(self._victim, [*itertools.chain(*targets)]), bytes_per_second=25_000)
