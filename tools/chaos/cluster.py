@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import shutil
 import threading
-import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -13,8 +12,8 @@ from typing import Final
 from tools.chaos.network import ChaosNetwork
 from tools.chaos.nodes import ChaosNode, NodeError
 from tools.chaos.timeline import FaultTimeline
+from tools.harness.cluster import RealCluster
 
-_START_SECONDS: Final = 60.0
 #: Only the settings that a short run needs differ from the defaults.
 SETTINGS: Final = {
     "offsets.topic.num.partitions": "4",
@@ -27,7 +26,9 @@ SETTINGS: Final = {
 }
 
 
-class ChaosCluster:
+class ChaosCluster(RealCluster):
+    nodes: list[ChaosNode]
+
     def __init__(
         self,
         directory: Path,
@@ -40,47 +41,19 @@ class ChaosCluster:
         environment: Callable[[int], dict[str, str]] = lambda _: {},
     ) -> None:
         """`environment` returns a broker's additional environment variables."""
-        self.directory = directory
         self.network = network
-        self.cluster_id = ""
         self.died: list[str] = []
         """A description of each unexpected exit."""
         self._timeline = timeline
+        self._disk_mb = disk_mb
         self._down: set[int] = set()
         self._lock = threading.RLock()
-        numbers = range(1, nodes + 1)
-        self.nodes = [ChaosNode(directory / f"node-{each}", each, network, disk_mb=disk_mb) for each in numbers]
+        super().__init__(directory, SETTINGS | settings, nodes=nodes, network=network)
         for node in self.nodes:
-            seeds = ",".join(each.bootstrap for each in self.nodes if each is not node)
-            expected = {"sprawl.seeds": seeds, "sprawl.expected.nodes": str(nodes)}
-            node.configure({**SETTINGS, **expected, **settings}, environment(node.number))
+            node.environment = environment(node.number)
 
-    @property
-    def bootstrap(self) -> str:
-        return ",".join(node.bootstrap for node in self.nodes)
-
-    @property
-    def secret(self) -> Path:
-        """A copy of the secret that outlives any node's disk."""
-        return self.directory / "cluster.secret"
-
-    def node(self, number: int) -> ChaosNode:
-        return self.nodes[number - 1]
-
-    def start(self) -> None:
-        first, *others = self.nodes
-        self.cluster_id = first.format()
-        shutil.copy(first.data_directory / "cluster.secret", self.secret)
-        for node in others:
-            node.format(self.cluster_id, self.secret)
-        for node in self.nodes:
-            node.start()
-        end = time.monotonic() + _START_SECONDS
-        for node in self.nodes:
-            while not node.ready():
-                if not node.running or time.monotonic() > end:
-                    raise NodeError(f"node {node.number} did not become ready; its log is {node.log_path}")
-                time.sleep(0.1)
+    def _new_node(self, directory: Path, number: int, brokers: int) -> ChaosNode:
+        return ChaosNode(directory, number, self.network, disk_mb=self._disk_mb)
 
     @contextmanager
     def down(self, node: ChaosNode) -> Iterator[None]:
@@ -103,7 +76,7 @@ class ChaosCluster:
                     self._timeline.observe("ended by itself", node=node.number, exit=code)
                     node.start()
 
-    def stop(self) -> list[str]:
+    def stop_each(self) -> list[str]:
         """Stops all brokers, and returns the errors of their shutdowns."""
         errors = []
         for node in self.nodes:

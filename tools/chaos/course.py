@@ -26,11 +26,11 @@ from tools.chaos.librdkafka import value_of
 from tools.chaos.liveness import GROUPS, Observer, wait_for_checks
 from tools.chaos.nemesis import ChaosNemesis
 from tools.chaos.network import ChaosNetwork, Loopback, Namespaces
-from tools.chaos.nodes import ADMIN
 from tools.chaos.replicas import compare
 from tools.chaos.seats import Librdkafka
 from tools.chaos.store import ChaosStore
 from tools.chaos.timeline import FaultTimeline
+from tools.harness.cluster import SPRAWL_ADMIN
 from tools.history.judge import judge
 
 TOPIC: Final = "orders"
@@ -135,7 +135,7 @@ class Run:
             self.nemesis.stop()
             for program in self.programs:
                 program.kill()
-            for problem in self.cluster.stop():
+            for problem in self.cluster.stop_each():
                 self._report(problem)
             if self.store is not None:
                 self.store.stop()
@@ -272,7 +272,7 @@ class Run:
 
     def _tier_problems(self) -> list[str]:
         """Verifies every byte of the cloud tier. Returns the missing, damaged and unreferenced objects."""
-        command = [str(ADMIN), "tier", "verify", "--from", store.URL, "--deep", "--orphan-age", _ORPHAN_SECONDS]
+        command = [str(SPRAWL_ADMIN), "tier", "verify", "--from", store.URL, "--deep", "--orphan-age", _ORPHAN_SECONDS]
         done = subprocess.run([*command, "-o", "json"], capture_output=True, text=True, check=False, timeout=120)
         if not done.stdout.strip():
             return [f"the tier cannot be verified: {done.stderr.strip()[-300:]}"]

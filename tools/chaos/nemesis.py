@@ -20,10 +20,11 @@ from tools.chaos.cluster import ChaosCluster
 from tools.chaos.faults import DAMAGING, NOWHERE, OF_NETWORK, OF_PROCESS, OF_STORE, ChaosFault, ChaosKind, draw
 from tools.chaos.links import LinkConditions, between, bridge, towards
 from tools.chaos.network import OUTSIDE
-from tools.chaos.nodes import ADMIN, ChaosNode, NodeError
+from tools.chaos.nodes import ChaosNode, NodeError
 from tools.chaos.replicas import Flip
 from tools.chaos.store import ChaosStore
 from tools.chaos.timeline import FaultTimeline
+from tools.harness.cluster import SPRAWL_ADMIN
 
 _REDUNDANCY_SECONDS: Final = 60.0
 """Longest wait for a healthy cluster before a destructive fault."""
@@ -227,7 +228,7 @@ class ChaosNemesis:
                 self._problem(f"drain: node {node.number} could not be resumed within 30 tries")
 
     def _run_broker_command(self, subcommand: str, number: int, *options: str) -> bool:
-        command = [str(ADMIN), "broker", subcommand, str(number), *options, "-b", self._cluster.bootstrap]
+        command = [str(SPRAWL_ADMIN), "broker", subcommand, str(number), *options, "-b", self._cluster.bootstrap]
         try:
             done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=30)
         except subprocess.TimeoutExpired:

@@ -3,19 +3,17 @@
 from __future__ import annotations
 
 import random
-import re
 import shutil
 import signal
 import subprocess
-import sys
 from contextlib import suppress
 from pathlib import Path
 
 from tools.chaos.network import ChaosNetwork
 from tools.chaos.replicas import Flip
-from tools.harness.sprawl_server import SPRAWL, SprawlServer, is_ready
+from tools.harness.cluster import RealNode
+from tools.harness.sprawl_server import SPRAWL
 
-ADMIN = Path(sys.executable).with_name("sprawl-admin")
 _FILL_BYTES = 1 << 20
 
 
@@ -23,17 +21,15 @@ class NodeError(Exception):
     """A broker exited unexpectedly, or did not stop cleanly."""
 
 
-class ChaosNode(SprawlServer):
+class ChaosNode(RealNode):
     own_session = True
 
     def __init__(self, directory: Path, number: int, network: ChaosNetwork, *, disk_mb: int) -> None:
         """`disk_mb` is the size of the broker's own disk, or 0 to use the shared file system."""
-        super().__init__(directory, options=["--insecure"])
-        self.number = number
+        super().__init__(directory, number, network)
         self.disk = directory / "disk"
         self.full = False
         self.frozen = False
-        self._network = network
         self.disk.mkdir(parents=True)
         if disk_mb:
             mount = ["mount", "-t", "tmpfs", "-o", f"size={disk_mb}m", f"chaos-{number}", str(self.disk)]
@@ -51,41 +47,16 @@ class ChaosNode(SprawlServer):
         """Returns the exit code of a process that ended unexpectedly."""
         return None if self.process is None else self.process.poll()
 
-    @property
-    def bootstrap(self) -> str:
-        host, port = self._network.kafka(self.number)
-        return f"{host}:{port}"
-
-    def configure(self, settings: dict[str, str], environment: dict[str, str] | None = None) -> None:
-        self.settings, self.environment = settings, environment or {}
-
-    def format(self, cluster_id: str = "", secret: Path | None = None) -> str:
-        """Formats the data directory, and returns the cluster ID."""
-        arguments = ["format", "-d", str(self.data_directory), "--node-id", str(self.number)]
-        if cluster_id:
-            arguments += ["--cluster-id", cluster_id, "--secret-file", str(secret)]
-        done = subprocess.run([str(SPRAWL), *arguments], capture_output=True, text=True, check=False, timeout=60)
+    def sprawl(self, *arguments: object) -> str:
+        """Runs the command in a process of its own, because faults call it from other threads."""
+        done = subprocess.run([SPRAWL, *map(str, arguments)], capture_output=True, text=True, check=False, timeout=60)
         if done.returncode:
-            raise NodeError(f"sprawl format for node {self.number}: {done.stdout}{done.stderr}")
-        return str(re.findall(r"cluster (\S+),", done.stdout)[0])
-
-    def command(self) -> list[str]:
-        return [*self._network.command(self.number), *super().command()]
-
-    def address_options(self) -> list[str]:
-        host, port = self._network.listener(self.number)
-        http_host, http_port = self._network.http(self.number)
-        options = ["--listeners", f"PLAINTEXT://{host}:{port}", "--http", f"{http_host}:{http_port}"]
-        return [*options, "--set", f"advertised.listeners=PLAINTEXT://{self.bootstrap}"]
+            raise NodeError(f"sprawl {arguments[0]} for node {self.number}: {done.stdout}{done.stderr}")
+        return done.stdout
 
     def start(self, *, wait: bool = False) -> None:
         super().start(wait=wait)
-        self._network.started(self.number, self.pid)
         self.frozen = False
-
-    def ready(self) -> bool:
-        host, port = self._network.http(self.number)
-        return is_ready(port, host)
 
     def kill(self) -> None:
         super().kill()
@@ -140,11 +111,6 @@ class ChaosNode(SprawlServer):
     def make_room(self) -> None:
         (self.disk / "filler").unlink(missing_ok=True)
         self.full = False
-
-    def wipe(self) -> None:
-        """Deletes the data directory."""
-        assert not self.running
-        shutil.rmtree(self.data_directory)
 
     def flip(self, rng: random.Random, topic: str) -> Flip | None:
         """Flips a bit of a closed segment of this topic; None if there is no such segment yet."""

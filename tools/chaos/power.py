@@ -32,6 +32,7 @@ from tools.chaos.nodes import ChaosNode, NodeError
 from tools.chaos.power_load import PowerLoad
 from tools.chaos.timeline import FaultTimeline
 from tools.chaos.volatile_disk import FILE_SYSTEMS, VolatileDisk
+from tools.harness.server import UnavailableError
 
 _SETTINGS: Final = {"log.cleaner.backoff.ms": "500", "log.retention.check.interval.ms": "2000"}
 _IN_THE_RECOVERY: Final = 0.33
@@ -254,7 +255,7 @@ def _run(
             cluster.start()
             trial = PowerTrial(cluster, network, disks, seed, variant)
             problems = trial.run(cuts)
-        except NodeError as problem:
+        except (NodeError, UnavailableError) as problem:
             return [str(problem)]
         counts.update(trial.counts)
         return problems

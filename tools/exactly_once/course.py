@@ -110,7 +110,7 @@ def run(
         if workload is not None:
             workload.close()
             outcome.figures = dict(workload.figures())
-        outcome.problems += [*cluster.stop(), *cluster.died]
+        outcome.problems += [*cluster.stop_each(), *cluster.died]
         if bucket is not None:
             bucket.stop()
         network.close()

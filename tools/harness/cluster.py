@@ -238,8 +238,11 @@ class RealCluster:
     def __exit__(self, *_: object) -> None:
         self.stop()
 
+    def _new_node(self, directory: Path, number: int, brokers: int) -> RealNode:
+        return RealNode(directory, number, self._network, brokers)
+
     def _add(self, name: str, number: int, *, brokers: int = 1, rack: str = "") -> RealNode:
-        node = RealNode(self.directory / name, number, self._network, brokers)
+        node = self._new_node(self.directory / name, number, brokers)
         node.settings |= self._settings
         if self._separate_hosts:
             node.settings["sprawl.host"] = name

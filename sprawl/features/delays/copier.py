@@ -52,9 +52,9 @@ _FREE_SECONDS: Final = 60.0
 """Seconds between two deletions of copied records."""
 _MOVED_AFTER_MS: Final = 12 * 3_600_000
 _RECHECK_SECONDS: Final = 30.0
-"""Longest pause, because the wall clock may jump."""
+"""The maximum sleep, because the wall clock may jump."""
 _PAUSES: Final = (0.1, 0.3, 1.0, 2.0)
-"""Seconds before the next attempt. The last one repeats."""
+"""The retry backoffs in seconds, of which the last one repeats."""
 _LATE_PART: Final = 10
 """A copy keeps its due time as its timestamp if it is late by at most the target's retention divided by this."""
 
@@ -156,7 +156,7 @@ class DelayCopier:
                 partition = self._find()
                 with FetchWait([partition.watchers]) as more:
                     await self._begin(partition)
-                    async for _ in self._rounds(partition, more):
+                    async for _ in self._run_rounds(partition, more):
                         failures = 0
                         self.problem = ""
             except Exception as problem:
@@ -201,7 +201,7 @@ class DelayCopier:
         compacted = partition.config.compacts
         return CopyPlan(progress, await self._open_index(compacted), compacted=compacted)
 
-    async def _rounds(self, partition: Partition, more: FetchWait) -> AsyncIterator[None]:
+    async def _run_rounds(self, partition: Partition, more: FetchWait) -> AsyncIterator[None]:
         """Yields after each successful round, and returns when it needs a new plan.
 
         Raises `ApiError`, `ClientError`.
@@ -249,7 +249,7 @@ class DelayCopier:
         if not plan.may_clear(plan.early_until):
             return False
         target, config = self._target()
-        offset, read = await self._piece(partition, plan.start(), plan.early_until)
+        offset, read = await self._read_batches(partition, plan.start(), plan.early_until)
         after_ms = partition.config.sprawl_deliver_after_ms
         records = await self._runtime.in_thread(partial(delayed_in, read, offset, after_ms))
         if copies := plan.clear(records, read.next_offset, _max_bytes(config, partition.config)):
@@ -264,7 +264,7 @@ class DelayCopier:
         """
         if not plan.may_clear(self._move_until):
             return False
-        offset, read = await self._piece(partition, plan.start(), self._move_until)
+        offset, read = await self._read_batches(partition, plan.start(), self._move_until)
         after_ms = partition.config.sprawl_deliver_after_ms
         waiting = await self._runtime.in_thread(partial(waiting_in, read, offset, after_ms, plan.progress.place))
         if copies := plan.clear([delayed for delayed, _ in waiting], read.next_offset, _max_bytes(partition.config)):
@@ -347,7 +347,7 @@ class DelayCopier:
         wanted = {record.key for record in records}
         keys: set[bytes | None] = set()
         while first < until:
-            offset, read = await self._piece(partition, first, until)
+            offset, read = await self._read_batches(partition, first, until)
             later = await self._runtime.in_thread(partial(delayed_in, read, offset, 0))
             keys |= wanted.intersection(record.key for record in later)
             first = read.next_offset
@@ -358,8 +358,8 @@ class DelayCopier:
         after_ms = partition.config.sprawl_deliver_after_ms
         until = partition.last_stable_offset
         while plan.read_until < until and plan.may_read:
-            await self._until_index_keeps_up(plan)
-            offset, read = await self._piece(partition, plan.read_until, until)
+            await self._wait_for_index(plan)
+            offset, read = await self._read_batches(partition, plan.read_until, until)
             parse = partial(delayed_in, read, offset, after_ms)
             records = (
                 parse() if read.size <= _FEW_BYTES and not is_compressed(read) else await self._runtime.in_thread(parse)
@@ -372,7 +372,7 @@ class DelayCopier:
         self._is_read = plan.read_until >= until
         self._due_ms = plan.next_due_ms()
 
-    async def _until_index_keeps_up(self, plan: CopyPlan) -> None:
+    async def _wait_for_index(self, plan: CopyPlan) -> None:
         """Waits until the index has caught up.
 
         Raises `ApiError` if that takes long, so that operators see the cause.
@@ -386,7 +386,7 @@ class DelayCopier:
                 )
             await sleep(_PACE)
 
-    async def _piece(self, partition: Partition, first: int, until: int) -> tuple[int, LogRead]:
+    async def _read_batches(self, partition: Partition, first: int, until: int) -> tuple[int, LogRead]:
         """Returns the first offset from `first` on that the log has, and batches from there. Raises `ApiError`."""
         offset = max(first, partition.log.log_start_offset)
         read = await partition.read(offset, _READ_BYTES, until, minimum_one=True, with_aborted=True)

@@ -120,7 +120,7 @@ class CopyPlan:
 
         All committed records must have been passed to `learn`, unless `may_read` is False.
         """
-        overdue = _fitting(self._overdue, max_bytes)
+        overdue = _first_that_fit(self._overdue, max_bytes)
         start = self.start()
         if len(overdue) < len(self._overdue):
             progress = self._progress(start, self._overdue[len(overdue)].offset, self.progress.place)
@@ -180,7 +180,7 @@ class CopyPlan:
         if not waiting:
             self._cleared = next_offset
             return None
-        first = _fitting(waiting, max_bytes)
+        first = _first_that_fit(waiting, max_bytes)
         start = next_offset if len(first) == len(waiting) else waiting[len(first)].offset
         return Copies(first, 0, first, self._progress(start, self.read_until, place))
 
@@ -198,7 +198,7 @@ class CopyPlan:
         return CopyProgress(start, read, place, early=self.early_until)
 
 
-def _fitting(records: list[DelayedRecord], max_bytes: int) -> list[DelayedRecord]:
+def _first_that_fit(records: list[DelayedRecord], max_bytes: int) -> list[DelayedRecord]:
     """Returns the first records that fit into a transaction, and at least one."""
     size = 0
     for count, record in enumerate(records):

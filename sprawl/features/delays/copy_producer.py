@@ -68,7 +68,7 @@ _ABOUT_RECORDS: Final = frozenset(
 
 
 BuildBatch = Callable[[int, int], bytearray]
-"""Takes producer id and epoch. Returns one transactional batch. Sequences begin with 0 in each transaction."""
+"""Builds a transactional batch for a producer ID and epoch. Sequences start at 0 in each transaction."""
 
 
 class CoordinatorLocator(Protocol):
@@ -137,7 +137,7 @@ class CopyProducer:
 
     async def store(self, progress: CopyProgress) -> None:
         """Opens a transaction with the progress. Raises `ApiError`, `ClientError`."""
-        await self._retrying(partial(self._commit_progress, progress))
+        await self._with_retries(partial(self._commit_progress, progress))
 
     async def write(self, topic: TopicImage, build: BuildBatch) -> int:
         """Adds a batch to the transaction, and returns its offset. Raises `ApiError`, `ClientError`.
@@ -150,13 +150,13 @@ class CopyProducer:
                 f"{topic.name} has no partition {self._partition}: add partitions to it",
             )
         batch = await self._in_thread(partial(build, self._producer_id, self._epoch))
-        return await self._retrying(partial(self._produce, topic, batch))
+        return await self._with_retries(partial(self._produce, topic, batch))
 
     async def commit(self) -> None:
         """Commits the transaction, with retries. Raises `ApiError`, `ClientError`."""
-        await self._retrying(self._end)
+        await self._with_retries(self._end)
 
-    async def _retrying(self, request: Callable[[], Awaitable[T]]) -> T:
+    async def _with_retries(self, request: Callable[[], Awaitable[T]]) -> T:
         """Retries a request while its error is retriable.
 
         Brokers deduplicate requests that they have already executed.
@@ -167,7 +167,7 @@ class CopyProducer:
             try:
                 return await request()
             except (ApiError, ClientError) as problem:
-                if not _may_pass(problem) or self._clock.monotonic() >= deadline:
+                if not _is_retriable(problem) or self._clock.monotonic() >= deadline:
                     raise
             await sleep(pause)
             pause = min(2 * pause, _LONGEST_PAUSE)
@@ -232,5 +232,5 @@ class CopyProducer:
         return await self._cluster.ask(request, expect, node)
 
 
-def _may_pass(problem: ApiError | ClientError) -> bool:
+def _is_retriable(problem: ApiError | ClientError) -> bool:
     return not isinstance(problem, ApiError) or problem.code in _RETRIABLE or problem.code.retriable

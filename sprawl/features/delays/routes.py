@@ -62,10 +62,10 @@ class DelayRoutes(HttpRoutes):
         if now:
             answers = await cluster.calls.ask(DUE, DueQuery(topic, maximum, now=True), call.caller)
         call.silent.update(answers.silent)
-        return summed(target, {partition.id: partition for partition in answers.rows()}, count, maximum)
+        return combine_responses(target, {partition.id: partition for partition in answers.rows()}, count, maximum)
 
 
-def summed(target: str, partitions: Mapping[int, DuePartition], count: int, maximum: int) -> DueRecords:
+def combine_responses(target: str, partitions: Mapping[int, DuePartition], count: int, maximum: int) -> DueRecords:
     """Combines the leaders' responses. The topic has `count` partitions."""
     hours = Counter[int]()
     records = 0

@@ -59,7 +59,7 @@ class ValidationFeature(OptionalFeature):
         if not rules or _has_dead_letters(client, config, header):
             return None
         batch = ProducedBatch(partition.topic, data, header, rules)
-        if self._validator is not None and self._validator.passes_at_once(batch):
+        if self._validator is not None and self._validator.passes_fast_path(batch):
             return None
         return partial(self._check, batch, client)
 

@@ -26,7 +26,7 @@ class SchemaUse(NamedTuple):
     topic: str
     rule: SchemaRule
     schema: SchemaId | None
-    """None: plain JSON, for which the subject's newest schema counts."""
+    """None for plain JSON, to which the subject's newest schema applies."""
 
     @property
     def place(self) -> TopicPart:
@@ -46,14 +46,14 @@ class SchemaVerdict:
     codec: SchemaCodec | None = None
     """Present if the topic also validates each record's content."""
     messages: frozenset[str] | None = None
-    """Protobuf messages whose subjects have the schema. None: all."""
+    """The Protobuf message types whose subjects have the schema, or None for all types."""
 
 
 class FaultReason(NamedTuple):
     summary: str
-    """Has no content of the record, so that logs and users with a mask may get it."""
+    """The reason without any record content, so that it may be logged, and shown to users with a mask."""
     excerpt: str = ""
-    """The place of the fault. Names of fields and keys of maps are content, too."""
+    """The path to the invalid value. It counts as content, because it includes field names and map keys."""
 
     def __str__(self) -> str:
         return f"{self.summary}: {self.excerpt}"[:_LONGEST_REASON] if self.excerpt else self.summary[:_LONGEST_REASON]
@@ -82,7 +82,7 @@ class Inspection:
     """Uses without a verdict, and plain JSON that a newer schema might accept. The faults count only once the registry
     was asked about these."""
     is_slow: bool = False
-    """A pattern has run into its time limit."""
+    """True if a regular expression has exceeded its time limit."""
 
 
 def inspect_records(

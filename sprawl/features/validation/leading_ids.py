@@ -14,10 +14,10 @@ from sprawl_protocol.contents import read_varint
 from sprawl_protocol.errors import ProtocolError
 
 _FRAME_BYTES: Final = 5
-"""A byte 0, and an id of four bytes."""
+"""The magic byte 0, followed by a four-byte schema ID."""
 _ID_HEADER: Final = b"_schema_id"
 _SMALL_RECORD: Final = 500
-"""Bytes. The loop is faster for larger records, because it searches for `_ID_HEADER` only if they have headers."""
+"""The record size above which the loop is faster, because it searches for `_ID_HEADER` only in records with headers."""
 _RECORDS_PER_MATCH: Final = 4096
 """A regex match holds the GIL, for under a millisecond with this many records."""
 

@@ -1,6 +1,6 @@
 """Validates produced batches against their topics' schema rules.
 
-`passes_at_once` is the fast path on the event loop, for batches whose IDs have all been accepted before. `check`
+`passes_fast_path` is the fast path on the event loop, for batches whose IDs have all been accepted before. `check`
 handles the rest: it queries the registry for new IDs, and decodes contents in a thread.
 
 Accepted IDs are revalidated in the background, so producers with known IDs continue while the registry is down.
@@ -52,12 +52,12 @@ class SchemaValidator:
         self._runtime = runtime
         self._accepted: dict[SchemaUse, SchemaVerdict] = {}
         self._used: set[SchemaUse] = set()
-        """Uses since the last refresh."""
+        """The schemas that producers have used since the last refresh."""
         self._unbroken_work = 0
         """Records checked since this validator last yielded to the event loop."""
         self._log_limiter = LogLimiter()
 
-    def passes_at_once(self, batch: ProducedBatch) -> bool:
+    def passes_fast_path(self, batch: ProducedBatch) -> bool:
         """Returns True if the fast path accepts the batch. False only means that it needs the full check."""
         header = batch.header
         self._unbroken_work += header.record_count
@@ -92,7 +92,7 @@ class SchemaValidator:
         """
         await sleep(0)
         self._unbroken_work = 0
-        if self.passes_at_once(batch):
+        if self.passes_fast_path(batch):
             return
         fresh: dict[SchemaUse, SchemaVerdict] = {}
         while True:

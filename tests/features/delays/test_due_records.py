@@ -14,7 +14,7 @@ from sprawl.base.wire.client import ClientError
 from sprawl.broker.reading.batches import StoredBatches
 from sprawl.features.delays.copy_producer import CopyProducer
 from sprawl.features.delays.feature import DelaysFeature
-from sprawl.features.delays.routes import summed
+from sprawl.features.delays.routes import combine_responses
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.errors import ApiError, ErrorCode, RecordsRefused
 from sprawl_protocol.records import Record, build_batch
@@ -269,7 +269,7 @@ async def test_many_small_records_fit_a_target_with_small_batches(tmp_path: Path
 
 def test_a_partition_that_is_not_counted_is_named() -> None:
     counted = DuePartition(0, 2, [(FAR, 2)], 0.0, "")
-    found = summed("orders", {0: counted, 1: DuePartition(1, None, [(FAR, 2)], None, "")}, 3, 10)
+    found = combine_responses("orders", {0: counted, 1: DuePartition(1, None, [(FAR, 2)], None, "")}, 3, 10)
     assert (found.records, found.hours, found.late_seconds) == (2, [DueHour(FAR, 2)], None)
     assert [each.problem for each in found.problems] == [
         "not counted: still being read",

@@ -13,9 +13,9 @@ _COPIER: Final = "sprawl.features.delays.copy_producer:CopyProducer"
 _SLOW_COPIER: Final = Mutant(
     "",
     f"{_COPIER}.commit",
-    "await self._retrying(self._end)",
+    "await self._with_retries(self._end)",
     "from asyncio import shield\n"
-    "    async def late(): await sleep(3); await self._retrying(self._end)\n"
+    "    async def late(): await sleep(3); await self._with_retries(self._end)\n"
     "    await shield(late())",
 )
 """A copier's commit is long on its way, so that it often arrives after a new leader has begun."""
@@ -31,14 +31,14 @@ MUTANTS: Final = (
     Mutant(
         "progress-of-delays-outside-of-the-transaction",
         f"{_COPIER}.commit",
-        "await self._retrying(self._end)",
-        "await self._retrying(self._end); await self._commit_progress(self.stored); await self._end()",
+        "await self._with_retries(self._end)",
+        "await self._with_retries(self._end); await self._commit_progress(self.stored); await self._end()",
         kinds=OF_COORDINATORS,
         world=_DELAYS,
         also=Mutant(
             "",
             f"{_COPIER}.store",
-            "await self._retrying(partial(self._commit_progress, progress))",
+            "await self._with_retries(partial(self._commit_progress, progress))",
             "self.stored = progress",
         ),
     ),
