@@ -37,6 +37,8 @@ _CONNECTIONS: Final = 48
 _SETTLING_SECONDS: Final = 30.0
 _IDLE_SECONDS: Final = 60.0
 _STALL_PROBE: Final = Path(__file__).resolve().parents[1] / "fleet" / "probe"
+_MIN_STALL_SECONDS: Final = 0.1
+"""To detect shorter stalls, the probe would need a timer that distorts the idle CPU time."""
 _MAX_BYTES: Final = 450e6
 _MAX_IDLE_CORES: Final = 0.06
 _MAX_STALL_SECONDS: Final = 0.25
@@ -180,7 +182,11 @@ def _trial(directory: Path, kind: LeftoverKind, count: int) -> bool:
     stalls = directory / "stalls"
     server = SprawlServer(directory, settings={"group.initial.rebalance.delay.ms": "0"})
     python_path = os.pathsep.join(filter(None, [str(_STALL_PROBE), os.environ.get("PYTHONPATH")]))
-    server.environment = {"PYTHONPATH": python_path, "STALLS_FILE": str(stalls)}
+    server.environment = {
+        "PYTHONPATH": python_path,
+        "STALLS_FILE": str(stalls),
+        "STALLS_SECONDS": str(_MIN_STALL_SECONDS),
+    }
     with server:
         broker = psutil.Process(server.pid)
         asyncio.run(_prepare(server.port))
@@ -202,12 +208,15 @@ def _trial(directory: Path, kind: LeftoverKind, count: int) -> bool:
         default=None,
     )
     stall_seconds = 0.0 if stall is None else stall["cpu_seconds"]
+    stall_text = (
+        f"{stall_seconds:.2f} s" if stall_seconds >= _MIN_STALL_SECONDS else f"less than {_MIN_STALL_SECONDS} s"
+    )
     if stall is not None and stall["stacks"]:
         print("The longest stall:", " < ".join(stall["stacks"][0][0][:6]))
     print(
         f"With {count:,} {kind.title}, a broker used {used_bytes / 1e6:.0f} MB, or "
         f"{(used_bytes - empty_bytes) / count / 1000:.1f} KB for each, and {idle_cores:.3f} idle cores. "
-        f"A metrics scrape took {scrape_seconds:.2f} s of CPU time, and the longest stall {stall_seconds:.2f} s. "
+        f"A metrics scrape took {scrape_seconds:.2f} s of CPU time, and the longest stall {stall_text}. "
         + (f"The doctor exited with code {doctor_code}." if doctor_code else "All checks of the doctor passed.")
     )
     is_cheap = used_bytes <= _MAX_BYTES and idle_cores <= _MAX_IDLE_CORES

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from sprawl.base.runtime.real import stalls
 
-THRESHOLD_SECONDS = 0.016
+THRESHOLD_SECONDS = float(os.environ.get("STALLS_SECONDS", "0.016"))
 collections: list[tuple[float, float]] = []
 """The end and the CPU time of each garbage collection since the last stall."""
 
