@@ -35,8 +35,20 @@ BROKER_ACCEPT: Final = -5
 
 TURN_SECONDS: Final = 0.001
 """A record needs about five iterations from its producer to its consumer, and waits for a turn in each."""
-_PRODUCE_TURNS: Final = 4.0
-"""Factor by which a turn of produce requests is longer, because it ends with a write and an fsync."""
+_WRITING_TURNS: Final = 4.0
+"""Factor by which a turn of requests that append to a log is longer, because it ends with a write and an fsync."""
+_WRITING_KINDS: Final = frozenset(
+    {
+        ApiKey.PRODUCE,
+        ApiKey.OFFSET_COMMIT,
+        ApiKey.LEAVE_GROUP,
+        ApiKey.INIT_PRODUCER_ID,
+        ApiKey.ADD_PARTITIONS_TO_TXN,
+        ApiKey.ADD_OFFSETS_TO_TXN,
+        ApiKey.TXN_OFFSET_COMMIT,
+        ApiKey.END_TXN,
+    }
+)
 _MAX_TURN_SECONDS: Final = 0.025
 """A turn lasts at least half as long as the rest of its iteration, up to this limit. Otherwise a few busy background
 tasks would leave clients a small fraction of the loop."""
@@ -171,4 +183,4 @@ class WorkScheduler:
 
 
 def _turn_share(kind: int, seconds: float) -> float:
-    return seconds / _PRODUCE_TURNS if kind == PRODUCE else seconds
+    return seconds / _WRITING_TURNS if kind in _WRITING_KINDS else seconds
