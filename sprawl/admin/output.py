@@ -132,9 +132,13 @@ def _print_facts(facts: Cells, *, wide: bool) -> None:
         )
         return
     for name, value in facts.items():
-        if isinstance(value, dict):
-            value = ", ".join(f"{key}={text}" for key, text in value.items()) or "-"
-        say(f"{name.replace('_', ' ')}: {visible(value) or '-'}")
+        lines = {name: value}
+        if isinstance(value, dict) and value and all(isinstance(inner, dict) for inner in value.values()):
+            lines = {f"{name} ({part})": inner for part, inner in value.items()}
+        for label, line in lines.items():
+            if isinstance(line, dict):
+                line = ", ".join(f"{key}={text}" for key, text in line.items()) or "-"
+            say(f"{label.replace('_', ' ')}: {visible(line) or '-'}")
     say("")
 
 

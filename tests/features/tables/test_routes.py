@@ -11,13 +11,16 @@ from msgspec import to_builtins
 
 from sprawl.admin.http.declarations import ApiCall
 from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.config.tables import SNAPSHOT_ADVICE
 from sprawl.base.config.topics import TopicConfig
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.features.tables.iceberg.table_store import TableDirectory
 from sprawl.features.tables.iceberg.topic_table import TopicTable
 from sprawl.features.tables.routes import TableRoutes
 from tests import unguarded
+from tests.features.sql.topics import TimedTopic
 from tests.features.tables.readers import duck
+from tests.features.tables.rows import write
 from tests.features.tables.writing import written
 
 
@@ -45,6 +48,16 @@ async def test_the_query_of_a_table_runs_in_duckdb(tmp_path: Path) -> None:
     found = await answer(lake, "auto")
     assert (found["rows"], found["files"]) == (2, 1)
     assert sorted(duck().execute(found["query"]).fetchall()) == [(0, 7), (1, 8)]
+
+
+async def test_status_reports_a_changed_key_with_its_remedy(tmp_path: Path) -> None:
+    topic = TimedTopic([])
+    for key in (b'{"id":1}', b'{"customer_id":1}'):
+        topic.partitions[0].append([b'{"n": 1}'], key=key)
+    await write(topic, tmp_path)
+    [problem] = (await answer(tmp_path, "upsert"))["problems"]
+    assert "customer_id" in problem
+    assert SNAPSHOT_ADVICE in problem
 
 
 async def test_a_topic_without_a_table_has_no_query(tmp_path: Path) -> None:
