@@ -272,10 +272,9 @@ async def _verdicts_on(cluster: ClusterQueries, name: str) -> tuple[list[Verdict
         return [], str(problem)
     if verdicts is None:
         return [], "no broker of version 0.3.0 or later is reachable over HTTP from this host"
-    return (
-        verdicts,
-        "" if verdicts else "the group has not consumed any topic that you are authorized to describe",
-    )
+    if verdicts:
+        return verdicts, ""
+    return [], "the group has not consumed any topic that you are authorized to describe, or has not been measured yet"
 
 
 async def _places(
