@@ -69,6 +69,8 @@ def test_alert_events_and_elections_name_the_unstable_host():
         assert not holding("SprawlDiskSlow", {"services": services})
         health = services.link_health.health()
         assert health.demoted == [victim.node_id]
+        for member in busy.members:
+            assert bool(services_of(member).records.partitions.moves.handed_over.seconds) == (member is not victim)
         assert {link.state for link in health.links} == {NetworkLinkState.UNSTABLE}
         assert len(health.links) == 4
         electing = services.metadata.controller.elect_leaders([Election(TOPIC, index, ElectionType.PREFERRED)])

@@ -25,8 +25,8 @@ from sprawl.cluster.gossip.probation import Probation
 
 CONFIRM_SECONDS: Final = 2.0
 """The time for which evidence must hold, so that the reports of other brokers can arrive."""
-_SINGLE_LINK_CONFIRM_SECONDS: Final = 6.0
-"""Either end explains a single unstable link, so the table waits longer for a second link that tells them apart."""
+_SINGLE_LINK_AGE_SECONDS: Final = 15.0
+"""Either end explains a single unstable link, so it counts only after a second link has had time to tell them apart."""
 _NEW_SECONDS: Final = 10.0
 _UNCONFIRMED_FAULTS: Final = LinkFault.DOWN | LinkFault.NO_NEW_CONNECTIONS
 
@@ -133,15 +133,18 @@ class HostDemotion:
         """Updates `wanted`. `hosts` has all registered brokers, and `demoted` those that are marked in the metadata."""
         self._probation.observe(demoted, now)
         demoted_hosts = {hosts[broker] for broker in demoted}
-        pairs = _host_pairs(table.impaired(), LinkFault.UNSTABLE, hosts)
+        unstable = [link for link in table.impaired() if link.fault & LinkFault.UNSTABLE]
+        pairs = _host_pairs(unstable, LinkFault.UNSTABLE, hosts)
         suspect = _host_that_explains(pairs, table, hosts, demoted_hosts)
         if suspect != self._suspect:
             self._suspect, self._suspected_at = suspect, now
 
         suspects = frozenset(broker for broker, host in hosts.items() if host == suspect)
         if not demoted:
-            confirm_seconds = _SINGLE_LINK_CONFIRM_SECONDS if len(pairs) == 1 else CONFIRM_SECONDS
-            self.wanted = suspects if now - self._suspected_at >= confirm_seconds else frozenset()
+            is_confirmed = now - self._suspected_at >= CONFIRM_SECONDS and (
+                len(pairs) > 1 or any(now - link.since >= _SINGLE_LINK_AGE_SECONDS for link in unstable)
+            )
+            self.wanted = suspects if is_confirmed else frozenset()
             self._healthy_since = None
         elif suspect in demoted_hosts:
             self.wanted = suspects

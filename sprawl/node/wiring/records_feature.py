@@ -49,6 +49,7 @@ from sprawl.broker.pending.read_scheduler import ReadScheduler
 from sprawl.broker.routing.router import Congestion, NearestReplica, Router
 from sprawl.cluster.controller.brokers import BrokerRegistration
 from sprawl.cluster.controller.cluster_control import HeartbeatTimes
+from sprawl.cluster.controller.demotion import DemotionReason, demoted_for
 from sprawl.cluster.controller.lifecycle import BrokerLifecycle
 from sprawl.cluster.metadata.capabilities import Capability
 from sprawl.cluster.metadata.features import REGISTERED
@@ -345,7 +346,10 @@ class RecordsFeature(NodeFeature):
                 self.partitions.moves.topic_deleted(name, topic.id, len(topic.partitions))
 
     def _apply_forwarding_time(self, *_: MetadataImage | None) -> None:
-        self.partitions.moves.handed_over.seconds = self._node.present().sprawl_produce_forwarding_ms / 1000
+        # Forwarding would keep producers on the bad links that the demotion avoids.
+        is_unstable = self._node.identity.node_id in demoted_for(self._node.image(), DemotionReason.UNSTABLE_NETWORK)
+        forwarding_ms = 0 if is_unstable else self._node.present().sprawl_produce_forwarding_ms
+        self.partitions.moves.handed_over.seconds = forwarding_ms / 1000
 
     async def start(self) -> None:
         self._node.quorum.subscribe_to_batches(self._record_leader_changes)

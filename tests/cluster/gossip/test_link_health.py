@@ -80,14 +80,14 @@ class Observed:
         self.table, self.demotion = LinkTable(), HostDemotion()
         self.history = [frozenset()]
 
-    def run(self, seconds, fault=UNSTABLE, pairs=(), *, stopped=(), paused=()):
+    def run(self, seconds, fault=UNSTABLE, pairs=(), *, stopped=(), paused=(), age=20.0):
         links = [ends for pair in pairs for ends in (pair, pair[::-1])]
         for _ in range(seconds):
             self.now += 1
             digests = {
                 broker: Digest(
                     wall_ms=self.now,
-                    links=tuple(LinkReport(peer, fault, 9.0, 9.0) for source, peer in links if source == broker),
+                    links=tuple(LinkReport(peer, fault, 9.0, age) for source, peer in links if source == broker),
                     is_steady=broker not in paused,
                 )
                 for broker in self.hosts.keys() - set(stopped)
@@ -108,8 +108,8 @@ def test_all_brokers_of_the_host_that_explains_the_links_are_demoted():
 
 def test_single_unstable_link_demotes_one_end_after_a_longer_wait():
     observed = Observed(hosts_of(5))
-    assert observed.run(5, pairs=[(1, 2)]) == set()
-    assert observed.run(5, pairs=[(1, 2)]) == {2}
+    assert observed.run(5, pairs=[(1, 2)], age=9.0) == set()
+    assert observed.run(1, pairs=[(1, 2)], age=15.0) == {2}
 
 
 @pytest.mark.parametrize("count", [2, 3, 5, 9])
