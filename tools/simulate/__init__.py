@@ -1,5 +1,5 @@
-"""Whole clusters on virtual time. A world has one story, and any workloads.
+"""Simulates whole clusters on virtual time. One simulated run is a world, which has one story and any workloads.
 
-A workload (`workload.py`) runs clients, and checks its own promise. A story (`story.py`) is what happens meanwhile.
-Read `run.py` first: it has the list of each, and composes them. `mutants` has the bugs that the worlds must catch.
+A workload (`workload.py`) runs clients and checks their guarantees. A story (`story.py`) injects faults or operator
+actions meanwhile. Read `run.py` first: it lists and composes both. `mutants` has the bugs that the worlds must catch.
 """

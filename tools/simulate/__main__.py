@@ -1,7 +1,7 @@
-"""Runs worlds, seed after seed: `python -m tools.simulate --seeds 100 --jobs 2`.
+"""Runs one world per seed: `python -m tools.simulate --seeds 100 --jobs 2`.
 
-The seeds take the stories in turn. A world that fails is printed with the command that repeats it. `--mutants` plants
-bugs instead, and prints the seed that catches each.
+Stories are assigned to seeds round-robin. A failed world is printed with the command that reproduces it. `--mutants`
+plants bugs instead, and prints the seed that catches each.
 """
 
 from __future__ import annotations
@@ -56,17 +56,17 @@ def main(
     if not verbose:
         logging.disable(logging.CRITICAL)
     numbers = range(first, first + seeds) if seed is None else range(seed, seed + 1)
-    stories = _known(story or list(STORIES), STORIES)
+    stories = _validated_names(story or list(STORIES), STORIES)
     if mutants:
         wanted = tuple(within or [""])
         bugs = [bug for bug in MUTANTS if bug.story in stories and (bug.where.startswith(wanted) or bug.name in wanted)]
         raise typer.Exit(_plant(bugs, numbers, jobs))
     workloads = None
     if workload:
-        _known(workload, ["all", "none", *WORKLOADS])
+        _validated_names(workload, ["all", "none", *WORKLOADS])
         workloads = [name for name in WORKLOADS if name in workload or "all" in workload]
     turns = [name for name in stories for _ in range(STORIES[name].turns)]
-    options = dict(map(_option, choice or ()))
+    options = dict(map(_parse_option, choice or ()))
     plans = [WorldPlan(turns[number % len(turns)], number, seconds, workloads, options) for number in numbers]
     outcomes = []
     for outcome in results([partial(simulate, plan) for plan in plans], jobs):
@@ -79,13 +79,13 @@ def main(
     raise typer.Exit(int(any(outcome.problems for outcome in outcomes)))
 
 
-def _known(names: list[str], known: Collection[str]) -> list[str]:
+def _validated_names(names: list[str], known: Collection[str]) -> list[str]:
     if unknown := [name for name in names if name not in known]:
         raise typer.BadParameter(f"{unknown[0]} is not one of {', '.join(known)}")
     return names
 
 
-def _option(text: str) -> tuple[str, Any]:
+def _parse_option(text: str) -> tuple[str, Any]:
     name, _, value = text.partition("=")
     try:
         return name, json.loads(value)
@@ -128,7 +128,7 @@ def report(outcomes: Sequence[WorldOutcome], stories: Collection[str]) -> Iterat
 
 
 def _with_fewest_faults(failed: WorldOutcome) -> WorldPlan:
-    """Returns the same plan for a story without a schedule of faults."""
+    """Shrinks a failed plan to the fewest faults that still fail. Plans without a fault schedule stay unchanged."""
     plan = failed.plan
     with Simulation(plan.seed) as simulation:
         story, _ = compose(simulation, plan)
@@ -138,10 +138,10 @@ def _with_fewest_faults(failed: WorldOutcome) -> WorldPlan:
     def narrowed(numbers: Sequence[int]) -> WorldPlan:
         return replace(plan, options={**plan.options, "only": list(numbers)})
 
-    def fails_alike(numbers: Sequence[int]) -> bool:
+    def fails_the_same_way(numbers: Sequence[int]) -> bool:
         return simulate(narrowed(numbers)).problem.split(":")[0] == failed.problem.split(":")[0]
 
-    return narrowed(shrink(plan.options.get("only", range(len(story.faults))), fails_alike).faults)
+    return narrowed(shrink(plan.options.get("only", range(len(story.faults))), fails_the_same_way).faults)
 
 
 def _plant(mutants: Sequence[Mutant], seeds: range, jobs: int) -> int:
@@ -157,7 +157,7 @@ def _plant(mutants: Sequence[Mutant], seeds: range, jobs: int) -> int:
 
 
 if __name__ == "__main__":
-    if "PYTHONHASHSEED" not in os.environ:  # a world follows from the order of sets, too
+    if "PYTHONHASHSEED" not in os.environ:  # a run also depends on the iteration order of sets
         os.environ["PYTHONHASHSEED"] = "0"
         os.execv(sys.executable, [sys.executable, "-m", "tools.simulate", *sys.argv[1:]])
     typer.run(main)

@@ -1,4 +1,4 @@
-"""Looks for the first seed whose world fails once a bug is planted, and is clean without it."""
+"""Finds the first seed whose world fails with a planted bug and passes without it."""
 
 from __future__ import annotations
 
@@ -13,17 +13,17 @@ from tools.simulate.run import STORIES, simulate
 from tools.simulate.stories.faults import FaultsStory
 from tools.simulate.world import WorldPlan
 
-_OF_FAULTS: Final = {"pace": "dense", "seconds": 25.0, "workloads": ("records", "offsets", "recreated")}
-"""Options of the stories with random faults, for bugs that name no others."""
+_FAULT_STORY_OPTIONS: Final = {"pace": "dense", "seconds": 25.0, "workloads": ("records", "offsets", "recreated")}
+"""Default options for stories with random faults. A bug can override them."""
 _clean_worlds: dict[str, bool] = {}
-"""Many bugs share a world."""
+"""Caches whether a world passes without a bug, because many bugs share a world."""
 
 
 @dataclass(frozen=True, slots=True)
 class MutantVerdict:
     mutant: str
     seed: int | None
-    """Seed that catches the bug; None if no tried one does."""
+    """The seed that catches the bug, or None if none of the tried seeds does."""
     problem: str
     cpu_seconds: float
 
@@ -31,9 +31,9 @@ class MutantVerdict:
 def revealing_world(mutant: Mutant, seed: int) -> WorldPlan:
     options = dict(mutant.world)
     if issubclass(STORIES[mutant.story], FaultsStory):
-        options = {**_OF_FAULTS, "kinds": mutant.kinds, **options}
-    of_plan = {name: options.pop(name) for name in ("seconds", "workloads") if name in options}
-    return WorldPlan(mutant.story, seed, options=options, **of_plan)
+        options = {**_FAULT_STORY_OPTIONS, "kinds": mutant.kinds, **options}
+    plan_fields = {name: options.pop(name) for name in ("seconds", "workloads") if name in options}
+    return WorldPlan(mutant.story, seed, options=options, **plan_fields)
 
 
 def caught_by(mutant: Mutant, seeds: Iterable[int]) -> MutantVerdict:

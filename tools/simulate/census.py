@@ -1,6 +1,6 @@
-"""Counts what a simulated cluster keeps in memory, on its disks and in its buckets, and finds the counts that grow.
+"""Detects leaks by counting what a simulated cluster keeps in memory, on its disks and in its buckets.
 
-A count has a name without numbers or ids, and is the sum over all nodes, because leaders change.
+Numbers and IDs are removed from the name of each count. Counts are summed over all nodes, because leaders change.
 """
 
 from __future__ import annotations
@@ -23,15 +23,19 @@ from tools.simulated_runtime.files import SimulatedFile
 Census = Counter[str]
 
 _CONTAINERS: Final = (dict, list, set, frozenset, tuple, deque)
-_NOT_OF_A_NODE: Final = (type, ModuleType, CodeType, FrameType, asyncio.AbstractEventLoop)
-_OF_THE_WORLD: Final = ("tools.", "__main__", "logging")
-_VARYING: Final = re.compile(r"[\w-]{22}(?=-delete|-stray)|[0-9a-f]{8}-[0-9a-f-]{27}|[0-9a-f]{8,}|[0-9]+")
-_LEAST_GROWTH: Final = 5
+_SHARED_TYPES: Final = (type, ModuleType, CodeType, FrameType, asyncio.AbstractEventLoop)
+_SIMULATOR_MODULES: Final = ("tools.", "__main__", "logging")
+_ID_PATTERN: Final = re.compile(r"[\w-]{22}(?=-delete|-stray)|[0-9a-f]{8}-[0-9a-f-]{27}|[0-9a-f]{8,}|[0-9]+")
+_MIN_GROWTH: Final = 5
 _MIN_BYTES: Final = 1000
-_LEAST_HIGHS: Final = 4
-"""Some counts take a step when a node becomes the controller, or a coordinator, for the first time."""
-_MIN_SHARE: Final = 0.2
-"""A count that rises steadily from nothing is a half higher at the beginning of the last quarter."""
+_MIN_NEW_MAXIMUMS: Final = 4
+"""A leak needs this many new maximums, because some counts jump once when a node first becomes controller or
+coordinator.
+"""
+_MIN_RELATIVE_GROWTH: Final = 0.2
+"""The minimum relative growth. A count that rises steadily from zero grows by 50% from the middle to the
+last quarter.
+"""
 
 
 def count_node(member: SimulatedMember) -> Census:
@@ -44,7 +48,7 @@ def count_node(member: SimulatedMember) -> Census:
             census[f"records: {partition.topic}"] += partition.log.log_end_offset - partition.log.log_start_offset
     topics = {topic.id.bytes: topic.name for topic in member.node.services.image().topics.values()}
     for path in _paths(member, DIRECTORY):
-        place = _VARYING.sub("N", path.removeprefix(f"{DIRECTORY}/").partition("/")[0])
+        place = _ID_PATTERN.sub("N", path.removeprefix(f"{DIRECTORY}/").partition("/")[0])
         inode = member.machine.disk.names.get(path)
         census[f"disk files: {place}"] += 1
         census[f"disk bytes: {place}"] += len(inode.data)
@@ -66,7 +70,7 @@ def count_bucket(bucket: Bucket) -> Census:
     census = Census({f"{bucket.name} uploads": len(bucket.uploads)})
     for key, (data, _) in bucket.objects.items():
         folders = key.split("/")
-        place = _VARYING.sub("N", "/".join([folders[0], folders[-1]] if folders[0] == "backup" else folders[:-1]))
+        place = _ID_PATTERN.sub("N", "/".join([folders[0], folders[-1]] if folders[0] == "backup" else folders[:-1]))
         census[f"{bucket.name} objects: {place}"] += 1
         # Replaced pages that await deletion are bounded in number, but their sizes swing by several kilobytes.
         if folders[0] != "pages":
@@ -75,7 +79,7 @@ def count_bucket(bucket: Bucket) -> Census:
 
 
 def _count_memory(roots: Sequence[object]) -> Census:
-    """Counts the items of all containers that the roots lead to, under the attribute that holds them."""
+    """Counts the items of all containers reachable from the roots, grouped by the attribute that holds them."""
     census = Census()
     seen = set(map(id, roots))
     waiting = deque((root, "node") for root in roots)
@@ -83,16 +87,16 @@ def _count_memory(roots: Sequence[object]) -> Census:
         thing, owner = waiting.popleft()
         if isinstance(thing, _CONTAINERS):
             census[f"memory: {owner}"] += len(thing)
-        for part, name in _parts(thing, owner):
+        for part, name in _referents(thing, owner):
             if isinstance(part, SimulatedFile):
                 census["open files"] += id(part) not in seen and not part._closed
-            elif id(part) not in seen and _is_of_a_node(part):
+            elif id(part) not in seen and _belongs_to_node(part):
                 waiting.append((part, name))
             seen.add(id(part))
     return census
 
 
-def _parts(thing: Any, owner: str) -> list[tuple[object, str]]:
+def _referents(thing: Any, owner: str) -> list[tuple[object, str]]:
     kind = type(thing)
     if kind is FunctionType:
         return [(cell, owner) for cell in thing.__closure__ or ()]
@@ -105,20 +109,20 @@ def _parts(thing: Any, owner: str) -> list[tuple[object, str]]:
     return [(part, owner) for part in gc.get_referents(thing)]
 
 
-def _is_of_a_node(thing: object) -> bool:
-    """Returns False for the program's code, and for the simulated world, which leads to all other nodes."""
-    return not isinstance(thing, _NOT_OF_A_NODE) and not type(thing).__module__.startswith(_OF_THE_WORLD)
+def _belongs_to_node(thing: object) -> bool:
+    """Returns False for code objects, and for the simulator's objects, from which all other nodes are reachable."""
+    return not isinstance(thing, _SHARED_TYPES) and not type(thing).__module__.startswith(_SIMULATOR_MODULES)
 
 
 def growing(censuses: Sequence[Census]) -> dict[str, list[int]]:
-    """Returns the counts that keep rising, and are higher all through the last quarter than in the first half."""
+    """Returns the counts that keep rising and stay above their first-half maximum throughout the last quarter."""
     half, last_quarter = len(censuses) // 2, len(censuses) * 3 // 4
     growth = {}
     for name in sorted(censuses[-1]):
         values = [census[name] for census in censuses]
         before, after = max(values[:half]), min(values[last_quarter:])
-        minimum = _MIN_BYTES if " bytes: " in name else _LEAST_GROWTH
+        minimum = _MIN_BYTES if " bytes: " in name else _MIN_GROWTH
         highs = len(set(accumulate(values[half:], max, initial=before))) - 1
-        if after - before >= max(minimum, before * _MIN_SHARE) and highs >= _LEAST_HIGHS:
+        if after - before >= max(minimum, before * _MIN_RELATIVE_GROWTH) and highs >= _MIN_NEW_MAXIMUMS:
             growth[name] = values
     return growth

@@ -1,8 +1,8 @@
-"""Clients of a simulated cluster, and what they saw.
+"""Clients of a simulated cluster, and the histories that they record.
 
-A producer is idempotent, has one batch per partition in flight, finds leaders by Metadata and sends again until it is
-acknowledged, as librdkafka and the Java client do. It writes down what it does, for `tools.history`. The
-final reader reads every partition whole, from its leader.
+Like librdkafka and the Java client, the producer is idempotent, discovers leaders with Metadata requests, and retries
+until it gets an acknowledgment. It has one batch per partition in flight, and records its history for `tools.history`.
+The final check reads each partition in full from its leader.
 """
 
 from __future__ import annotations
@@ -45,24 +45,23 @@ TOPIC = "orders"
 CLIENT_TIMEOUT = 3.0
 PAUSE = 0.05
 PATIENCES_MS = (100, 500, 2000)
-"""Time limits of produce requests. A producer that times out sends again, and must not get a response to the second
-request before the record is safe."""
+"""Timeouts of produce requests. A retry after a timeout must not be acknowledged before the record is committed."""
 
 
 @dataclass
 class Seen:
-    """Journal of one partition's producer, in the form of `tools.history`."""
+    """The history of one partition's producer, in the format of `tools.history`."""
 
     journal: list[Entry] = field(default_factory=lambda: [["client", "producer", {"kind": "idempotent producer"}]])
     acknowledged: dict[int, int] = field(default_factory=dict)
-    """Value to offset; -1 where the offset was not told."""
+    """The offset of each acknowledged value, or -1 if the response had no offset."""
     last_ack: float = 0.0
     check_ack: Callable[[int], None] = lambda _: None
-    """Gets the offset of each acknowledgement when it arrives."""
+    """Called with the offset of each acknowledgment when it arrives."""
 
 
 class NamesWithLogin(list[str]):
-    """The names of nodes whose clients must log in."""
+    """Bootstrap servers that require authentication, with the credentials for them."""
 
     def __init__(self, names: list[str], login: Credentials) -> None:
         super().__init__(names)
@@ -70,17 +69,17 @@ class NamesWithLogin(list[str]):
 
 
 class ClientLinks:
-    """One client connection per node, made again when it breaks."""
+    """A pool with one client connection per node, which reconnects on demand."""
 
     def __init__(self, runtime: SimulatedRuntime, names: list[str], client_id: str = "sprawl") -> None:
-        """`names` may grow."""
+        """Creates a pool for the nodes in `names`. The caller may add to that list later."""
         self._client_id = client_id
         self._runtime = runtime
         self._names = names
         self._clients: dict[str, KafkaClient] = {}
 
     async def to(self, name: str) -> KafkaClient:
-        """Raises `ClientError`."""
+        """Returns a connection to the named node. Raises `ClientError`."""
         client = self._clients.get(name)
         if client is None or not client.connected:
             client = KafkaClient(self._runtime, client_id=self._client_id, timeout=CLIENT_TIMEOUT)
@@ -100,11 +99,11 @@ class ClientLinks:
                     await asyncio.sleep(PAUSE)
 
     async def leaders(self, topic: str) -> dict[int, str]:
-        """Partition to the name of the node that leads it, as one of the nodes says."""
+        """Returns the name of each partition's leader, according to the metadata of a random node."""
         return {index: name for index, (name, _) in (await self.leadership(topic)).items()}
 
     async def leadership(self, topic: str) -> dict[int, tuple[str, int]]:
-        """The same, with the leader epochs."""
+        """Returns the name and epoch of each partition's leader, according to the metadata of a random node."""
         client = await self.any()
         answer = await client.request(
             MetadataRequest(topics=[MetadataRequestTopic(name=topic)]), version=12, expect=MetadataResponse
@@ -150,7 +149,7 @@ async def create(
 
 
 class SimulatedProducer:
-    """Sends 0, 1, 2, ... to one partition, each until it is acknowledged."""
+    """Produces 0, 1, 2, ... to one partition, and retries each record until it is acknowledged."""
 
     patiences_ms: tuple[int, ...] = PATIENCES_MS
 
@@ -166,11 +165,14 @@ class SimulatedProducer:
         keys: int = 0,
         headers_of: Callable[[int], list[tuple[str, Buffer | None]]] = lambda value: [],
     ) -> None:
-        """`pause`: seconds between two records. `keys`: number of different keys; 0 for records without one.
-        `headers_of` returns the same headers each time for a value."""
+        """Creates a producer that sends a record every `pause` seconds.
+
+        `keys` is the number of distinct keys, or 0 for records without a key. `headers_of` must always return the same
+        headers for a value.
+        """
         self._runtime = runtime
         self._topic = topic
-        self._wait = pause
+        self._interval = pause
         self._links = ClientLinks(runtime, names)
         self._partition = partition
         self._seen = seen
@@ -189,8 +191,8 @@ class SimulatedProducer:
             except (ClientError, OSError):
                 self._leader = ""
                 await asyncio.sleep(PAUSE)
-            if self._wait:
-                await asyncio.sleep(self._wait * (0.5 + self._runtime.rng.random()))
+            if self._interval:
+                await asyncio.sleep(self._interval * (0.5 + self._runtime.rng.random()))
 
     def key_of(self, value: int) -> bytes | None:
         return key_of(value, self._keys)
@@ -198,14 +200,16 @@ class SimulatedProducer:
     async def _step(self) -> None:
         if self._producer_id < 0:
             client = await self._links.any()
-            given = await client.request(InitProducerIdRequest(transactional_id=None), expect=InitProducerIdResponse)
-            if given.error_code:
+            init_response = await client.request(
+                InitProducerIdRequest(transactional_id=None), expect=InitProducerIdResponse
+            )
+            if init_response.error_code:
                 await asyncio.sleep(PAUSE)
                 return
-            self._producer_id = given.producer_id
+            self._producer_id = init_response.producer_id
         if not self._leader:
             name, epoch = (await self._links.leadership(self._topic)).get(self._partition, ("", -1))
-            if not name or epoch < self._epoch:  # as clients do: what is older than what is known is not believed
+            if not name or epoch < self._epoch:  # like real clients, ignore metadata with an older leader epoch
                 await asyncio.sleep(PAUSE)
                 return
             self._leader, self._epoch = name, epoch
@@ -253,12 +257,12 @@ class SimulatedProducer:
 
 
 def key_of(value: int, keys: int) -> bytes | None:
-    """`keys`: number of different keys. Without any, records have none."""
+    """Returns one of `keys` distinct keys for a value, or None if `keys` is 0."""
     return b"%d" % (value % keys) if keys else None
 
 
 async def read_whole(links: ClientLinks, partition: int, until: int, *, topic: str = TOPIC) -> list[tuple[int, int]]:
-    """(offset, value) of every record, until at least offset `until` was read."""
+    """Returns the offset and value of every record, reading at least up to offset `until`."""
     found: list[tuple[int, int]] = []
     offset = 0
     while offset < until:
@@ -294,7 +298,7 @@ async def read_whole(links: ClientLinks, partition: int, until: int, *, topic: s
 
 
 def last_reading(time: float, found: dict[int, list[tuple[int, int]]]) -> list[Entry]:
-    """The journal of who read partitions whole: `found` has (offset, value) of each."""
+    """Returns the history of a consumer that has read whole partitions. `found` has their offsets and values."""
     journal: list[Entry] = [["client", "reader", {"kind": "reader"}]]
     for index, places in found.items():
         journal.append(["poll", time, [(index, *place) for place in places]])
@@ -303,7 +307,7 @@ def last_reading(time: float, found: dict[int, list[tuple[int, int]]]) -> list[E
 
 
 def check(partition: int, seen: Seen, found: list[tuple[int, int]]) -> None:
-    """Nothing acknowledged is lost, nothing is there twice, the order is kept, an offset names one record."""
+    """Checks that no acknowledged record is lost, duplicated or reordered, and that no offset is used twice."""
     reader = last_reading(seen.last_ack, {partition: found})
     problems = judge({"producer": seen.journal, "reader": reader}).problems
     assert not problems, "; ".join(problems)

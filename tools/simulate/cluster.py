@@ -1,4 +1,4 @@
-"""A cluster of simulated nodes: prepared, booted, restarted. The nodes run the same code as real ones."""
+"""Formats, boots and restarts the nodes of a simulated cluster. They run the same code as real nodes."""
 
 from __future__ import annotations
 
@@ -26,17 +26,17 @@ PORT = 9092
 DIRECTORY = "/data"
 CLUSTER_ID = "c2ltdWxhdGVkLWNsdXN0ZQ"
 COPY_REFUSED = "this data directory is a"
-"""Words of a node that stops as an old copy, or as a clone."""
+"""Part of the error with which a node stops if its data directory is a stale copy or a clone."""
 _STOP_SECONDS = 45.0
 
 
 def rack_of(number: int) -> str:
-    """Nodes and clients are in three racks, by turns."""
+    """Assigns nodes and clients to three racks, round-robin."""
     return f"rack-{number % 3}"
 
 
 class OpenNode(BrokerNode):
-    """A node whose insides can be looked at."""
+    """A broker node that exposes its internals to the checks."""
 
     services: Services | None = None
     on_image: Callable[[MetadataImage], None] = staticmethod(lambda _: None)
@@ -52,7 +52,7 @@ class OpenNode(BrokerNode):
 
 
 class SimulatedMember:
-    """One node, over all its lives."""
+    """One node of the cluster, across all its restarts."""
 
     def __init__(
         self, world: Simulation, node_id: int, config: Mapping[str, str], open_store: OpenStore, name: str
@@ -64,13 +64,13 @@ class SimulatedMember:
         self.config = dict(config)
         self.life: asyncio.Future[None] | None = None
         self.node: OpenNode | None = None
-        """Node of the present life, or of the last one."""
+        """The broker of the current process, or of the last one."""
         self.held = False
-        """Not to be started by others for now: its disk is being changed."""
+        """True while a fault modifies the node's disk, so that nothing else starts the node."""
         self.on_image: Callable[[MetadataImage], None] = lambda _: None
         self.lives = 0
         self.endings: list[str] = []
-        """Reasons of nodes that stopped by themselves."""
+        """The errors with which the node has stopped by itself."""
 
     @property
     def up(self) -> bool:
@@ -87,11 +87,11 @@ class SimulatedMember:
     def start(self) -> None:
         if not self.machine.process.alive:
             self.machine.boot()
-        self.node = None  # what is left of its last life cannot be asked any more
-        self.life = self.machine.run(self._live(self.machine.runtime))
+        self.node = None  # the previous process's broker must not be queried any more
+        self.life = self.machine.run(self._run_process(self.machine.runtime))
 
     def restart(self) -> None:
-        """Starts the node again like a service manager, also if it stopped by itself."""
+        """Restarts the node as a service manager would, also if it has stopped by itself."""
         if self.machine.process.alive:
             self.kill()
         self.machine.resume()
@@ -102,7 +102,7 @@ class SimulatedMember:
         self._end(power=False)
 
     async def stop(self) -> None:
-        """Stops a ready node in order, as after SIGTERM. Kills a node that takes too long, or whose stop fails."""
+        """Shuts a ready node down cleanly, as on SIGTERM. Kills it if the shutdown fails or takes too long."""
         node = self.node
         assert node is not None, "only a node that was started can be ready"
         try:
@@ -115,8 +115,8 @@ class SimulatedMember:
     def lose_caches(self) -> bool:
         """Kills the process, and deletes the directories of its diskless partitions. Returns False if it had none."""
         services = self.node.services if self.node is not None else None
-        open_ones = [] if services is None else list(services.records.partitions)
-        lost = [f"{each.topic}-{each.index}" for each in open_ones if each.config.diskless_enable]
+        open_partitions = [] if services is None else list(services.records.partitions)
+        lost = [f"{each.topic}-{each.index}" for each in open_partitions if each.config.diskless_enable]
         self.kill()
         files = self.machine.boot().files
         for name in set(lost) & set(files.list(DIRECTORY)):
@@ -134,7 +134,7 @@ class SimulatedMember:
         if life is not None:
             life.add_done_callback(lambda done: done.cancelled() or done.exception())
 
-    async def _live(self, runtime: SimulatedRuntime) -> None:
+    async def _run_process(self, runtime: SimulatedRuntime) -> None:
         node = self.node = OpenNode(
             BrokerConfig.of(self.config), runtime, INSTALLED_FEATURES, open_store=self._open_store
         )
@@ -167,9 +167,12 @@ class SimulatedCluster:
         cluster_id: str = CLUSTER_ID,
         settings_of: Callable[[int], Mapping[str, str]] = lambda _: {},
     ) -> None:
-        """`open_store` opens the object store of the nodes, unless there is a `tier`. The names of their machines begin
-        with `machines`. A second cluster in the same world needs other names, and another id. `settings_of` returns
-        further settings of a node, by its id."""
+        """Formats the nodes of a cluster, without starting them.
+
+        `open_store` opens their object store, unless there is a `tier`. `machines` is the prefix of their host names. A
+        second cluster in the same world needs another prefix and another `cluster_id`. `settings_of` returns additional
+        settings for a node ID.
+        """
         self.world = world
         self._machines = machines
         self._cluster_id = cluster_id
@@ -208,11 +211,11 @@ class SimulatedCluster:
         return member
 
     def join(self) -> SimulatedMember:
-        """One more node, prepared, which knows where all others are."""
+        """Adds and formats a node that has all existing nodes as its seeds."""
         return self.add(max(self.members) + 1, max(self.members), self._settings)
 
     def become(self, cluster_id: str, secret: bytes) -> None:
-        """Prepares further nodes for a restored cluster."""
+        """Sets the cluster ID and secret with which further nodes are formatted, as after a restore."""
         self._cluster_id = cluster_id
         self._secret = secret
 
@@ -241,7 +244,7 @@ class SimulatedCluster:
 
 
 async def connected(runtime: SimulatedRuntime, names: list[str]) -> KafkaClient:
-    """Connects to any node that answers."""
+    """Returns a connection to the first node that accepts one."""
     while True:
         for name in names:
             client = KafkaClient(runtime, timeout=5.0)

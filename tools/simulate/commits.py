@@ -1,4 +1,4 @@
-"""The commits of one group in one partition, and the check of the offset that the cluster has in the end."""
+"""Records one group's offset commits for one partition, and checks the final committed offset against them."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ class CommitJournal:
         self._partition = partition
         self._acknowledged: list[tuple[float, int]] = []
         self._unanswered: list[int] = []
-        """These may take effect at any time."""
+        """Commits without a response, which may take effect at any time."""
 
     def sent(self, offset: int) -> None:
         self._unanswered.append(offset)
@@ -25,7 +25,7 @@ class CommitJournal:
         self._acknowledged.append((at, offset))
 
     async def check(self, links: ClientLinks, losses: NamedLosses) -> int:
-        """Returns the group's offset. Raises `HistoryError`."""
+        """Checks that no acknowledged commit is lost, and returns the committed offset. Raises `HistoryError`."""
         stored = await stable_offset(links, self._group, self._topic, self._partition)
         allowed = [-1]
         for at, offset in self._acknowledged:

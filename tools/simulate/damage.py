@@ -1,7 +1,7 @@
-"""Disks that lose or alter what was safely on them: never more than one node's at a time.
+"""Wipes disks or corrupts synced data, on at most one node at a time.
 
-In: a cluster, and a question whether all replicas are whole. Out: a wiped or a corrupted disk, or nothing if the last
-one's damage is not repaired yet. A flipped byte counts as damage until it is overwritten or its file is gone.
+A fault is skipped if the previous damage is not repaired yet. A flipped byte counts as damage until it is overwritten
+or its file is deleted.
 """
 
 from __future__ import annotations
@@ -17,14 +17,14 @@ from sprawl_protocol.records import LOG_OVERHEAD
 from tools.simulate.cluster import DIRECTORY, SimulatedCluster, SimulatedMember
 from tools.simulated_runtime.disk import Inode
 
-_LOOK: Final = 0.5
-_MOST_FLIPS: Final = 3
+_POLL_SECONDS: Final = 0.5
+_MAX_FLIPS: Final = 3
 _WAIT_LIMIT_SECONDS: Final = 30
 _DAMAGED: Final = "is damaged"
-_UNCOVERED: Final = 17
+_UNCHECKSUMMED_BYTES: Final = 17
 """Bytes of a batch that its checksum does not cover: base offset, length, leader epoch, magic."""
-_UNCOVERED_SHARE: Final = 0.3
-"""Part of the bit flips."""
+_UNCHECKSUMMED_FLIP_RATE: Final = 0.3
+"""The fraction of bit flips that hit those bytes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,7 +34,7 @@ class _Flip:
     value: int
 
     @property
-    def there(self) -> bool:
+    def is_on_disk(self) -> bool:
         data = self.inode.data
         return self.offset < len(data) and data[self.offset] == self.value
 
@@ -42,63 +42,71 @@ class _Flip:
 class DiskDamage:
     def __init__(self, cluster: SimulatedCluster, whole: Callable[[], bool]) -> None:
         self._cluster = cluster
-        self._whole = whole
+        self._is_healthy = whole
         self._flips: list[_Flip] = []
-        self._struck: SimulatedMember | None = None
+        self._victim: SimulatedMember | None = None
         self._busy = False
-        self._sound = False
-        """True if the cluster was whole at some time since a disk was last lost or damaged."""
-        self._peace: int | None = None
-        """Number of the operator's looks since the last fault."""
+        self._has_recovered = False
+        """True if the cluster has been healthy at some time since a disk was last wiped or corrupted."""
+        self._polls_since_faults: int | None = None
+        """The number of calls of `attend` since the last fault ended."""
 
-    async def _turn(self, wait_limit: float) -> bool:
-        """Returns True once the cluster can bear the loss of a disk; False if that takes too long."""
-        for _ in range(max(1, int(wait_limit / _LOOK))):
-            if not self._busy and not self._latent() and self._whole():
+    async def _reserve_fault(self, wait_limit: float) -> bool:
+        """Waits until the cluster can tolerate the loss of a disk, and reserves that fault. Returns False
+        on timeout.
+        """
+        for _ in range(max(1, int(wait_limit / _POLL_SECONDS))):
+            if not self._busy and not self._has_unrepaired_flips() and self._is_healthy():
                 self._busy = True
                 return True
-            await asyncio.sleep(_LOOK)
+            await asyncio.sleep(_POLL_SECONDS)
         return False
 
     def frail(self, member: SimulatedMember) -> bool:
-        """Returns True if the node must not lose power. Behind the last checkpoint, a start after a power failure
-        cannot distinguish a flipped bit from a torn write, and truncates there."""
-        return member is self._struck and self._latent()
+        """Returns True if the node has unrepaired bit flips, and therefore must not lose power.
 
-    def _latent(self) -> bool:
-        """Returns True if a flipped byte is not found yet."""
-        if self._flips and self._struck is not None:
-            names = self._struck.machine.disk.names
-            present = {id(names.get(path)) for path in _segments(self._struck)}
-            self._flips = [flip for flip in self._flips if flip.there and id(flip.inode) in present]
+        Past the last checkpoint, recovery from a power failure cannot distinguish a flipped bit from a torn write, and
+        truncates the log there.
+        """
+        return member is self._victim and self._has_unrepaired_flips()
+
+    def _has_unrepaired_flips(self) -> bool:
+        """Returns True if a flipped byte is still on disk."""
+        if self._flips and self._victim is not None:
+            names = self._victim.machine.disk.names
+            present = {id(names.get(path)) for path in _segments(self._victim)}
+            self._flips = [flip for flip in self._flips if flip.is_on_disk and id(flip.inode) in present]
         return bool(self._flips)
 
     async def wipe(self, rng: random.Random, length: float) -> bool:
-        """A machine loses power and comes back with an empty disk, formatted anew. Whatever else goes on: what was
-        acknowledged is on a second disk, if all was made good after the last loss of one."""
+        """Cuts the power of a random machine, and restarts it with an empty, formatted disk.
+
+        This is safe during any other fault: acknowledged records are on a second disk if the previous loss was
+        repaired.
+        """
         return await self.wipe_one(rng.choice(list(self._cluster.members.values())), rng, length)
 
     async def wipe_one(self, member: SimulatedMember, rng: random.Random, length: float) -> bool:
-        if self._busy or self._latent() or not self._sound:
+        if self._busy or self._has_unrepaired_flips() or not self._has_recovered:
             return False
         self._busy = True
-        self._sound = False
-        self._struck = member
+        self._has_recovered = False
+        self._victim = member
         member.held = True
         try:
             member.crash()
             member.machine.disk.wipe()
             await asyncio.sleep(rng.choice([0.1, length]))
         finally:
-            self._begin_anew(member)
+            self._format_and_restart(member)
             member.held = False
             self._busy = False
         return True
 
     def last_fault_over(self) -> None:
-        self._peace = 0
+        self._polls_since_faults = 0
 
-    def _begin_anew(self, member: SimulatedMember) -> None:
+    def _format_and_restart(self, member: SimulatedMember) -> None:
         member.machine.boot()
         member.machine.disk.failing_syncs = member.machine.disk.failing_appends = 0
         member.machine.disk.capacity = 1 << 40
@@ -106,39 +114,42 @@ class DiskDamage:
         member.restart()
 
     def attend(self) -> None:
-        """Acts like an operator who looks every second.
+        """Replaces a damaged disk, as an operator who checks every second would.
 
-        Two kinds of nodes get an empty disk: those that cannot start because their metadata log is damaged, and
-        those whose damaged replicas are still not repaired long after the last fault. Other nodes have all data of
-        the old disk.
+        A node gets an empty disk if it cannot start because its metadata log is damaged, or if its damaged replicas are
+        still not repaired long after the last fault. Other nodes have all data of the old disk.
         """
-        if not self._sound and not self._busy and not self._latent():
-            self._sound = self._whole()
-        if self._peace is not None:
-            self._peace += 1
-        member = self._struck
+        if not self._has_recovered and not self._busy and not self._has_unrepaired_flips():
+            self._has_recovered = self._is_healthy()
+        if self._polls_since_faults is not None:
+            self._polls_since_faults += 1
+        member = self._victim
         if member is None or member.held:
             return
         stuck = not member.up and bool(member.endings) and _DAMAGED in member.endings[-1]
-        if not stuck and not (self._peace is not None and self._peace >= _WAIT_LIMIT_SECONDS and self._latent()):
+        if not stuck and not (
+            self._polls_since_faults is not None
+            and self._polls_since_faults >= _WAIT_LIMIT_SECONDS
+            and self._has_unrepaired_flips()
+        ):
             return
-        if not stuck and self._whole():
+        if not stuck and self._is_healthy():
             return
-        self._peace = None
-        self._sound = False
+        self._polls_since_faults = None
+        self._has_recovered = False
         self._flips.clear()
         member.endings.append("its disk was emptied")
         member.crash()
         member.machine.disk.wipe()
-        self._begin_anew(member)
+        self._format_and_restart(member)
 
     async def corrupt(self, rng: random.Random, length: float) -> bool:
-        """Some bits of a log turn over; half the time the node is down meanwhile."""
-        if not await self._turn(length):
+        """Flips a few bits in a log segment. In half of the cases, the node is down meanwhile."""
+        if not await self._reserve_fault(length):
             return False
-        self._sound = False
+        self._has_recovered = False
         try:
-            member = self._struck = rng.choice(list(self._cluster.members.values()))
+            member = self._victim = rng.choice(list(self._cluster.members.values()))
             down = rng.random() < 0.5
             if down:
                 member.held = True
@@ -146,7 +157,7 @@ class DiskDamage:
             found = [path for path in _segments(member) if len(member.machine.disk.names.get(path).data)]
             if found:
                 path = rng.choice(found)
-                for _ in range(rng.randint(1, _MOST_FLIPS)):
+                for _ in range(rng.randint(1, _MAX_FLIPS)):
                     self._flip(member, path, rng)
             if down:
                 await asyncio.sleep(length / 4)
@@ -160,16 +171,16 @@ class DiskDamage:
         disk = member.machine.disk
         inode = disk.names.get(path)
         offset = rng.randrange(len(inode.data))
-        if rng.random() < _UNCOVERED_SHARE:
-            offset = rng.choice(_batches(inode.data)) + rng.randrange(_UNCOVERED)
+        if rng.random() < _UNCHECKSUMMED_FLIP_RATE:
+            offset = rng.choice(_batch_positions(inode.data)) + rng.randrange(_UNCHECKSUMMED_BYTES)
         disk.corrupt(path, offset, 1 << rng.randrange(8))
         self._flips.append(_Flip(inode, offset, inode.data[offset]))
 
 
-def _batches(data: bytearray) -> list[int]:
-    """Returns the starts of batches."""
+def _batch_positions(data: bytearray) -> list[int]:
+    """Returns the position of each batch in a segment."""
     found, position = [0], 0
-    while position + _UNCOVERED < len(data):
+    while position + _UNCHECKSUMMED_BYTES < len(data):
         found.append(position)
         position += LOG_OVERHEAD + max(int.from_bytes(data[position + 8 : position + LOG_OVERHEAD], "big"), 0)
     return found

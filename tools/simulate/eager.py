@@ -1,7 +1,7 @@
-"""A producer that does not wait: up to five batches of one partition are under way on one connection, as clients do.
+"""A pipelining producer, which has up to five batches of one partition in flight on one connection.
 
-In: a partition. Out: its journal, for `tools.history`. What is not acknowledged is sent again, the same bytes in the
-same order; a batch that could not be taken because one before it was not is no mistake, a gap before the first is.
+It records its history for `tools.history`, and retries unacknowledged batches with the same bytes in the same order.
+OUT_OF_ORDER_SEQUENCE_NUMBER is allowed only after an earlier batch has failed.
 """
 
 from __future__ import annotations
@@ -24,17 +24,17 @@ from sprawl_protocol.records import Record, build_batch
 from tools.simulate.clients import PATIENCES_MS, PAUSE, TOPIC, ClientLinks, Seen, key_of
 from tools.simulated_runtime import SimulatedRuntime
 
-_UNDER_WAY: Final = 5
+_MAX_IN_FLIGHT: Final = 5
 _MAX_RECORDS: Final = 4
-_MOST_KEY_BYTES: Final = 400
-_LONGEST_PAUSE: Final = 60.0
-"""Seconds. A world that is well again must see an acknowledgement within two minutes."""
+_MAX_KEY_BYTES: Final = 400
+_MAX_IDLE_SECONDS: Final = 60.0
+"""In seconds, because a recovered cluster must acknowledge a record within two minutes."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Batch:
     number: int
-    """Batches before this one. All batches behind an unanswered one count as under way, as in real clients."""
+    """The batch's index. All batches after an unacknowledged one count as in flight, as in real clients."""
     first: int
     """First value, which is also the first sequence number."""
     count: int
@@ -57,10 +57,12 @@ class EagerProducer:
         pause: float = 0.0,
         keys: int = 0,
     ) -> None:
-        """`pause`: seconds between two records. `keys`: number of different keys; 0 for the usual ones."""
+        """Creates a producer that sends a record every `pause` seconds, with `keys` distinct keys, or
+        random ones if 0.
+        """
         self._runtime = runtime
         self._topic = topic
-        self._wait = pause
+        self._interval = pause
         self._links = ClientLinks(runtime, names)
         self._partition = partition
         self._seen = seen
@@ -68,10 +70,10 @@ class EagerProducer:
         self._producer_id = -1
         self._leader = ""
         self._epoch = -1
-        self._waiting: list[_Batch] = []
-        """Not acknowledged yet, in their order."""
+        self._unacknowledged: list[_Batch] = []
+        """The unacknowledged batches, in send order."""
         self._next_value = 0
-        self._made = 0
+        self._batch_count = 0
 
     async def run(self) -> None:
         while True:
@@ -80,36 +82,38 @@ class EagerProducer:
             except (ClientError, OSError):
                 self._leader = ""
                 await asyncio.sleep(PAUSE)
-            if self._wait:
-                await asyncio.sleep(self._wait * (0.5 + self._runtime.rng.random()))
+            if self._interval:
+                await asyncio.sleep(self._interval * (0.5 + self._runtime.rng.random()))
 
     async def _step(self) -> None:
         if self._producer_id < 0:
             client = await self._links.any()
-            given = await client.request(InitProducerIdRequest(transactional_id=None), expect=InitProducerIdResponse)
-            if given.error_code:
+            init_response = await client.request(
+                InitProducerIdRequest(transactional_id=None), expect=InitProducerIdResponse
+            )
+            if init_response.error_code:
                 await asyncio.sleep(PAUSE)
                 return
-            self._producer_id = given.producer_id
+            self._producer_id = init_response.producer_id
         if not self._leader:
             name, epoch = (await self._links.leadership(self._topic)).get(self._partition, ("", -1))
-            if not name or epoch < self._epoch:  # as clients do: what is older than what is known is not believed
+            if not name or epoch < self._epoch:  # like real clients, ignore metadata with an older leader epoch
                 await asyncio.sleep(PAUSE)
                 return
             self._leader, self._epoch = name, epoch
         client = await self._links.to(self._leader)
-        under_way = self._made - self._waiting[0].number if self._waiting else 0
-        new = max(0, self._runtime.rng.randint(1, _UNDER_WAY) - under_way)
-        self._waiting += [self._batch() for _ in range(new)]
+        in_flight = self._batch_count - self._unacknowledged[0].number if self._unacknowledged else 0
+        new = max(0, self._runtime.rng.randint(1, _MAX_IN_FLIGHT) - in_flight)
+        self._unacknowledged += [self._next_batch() for _ in range(new)]
         await self._send(client)
-        if not self._waiting:
-            await asyncio.sleep(min(self._wait * new, _LONGEST_PAUSE))
+        if not self._unacknowledged:
+            await asyncio.sleep(min(self._interval * new, _MAX_IDLE_SECONDS))
 
-    def _batch(self) -> _Batch:
+    def _next_batch(self) -> _Batch:
         rng, first = self._runtime.rng, self._next_value
         count = rng.randint(1, _MAX_RECORDS)
         now = self._runtime.clock.wall_ms()
-        key = rng.randbytes(rng.randrange(_MOST_KEY_BYTES)) if rng.random() < 0.2 else None
+        key = rng.randbytes(rng.randrange(_MAX_KEY_BYTES)) if rng.random() < 0.2 else None
         keys = [key_of(value, self._keys) if self._keys else key for value in range(first, first + count)]
         data = build_batch(
             [Record(number, now, key, b"%d" % (first + number)) for number, key in enumerate(keys)],
@@ -120,32 +124,32 @@ class EagerProducer:
         self._next_value += count
         for value in range(first, first + count):
             self._seen.journal.append(["send", self._runtime.clock.monotonic(), self._partition, value])
-        self._made += 1
-        return _Batch(self._made - 1, first, count, bytes(data))
+        self._batch_count += 1
+        return _Batch(self._batch_count - 1, first, count, bytes(data))
 
     async def _send(self, client: KafkaClient) -> None:
-        """All at once; then whatever became of them."""
-        tasks = [asyncio.create_task(self._ask(client, batch)) for batch in self._waiting]
+        """Sends all unacknowledged batches at once, and keeps those that must be retried."""
+        tasks = [asyncio.create_task(self._produce(client, batch)) for batch in self._unacknowledged]
         outcomes = await asyncio.gather(*tasks, return_exceptions=True)
-        refused = False
+        has_failed = False
         waiting = []
-        for batch, outcome in zip(self._waiting, outcomes, strict=True):
+        for batch, outcome in zip(self._unacknowledged, outcomes, strict=True):
             if isinstance(outcome, BaseException):
                 if not isinstance(outcome, ClientError | OSError):
                     raise outcome
-                refused = True
+                has_failed = True
                 waiting.append(batch)
             elif outcome is not ErrorCode.NONE:
-                if not outcome.retriable and not (refused and outcome is ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER):
+                if not outcome.retriable and not (has_failed and outcome is ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER):
                     raise AssertionError(f"partition {self._partition}: {batch.first}: {outcome.name}")
-                refused = True
+                has_failed = True
                 waiting.append(batch)
-        self._waiting = waiting
-        if refused:
+        self._unacknowledged = waiting
+        if has_failed:
             self._leader = ""
             await asyncio.sleep(PAUSE)
 
-    async def _ask(self, client: KafkaClient, batch: _Batch) -> ErrorCode:
+    async def _produce(self, client: KafkaClient, batch: _Batch) -> ErrorCode:
         data = PartitionProduceData(index=self._partition, records=batch.data)
         request = ProduceRequest(
             acks=-1,

@@ -1,10 +1,10 @@
-"""Faults of a simulated cluster: a schedule drawn from the seed, and the nemesis that carries it out.
+"""Draws a schedule of faults from the seed, and injects them into a simulated cluster.
 
-Counts how often each kind of fault fired. Each fault has its own random numbers (`salt`). So a schedule without some
-of its faults (shrinking) still does the same with the others.
+Each fault has its own random seed (`salt`), so that it behaves the same when shrinking removes other faults.
 
-Faults never exceed the promises. A disk is wiped or corrupted only while every replica is in sync and has its data,
-and the next one only when that is true again. All other faults may strike at any time, on any number of nodes.
+Faults stay within what the broker guarantees to survive. A disk is wiped or corrupted only while every replica is in
+sync and has its data, and the next one only when that is true again. All other faults may occur at any time, on any
+number of nodes.
 """
 
 from __future__ import annotations
@@ -81,28 +81,28 @@ class FaultKind(Enum):
 
 
 OF_DISKLESS_TOPICS: Final = frozenset({FaultKind.STORE_CUT, FaultKind.CACHES_LOST, FaultKind.MOVES})
-"""Faults that strike only worlds with diskless topics, or diskless topics only."""
+"""Faults that occur only in worlds with diskless topics, or affect only those topics."""
 OF_MACHINES: Final = frozenset({FaultKind.MACHINE_CRASH, FaultKind.MACHINE_CUT, FaultKind.MACHINE_RESTART})
-"""Faults that strike all nodes of a machine or a rack, in worlds with machines."""
+"""Faults that affect all nodes of a machine or a rack, in worlds with machines."""
 OF_FIREWALLS: Final = frozenset({FaultKind.REJECT, FaultKind.MTU, FaultKind.LINK, FaultKind.COORDINATORS})
-"""Faults that leave a former leader within the reach of clients, in worlds with firewalls."""
+"""Faults after which clients can still reach a former leader, in worlds with firewalls."""
 OF_WRITES: Final = frozenset({FaultKind.UNENCODABLE, FaultKind.FAILING_WRITE})
 """Faults of the controller's and the coordinators' own writes."""
 LOSES_RECORDS: Final = frozenset({FaultKind.WIPE, FaultKind.VOTERS, FaultKind.CORRUPTION})
-"""Faults after which one replica may lack what it had. The last in-sync replica may be that one."""
-_LONGEST: Final = 8.0
-_TOGETHER: Final = 0.3
-"""Share of the faults that come soon after another, so that they fall together."""
-_SOON: Final = 1.0
-_UNTIL_MISSED: Final = 2.0
-_AFTERMATH: Final = 5.0
-_SHORTEST: Final = 0.3
-_RIGHT_MS: Final = 10_000
-"""Error of a clock that counts as right."""
-_LARGEST_JUMP: Final = 10.54
-"""Power of ten, in milliseconds: 400 days."""
-_LEADERS_SHARE: Final = 0.4
-"""Part of the faults of single nodes that strike a leading one."""
+"""Faults after which a replica, possibly the last one in the ISR, may have lost records."""
+_MAX_FAULT_SECONDS: Final = 8.0
+_OVERLAP_RATE: Final = 0.3
+"""The fraction of faults that start soon after the previous one, so that they overlap."""
+_SHORT_GAP_SECONDS: Final = 1.0
+_DETECTION_SECONDS: Final = 2.0
+_RECOVERY_SECONDS: Final = 5.0
+_MIN_FAULT_SECONDS: Final = 0.3
+_CLOCK_TOLERANCE_MS: Final = 10_000
+"""The largest error of a clock that still counts as correct."""
+_MAX_JUMP_EXPONENT: Final = 10.54
+"""The base-10 logarithm of the largest clock jump in milliseconds, which is 400 days."""
+_LEADER_TARGET_RATE: Final = 0.4
+"""The fraction of single-node faults that target a leader."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,15 +114,15 @@ class SimulatedFault:
 
 
 def schedule(
-    rng: random.Random, seconds: float, kinds: Collection[FaultKind], pause: float, longest: float = _LONGEST
+    rng: random.Random, seconds: float, kinds: Collection[FaultKind], pause: float, longest: float = _MAX_FAULT_SECONDS
 ) -> list[SimulatedFault]:
-    """Faults of `kinds`, up to `pause` seconds apart on average, the last of them over before the end."""
+    """Draws faults of `kinds` that are at most `pause` seconds apart on average, and end within `seconds`."""
     known = sorted(kinds, key=lambda kind: kind.value)
     faults: list[SimulatedFault] = []
     at = 0.0
     while known:
-        at += rng.expovariate(1.0) * (min(pause, _SOON) if rng.random() < _TOGETHER else pause)
-        length = _SHORTEST + rng.random() ** 2 * rng.choice([_LONGEST, longest])
+        at += rng.expovariate(1.0) * (min(pause, _SHORT_GAP_SECONDS) if rng.random() < _OVERLAP_RATE else pause)
+        length = _MIN_FAULT_SECONDS + rng.random() ** 2 * rng.choice([_MAX_FAULT_SECONDS, longest])
         if at >= seconds:
             break
         faults.append(SimulatedFault(at, min(length, seconds - at), rng.choice(known), rng.getrandbits(32)))
@@ -132,13 +132,13 @@ def schedule(
 def in_rhythm(
     rng: random.Random, seconds: float, kinds: Sequence[FaultKind], length: float, period: float
 ) -> tuple[SimulatedFault, ...]:
-    """Returns one fault for each period, of the `kinds` in turn. With a long period, each strikes a whole cluster."""
-    starts = takewhile(lambda at: at + length < seconds, count(_SOON, period))
+    """Returns one fault per period, cycling through `kinds`. A long period lets the cluster recover between them."""
+    starts = takewhile(lambda at: at + length < seconds, count(_SHORT_GAP_SECONDS, period))
     return tuple(SimulatedFault(at, length, kind, rng.getrandbits(32)) for at, kind in zip(starts, cycle(kinds)))
 
 
 class Nemesis:
-    """Carries out a schedule; `heal` ends everything that is still going on."""
+    """Injects the faults of a schedule. `heal` ends those that are still active."""
 
     def __init__(
         self,
@@ -149,12 +149,15 @@ class Nemesis:
         replicas: Callable[[], list[tuple[int, ...]]],
         fired: Counter[str],
     ) -> None:
-        """`whole`: whether every replica is in sync, so that the loss of any one disk can be borne. `leaders`: the
-        nodes whom it hurts most. `replicas`: of each partition, where they are. `fired` counts the faults."""
+        """Creates a nemesis that counts the injected faults in `fired`.
+
+        `whole` returns True if every replica is in sync, so that any one disk may be lost. `leaders` returns the nodes
+        whose failure has the most impact, and `replicas` returns the replicas of each partition.
+        """
         self._replicas = replicas
         self._leaders = leaders
-        self._going_on = 0
-        self._last_over = 0.0
+        self._active_faults = 0
+        self._last_fault_end = 0.0
         self._fired = fired
         self._world = world
         self._cluster = cluster
@@ -164,11 +167,11 @@ class Nemesis:
             world, cluster, self._damage.wipe_one, lambda member, _, length: self._lose_power([member], length)
         )
         machines = MachineFaults(cluster, self._lose_power, self._cut, self._start)
-        firewalls = Firewalls(cluster, self._one_of, self._membership.move_coordinators)
+        firewalls = Firewalls(cluster, self._choose_victim, self._membership.move_coordinators)
         writes = WriteFailures(cluster)
         self._names = [member.name for member in cluster.members.values()]
-        """Joined nodes later are as good as any other; partitions are drawn among all."""
-        self._acts: dict[FaultKind, Callable[[random.Random, float], Awaitable[bool]]] = {
+        """The initial nodes. Faults, including network partitions, also target nodes that join later."""
+        self._injectors: dict[FaultKind, Callable[[random.Random, float], Awaitable[bool]]] = {
             FaultKind.KILL: self._kill,
             FaultKind.CRASH: self._crash,
             FaultKind.BLACKOUT: self._blackout,
@@ -223,27 +226,27 @@ class Nemesis:
         async with asyncio.TaskGroup() as group:
             for fault in sorted(faults, key=lambda each: each.at):
                 await asyncio.sleep(max(0.0, begun + fault.at - clock.monotonic()))
-                group.create_task(self._one(fault))
+                group.create_task(self._inject(fault))
 
-    async def _one(self, fault: SimulatedFault) -> None:
-        self._going_on += 1
+    async def _inject(self, fault: SimulatedFault) -> None:
+        self._active_faults += 1
         try:
-            if await self._acts[fault.kind](random.Random(fault.salt), fault.length):
+            if await self._injectors[fault.kind](random.Random(fault.salt), fault.length):
                 self._fired[fault.kind.value] += 1
         finally:
-            self._going_on -= 1
-            self._last_over = self._world.now
+            self._active_faults -= 1
+            self._last_fault_end = self._world.now
 
     def lately(self) -> bool:
-        """Returns True if a fault is going on or has just ended."""
-        return self._going_on > 0 or self._world.now < self._last_over + _AFTERMATH
+        """Returns True if a fault is active or has just ended."""
+        return self._active_faults > 0 or self._world.now < self._last_fault_end + _RECOVERY_SECONDS
 
     def damaged(self, member: SimulatedMember) -> bool:
         """Returns True if the node has flipped bits that are not repaired yet."""
         return self._damage.frail(member)
 
     def attend(self) -> None:
-        """Acts like an operator who is called when a node cannot help itself."""
+        """Replaces the disk of a node that cannot recover by itself, as an operator would."""
         self._damage.attend()
 
     def heal(self) -> None:
@@ -254,7 +257,7 @@ class Nemesis:
 
     def heal_surroundings(self) -> None:
         """Ends all faults, but starts no node."""
-        self._last_over = self._world.now
+        self._last_fault_end = self._world.now
         self._damage.last_fault_over()
         self._world.links.heal()
         if self._cluster.tier is not None:
@@ -265,20 +268,20 @@ class Nemesis:
         for member in self._members():
             member.machine.resume()
             member.machine.disk.heal()
-            member.machine.disk.capacity = _AMPLE
+            member.machine.disk.capacity = _UNLIMITED_BYTES
 
     def _members(self) -> list[SimulatedMember]:
         return list(self._cluster.members.values())
 
-    def _one_of(self, rng: random.Random) -> SimulatedMember:
-        if rng.random() < _LEADERS_SHARE and (leaders := self._leaders()):
+    def _choose_victim(self, rng: random.Random) -> SimulatedMember:
+        if rng.random() < _LEADER_TARGET_RATE and (leaders := self._leaders()):
             return self._cluster.members[rng.choice(leaders)]
         return rng.choice(self._members())
 
     # -- processes and machines -------------------------------------------------------------------------------------
 
     async def _kill(self, rng: random.Random, length: float) -> bool:
-        member = self._one_of(rng)
+        member = self._choose_victim(rng)
         if not member.up:
             return False
         member.kill()
@@ -287,51 +290,53 @@ class Nemesis:
         return True
 
     async def _crash(self, rng: random.Random, length: float) -> bool:
-        member = self._one_of(rng)
+        member = self._choose_victim(rng)
         return await self._lose_power([member], length)
 
     async def _blackout(self, rng: random.Random, length: float) -> bool:
-        """Several machines at once, or all."""
+        """Cuts the power of several or all machines at once."""
         members = self._members()
         return await self._lose_power(rng.sample(members, rng.randint(2, len(members))), length)
 
     async def _domino(self, rng: random.Random, length: float) -> bool:
-        """The replicas of a partition lose power one after another; the first is back while the others are away, and
-        lacks what they took meanwhile."""
+        """Cuts the power of a partition's replicas one after another.
+
+        The first one restarts while the others are down, and lacks the records that they accepted in its absence.
+        """
         known = self._replicas()
         if not known:
             return False
         nodes = rng.choice(known)
         first, *others = [self._cluster.members[node] for node in rng.sample(nodes, len(nodes))]
-        struck = self._power_off([first])
-        await asyncio.sleep(_UNTIL_MISSED + length / 2)
+        victims = self._power_off([first])
+        await asyncio.sleep(_DETECTION_SECONDS + length / 2)
         gone = self._power_off(others)
-        for member in struck:
+        for member in victims:
             self._start(member)
         await asyncio.sleep(length)
         for member in gone:
             self._start(member)
-        return bool(struck and gone)
+        return bool(victims and gone)
 
     def _power_off(self, members: Sequence[SimulatedMember]) -> list[SimulatedMember]:
-        struck = [each for each in members if each.machine.up and not each.held and not self._damage.frail(each)]
-        for member in struck:
+        victims = [each for each in members if each.machine.up and not each.held and not self._damage.frail(each)]
+        for member in victims:
             member.crash()
-        return struck
+        return victims
 
     async def _lose_power(self, members: Sequence[SimulatedMember], length: float) -> bool:
-        struck = self._power_off(members)
+        victims = self._power_off(members)
         await asyncio.sleep(length)
-        for member in struck:
+        for member in victims:
             self._start(member)
-        return bool(struck)
+        return bool(victims)
 
     def _start(self, member: SimulatedMember) -> None:
         if not member.up and not member.held:
             member.restart()
 
     async def _pause(self, rng: random.Random, length: float) -> bool:
-        member = self._one_of(rng)
+        member = self._choose_victim(rng)
         if not member.up:
             return False
         process = member.machine.process
@@ -341,27 +346,30 @@ class Nemesis:
         return True
 
     async def _stall(self, rng: random.Random, length: float) -> bool:
-        member = self._one_of(rng)
+        member = self._choose_victim(rng)
         member.machine.stall(length / 4)
         return True
 
     async def _clock(self, rng: random.Random, length: float) -> bool:
-        """Sets a clock wrong, by up to 400 days. Most clocks stay right, so an operator corrects one first."""
+        """Skews a clock by up to 400 days. First corrects another one if needed, so that most clocks stay correct."""
         clocks = [(abs(each.machine.clock.wall_error_ms), each) for each in self._members()]
         error_ms, worst = max(clocks, key=lambda each: each[0])
-        if 2 * sum(error > _RIGHT_MS for error, _ in clocks) + 2 >= len(clocks) and error_ms > _RIGHT_MS:
+        if (
+            2 * sum(error > _CLOCK_TOLERANCE_MS for error, _ in clocks) + 2 >= len(clocks)
+            and error_ms > _CLOCK_TOLERANCE_MS
+        ):
             worst.machine.jump_clock(-worst.machine.clock.wall_error_ms)
-        member = self._one_of(rng)
-        member.machine.jump_clock(rng.choice([-1, 1]) * int(10 ** rng.uniform(1, _LARGEST_JUMP)))
+        member = self._choose_victim(rng)
+        member.machine.jump_clock(rng.choice([-1, 1]) * int(10 ** rng.uniform(1, _MAX_JUMP_EXPONENT)))
         return True
 
     # -- the network ------------------------------------------------------------------------------------------------
 
     def _some_links(self, rng: random.Random) -> list[Link]:
-        """All between the nodes and their clients, or those of one node."""
+        """Returns either all network links, including those of clients, or the links of one node."""
         if rng.random() < 0.5:
             return self._world.links.all()
-        name = self._one_of(rng).name
+        name = self._choose_victim(rng).name
         links = self._world.links
         others = [each for each in self._all_names() if each != name]
         return [link for other in others for link in (links.between(name, other), links.between(other, name))]
@@ -417,7 +425,7 @@ class Nemesis:
     async def _cut(
         self, pairs: Sequence[tuple[str, str]], length: float, *, tcp: bool = True, udp: bool = True
     ) -> bool:
-        """One way, for each pair."""
+        """Blocks the traffic from source to target of each pair for `length` seconds."""
         for source, target in pairs:
             self._world.links.block(source, target, both_ways=False, tcp=tcp, udp=udp)
         await asyncio.sleep(length)
@@ -429,7 +437,7 @@ class Nemesis:
 
     async def _isolation(self, rng: random.Random, length: float) -> bool:
         """Cuts a node off from the others, half the time from clients too."""
-        name = self._one_of(rng).name
+        name = self._choose_victim(rng).name
         others = [each for each in self._all_names() if each != name]
         if rng.random() < 0.5:
             others.remove(self._world.driver.name)
@@ -442,14 +450,14 @@ class Nemesis:
         return await self._cut(_both_ways(names[:at], names[at:]), length)
 
     async def _one_way(self, rng: random.Random, length: float) -> bool:
-        name = self._one_of(rng).name
+        name = self._choose_victim(rng).name
         others = [member.name for member in self._members() if member.name != name]
         others = rng.sample(others, rng.randint(1, len(others)))
         deaf = rng.random() < 0.5
         return await self._cut([(other, name) if deaf else (name, other) for other in others], length)
 
     async def _bridge(self, rng: random.Random, length: float) -> bool:
-        """Two halves that only one node sees both of."""
+        """Splits the network into two halves, with one node that can reach both."""
         names = [member.name for member in self._members()]
         rng.shuffle(names)
         half = len(names) // 2
@@ -469,21 +477,21 @@ class Nemesis:
     # -- disks ------------------------------------------------------------------------------------------------------
 
     async def _slow_disk(self, rng: random.Random, length: float) -> bool:
-        disk = self._one_of(rng).machine.disk
+        disk = self._choose_victim(rng).machine.disk
         disk.slowness = 10 ** rng.uniform(0.5, 2.5)
         await asyncio.sleep(length)
         disk.slowness = 1.0
         return True
 
     async def _full_disk(self, rng: random.Random, length: float) -> bool:
-        disk = self._one_of(rng).machine.disk
+        disk = self._choose_victim(rng).machine.disk
         disk.capacity = disk.used + rng.randrange(4000)
         await asyncio.sleep(length)
-        disk.capacity = _AMPLE
+        disk.capacity = _UNLIMITED_BYTES
         return True
 
     async def _failing_sync(self, rng: random.Random, length: float) -> bool:
-        disk = self._one_of(rng).machine.disk
+        disk = self._choose_victim(rng).machine.disk
         disk.failing_syncs = rng.randint(1, 3)
         disk.failing_suffix = rng.choice(["", ".log"])  # or the write-ahead log would take nearly all failures
         await asyncio.sleep(length)
@@ -491,14 +499,14 @@ class Nemesis:
         return True
 
     async def _failing_read(self, rng: random.Random, length: float) -> bool:
-        disk = self._one_of(rng).machine.disk
+        disk = self._choose_victim(rng).machine.disk
         disk.failing_reads = rng.randint(1, 3)
         await asyncio.sleep(length)
         disk.failing_reads = 0
         return True
 
     async def _failing_append(self, rng: random.Random, length: float) -> bool:
-        disk = self._one_of(rng).machine.disk
+        disk = self._choose_victim(rng).machine.disk
         disk.failing_appends = rng.randint(1, 3)
         await asyncio.sleep(length)
         disk.failing_appends = 0
@@ -525,26 +533,26 @@ class Nemesis:
         return True
 
     async def _store_cut(self, rng: random.Random, length: float) -> bool:
-        """One node alone does not reach the store."""
+        """Cuts one node off from the object store."""
         tier = self._cluster.tier
         if tier is None:
             return False
-        tier.cut_off(self._one_of(rng).name)
+        tier.cut_off(self._choose_victim(rng).name)
         await asyncio.sleep(length)
         tier.work_again()
         return True
 
     async def _caches_lost(self, rng: random.Random, length: float) -> bool:
-        """All nodes lose their directories of diskless partitions at once."""
-        struck = [member for member in self._members() if member.up and not member.held]
-        lost = [member.lose_caches() for member in struck]
+        """Deletes the directories of diskless partitions on all nodes at once."""
+        victims = [member for member in self._members() if member.up and not member.held]
+        lost = [member.lose_caches() for member in victims]
         await asyncio.sleep(rng.choice([0.05, length]))
-        for member in struck:
+        for member in victims:
             self._start(member)
         return any(lost)
 
 
-_AMPLE: Final = 1 << 40
+_UNLIMITED_BYTES: Final = 1 << 40
 
 
 def _both_ways(some: Sequence[str], others: Sequence[str]) -> list[tuple[str, str]]:

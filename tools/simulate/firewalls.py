@@ -1,6 +1,6 @@
-"""Faults of the network between nodes that go on running, and that clients still reach.
+"""Network faults between nodes that keep running and that clients can still reach.
 
-They last three times as long as other faults, so that nodes are isolated and cuts are found before they end.
+They last three times as long as other faults, so that the cluster detects them before they end.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import Final
 from tools.simulate.cluster import SimulatedCluster, SimulatedMember
 from tools.simulated_runtime.fabric import Link
 
-_LONGER: Final = 3
+_DURATION_FACTOR: Final = 3
 _SMALL_SEGMENT: Final = 1400
 
 
@@ -24,24 +24,26 @@ class Firewalls:
         choose: Callable[[random.Random], SimulatedMember],
         move_coordinators: Callable[[random.Random, Callable[[int], None]], Awaitable[bool]],
     ) -> None:
-        """`choose` draws a node. `move_coordinators`: see `VoterMembership`."""
+        """`choose` picks the target node, and `move_coordinators` is the method of `VoterMembership`."""
         self._cluster = cluster
         self._choose = choose
         self._move_coordinators = move_coordinators
 
     async def reject(self, rng: random.Random, length: float) -> bool:
-        """Lets one node and all others refuse each other's connections, as if their processes were gone."""
+        """Refuses all connections between one node and the others, as if the peer's process had died."""
         links = self.links_of(self._choose(rng))
-        return await _for_a_while(links, _LONGER * length, tcp_rejected=True, udp_blocked=True)
+        return await _apply_temporarily(links, _DURATION_FACTOR * length, tcp_rejected=True, udp_blocked=True)
 
     async def drop_large_packets(self, rng: random.Random, length: float) -> bool:
-        return await _for_a_while(self.links_of(self._choose(rng)), _LONGER * length, largest_segment=_SMALL_SEGMENT)
+        return await _apply_temporarily(
+            self.links_of(self._choose(rng)), _DURATION_FACTOR * length, largest_segment=_SMALL_SEGMENT
+        )
 
     async def cut_link(self, rng: random.Random, length: float) -> bool:
-        """Cuts two nodes off from each other only."""
+        """Blocks only the link between two nodes."""
         member = self._choose(rng)
         links = self.links_of(member, [rng.choice(self._others(member))])
-        return await _for_a_while(links, _LONGER * length, tcp_blocked=True, udp_blocked=True)
+        return await _apply_temporarily(links, _DURATION_FACTOR * length, tcp_blocked=True, udp_blocked=True)
 
     async def move_coordinators(self, rng: random.Random, length: float) -> bool:
         """Moves the coordinators away from a node. Half of the time, the controller's packets to this node are lost
@@ -51,9 +53,11 @@ class Firewalls:
 
             def cut(node: int) -> None:
                 member = self._cluster.members[node]
-                deaf = [links.between(other.name, member.name) for other in self._others(member) if _controls(other)]
+                deaf = [
+                    links.between(other.name, member.name) for other in self._others(member) if _is_controller(other)
+                ]
                 if is_deaf:
-                    group.create_task(_for_a_while(deaf, _LONGER * length, tcp_blocked=True))
+                    group.create_task(_apply_temporarily(deaf, _DURATION_FACTOR * length, tcp_blocked=True))
 
             return await self._move_coordinators(rng, cut)
 
@@ -67,12 +71,12 @@ class Firewalls:
         return [other for other in self._cluster.members.values() if other is not member]
 
 
-def _controls(member: SimulatedMember) -> bool:
+def _is_controller(member: SimulatedMember) -> bool:
     services = member.node.services if member.up and member.node is not None else None
     return services is not None and services.quorum.leading
 
 
-async def _for_a_while(links: Sequence[Link], seconds: float, **conditions: object) -> bool:
+async def _apply_temporarily(links: Sequence[Link], seconds: float, **conditions: object) -> bool:
     usual = Link()
     for link in links:
         for name, value in conditions.items():

@@ -1,4 +1,4 @@
-"""A member's connection to the coordinator of its group, as clients have it: found again after each failure."""
+"""A group member's connection to its coordinator, which is rediscovered after each failure, as in real clients."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from sprawl_protocol.messages import (
 )
 from tools.simulate.clients import PAUSE, ClientLinks
 
-_MOVED: Final = frozenset(
+_REDISCOVERY_ERRORS: Final = frozenset(
     {
         ErrorCode.NOT_COORDINATOR,
         ErrorCode.COORDINATOR_NOT_AVAILABLE,
@@ -34,11 +34,11 @@ class GroupLink:
         self._coordinator = ""
 
     def forget(self) -> None:
-        """Lets the next request look for the coordinator again."""
+        """Marks the coordinator as unknown, so that the next request rediscovers it."""
         self._coordinator = ""
 
     async def ask(self, request: Request, expect: type[R], version: int, timeout: float | None = None) -> R | None:
-        """Asks the coordinator. Returns None without an answer, and after a pause."""
+        """Sends a request to the coordinator. Backs off and returns None if it is unreachable or has moved."""
         try:
             if not self._coordinator:
                 client = await self._links.any()
@@ -55,7 +55,7 @@ class GroupLink:
             self.forget()
             await asyncio.sleep(PAUSE)
             return None
-        if error_of(answer) in _MOVED:
+        if error_of(answer) in _REDISCOVERY_ERRORS:
             self.forget()
             await asyncio.sleep(PAUSE)
             return None

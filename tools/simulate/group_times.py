@@ -1,4 +1,4 @@
-"""Time limits of a group whose members send heartbeats at a given pace."""
+"""Derives a group's session and rebalance timeouts from its heartbeat interval."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from dataclasses import dataclass
 @dataclass(frozen=True, slots=True)
 class GroupTimes:
     beat: float
-    """Seconds between two heartbeats of a member, on average."""
+    """The average heartbeat interval, in seconds."""
 
     @property
     def session_ms(self) -> int:

@@ -1,4 +1,4 @@
-"""Breaks the connection of some requests between nodes, and delivers these later, as TCP does after an outage."""
+"""Breaks the connection of some inter-node requests and delivers them late, as TCP can after an outage."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ class LateRequests:
         self._cluster = cluster
         self._rng = rng
         self._kind = kind
-        self._share = share
-        self._most_seconds = most_seconds
+        self._delay_rate = share
+        self._max_delay_seconds = most_seconds
         self._deliveries: set[asyncio.Task[None]] = set()
 
     async def run(self) -> None:
-        """Reaches nodes that have restarted, too. Delays no further request once it is cancelled."""
+        """Intercepts requests on all nodes, including restarted ones, until it is cancelled."""
         reached: dict[int, int] = {}
         try:
             while True:
@@ -35,10 +35,10 @@ class LateRequests:
                         member.node.intercept(self._intercept)
                 await asyncio.sleep(1)
         finally:
-            self._share = 0
+            self._delay_rate = 0
 
     def _intercept(self, context: RequestContext, request: Request, handler: Handler) -> Any:
-        if not isinstance(request, self._kind) or self._rng.random() >= self._share:
+        if not isinstance(request, self._kind) or self._rng.random() >= self._delay_rate:
             return handler(context, request)
         delivery = asyncio.create_task(self._deliver(context, request, handler))
         self._deliveries.add(delivery)
@@ -46,6 +46,6 @@ class LateRequests:
         raise Hangup("the connection breaks")
 
     async def _deliver(self, context: RequestContext, request: Request, handler: Handler) -> None:
-        await asyncio.sleep(self._rng.random() * self._most_seconds)
+        await asyncio.sleep(self._rng.random() * self._max_delay_seconds)
         with suppress(ApiError):  # its sender is gone
             await handler(context, request)

@@ -1,15 +1,15 @@
-"""Disks that limp or hang for many seconds, and checks of the nodes that step aside.
+"""Makes disks slow (a limp) or hang for many seconds, and checks the demotion of their brokers.
 
 In every world:
 
-- A broker that steps aside never takes an in-sync set below min.insync.replicas.
-- A broker stays aside for at least the first probation, and returns within the longest one once all faults are over.
+- A demotion never shrinks an ISR below min.insync.replicas.
+- A demotion lasts at least the first probation period, and ends within the longest one once all faults are over.
 
 In worlds whose only faults are limps, one at a time:
 
-- Only a broker whose own disk limps steps aside. A slowness of all disks makes no broker step aside.
+- Only a broker whose own disk is slow is demoted. If all disks are slow, none is.
 - Within 20 s, the broker is not the controller, leads nothing that others could, and is in sync only where needed.
-- The broker joins no in-sync set that is large enough without it.
+- The broker joins no ISR that is large enough without it.
 """
 
 from __future__ import annotations
@@ -31,13 +31,13 @@ from tools.simulate.invariants import InvariantError, Invariants
 from tools.simulate.workload import RECORDS
 
 LEAST_SECONDS: Final = 45.0
-"""Length of the shortest world with limps."""
+"""The minimum duration of a world with slow disks."""
 RETURN_SECONDS: Final = LONGEST_PROBATION + 60.0
-_STEP_ASIDE_SECONDS: Final = 20.0
-_AFTERMATH: Final = 15.0
-"""Seconds after a limp in which its reports may still count."""
-_NEWS_SECONDS: Final = 3.0
-"""Time after which all leaders know that a node has stepped aside."""
+_DEMOTION_SECONDS: Final = 20.0
+_REPORT_DELAY_SECONDS: Final = 15.0
+"""Seconds after a limp during which it may still cause a demotion."""
+_PROPAGATION_SECONDS: Final = 3.0
+"""The time within which all leaders learn that a broker is demoted."""
 _MIN_ISR: Final = 2
 _PAIRS: Final = "pairs"
 """A topic that needs both of its replicas."""
@@ -49,7 +49,7 @@ class LimpKind(Enum):
     HANG = "hang"
     SHARED = "shared"
     FITFUL = "fitful"
-    """Slow and well in turns of some seconds."""
+    """Alternates between slow and healthy every few seconds."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,24 +63,24 @@ class Limp:
 
 
 def draw_limps(rng: random.Random, seconds: float) -> tuple[Limp, ...]:
-    """Returns limps that follow each other. The last one is over before the end."""
+    """Draws limps that do not overlap and that end within `seconds`."""
     limps: list[Limp] = []
     at = rng.uniform(1.0, 10.0)
-    while at < seconds - _STEP_ASIDE_SECONDS:
+    while at < seconds - _DEMOTION_SECONDS:
         length = min(rng.uniform(10.0, 60.0), seconds - at)
         kind, sync_seconds = rng.choice(list(LimpKind)), rng.choice([0.2, 0.4, 0.4, 1.5])
         limps.append(Limp(at, length, kind, sync_seconds, rng.random() < 0.5, rng.getrandbits(32)))
-        at += length + rng.uniform(_AFTERMATH, 90.0)
+        at += length + rng.uniform(_REPORT_DELAY_SECONDS, 90.0)
     return tuple(limps)
 
 
 def slow_down(member: SimulatedMember, sync_seconds: float) -> None:
-    """Makes each sync take so much longer; 0 ends that."""
+    """Adds `sync_seconds` to each fsync. 0 restores the normal speed."""
     member.machine.disk.limp = lambda: sync_seconds
 
 
 def hang(member: SimulatedMember, seconds: float) -> None:
-    """Lets no sync end for so long."""
+    """Blocks all fsyncs for `seconds`."""
     clock = member.machine.clock
     end = clock.monotonic() + seconds
     member.machine.disk.limp = lambda: max(end - clock.monotonic(), 0.0)
@@ -95,9 +95,9 @@ class LimpingDisks:
         self._limps = limps
         self._has_other_faults = has_other_faults
         self._image: MetadataImage | None = None
-        self._aside_since: dict[int, float] = {}
+        self._demoted_since: dict[int, float] = {}
         self._limps_until: dict[int, float] = {}
-        """End of the last limp that a node had alone."""
+        """By node, the end of the last limp that affected only that node."""
         self._problems: list[str] = []
         self.steps_aside = 0
         earlier = cluster.on_image
@@ -113,34 +113,34 @@ class LimpingDisks:
             await create(links, partitions=len(self._cluster.members), replicas=2, min_isr=_MIN_ISR, topic=_PAIRS)
 
     async def run(self) -> None:
-        """Raises `InvariantError`."""
+        """Injects the limps one after another. Raises `InvariantError`."""
         began = self._cluster.world.now
         for limp in self._limps:
             await asyncio.sleep(max(began + limp.at - self._cluster.world.now, 0.0))
             try:
-                await self._strike(limp, random.Random(limp.salt))
+                await self._inject(limp, random.Random(limp.salt))
             finally:
                 for member in self._cluster.members.values():
                     slow_down(member, 0.0)
 
     def poll(self) -> None:
-        """Raises `InvariantError`."""
+        """Raises `InvariantError` if a metadata change has violated an invariant."""
         if self._problems:
             raise InvariantError(self._problems[0])
 
     async def until_returned(self) -> None:
-        """Waits until no broker is aside. Raises `InvariantError`."""
+        """Waits until no broker is demoted. Raises `InvariantError` on timeout."""
         deadline = self._cluster.world.now + RETURN_SECONDS
-        while self._aside_since:
+        while self._demoted_since:
             if self._cluster.world.now > deadline:
                 raise InvariantError(
-                    f"nodes {sorted(self._aside_since)} are aside {RETURN_SECONDS:g} s after the faults"
+                    f"nodes {sorted(self._demoted_since)} are aside {RETURN_SECONDS:g} s after the faults"
                 )
             await asyncio.sleep(1.0)
 
     # -- faults -----------------------------------------------------------------------------------------------------
 
-    async def _strike(self, limp: Limp, rng: random.Random) -> None:
+    async def _inject(self, limp: Limp, rng: random.Random) -> None:
         members = list(self._cluster.members.values())
         if limp.kind is LimpKind.SHARED:
             for member in members:
@@ -161,18 +161,18 @@ class LimpingDisks:
             hang(victim, limp.length)
         else:
             slow_down(victim, limp.sync_seconds)
-        await asyncio.sleep(min(limp.length, _STEP_ASIDE_SECONDS))
+        await asyncio.sleep(min(limp.length, _DEMOTION_SECONDS))
         while self._cluster.world.now < end:
             if not self._has_other_faults:
-                self._check_stepped_aside(victim)
+                self._check_demoted(victim)
             await asyncio.sleep(min(1.0, end - self._cluster.world.now))
 
     # -- checks -----------------------------------------------------------------------------------------------------
 
-    def _check_stepped_aside(self, victim: SimulatedMember) -> None:
+    def _check_demoted(self, victim: SimulatedMember) -> None:
         image, node = self._invariants.newest_image(), victim.node_id
         assert image is not None, "the cluster has begun"
-        late = f"node {node} has limped for over {_STEP_ASIDE_SECONDS:g} s"
+        late = f"node {node} has limped for over {_DEMOTION_SECONDS:g} s"
         if image.controller_id == node:
             raise InvariantError(f"{late}, and is the controller")
         for name in filter(image.topics.__contains__, _CHECKED_TOPICS):
@@ -188,13 +188,16 @@ class LimpingDisks:
             return
         self._image = image
         aside, now = demoted_brokers(image), self._cluster.world.now
-        for node in aside - self._aside_since.keys():
-            self._aside_since[node] = now
+        for node in aside - self._demoted_since.keys():
+            self._demoted_since[node] = now
             self.steps_aside += 1
-            if not self._has_other_faults and now > self._limps_until.get(node, -_AFTERMATH) + _AFTERMATH:
+            if (
+                not self._has_other_faults
+                and now > self._limps_until.get(node, -_REPORT_DELAY_SECONDS) + _REPORT_DELAY_SECONDS
+            ):
                 self._problems.append(f"node {node} stepped aside, but its disk is no slower than the others")
-        for node in self._aside_since.keys() - aside:
-            seconds = now - self._aside_since.pop(node)
+        for node in self._demoted_since.keys() - aside:
+            seconds = now - self._demoted_since.pop(node)
             if seconds < FIRST_PROBATION:
                 self._problems.append(f"node {node} flaps: it returned after {seconds:.0f} s")
         pairs = image.topics.get(_PAIRS)
@@ -213,19 +216,22 @@ class LimpingDisks:
     def _check_joins(self, before: PartitionImage | None, after: PartitionImage) -> None:
         if before is None or before.adding_replicas or len(before.isr) < _MIN_ISR:
             return
-        for node in self._aside_since.keys() & set(after.isr).difference(before.isr):
-            if self._cluster.world.now - self._aside_since[node] > _NEWS_SECONDS:
+        for node in self._demoted_since.keys() & set(after.isr).difference(before.isr):
+            if self._cluster.world.now - self._demoted_since[node] > _PROPAGATION_SECONDS:
                 self._problems.append(f"node {node} is aside, and joins {before.isr} in {RECORDS}-{after.index}")
 
     def _check_min_isr(self, image: MetadataImage, before: PartitionImage | None, after: PartitionImage) -> None:
-        """Looks at single changes in which a slow leader was replaced. A follower may also leave because it lags."""
+        """Checks that replacing a slow leader does not shrink the ISR below min.insync.replicas.
+
+        It considers only single changes, because a follower may also leave the ISR for lagging.
+        """
         if before is None or after.partition_epoch != before.partition_epoch + 1:
             return
         former = image.brokers.get(before.leader)
-        if former is None or not former.active or former.id not in self._aside_since or former.id == after.leader:
+        if former is None or not former.active or former.id not in self._demoted_since or former.id == after.leader:
             return
-        is_whole = (before.directories, before.replicas) == (after.directories, after.replicas)
-        if is_whole and len(after.isr) < min(_MIN_ISR, len(before.isr)):
+        has_same_replicas = (before.directories, before.replicas) == (after.directories, after.replicas)
+        if has_same_replicas and len(after.isr) < min(_MIN_ISR, len(before.isr)):
             self._problems.append(f"node {former.id} stepped aside, and left {after.isr} in {_PAIRS}-{after.index}")
 
 

@@ -1,6 +1,6 @@
-"""Incidents that end a world in which one cluster follows another, each with a judge of its own.
+"""Scripted incidents for a world with a cluster link, each with its own checks.
 
-They need a known order of events, so they come after the random faults. Each raises `AssertionError`.
+They need a known order of events, so they run after the random faults. Each raises `AssertionError`.
 """
 
 from __future__ import annotations
@@ -39,12 +39,12 @@ T = TypeVar("T")
 R = TypeVar("R", bound=Response)
 _WAIT_LIMIT_SECONDS: Final = 120.0
 LOOKS: Final = 16.0
-"""Seconds in which a link looks at the source three times."""
+"""Seconds in which a link polls the source three times."""
 _EVENTS: Final = "__sprawl_events"
 
 
 async def eventually(what: str, poll: Callable[[], Awaitable[T]], holds: Callable[[T], object] = lambda _: True) -> T:
-    """Repeats `poll` until it succeeds and its result `holds`."""
+    """Repeats `poll` until it succeeds and its result satisfies `holds`."""
     loop, found = asyncio.get_running_loop(), None
     until = loop.time() + _WAIT_LIMIT_SECONDS
     while loop.time() < until:
@@ -56,14 +56,14 @@ async def eventually(what: str, poll: Callable[[], Awaitable[T]], holds: Callabl
 
 
 class MovingGroup:
-    """A group at one cluster, with an offset in the first partition."""
+    """A consumer group on one cluster, which commits offsets for partition 0."""
 
     def __init__(self, links: ClientLinks, name: str = "movers") -> None:
         self._link, self._name = GroupLink(links, name), name
         self._member, self._epoch = "", -1
 
     async def beat(self, epoch: int) -> None:
-        """Joins with epoch 0, and leaves with -1."""
+        """Sends a heartbeat, which joins the group with epoch 0 and leaves it with -1."""
         request = ConsumerGroupHeartbeatRequest(group_id=self._name, member_id="member", member_epoch=epoch)
         if epoch == 0:
             request.rebalance_timeout_ms, request.subscribed_topic_names, request.topic_partitions = 1000, [TOPIC], []
@@ -79,8 +79,8 @@ class MovingGroup:
 
     async def offset(self) -> int | None:
         request = OffsetFetchRequest(groups=[OffsetFetchRequestGroup(group_id=self._name, topics=None)])
-        (told,) = (await self._ask(request, OffsetFetchResponse, 8)).groups
-        return next((each.partitions[0].committed_offset for each in told.topics), None)
+        (group_offsets,) = (await self._ask(request, OffsetFetchResponse, 8)).groups
+        return next((each.partitions[0].committed_offset for each in group_offsets.topics), None)
 
     async def _ask(self, request: Request, expect: type[R], version: int) -> R:
         while (answer := await self._link.ask(request, expect, version)) is None:
@@ -102,7 +102,7 @@ class LinkIncidents:
         self._runtime = source.world.driver.runtime
 
     async def elect_uncleanly(self) -> None:
-        """The source loses records that the copy has. The partition must have two replicas."""
+        """Forces an unclean election, so that the source loses records that the copy has. Needs two replicas."""
         await self._write()
         await asyncio.sleep(2)
         leader, follower = replicas_of(self._source, 0)
@@ -114,7 +114,7 @@ class LinkIncidents:
         leader.restart()
 
     async def expire_records(self) -> None:
-        """The source deletes records that a paused link has not copied. An event must name their offsets."""
+        """Deletes records on the source while the link is paused, and checks that an event reports their offsets."""
         await order_until_done(self._copy, "alter", settings={"paused": "true"})
         await asyncio.sleep(3)
         _, begin = await eventually("the copy's end", lambda: log_bounds(self._at_copy, TOPIC, 0))
@@ -125,25 +125,25 @@ class LinkIncidents:
             await self._write()
         await order_until_done(self._copy, "alter", settings={"paused": None})
         named = f"offsets {begin} to {end - 1} are missing"
-        await eventually(f"the event '{named}'", self._gaps, lambda found: any(named in each for each in found))
+        await eventually(f"the event '{named}'", self._gap_events, lambda found: any(named in each for each in found))
 
     async def move_group(self) -> None:
-        """A group continues here where it stopped there, and then keeps its own offset, also a lower one."""
-        there, here = MovingGroup(self._at_source), MovingGroup(self._at_copy)
-        await there.commit(0)
-        await eventually("a copied offset", here.offset, lambda found: found == 0)
+        """Checks that a moved group resumes at its source offset, and then keeps its own offset, even a lower one."""
+        source_group, copy_group = MovingGroup(self._at_source), MovingGroup(self._at_copy)
+        await source_group.commit(0)
+        await eventually("a copied offset", copy_group.offset, lambda found: found == 0)
         end = await self._write()
-        await there.commit(end)
-        await here.beat(0)
-        assert await here.offset() == end, f"the group begins at offset {await here.offset()}, not at {end}"
-        await here.commit(end - 1)
+        await source_group.commit(end)
+        await copy_group.beat(0)
+        assert await copy_group.offset() == end, f"the group begins at offset {await copy_group.offset()}, not at {end}"
+        await copy_group.commit(end - 1)
         await asyncio.sleep(self._rng.uniform(0, 6))
-        await here.beat(-1)
+        await copy_group.beat(-1)
         await asyncio.sleep(LOOKS)
-        assert await here.offset() == end - 1, "the source's offset has replaced that of the group's member"
+        assert await copy_group.offset() == end - 1, "the source's offset has replaced that of the group's member"
 
     async def recreate_topic(self, partitions: int) -> None:
-        """The copy of a topic that is created again stays as it is, until it is refreshed."""
+        """Recreates the source topic, and checks that its mirror stays unchanged until it is refreshed."""
         before = await eventually("the copy's offsets", lambda: log_bounds(self._at_copy, TOPIC, 0))
         request = DeleteTopicsRequest(topics=[DeleteTopicState(name=TOPIC)], topic_names=[TOPIC], timeout_ms=2000)
         await (await self._at_source.any()).request(request, expect=DeleteTopicsResponse)
@@ -155,7 +155,10 @@ class LinkIncidents:
         await order_until_done(self._copy, "refresh", topics=[TOPIC])
 
     async def lose_source(self) -> None:
-        """The source is lost with an open transaction, and a node here dies. No reader may wait for ever."""
+        """Checks that a failover unblocks read_committed consumers if the source is lost with an open transaction.
+
+        A node of the copy is killed during the failover.
+        """
         names = [member.name for member in self._source.members.values()]
         writer = TransactionWriter(self._runtime, names, "cashier", timeout_ms=600_000)
         await writer.start()
@@ -173,10 +176,10 @@ class LinkIncidents:
         )
 
     async def _write(self) -> int:
-        """Returns the source's end after one more record."""
+        """Produces one record to the source, and returns the offset after it."""
         return await eventually("a written record", lambda: send(self._at_source, 0, self._runtime.clock.wall_ms()))
 
-    async def _gaps(self) -> list[str]:
+    async def _gap_events(self) -> list[str]:
         _, end = await log_bounds(self._at_copy, _EVENTS, 0)
         batches = await stored_batches(self._at_copy, 0, end, topic=_EVENTS)
         events: list[Any] = [

@@ -1,4 +1,4 @@
-"""Two clusters of which one follows the other, and the comparison of their logs, batch by batch."""
+"""Helpers for two linked clusters, and for comparing their logs batch by batch."""
 
 from __future__ import annotations
 
@@ -90,7 +90,7 @@ def clients_of(cluster: SimulatedCluster) -> ClientLinks:
 
 
 def set_distance(source: SimulatedCluster, copy: SimulatedCluster, round_trip: float) -> None:
-    """Lets the packets between two clusters take longer."""
+    """Sets the network round-trip time between two clusters."""
     for there, here in product(source.members.values(), copy.members.values()):
         for names in ((there.name, here.name), (here.name, there.name)):
             copy.world.links.between(*names).distance = round_trip / 2
@@ -108,7 +108,7 @@ async def order(cluster: SimulatedCluster, name: str, **given: Any) -> Any:
 
 
 async def order_until_done(cluster: SimulatedCluster, name: str, **given: Any) -> Any:
-    """Repeats a request about the first link until it is carried out for all topics. Returns its answer."""
+    """Retries a request about the first link until it succeeds for all topics, and returns its response."""
     clock, rng = cluster.world.driver.runtime.clock, cluster.world.driver.runtime.rng
     until = clock.monotonic() + _WAIT_LIMIT_SECONDS
     while True:
@@ -126,12 +126,12 @@ async def order_until_done(cluster: SimulatedCluster, name: str, **given: Any) -
 async def send(
     links: ClientLinks, partition: int, now_ms: int, count: int = 1, *, acks: int = -1, topic: str = TOPIC
 ) -> int:
-    """Sends one batch once. Returns the offset behind it. Raises `ClientError`, `KeyError`."""
+    """Produces one batch without retries, and returns the offset after it. Raises `ClientError`, `KeyError`."""
     return await send_records(links, topic, partition, [Record(0, now_ms, None, b"0")] * count, acks) + count
 
 
 async def send_records(links: ClientLinks, topic: str, partition: int, records: list[Record], acks: int = -1) -> int:
-    """Returns the offset of the first record. Raises `ClientError`, `KeyError`."""
+    """Produces one batch without retries, and returns its base offset. Raises `ClientError`, `KeyError`."""
     data = PartitionProduceData(index=partition, records=bytes(build_batch(records)))
     request = ProduceRequest(
         acks=acks, timeout_ms=2000, topic_data=[TopicProduceData(name=topic, partition_data=[data])]
@@ -144,7 +144,7 @@ async def send_records(links: ClientLinks, topic: str, partition: int, records: 
 
 
 async def delete_records(links: ClientLinks, partition: int, offset: int, *, topic: str = TOPIC) -> None:
-    """Raises `ClientError`, `KeyError`."""
+    """Deletes the records before `offset`. Raises `ClientError`, `KeyError`."""
     wanted = DeleteRecordsTopic(
         name=topic, partitions=[DeleteRecordsPartition(partition_index=partition, offset=offset)]
     )
@@ -164,7 +164,7 @@ def replicas_of(cluster: SimulatedCluster, partition: int) -> list[SimulatedMemb
 
 
 def start_of(member: SimulatedMember, partition: int) -> int:
-    """Returns where a node's log begins. Raises `KeyError` if it is not open."""
+    """Returns a replica's log start offset. Raises `KeyError` if the log is not open."""
     services = None if member.node is None else member.node.services
     found = None if services is None else services.records.partitions.find(TOPIC, partition)
     if found is None:
@@ -209,7 +209,7 @@ async def stored_batches(links: ClientLinks, partition: int, until: int, *, topi
 
 
 async def log_bounds(links: ClientLinks, topic: str, partition: int, *, committed: bool = False) -> tuple[int, int]:
-    """Returns where the log of a partition begins, and its high watermark. Raises `ClientError`, `KeyError`."""
+    """Returns a partition's log start offset and high watermark. Raises `ClientError`, `KeyError`."""
     client = await links.to((await links.leaders(topic))[partition])
     found = []
     for time in (_EARLIEST, _LATEST):
@@ -228,7 +228,7 @@ async def log_bounds(links: ClientLinks, topic: str, partition: int, *, committe
 async def replica_batches(
     links: ClientLinks, node: str, partition: int, start: int, end: int, *, topic: str = TOPIC
 ) -> list[StoredBatch]:
-    """Reads what one replica has of a partition. Raises `ClientError`."""
+    """Fetches the batches from `start` to `end` from one replica. Raises `ClientError`."""
     found: list[StoredBatch] = []
     client, offset = await links.to(node), start
     while offset < end:
@@ -248,7 +248,7 @@ async def replica_batches(
 
 
 class LinkedGroups:
-    """A group that commits at the source, and its offsets at the copy."""
+    """Commits a group's offsets on the source, and checks the synced offsets on the copy."""
 
     def __init__(self, at_source: ClientLinks, at_copy: ClientLinks, rng: random.Random) -> None:
         self._at_source = at_source
@@ -256,7 +256,7 @@ class LinkedGroups:
         self._rng = rng
 
     async def commit(self, topic: str, partitions: int) -> None:
-        """Commits the end of each partition again and again."""
+        """Repeatedly commits the end offset of each partition."""
         while True:
             await asyncio.sleep(self._rng.uniform(0.1, 1))
             try:
@@ -275,7 +275,7 @@ class LinkedGroups:
                 continue
 
     async def watch(self, topic: str) -> None:
-        """Raises `AssertionError` if the copy has an offset above its high watermark."""
+        """Checks that no committed offset on the copy exceeds its high watermark. Raises `AssertionError`."""
         while True:
             await asyncio.sleep(0.5)
             try:
@@ -289,7 +289,7 @@ class LinkedGroups:
                 continue
 
     async def _coordinator(self, links: ClientLinks) -> KafkaClient:
-        """Raises `ClientError`."""
+        """Returns a connection to the group's coordinator. Raises `ClientError`."""
         request = FindCoordinatorRequest(key=_GROUP, key_type=0)
         found = await (await links.any()).request(request, version=3, expect=FindCoordinatorResponse)
         if found.error_code:
@@ -298,8 +298,10 @@ class LinkedGroups:
 
 
 class EpochReader:
-    """Reads a partition like consumers that know leader epochs (KIP-320). After each new leader epoch, it asks how far
-    its records are still valid, and drops the others."""
+    """A consumer that detects log truncation (KIP-320).
+
+    After each leader epoch change, it validates its position and drops the records that were truncated.
+    """
 
     def __init__(self, links: ClientLinks, partition: int, *, topic: str = TOPIC) -> None:
         self._links = links
@@ -342,7 +344,7 @@ class EpochReader:
             self.batches.pop()
 
     async def _fetch(self, client: KafkaClient) -> bool:
-        """Returns False if the metadata is out of date."""
+        """Fetches once. Returns False if the metadata must be refreshed."""
         offset = self.next_offset
         wanted = FetchPartition(
             partition=self._partition,
@@ -367,5 +369,5 @@ class EpochReader:
 
 
 async def forward_writes(cluster: SimulatedCluster) -> None:
-    """Lets producers write to mirrors."""
+    """Enables write forwarding, so that producers can write to mirror topics."""
     await order(cluster, "alter", link_name=FIRST_LINK, settings={"writes": "forward"})

@@ -1,4 +1,4 @@
-"""The losses that the plans of repairs have named. Nothing else excuses a loss."""
+"""Tracks the data loss that repair plans have reported. No other loss is allowed."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ class WrittenValue:
 
 @dataclass(slots=True)
 class Booking:
-    """One transaction."""
+    """The records and commit times of one transaction."""
 
     producer_id: int
     parts: list[WrittenValue] = field(default_factory=list)
@@ -44,7 +44,7 @@ class Booking:
 
 @dataclass(frozen=True, slots=True)
 class PlanPromise:
-    """The plan of a repair, in the world's time. The defaults allow no loss."""
+    """The guarantees of a repair plan, in simulation time. The defaults allow no loss."""
 
     at: float = -math.inf
     """Time of the repair. The plan excuses nothing that was sent later."""
@@ -63,7 +63,10 @@ class PlanPromise:
 
 
 class NamedLosses:
-    """The plans of all repairs of a world; false without any. Each `at` is a time of the clients' monotonic clock."""
+    """The plans of all repairs in a world. It is falsy if there are none.
+
+    Each `at` parameter is a time on the clients' monotonic clock.
+    """
 
     def __init__(self, simulation: Simulation) -> None:
         self._simulation = simulation
@@ -83,13 +86,13 @@ class NamedLosses:
         return self.keeps(WrittenValue(b"", ValuePlace(topic, partition), offset, time, time))
 
     def without_lost(self, topic: str, journal: list[Entry]) -> list[Entry]:
-        """Returns a producer's journal without the acknowledgements of records that may be lost."""
+        """Returns a producer's history without the acknowledgments of records that may be lost."""
         return [
             entry for entry in journal if entry[0] != "ack" or self.keeps_record(topic, entry[2], entry[4], entry[1])
         ]
 
     def kept_offsets(self, topic: str, journal: list[Entry]) -> dict[int, int]:
-        """Returns the offset of each value of a producer that must be there."""
+        """Returns the offset of each value that a producer has written and that must have survived."""
         return {entry[3]: entry[4] for entry in self.without_lost(topic, journal) if entry[0] == "ack"}
 
     def keeps_change(self, topic: str, at: float) -> bool:
@@ -119,7 +122,7 @@ class NamedLosses:
 
 
 def world_time(simulation: Simulation, wall_seconds: float, wrong_ms: int = CLOCKS_DIFFER_MS) -> float:
-    """Returns the earliest time of the world at which a node's clock can have shown `wall_seconds`."""
+    """Returns the earliest simulation time at which a node's clock can have shown `wall_seconds`."""
     age = simulation.driver.runtime.clock.wall_ms() / 1000 - wall_seconds
     return simulation.now - age - wrong_ms / 1000
 

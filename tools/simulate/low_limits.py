@@ -1,4 +1,4 @@
-"""Lowers limits of the program that a short world would never reach."""
+"""Lowers limits of the broker that a short simulation would never reach."""
 
 from __future__ import annotations
 
@@ -28,16 +28,16 @@ class LowLimits:
 
     @contextmanager
     def applied(self) -> Iterator[None]:
-        begin = CoordinatorWriter.__init__
+        original_init = CoordinatorWriter.__init__
 
-        def begin_small(journal: CoordinatorWriter, *arguments: Any) -> None:
+        def init_with_small_snapshots(journal: CoordinatorWriter, *arguments: Any) -> None:
             *others, snapshot_bytes = arguments
-            begin(journal, *others, min(snapshot_bytes, self.snapshot_bytes))
+            original_init(journal, *others, min(snapshot_bytes, self.snapshot_bytes))
 
         with (
             patch.object(state_machine, "LAST_EPOCH", self.last_epoch),
             patch.object(records, "LAST_EPOCH", self.last_epoch),
-            patch.object(CoordinatorWriter, "__init__", begin_small),
+            patch.object(CoordinatorWriter, "__init__", init_with_small_snapshots),
             patch.object(writer, "SNAPSHOT_PAUSE_SECONDS", min(self.snapshot_bytes / 20_000, 1.0)),
             patch.dict(settings._FIXED_ATTRIBUTES, segment_ms=2000),  # only closed segments are compacted
             patch.multiple(copier, _FREE_SECONDS=3.0, _MOVED_AFTER_MS=2000),

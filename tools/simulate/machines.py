@@ -17,26 +17,28 @@ from tools.simulate.cluster import SimulatedCluster, SimulatedMember, rack_of
 from tools.simulate.invariants import InvariantError, Invariants
 
 _SIZES: Final = ((3, 2, 2), (3, 2, 2), (3, 1, 1), (2, 2, 2), (2, 2, 1), (3, 3, 3), (1,) * 6)
-"""Nodes on each machine."""
-_FEWEST_FOUNDERS: Final = 3
-_OF_RACKS: Final = 0.5
-"""Share of the faults that strike a whole rack, where there are racks."""
-_SPREADING: Final = 120.0
+"""The possible layouts, as the number of nodes on each machine."""
+_MIN_INITIAL_NODES: Final = 3
+_RACK_FAULT_RATE: Final = 0.5
+"""The fraction of faults that affect a whole rack, in layouts with racks."""
+_SPREAD_TIMEOUT_SECONDS: Final = 120.0
 
 
 @dataclass(frozen=True, slots=True)
 class MachineLayout:
     sizes: tuple[int, ...]
-    """Nodes on each machine. Ids are counted machine by machine, so that the lowest ids share a machine or a rack."""
+    """The number of nodes on each machine. IDs are assigned machine by machine, so the lowest share a
+    machine or rack.
+    """
     racks: bool = False
     late: bool = False
-    """True if the first machine is alone until it has topics."""
+    """True if the other machines join only after the first one has topics."""
 
     @classmethod
     def drawn(cls, rng: random.Random) -> MachineLayout:
         sizes = rng.choice(_SIZES)
         racks = max(sizes) == 1 or (min(sizes) > 1 and rng.random() < 0.5)
-        return cls(sizes, racks, late=sizes[0] >= _FEWEST_FOUNDERS and rng.random() < 0.7)
+        return cls(sizes, racks, late=sizes[0] >= _MIN_INITIAL_NODES and rng.random() < 0.7)
 
     @property
     def founders(self) -> int:
@@ -44,7 +46,7 @@ class MachineLayout:
         return self.sizes[0] if self.late else sum(self.sizes)
 
     def settings_of(self, node_id: int) -> dict[str, str]:
-        """Returns the machine and the rack of a node. Nodes beyond the layout go to its machines by turns."""
+        """Returns the host and rack settings of a node. Nodes beyond the layout are assigned round-robin."""
         machines = [machine for machine, size in enumerate(self.sizes) for _ in range(size)]
         machine = machines[node_id - 1] if node_id <= len(machines) else node_id % len(self.sizes)
         rack = {"broker.rack": rack_of(3 * machine // len(self.sizes))} if self.racks else {}
@@ -77,11 +79,11 @@ class MachineFaults:
         self._start = start
 
     async def crash(self, rng: random.Random, length: float) -> bool:
-        return await self._lose_power(self._struck(rng), length)
+        return await self._lose_power(self._choose_victims(rng), length)
 
     async def isolate(self, rng: random.Random, length: float) -> bool:
         """Cuts a machine or a rack off from the other nodes, half the time from clients too."""
-        inside = [member.name for member in self._struck(rng)]
+        inside = [member.name for member in self._choose_victims(rng)]
         outside = [member.name for member in self._cluster.members.values() if member.name not in inside]
         if rng.random() < 0.5:
             outside.append(self._cluster.world.driver.name)
@@ -89,8 +91,10 @@ class MachineFaults:
         return await self._cut([*outward, *((far, near) for near, far in outward)], length)
 
     async def restart(self, rng: random.Random, length: float) -> bool:
-        """Stops the nodes of a machine or a rack at once and in order, as their supervisor does."""
-        running = [member for member in self._struck(rng) if member.up and member.node and member.node.ready]
+        """Shuts down all nodes of a machine or a rack cleanly and concurrently, as their supervisor does, and restarts
+        them.
+        """
+        running = [member for member in self._choose_victims(rng) if member.up and member.node and member.node.ready]
         stopping = asyncio.gather(*(member.stop() for member in running))
         try:
             await asyncio.shield(stopping)
@@ -104,9 +108,9 @@ class MachineFaults:
             self._start(member)
         return bool(running)
 
-    def _struck(self, rng: random.Random) -> list[SimulatedMember]:
+    def _choose_victims(self, rng: random.Random) -> list[SimulatedMember]:
         has_racks = any("broker.rack" in member.config for member in self._cluster.members.values())
-        setting = "broker.rack" if has_racks and rng.random() < _OF_RACKS else "sprawl.host"
+        setting = "broker.rack" if has_racks and rng.random() < _RACK_FAULT_RATE else "sprawl.host"
         return rng.choice(list(members_by(self._cluster, setting).values()))
 
 
@@ -114,15 +118,15 @@ async def until_spread(cluster: SimulatedCluster, invariants: Invariants) -> Non
     """Waits until no two voters, and no two replicas, share a machine or a rack. Raises `InvariantError`."""
     problem = ""
     try:
-        async with asyncio.timeout(_SPREADING):
-            while problem := invariants.unhealthy_reason() or next(_shared_places(cluster), ""):
+        async with asyncio.timeout(_SPREAD_TIMEOUT_SECONDS):
+            while problem := invariants.unhealthy_reason() or next(_placement_violations(cluster), ""):
                 await asyncio.sleep(0.25)
     except TimeoutError:
-        raise InvariantError(f"not spread within {_SPREADING:g} s: {problem}") from None
+        raise InvariantError(f"not spread within {_SPREAD_TIMEOUT_SECONDS:g} s: {problem}") from None
 
 
-def _shared_places(cluster: SimulatedCluster) -> Iterator[str]:
-    """The quorum must have a leader."""
+def _placement_violations(cluster: SimulatedCluster) -> Iterator[str]:
+    """Describes each machine or rack that has two voters, or two replicas of a partition. Needs a quorum leader."""
     quorums = (member.node.services.quorum for member in cluster.up if member.node and member.node.services)
     quorum = next(quorum for quorum in quorums if quorum.leading)
     holders = {"the voters": tuple(quorum.voters.ids)}

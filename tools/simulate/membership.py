@@ -1,5 +1,4 @@
-"""Changes of a simulated cluster that its operators make: nodes that join, replicas that move, leaders that change, and
-how many replicas must be in sync."""
+"""Administrative changes during a simulation: new nodes, reassignments, elections and min.insync.replicas."""
 
 from __future__ import annotations
 
@@ -27,15 +26,15 @@ from sprawl_protocol.messages import (
 from tools.simulate.cluster import PORT, SimulatedCluster, SimulatedMember
 from tools.simulated_runtime import Simulation
 
-_MOST_NODES: Final = 8
+_MAX_NODES: Final = 8
 _WAIT_LIMIT_SECONDS: Final = 3.0
 _TIMEOUT_MS: Final = 2000
 _HANDOVER_MS: Final = 20_000
-"""An election waits for the end of a deaf leader's lease."""
+"""Long enough for an election to wait until the lease of an unreachable leader expires."""
 _TOPIC: Final = 2
 _SET: Final = 0
-_SOON: Final = 0.05
-"""Seconds in which a move of a small partition ends."""
+_REASSIGNMENT_SECONDS: Final = 0.05
+"""Seconds that the reassignment of a small partition takes."""
 _COORDINATOR_TOPICS: Final = ("__consumer_offsets", "__transaction_state", "__share_group_state")
 
 
@@ -45,21 +44,21 @@ class VoterMembership:
         self._cluster = cluster
 
     async def join(self, rng: random.Random, length: float) -> bool:
-        """A new node, with an empty disk and everyone's address."""
-        if len(self._cluster.members) >= _MOST_NODES:
+        """Starts a new node with an empty disk."""
+        if len(self._cluster.members) >= _MAX_NODES:
             return False
         await asyncio.sleep(0)
         self._cluster.join().start()
         return True
 
     async def move(self, rng: random.Random, length: float) -> bool:
-        """One partition goes to other nodes."""
+        """Reassigns one partition to random nodes."""
         async with _Operator(self._world, self._cluster, rng) as operator:
             return await operator.move()
         return False
 
     async def move_often(self, rng: random.Random, length: float) -> bool:
-        """Each second a diskless partition gets other nodes, and the first of them leads."""
+        """Reassigns a diskless partition and elects the preferred leaders, once per second."""
         moved = False
         for _ in range(1 + int(length)):
             async with _Operator(self._world, self._cluster, rng) as operator:
@@ -68,26 +67,28 @@ class VoterMembership:
         return moved
 
     async def move_coordinators(self, rng: random.Random, moving: Callable[[int], None]) -> bool:
-        """Takes all coordinators from one node. `moving` gets that node just after the moves have begun."""
+        """Moves all coordinators off one node, and calls `moving` with its ID just after the reassignments
+        have begun.
+        """
         async with _Operator(self._world, self._cluster, rng) as operator:
             return await operator.move_coordinators(moving)
         return False
 
     async def elect(self, rng: random.Random, length: float) -> bool:
-        """The preferred leaders lead again."""
+        """Elects the preferred leaders."""
         async with _Operator(self._world, self._cluster, rng) as operator:
             return await operator.elect()
         return False
 
     async def demand(self, rng: random.Random, length: float) -> bool:
-        """More replicas must be in sync, or fewer; never one alone, whose disk may be the next to be lost."""
+        """Sets a topic's min.insync.replicas to 2 or 3. Never to 1, because that replica's disk may be lost next."""
         async with _Operator(self._world, self._cluster, rng) as operator:
             return await operator.demand()
         return False
 
 
 class _Operator:
-    """Speaks to one node. What goes wrong on the way ends what was begun, and no more."""
+    """An admin client of one node. A connection error or timeout abandons the operation, and is suppressed."""
 
     def __init__(self, world: Simulation, cluster: SimulatedCluster, rng: random.Random) -> None:
         self._client = KafkaClient(world.driver.runtime, timeout=_WAIT_LIMIT_SECONDS)
@@ -101,15 +102,15 @@ class _Operator:
         self._client.abort()
         return kind is not None and issubclass(kind, ClientError | OSError | TimeoutError)
 
-    async def _topics(self) -> MetadataResponse:
+    async def _fetch_metadata(self) -> MetadataResponse:
         await self._client.connect(self._rng.choice(self._members).name, PORT)
         return await self._client.request(MetadataRequest(topics=None), version=12, expect=MetadataResponse)
 
     async def move(self, *, diskless: bool = False) -> bool:
-        """`diskless`: only partitions of diskless topics."""
-        seen = await self._topics()
+        """Reassigns a random partition, which belongs to a diskless topic if `diskless` is set."""
+        metadata = await self._fetch_metadata()
         nodes = [member.node_id for member in self._members]
-        topics = [topic for topic in seen.topics if topic.partitions]
+        topics = [topic for topic in metadata.topics if topic.partitions]
         if diskless:
             topics = [topic for topic in topics if self._is_diskless(topic.name or "")]
         if not topics:
@@ -128,7 +129,7 @@ class _Operator:
 
     async def move_coordinators(self, moving: Callable[[int], None]) -> bool:
         """Removes the node's replicas if enough others exist. Otherwise another replica becomes the preferred one."""
-        await self._topics()  # with sprawl.routing=any, this answer hides the leaders
+        await self._fetch_metadata()  # with sprawl.routing=any, this answer hides the leaders
         images = (member.node.image for member in self._members if member.up and member.node is not None)
         image = max(filter(None, images), key=lambda image: image.offset, default=None)
         internal = [image.topics[name] for name in _COORDINATOR_TOPICS if image and name in image.topics]
@@ -148,7 +149,7 @@ class _Operator:
                 topics.append(ReassignableTopic(name=topic.name, partitions=moved))
         request = AlterPartitionReassignmentsRequest(timeout_ms=_TIMEOUT_MS, topics=topics)
         await self._client.request(request, expect=AlterPartitionReassignmentsResponse)
-        await asyncio.sleep(self._rng.random() * _SOON)
+        await asyncio.sleep(self._rng.random() * _REASSIGNMENT_SECONDS)
         moving(node)
         await self._client.request(
             ElectLeadersRequest(election_type=0, topic_partitions=None, timeout_ms=_HANDOVER_MS),
@@ -164,7 +165,7 @@ class _Operator:
         )
 
     async def elect(self) -> bool:
-        await self._topics()
+        await self._fetch_metadata()
         answer = await self._client.request(
             ElectLeadersRequest(election_type=0, topic_partitions=None, timeout_ms=_TIMEOUT_MS),
             expect=ElectLeadersResponse,
@@ -172,8 +173,8 @@ class _Operator:
         return not answer.error_code
 
     async def demand(self) -> bool:
-        seen = await self._topics()
-        names = [topic.name for topic in seen.topics if topic.name and not topic.is_internal]
+        metadata = await self._fetch_metadata()
+        names = [topic.name for topic in metadata.topics if topic.name and not topic.is_internal]
         if not names:
             return False
         wanted = IncrementalAlterConfigsRequestAlterableConfig(

@@ -1,7 +1,7 @@
-"""Producers move from one cluster to the other while both have faults, and the topic's home changes under load.
+"""Migrates producers and a topic between two clusters, under load and while both have faults.
 
-The producers have five batches in flight, and two of them share a partition. The judge demands that each acknowledged
-record is in both clusters once, at its offset, in order, and under its producer's id. `moving_consumers.py` moves too.
+The producers have five batches in flight, and two of them share a partition. Each acknowledged record must be in both
+clusters once, at its offset, in order, and with its producer ID. `moving_consumers.py` migrates the consumers.
 """
 
 from __future__ import annotations
@@ -37,12 +37,12 @@ from tools.simulated_runtime import SimulatedRuntime
 
 AMBUSHES: Final = ("lagging_follower", "isolated_leader", "slow_source", "distant_source", "lost_connections")
 CONSUMERS: Final = {"share": MovingShareGroup, "transactions": MovingApplication}
-_QUIET: Final = 3
+_QUIET_SECONDS: Final = 3
 """Seconds for which no producer may have written to the source directly."""
 
 
 class MovingProducer(EagerProducer):
-    """Keeps its producer id and its sequence when it moves, as after a change in the DNS."""
+    """A producer that keeps its ID and sequence numbers when it switches clusters, as after a DNS change."""
 
     def __init__(self, runtime: SimulatedRuntime, partition: int, pause: float) -> None:
         self.seen = Seen()
@@ -69,7 +69,7 @@ class MovingProducer(EagerProducer):
             await super()._send(client)
 
     async def check(self, clients: ClientLinks) -> None:
-        """Raises `AssertionError` unless a cluster has this producer's acknowledged records."""
+        """Checks that a cluster has all of this producer's acknowledged records. Raises `AssertionError`."""
         end = max(self.seen.acknowledged.values()) + 1
         bounds = partial(log_bounds, clients, TOPIC, self.partition)
         await eventually(f"offset {end}", bounds, lambda offsets: offsets[1] >= end)
@@ -96,7 +96,11 @@ class SimulatedMove:
         consumers: str,
         pauses: Sequence[float],
     ) -> None:
-        """`ambush`: one of `AMBUSHES` for all promotions; empty: any. `consumers`: one of `CONSUMERS`, or empty."""
+        """Prepares the producers.
+
+        `ambush` is the fault from `AMBUSHES` that hits every promotion, or empty for a random one. `consumers` is a key
+        of `CONSUMERS`, or empty.
+        """
         self._consumers = consumers
         self._runtime = runtime
         self._ambush = ambush
@@ -110,14 +114,14 @@ class SimulatedMove:
             producer.patiences_ms = (2000,)  # a repeated batch would make up for a lost one
 
     async def run(self, strike: Callable[[], Awaitable[None]]) -> None:
-        """`strike` lets faults happen, and returns when they are healed. Raises `AssertionError`."""
+        """Runs the migration during `strike`, which injects faults until they are healed. Raises `AssertionError`."""
         await order_until_done(self._copy, "alter", settings={"writes": "forward"})
         await self._until_metadata_is_applied()
         async with asyncio.TaskGroup() as tasks:
             for producer in self._producers:
                 producer.move(self._rng.choice((self._source, self._copy)))
             producing = [tasks.create_task(producer.run()) for producer in self._producers]
-            moving = [tasks.create_task(self._change())]
+            moving = [tasks.create_task(self._promote_and_return())]
             if self._consumers:
                 moving.append(
                     tasks.create_task(CONSUMERS[self._consumers](self._runtime, self._source, self._copy).run())
@@ -143,7 +147,9 @@ class SimulatedMove:
                 await asyncio.sleep(PAUSE)
 
     async def _write_without_id(self, seconds: float) -> None:
-        """Writes batches without a producer id, which go back as those of the spare producer."""
+        """Produces batches without a producer ID, which the link writes back to the source with its spare
+        producer ID.
+        """
         clock = self._runtime.clock
         until = clock.monotonic() + seconds
         while clock.monotonic() < until:
@@ -151,8 +157,8 @@ class SimulatedMove:
                 await send(self._at_copy, 0, clock.wall_ms(), self._rng.randint(1, 3))
             await asyncio.sleep(self._rng.uniform(0, 0.1))
 
-    async def _change(self) -> None:
-        """Promotes the topic. In most worlds, it then returns, and may be promoted again."""
+    async def _promote_and_return(self) -> None:
+        """Promotes the topic. In most worlds, then returns it to the source, and may promote it again."""
         for step in range(self._rng.randint(1, 4)):
             if step % 2:
                 await self._write_without_id(self._rng.uniform(0, 3))
@@ -165,20 +171,20 @@ class SimulatedMove:
                 producer.move(self._copy)
             if self._ambush:
                 await self._until_acknowledged()
-            quiet = 0 if self._ambush else self._rng.choice((0, _QUIET))
+            quiet = 0 if self._ambush else self._rng.choice((0, _QUIET_SECONDS))
             async with getattr(self, f"_{self._ambush or self._rng.choice(AMBUSHES)}")():
                 await order_until_done(self._copy, "promote", topics=[TOPIC], quiet=quiet, plan=False)
 
-    # Faults that aim at a promotion. Random ones rarely meet its few milliseconds.
+    # Faults that target a promotion, because random faults rarely hit its few milliseconds.
 
     @asynccontextmanager
     async def _lagging_follower(self) -> AsyncIterator[None]:
-        """The next leader here gets no records for a moment, and the leader dies right after the promotion."""
+        """Makes the copy's next leader lag briefly, and kills the current leader right after the promotion."""
         leader, others = await self._leader(self._copy, self._at_copy)
-        heir = self._rng.choice(others)
+        successor = self._rng.choice(others)
         with suppress(KeyError):
-            heir = next((member for member in replicas_of(self._copy, 0) if member is not leader), heir)
-        self._cut(leader, [heir], 0.9)
+            successor = next((member for member in replicas_of(self._copy, 0) if member is not leader), successor)
+        self._cut(leader, [successor], 0.9)
         await asyncio.sleep(0.3)
         yield
         if leader.up:
@@ -189,14 +195,16 @@ class SimulatedMove:
 
     @asynccontextmanager
     async def _isolated_leader(self) -> AsyncIterator[None]:
-        """The leader here reaches producers and the source, but not its cluster, which elects another one."""
+        """Isolates the copy's leader from its cluster, which elects another. Producers and the source still
+        reach it.
+        """
         self._cut(*await self._leader(self._copy, self._at_copy), 25)
         await asyncio.sleep(12)
         yield
 
     @asynccontextmanager
     async def _slow_source(self) -> AsyncIterator[None]:
-        """The source's leader takes a batch, but answers late, because a follower there is behind."""
+        """Makes a follower on the source lag, so that its leader appends a batch but acknowledges it late."""
         leader, others = await self._leader(self._source, self._at_source)
         self._cut(leader, [self._rng.choice(others)], 0.3)
         await asyncio.sleep(0.06)
@@ -204,7 +212,7 @@ class SimulatedMove:
 
     @asynccontextmanager
     async def _distant_source(self) -> AsyncIterator[None]:
-        """Answers of the source take long, and those of one connection overtake those of another."""
+        """Delays the source's responses randomly, so that those of different connections are reordered."""
         world, pairs = self._copy.world, product(self._source.members.values(), self._copy.members.values())
         links = [world.links.between(one.name, other.name) for one, other in pairs]
         for each in links:
@@ -216,7 +224,7 @@ class SimulatedMove:
 
     @asynccontextmanager
     async def _lost_connections(self) -> AsyncIterator[None]:
-        """The connections between the clusters end again and again, with batches and answers in flight."""
+        """Repeatedly resets the connections between the clusters, with requests and responses in flight."""
         world = self._copy.world
         for moment in (0.0, self._rng.uniform(0.8, 1), self._rng.uniform(1.6, 2), self._rng.uniform(2, 2.5)):
             for there, here in product(names_of(self._source), names_of(self._copy)):
@@ -236,15 +244,15 @@ class SimulatedMove:
         world = self._copy.world
         world.links.split([one.name], [each.name for each in others])
 
-        def mend() -> None:
+        def heal() -> None:
             for other in others:
                 for link in (world.links.between(one.name, other.name), world.links.between(other.name, one.name)):
                     link.tcp_blocked = link.udp_blocked = False
 
-        world.at(world.now + seconds, mend)
+        world.at(world.now + seconds, heal)
 
     async def judge(self) -> None:
-        """Raises `AssertionError`."""
+        """Checks that both clusters have the same records and group offsets, and disjoint producer IDs."""
         for producer, clients in product(self._producers, (self._at_copy, self._at_source)):
             await producer.check(clients)
         end = max(self._producers[0].seen.acknowledged.values()) + 1
@@ -256,11 +264,14 @@ class SimulatedMove:
         here, there = MovingGroup(self._at_copy), MovingGroup(self._at_source)
         await here.commit(1)
         await eventually("the group's offset at the source", there.offset, lambda found: found == 1)
-        ids = [await eventually("a producer id", partial(_new_id, each)) for each in (self._at_source, self._at_copy)]
+        ids = [
+            await eventually("a producer id", partial(_new_producer_id, each))
+            for each in (self._at_source, self._at_copy)
+        ]
         assert abs(ids[0] - ids[1]) > 2**31, f"the producer ids of both clusters will meet: {ids}"
 
     async def difference(self, index: int) -> str:
-        """Returns how the replicas of a partition differ; empty if they do not."""
+        """Describes how the replicas of a partition differ. Returns an empty string if they are identical."""
         try:
             bounds = await log_bounds(self._at_copy, TOPIC, index)
             names = names_of(self._copy)
@@ -271,11 +282,11 @@ class SimulatedMove:
         return f"{', '.join(different)} differs from {names[0]}" if different else ""
 
 
-async def _new_id(links: ClientLinks) -> int:
-    """Raises `ClientError`."""
-    told = await (await links.any()).request(
+async def _new_producer_id(links: ClientLinks) -> int:
+    """Allocates a producer ID. Raises `ClientError`."""
+    response = await (await links.any()).request(
         InitProducerIdRequest(transactional_id=None), expect=InitProducerIdResponse
     )
-    if told.error_code:
-        raise ClientError(f"the broker answers {told.error_code}")
-    return told.producer_id
+    if response.error_code:
+        raise ClientError(f"the broker answers {response.error_code}")
+    return response.producer_id

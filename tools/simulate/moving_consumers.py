@@ -1,6 +1,6 @@
-"""Consumers that change sides during a simulated move: a share group, and an application with transactions.
+"""Consumers that switch clusters during a simulated migration: a share group, and a transactional application.
 
-Each has a judge of its own, and raises `AssertionError`.
+Each has its own checks, and raises `AssertionError`.
 """
 
 from __future__ import annotations
@@ -25,23 +25,24 @@ from tools.simulate.transactions import (
 from tools.simulate.workloads.sharers import Deliveries, Sharer
 from tools.simulated_runtime import SimulatedRuntime
 
-_WORKERS: Final = "moving-sharers"
+_SHARE_GROUP: Final = "moving-sharers"
 _APPLICATION: Final = "counter"
 _INPUT: Final = "jobs"
 _OUTPUT: Final = "results"
-_SECONDS: Final = 180.0
+_TIMEOUT_SECONDS: Final = 180.0
 
 
 class MovingShareGroup:
-    """A share group with one member, which reads the moving topic on one side after the other.
+    """A share group with one member, which consumes the topic from each cluster in turn.
 
-    A share group without a position begins at the end of the log. So the group must get every record behind its first
-    one, although producers write while it has no member."""
+    A share group without a start offset begins at the end of the log. The group must get every record after its first
+    one, although producers write while it has no member.
+    """
 
     def __init__(self, runtime: SimulatedRuntime, source: SimulatedCluster, copy: SimulatedCluster) -> None:
         self._runtime = runtime
         self._sides = source, copy, source
-        self._all = Deliveries()
+        self._all_deliveries = Deliveries()
         self._members = 0
 
     async def run(self) -> None:
@@ -50,37 +51,44 @@ class MovingShareGroup:
             await asyncio.sleep(LOOKS)
 
     async def _read_at(self, side: SimulatedCluster) -> None:
-        """Reads until the group has new records, and has skipped none."""
+        """Consumes from one cluster until the group has received new records and has skipped none."""
         seen = Deliveries()
         self._members += 1
-        member = Sharer(self._runtime, names_of(side), _WORKERS, self._members, seen)
+        member = Sharer(self._runtime, names_of(side), _SHARE_GROUP, self._members, seen)
         member.hurries = True
-        before = set(self._all.judge.deliveries)
+        before = set(self._all_deliveries.judge.deliveries)
         reading = asyncio.create_task(member.run())
-        until = self._runtime.clock.monotonic() + _SECONDS
+        until = self._runtime.clock.monotonic() + _TIMEOUT_SECONDS
         try:
-            while not seen.finished - before or self._all.lost():
+            while not seen.finished - before or self._all_deliveries.lost():
                 assert self._runtime.clock.monotonic() < until, (
-                    f"a share group never got {self._all.lost()[:5] or 'more'}"
+                    f"a share group never got {self._all_deliveries.lost()[:5] or 'more'}"
                 )
                 if (await asyncio.wait([reading], timeout=0.5))[0]:
                     reading.result()
-                self._all.judge.delivered(list(seen.judge.deliveries))
+                self._all_deliveries.judge.delivered(list(seen.judge.deliveries))
         finally:
             reading.cancel()
-        self._all.judge.delivered(list(seen.judge.deliveries))
-        leave = ShareGroupHeartbeatRequest(group_id=_WORKERS, member_id=f"member-{self._members}", member_epoch=-1)
+        self._all_deliveries.judge.delivered(list(seen.judge.deliveries))
+        leave = ShareGroupHeartbeatRequest(group_id=_SHARE_GROUP, member_id=f"member-{self._members}", member_epoch=-1)
         with suppress(TransactionError):  # the member's session has ended already
             await ask_coordinator(
-                clients_of(side), _WORKERS, leave, ShareGroupHeartbeatResponse, 1, lambda answer: answer.error_code, 0
+                clients_of(side),
+                _SHARE_GROUP,
+                leave,
+                ShareGroupHeartbeatResponse,
+                1,
+                lambda answer: answer.error_code,
+                0,
             )
 
 
 class MovingApplication:
-    """Writes one result for each input record, in transactions that also commit its offset in the input.
+    """Writes one result for each input record, in transactions that also commit the input offset.
 
-    It runs at the source, then here after the promotion, then at the source again. No transaction goes back. So the
-    source's results are complete only if the application goes on there from its last transaction at the source."""
+    It runs on the source, on the copy after the promotion, and on the source again. Transactions are not written back,
+    so the source's results are complete only if the application resumes from its last transaction on the source.
+    """
 
     def __init__(self, runtime: SimulatedRuntime, source: SimulatedCluster, copy: SimulatedCluster) -> None:
         self._runtime = runtime
@@ -101,7 +109,7 @@ class MovingApplication:
         await self._work_at(self._source, at_source)
 
     async def _offset_at(self, clients: ClientLinks) -> int:
-        """Raises `ClientError`, `KeyError`."""
+        """Returns the application's committed input offset. Raises `ClientError`, `KeyError`."""
         await log_bounds(clients, _INPUT, 0)
         return await stable_offset(clients, _APPLICATION, _INPUT)
 
@@ -110,7 +118,7 @@ class MovingApplication:
         rng = self._runtime.rng
         adding = partial(send, clients, 0, self._runtime.clock.wall_ms(), rng.randint(2, 6), topic=_INPUT)
         end = await eventually("new input", adding)
-        async with asyncio.timeout(_SECONDS):
+        async with asyncio.timeout(_TIMEOUT_SECONDS):
             while True:
                 with suppress(TransactionError):  # a fault has lasted longer than the transaction's timeout
                     await self._process(side, clients, end)
@@ -120,7 +128,7 @@ class MovingApplication:
         return end
 
     async def _process(self, side: SimulatedCluster, clients: ClientLinks, end: int) -> None:
-        """Raises `TransactionError`."""
+        """Processes the input up to `end`, and aborts some transactions. Raises `TransactionError`."""
         rng = self._runtime.rng
         writer = TransactionWriter(
             self._runtime, names_of(side), _APPLICATION, version=rng.choice((1, 2)), topic=_OUTPUT
@@ -128,9 +136,9 @@ class MovingApplication:
         await writer.start()
         offset = max(await stable_offset(clients, _APPLICATION, _INPUT), 0)
         while offset < end:
-            behind = min(offset + rng.randint(1, 3), end)
-            await writer.write(0, *(b"%d" % number for number in range(offset, behind)))
-            await writer.commit_offset(_APPLICATION, behind, _INPUT)
+            next_offset = min(offset + rng.randint(1, 3), end)
+            await writer.write(0, *(b"%d" % number for number in range(offset, next_offset)))
+            await writer.commit_offset(_APPLICATION, next_offset, _INPUT)
             commits = rng.random() < 0.7
             await writer.end(commit=commits)
-            offset = behind if commits else offset
+            offset = next_offset if commits else offset

@@ -1,4 +1,4 @@
-"""Sets the time limits of nodes for which there are no settings: those of gossip and of the metadata quorum."""
+"""Overrides the timeouts of gossip and of the metadata quorum, which have no settings."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ _GOSSIP: Final = (
     SwimSettings(probe_interval=5.0, probe_timeout=3.0),
     SwimSettings(probe_interval=5.0, probe_timeout=3.0),
 )
-"""Defaults of HashiCorp's memberlist, in a data centre and between several."""
+"""The defaults of HashiCorp's memberlist for a LAN and for a WAN."""
 _QUORUM: Final = (
     RaftTimeouts(election=1.0, fetch=2.0),
     RaftTimeouts(election=3.0, fetch=6.0),

@@ -1,12 +1,11 @@
-"""An object store of the simulated world: a bucket in memory that all nodes share, and faults for any backend.
+"""A simulated object store: an in-memory bucket that all nodes share, and fault injection for any backend.
 
-In: what nodes ask of a `Backend`, and `Faults`, to be changed at any moment. Out: what a real store does on a bad
-day: 503, answers lost after the deed, deeds done after the asker gave up, bodies cut short or damaged, slowness,
-deletes that never happen, lists of a while ago. All by the randomness of the node that asks: the same seed, the same
-day.
+The faults are 503 errors, lost responses, writes that take effect after the client's timeout, truncated or corrupt
+bodies, high latency, lost deletes and stale listings. `StoreFaults` may change at any moment. Faults are drawn from the
+requesting node's random generator, so a seed reproduces them.
 
-    bucket, faults = Bucket(), Faults(unavailable=0.1)
-    store = Store(Faulty(InMemory(bucket, runtime), faults, runtime), runtime)
+    bucket, faults = Bucket(), StoreFaults(unavailable=0.1)
+    store = ObjectStore(Faulty(InMemory(bucket, runtime), faults, runtime), runtime)
 """
 
 from __future__ import annotations
@@ -36,9 +35,9 @@ from sprawl.base.runtime import Buffer, Runtime
 
 R = TypeVar("R")
 
-_FOR_EVER: Final = 1e6
+_HANG_SECONDS: Final = 1e6
 _TOKEN: Final = "?"
-"""Begins a continuation token, so that code which compares one with a key fails here as it would on S3."""
+"""The prefix of continuation tokens, so that code which compares one with a key fails here as it would on S3."""
 
 
 @dataclass
@@ -50,7 +49,7 @@ class Bucket:
     uploads: dict[str, tuple[Upload, str, dict[int, bytes]]] = field(default_factory=dict)
     puts: int = 0
     forgets_uploads: bool = False
-    """Unfinished ones are listed by their whole key only, as by a MinIO that was restarted."""
+    """If True, incomplete uploads are listed only by their full key, as by MinIO after a restart."""
     versioning: bool = False
     soft_delete: bool = False
     soft_delete_ms: int = 0
@@ -78,7 +77,7 @@ class Bucket:
         return found is not None and checksum(found[0]) == found[1].crc32c
 
     def flip(self, key: str, offset: int, mask: int = 0x01) -> None:
-        """Damage one byte where it lies."""
+        """Corrupts one byte of a stored object without updating its checksum."""
         data, info = self.objects[key]
         changed = bytearray(data)
         changed[offset] ^= mask
@@ -86,7 +85,7 @@ class Bucket:
 
 
 class InMemory:
-    """A backend on a bucket, faultless."""
+    """A backend that stores objects in a `Bucket`, and never fails."""
 
     parts_at_once: Final = 4
 
@@ -134,8 +133,8 @@ class InMemory:
     async def complete_upload(
         self, upload: Upload, parts: Sequence[UploadedPart], crc32c: int, condition: Condition, mark: str
     ) -> ObjectInfo:
-        there = self._upload(upload)
-        info = self._put(upload.key, b"".join(there[part.number] for part in parts), crc32c, condition, mark)
+        existing = self._upload(upload)
+        info = self._put(upload.key, b"".join(existing[part.number] for part in parts), crc32c, condition, mark)
         del self._bucket.uploads[upload.id]
         return info
 
@@ -192,10 +191,10 @@ class InMemory:
             raise NotFound(f"upload of {upload.key}") from None
 
     def _put(self, key: str, data: bytes, crc32c: int, condition: Condition, mark: str) -> ObjectInfo:
-        there = self._bucket.objects.get(key)
-        if condition.if_absent and there is not None:
+        existing = self._bucket.objects.get(key)
+        if condition.if_absent and existing is not None:
             raise PreconditionFailed(f"{key} is there already")
-        if condition.if_match is not None and (there is None or there[1].etag != condition.if_match):
+        if condition.if_match is not None and (existing is None or existing[1].etag != condition.if_match):
             raise PreconditionFailed(f"{key} is another")
         if checksum(data) != crc32c:
             raise StoreUnavailable(f"{key} was damaged on the way", outcome_unknown=False)
@@ -208,14 +207,14 @@ class InMemory:
 
 @dataclass
 class StoreFaults:
-    """Chances, of each request unless said otherwise; all nodes may share one of these."""
+    """The probability of each fault, per request unless stated otherwise. All nodes may share one instance."""
 
     unavailable: float = 0.0
-    """503: nothing was done."""
+    """Chance that a request fails with 503 and has no effect."""
     lost_answers: float = 0.0
     """Chance that a request is carried out but gets no response."""
     late: float = 0.0
-    """Chance that a change is carried out after its caller has gone."""
+    """Chance that a write takes effect after its connection has broken."""
     late_seconds: float = 5.0
     truncated: float = 0.0
     """Chance that a get is truncated."""
@@ -230,13 +229,13 @@ class StoreFaults:
     slow: float = 0.0
     slow_seconds: float = 5.0
     down: bool = False
-    """Nothing answers at all."""
+    """If True, no request gets a response."""
     cut_off: str = ""
-    """Name of a node that gets no answers."""
+    """The name of a node whose requests get no response."""
     calm: frozenset[str] = frozenset()
-    """Requests, by the names of `Backend`'s methods, that nothing befalls."""
+    """The names of the `Backend` methods that are exempt from faults."""
     happened: dict[str, int] = field(default_factory=dict)
-    """Number of strikes of each fault."""
+    """How often each fault was injected."""
     recent: dict[str, tuple[float, ListedObject | None]] = field(default_factory=dict)
     """Recent changes by key, with the time and the former object, for stale lists."""
 
@@ -248,7 +247,7 @@ class StoreFaults:
 
 
 class Faulty:
-    """Any backend, on a bad day."""
+    """Wraps a backend, and injects `StoreFaults` into its requests."""
 
     def __init__(self, backend: Backend, faults: StoreFaults, runtime: Runtime) -> None:
         self.parts_at_once = backend.parts_at_once
@@ -256,45 +255,45 @@ class Faulty:
         self._backend = backend
         self._faults = faults
         self._runtime = runtime
-        self._late: set[asyncio.Task[object]] = set()
+        self._late_writes: set[asyncio.Task[object]] = set()
 
     async def put(self, key: str, data: Buffer, crc32c: int, condition: Condition, mark: str) -> ObjectInfo:
         kept = bytes(data)
         return await self._change("put", key, lambda: self._backend.put(key, kept, crc32c, condition, mark))
 
     async def get(self, key: str, start: int, size: int | None, etag: str | None) -> tuple[bytes, ObjectInfo]:
-        data, info = await self._ask("get", lambda: self._backend.get(key, start, size, etag))
-        if data and self._strikes("truncated", "get"):
+        data, info = await self._request("get", lambda: self._backend.get(key, start, size, etag))
+        if data and self._should_inject("truncated", "get"):
             data = data[: self._runtime.rng.randrange(len(data))]
-        if data and self._strikes("flipped", "get"):
+        if data and self._should_inject("flipped", "get"):
             at = self._runtime.rng.randrange(len(data))
             data = data[:at] + bytes([data[at] ^ 1 << self._runtime.rng.randrange(8)]) + data[at + 1 :]
         return data, info
 
     async def head(self, key: str) -> ObjectInfo:
-        return await self._ask("head", lambda: self._backend.head(key))
+        return await self._request("head", lambda: self._backend.head(key))
 
     async def list(self, prefix: str, after: str | None, limit: int) -> Page:
-        page = await self._ask("list", lambda: self._backend.list(prefix, after, limit))
-        return self._as_it_was(page, prefix, after, limit) if self._strikes("stale_lists", "list") else page
+        page = await self._request("list", lambda: self._backend.list(prefix, after, limit))
+        return self._stale_page(page, prefix, after, limit) if self._should_inject("stale_lists", "list") else page
 
     async def delete(self, key: str) -> None:
-        if self._strikes("lost_deletes", "delete"):
-            return await self._ask("delete", _nothing)
+        if self._should_inject("lost_deletes", "delete"):
+            return await self._request("delete", _nothing)
         return await self._change("delete", key, lambda: self._backend.delete(key))
 
     async def delete_many(self, keys: Sequence[str]) -> None:
-        kept = [key for key in keys if not self._strikes("lost_deletes", "delete_many")]
+        kept = [key for key in keys if not self._should_inject("lost_deletes", "delete_many")]
         for key in kept:
-            await self._remember(key)
-        await self._ask("delete_many", lambda: self._backend.delete_many(kept), changes=True)
+            await self._record_previous_version(key)
+        await self._request("delete_many", lambda: self._backend.delete_many(kept), changes=True)
 
     async def begin_upload(self, key: str, mark: str, condition: Condition = ALWAYS) -> Upload:
-        return await self._ask("begin_upload", lambda: self._backend.begin_upload(key, mark, condition))
+        return await self._request("begin_upload", lambda: self._backend.begin_upload(key, mark, condition))
 
     async def put_part(self, upload: Upload, number: int, offset: int, data: Buffer, crc32c: int) -> UploadedPart:
         kept = bytes(data)
-        return await self._ask("put_part", lambda: self._backend.put_part(upload, number, offset, kept, crc32c))
+        return await self._request("put_part", lambda: self._backend.put_part(upload, number, offset, kept, crc32c))
 
     async def complete_upload(
         self, upload: Upload, parts: Sequence[UploadedPart], crc32c: int, condition: Condition, mark: str
@@ -306,71 +305,71 @@ class Faulty:
         )
 
     async def abort_upload(self, upload: Upload) -> None:
-        await self._ask("abort_upload", lambda: self._backend.abort_upload(upload))
+        await self._request("abort_upload", lambda: self._backend.abort_upload(upload))
 
     async def uploads(self, prefix: str) -> Sequence[Upload]:
-        return await self._ask("uploads", lambda: self._backend.uploads(prefix))
+        return await self._request("uploads", lambda: self._backend.uploads(prefix))
 
     async def describe(self) -> StoreDescription:
-        return await self._ask("describe", self._backend.describe)
+        return await self._request("describe", self._backend.describe)
 
     async def old_versions(self, prefix: str, after: str | None) -> VersionPage:
-        return await self._ask("old_versions", lambda: self._backend.old_versions(prefix, after))
+        return await self._request("old_versions", lambda: self._backend.old_versions(prefix, after))
 
     async def get_version(self, version: OldVersion, start: int, size: int) -> bytes:
-        return await self._ask("get_version", lambda: self._backend.get_version(version, start, size))
+        return await self._request("get_version", lambda: self._backend.get_version(version, start, size))
 
     async def delete_version(self, version: OldVersion) -> None:
-        if self._strikes("lost_deletes", "delete_version"):
-            return await self._ask("delete_version", _nothing)
-        return await self._ask("delete_version", lambda: self._backend.delete_version(version), changes=True)
+        if self._should_inject("lost_deletes", "delete_version"):
+            return await self._request("delete_version", _nothing)
+        return await self._request("delete_version", lambda: self._backend.delete_version(version), changes=True)
 
     async def close(self) -> None:
-        for task in list(self._late):
+        for task in list(self._late_writes):
             task.cancel()
         await self._backend.close()
 
     async def _change(self, name: str, key: str, act: Callable[[], Awaitable[R]]) -> R:
-        await self._remember(key)
-        return await self._ask(name, act, changes=True)
+        await self._record_previous_version(key)
+        return await self._request(name, act, changes=True)
 
-    async def _ask(self, name: str, act: Callable[[], Awaitable[R]], *, changes: bool = False) -> R:
+    async def _request(self, name: str, act: Callable[[], Awaitable[R]], *, changes: bool = False) -> R:
         faults, rng = self._faults, self._runtime.rng
         if faults.down or (faults.cut_off and self._runtime.boot_id.startswith(f"{faults.cut_off}-")):
-            await asyncio.sleep(_FOR_EVER)
+            await asyncio.sleep(_HANG_SECONDS)
         minimum, maximum = faults.latency
         await asyncio.sleep(minimum + rng.random() * (maximum - minimum))
-        if self._strikes("slow", name):
+        if self._should_inject("slow", name):
             await asyncio.sleep(rng.random() * faults.slow_seconds)
-        if self._strikes("unavailable", name):
+        if self._should_inject("unavailable", name):
             raise StoreUnavailable("503 SlowDown", outcome_unknown=False)
-        if changes and self._strikes("late", name):
-            task: asyncio.Task[object] = asyncio.ensure_future(self._do_late(act))
-            self._late.add(task)
-            task.add_done_callback(self._late.discard)
+        if changes and self._should_inject("late", name):
+            task: asyncio.Task[object] = asyncio.ensure_future(self._apply_late(act))
+            self._late_writes.add(task)
+            task.add_done_callback(self._late_writes.discard)
             raise StoreUnavailable("the connection broke")
         result = await act()
-        if self._strikes("lost_answers", name):
+        if self._should_inject("lost_answers", name):
             if rng.random() < 0.5:
                 raise StoreUnavailable("the connection broke")
-            await asyncio.sleep(_FOR_EVER)
+            await asyncio.sleep(_HANG_SECONDS)
         return result
 
-    async def _do_late(self, act: Callable[[], Awaitable[object]]) -> None:
+    async def _apply_late(self, act: Callable[[], Awaitable[object]]) -> None:
         await asyncio.sleep(self._runtime.rng.random() * self._faults.late_seconds)
         try:
             await act()
         except (NotFound, PreconditionFailed, StoreUnavailable):
-            return  # nobody is there to be told
+            return  # the caller has already received an error
 
-    def _strikes(self, fault: str, name: str) -> bool:
+    def _should_inject(self, fault: str, name: str) -> bool:
         chance: float = getattr(self._faults, fault)
         if not chance or name in self._faults.calm or self._runtime.rng.random() >= chance:
             return False
         self._faults.happened[fault] = self._faults.happened.get(fault, 0) + 1
         return True
 
-    async def _remember(self, key: str) -> None:
+    async def _record_previous_version(self, key: str) -> None:
         if not self._faults.stale_lists:
             return
         now = self._runtime.clock.monotonic()
@@ -383,7 +382,7 @@ class Faulty:
             before = None
         self._faults.recent[key] = (now, before)
 
-    def _as_it_was(self, page: Page, prefix: str, after: str | None, limit: int) -> Page:
+    def _stale_page(self, page: Page, prefix: str, after: str | None, limit: int) -> Page:
         now = self._runtime.clock.monotonic()
         found = {one.key: one for one in page.objects}
         start = (after or "").removeprefix(_TOKEN)

@@ -1,8 +1,8 @@
-"""Selects the pace of a world: many faults at once, or single ones in a cluster that does little.
+"""Selects the pace of a world: overlapping faults under load, or rare faults in a mostly idle cluster.
 
-Returns a `Pace` and matching settings, drawn from the seed. Most clusters do little most of the time. Some bugs show
-only after such a while: forgotten or accumulated state, and work that only timers start. Quiet hours are cheap to
-simulate, so quiet worlds are long and dense ones are short.
+The pace and its settings are drawn from the seed. Most real clusters are mostly idle, and some bugs appear only after
+idle time: expired or accumulated state, and work that only timers start. Idle time is cheap to simulate, so quiet
+worlds are long and dense ones are short.
 """
 
 from __future__ import annotations
@@ -20,13 +20,13 @@ class ClientPace:
 
     records: float
     polls: float = 1.0
-    """0: a reader waits at the leader."""
+    """0 means that consumers long-poll."""
     commits: float = 2.0
     beats: float = 2.0
 
     @classmethod
     def drawn(cls, rng: random.Random) -> ClientPace:
-        """Draws each pace by itself, so that slow readers meet fast producers."""
+        """Draws each interval independently, so that slow consumers meet fast producers."""
         return cls(
             records=rng.choice([0.5, 1.0, 3.0]),
             polls=rng.choice([0.5, 2.0, 15.0]),
@@ -37,27 +37,27 @@ class ClientPace:
 
 @dataclass(frozen=True, slots=True)
 class WorldPace:
-    """Seconds from one to the next; where there are several, one is drawn."""
+    """The intervals of faults and client requests, in seconds. One value is drawn from each tuple."""
 
     faults: tuple[float, ...]
     longest: float
-    """Fault, in seconds."""
+    """The maximum duration of a fault, in seconds."""
     records: tuple[float, ...]
     """Seconds between the records of one producer."""
     polls: float
-    """Seconds between the polls of one reader; 0: it waits at the leader."""
+    """Seconds between the fetches of one consumer, or 0 if it long-polls."""
     commits: float
     beats: float
     """Seconds between the heartbeats of a group's member."""
     looks: float
     """Seconds between checks of the invariants while there are faults."""
     share: float
-    """Part of all worlds."""
+    """The fraction of worlds with this pace."""
     stretch: float
     """Length relative to the average world."""
     nodes: tuple[int, ...]
     patient: bool
-    """True if the nodes may have time limits as long as Kafka's."""
+    """True if the nodes may have timeouts as long as Kafka's."""
 
     def timeouts(self, rng: random.Random) -> NodeTimeouts:
         return long_timeouts(rng) if self.patient else NodeTimeouts()

@@ -1,4 +1,4 @@
-"""Reads and writes for the last checks, which do not know where a log begins and ends."""
+"""Consumes and produces for the final checks, which must first discover a log's start and end offsets."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ async def read_numbers(links: ClientLinks, topic: str, partition: int = 0) -> li
 
 
 async def write_one(stage: ClientStage, topic: str, partition: int = 0, record: Record | None = None) -> int:
-    """Returns the offset of a new record. Raises `AssertionError`."""
+    """Produces one record with retries, and returns its offset. Raises `AssertionError`."""
     record = record or Record(0, stage.runtime.clock.wall_ms(), None, b"-1")
     attempt = partial(send_records, stage.links(), topic, partition, [record])
     return await eventually(f"that {topic}-{partition} takes a record", attempt)

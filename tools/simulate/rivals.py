@@ -1,7 +1,7 @@
-"""Lets voters of the metadata quorum time out together, so that they compete in one epoch.
+"""Makes the voters of the metadata quorum time out together, so that they compete in one epoch.
 
-Removes the present leader. Every other voter then asks the others at once, learns that no leader is known, and
-stands for election. By chance alone this happens once in many thousand elections.
+The leader is killed. All other voters then send pre-votes at once, find no leader, and become candidates. Random faults
+cause this only once in many thousand elections.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from sprawl.cluster.raft.raft import Role
 from sprawl.cluster.raft.replica import QuorumReplica
 from tools.simulate.cluster import SimulatedCluster, SimulatedMember
 
-_BEHIND_SECONDS: Final = 2.0
+_LAG_SECONDS: Final = 2.0
 
 
 class Rivals:
@@ -30,30 +30,32 @@ class Rivals:
         self._start = start
 
     async def stand(self, rng: random.Random, length: float) -> bool:
-        """Half of the time, one voter has missed the leader's last records."""
-        roles = {member.name: replica.raft.role for member in self._cluster.up if (replica := _voting(member))}
+        """Forces a contested election. In half of the cases, one voter lacks the leader's last records."""
+        roles = {member.name: replica.raft.role for member in self._cluster.up if (replica := _voter_replica(member))}
         followers = [name for name, role in roles.items() if role is Role.FOLLOWER]
         if followers and rng.random() < 0.5:
             behind = rng.choice(followers)
-            await self._cut([(name, behind) for name, role in roles.items() if role is Role.LEADER], _BEHIND_SECONDS)
-        return await self._depose(length)
+            await self._cut([(name, behind) for name, role in roles.items() if role is Role.LEADER], _LAG_SECONDS)
+        return await self._kill_leader(length)
 
-    async def _depose(self, length: float) -> bool:
-        """The leader is back after `length` seconds. False if there is none, or fewer than two others vote."""
-        voters = {each.node_id: (each, replica) for each in self._cluster.up if (replica := _voting(each)) is not None}
+    async def _kill_leader(self, length: float) -> bool:
+        """Kills the leader for `length` seconds. Returns False if there is none, or fewer than two other voters."""
+        voters = {
+            each.node_id: (each, replica) for each in self._cluster.up if (replica := _voter_replica(each)) is not None
+        }
         leader = next((each for each, replica in voters.values() if replica.raft.role is Role.LEADER), None)
         if leader is None or leader.held or len(voters) < 3:
             return False
         leader.kill()
         for member, replica in voters.values():
             if member is not leader:
-                member.machine.run(_lose_patience(replica))
+                member.machine.run(_expire_election_timer(replica))
         await asyncio.sleep(length)
         self._start(leader)
         return True
 
 
-def _voting(member: SimulatedMember) -> QuorumReplica | None:
+def _voter_replica(member: SimulatedMember) -> QuorumReplica | None:
     services = member.node.services if member.node is not None else None
     if services is None:
         return None
@@ -61,6 +63,6 @@ def _voting(member: SimulatedMember) -> QuorumReplica | None:
     return replica if replica.started and not replica._stopped and replica.raft.is_voter else None
 
 
-async def _lose_patience(replica: QuorumReplica) -> None:
+async def _expire_election_timer(replica: QuorumReplica) -> None:
     replica.raft.deadline = 0.0
     replica._tick()

@@ -1,4 +1,4 @@
-"""Composes a world from one story and some workloads, and runs it. All of it follows from the plan's seed."""
+"""Composes a world from one story and some workloads, and runs it. The plan's seed determines the whole run."""
 
 from __future__ import annotations
 
@@ -117,9 +117,9 @@ class WorldOutcome:
     plan: WorldPlan
     problems: list[str] = field(default_factory=list)
     checked: Counter[str] = field(default_factory=Counter)
-    """Acknowledgements that each workload had when its check began."""
+    """The number of acknowledgments that each workload had when its check began."""
     done: Counter[str] = field(default_factory=Counter)
-    """Faults and steps of the story."""
+    """Counts of the story's faults and steps."""
     virtual_seconds: float = 0.0
     cpu_seconds: float = 0.0
     events: int = 0
@@ -131,7 +131,7 @@ class WorldOutcome:
 
 
 def simulate(plan: WorldPlan) -> WorldOutcome:
-    """The outcome names what was wrong in the world. Raises `ValueError` for an option that the world lacks."""
+    """Runs a world, and returns its outcome with any violations. Raises `ValueError` for an unknown option."""
     outcome = WorldOutcome(plan)
     began = process_time()
     with warnings.catch_warnings():
@@ -147,7 +147,7 @@ def simulate(plan: WorldPlan) -> WorldOutcome:
 
 
 def compose(simulation: Simulation, plan: WorldPlan, earlier: Story | None = None) -> tuple[Story, list[Workload]]:
-    """Raises `ValueError`."""
+    """Builds the story and the workloads of a plan. Raises `ValueError` for an unknown option."""
     choices = WorldChoices(plan)
     choices.unused_options.discard(_SATURATED)
     story = STORIES[plan.story](simulation, choices, earlier)

@@ -1,8 +1,6 @@
-"""Makes a failing seed smaller: fewer faults, and less time after the last of them.
+"""Shrinks a failing seed to the fewest faults with which it still fails in the same way.
 
-In: a plan's seed, and a way to run it with some of its faults only. Out: the fewest faults found with which it still
-fails in the same way, within a bounded number of runs. The way is delta debugging: leave out halves, then quarters, and
-so on.
+It uses delta debugging, which removes halves of the schedule, then quarters, and so on, for a bounded number of runs.
 """
 
 from __future__ import annotations
@@ -24,7 +22,7 @@ class Shrunk:
 
 
 def shrink(numbers: Sequence[int], fails: Fails, most_runs: int = MAX_RUNS) -> Shrunk:
-    """`fails`: whether the seed still fails with these faults only. It does with all of `numbers`."""
+    """Returns a small subset of the faults `numbers` for which `fails` is still true, as it must be for all of them."""
     kept = list(numbers)
     runs = 0
     pieces = 2

@@ -35,7 +35,7 @@ class SingleAttemptProducer:
         self.acks = acks
         self.interval = interval
         self.attempts: list[SendAttempt] = []
-        """By the number that the record contains."""
+        """All attempts, indexed by the number that the record contains."""
         self.is_stopping = False
         self.broker = ""
         """The broker of the current connection."""

@@ -1,4 +1,4 @@
-"""The settings of storage in a world, and the faults that each durability survives."""
+"""The storage settings of a world, and the faults that each durability level survives."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from sprawl.base.config.topics import Durability
 from tools.simulate.faults import FaultKind
 
 _DURABILITIES: Final = {Durability.FSYNC: 8, Durability.DISK: 1, Durability.MEMORY: 1}
-"""Weights."""
+"""The weights with which durability levels are drawn."""
 _SEGMENT_BYTES: Final = (None, None, 2_000, 4_000)
 _LOSES_UNSYNCED_DATA: Final = frozenset(
     {

@@ -1,4 +1,4 @@
-"""A story is what happens to a cluster while workloads run: faults, an operator, a routing, a link, a year."""
+"""A story is what happens to a cluster while workloads run, such as faults, operator actions or a migration."""
 
 from __future__ import annotations
 
@@ -17,17 +17,18 @@ from tools.simulated_runtime import Simulation
 
 
 class Story(ABC):
-    """`run.py` calls `begin`, starts the workloads, calls `play`, checks the workloads, and calls `finish`.
+    """The base class of stories.
 
-    The progress check (`flow/progress.py`) runs from the end of `play` until after `finish`.
-    Each method raises `AssertionError` for a broken promise.
+    `run.py` calls `begin`, starts the workloads, calls `play`, checks the workloads, and calls `finish`. The progress
+    check (`flow/progress.py`) runs from the end of `play` until after `finish`. Each method raises `AssertionError` if
+    a guarantee is violated.
     """
 
     name: ClassVar[str]
     turns: ClassVar[int] = 1
-    """Worlds of this story in each round of a run."""
+    """The number of seeds that this story gets in each round of a run."""
     variants: ClassVar[int] = 1
-    """Times that the world is simulated. A later variant can compare itself with the `earlier` one."""
+    """How often the world is simulated. A later variant can compare itself with the `earlier` one."""
     limit_seconds = 1500.0
     slept_seconds = 0.0
     """Time in which no machine ran."""
@@ -38,24 +39,24 @@ class Story(ABC):
         self.choices = choices
         self.earlier = earlier
         self.done = Counter[str]()
-        """Things that happened, for the report."""
+        """Counts of faults and steps, for the report."""
         self._task_group = asyncio.TaskGroup()
         self._spawned: list[asyncio.Task[None]] = []
         self.stage = self.build()
 
     @abstractmethod
     def build(self) -> ClientStage:
-        """Draws the story, and prepares its cluster."""
+        """Draws the story's parameters, and prepares its cluster."""
 
     def clusters(self) -> Collection[SimulatedCluster]:
         return [self.stage.cluster]
 
     def workloads(self, drawn: Collection[str]) -> Collection[str]:
-        """Returns the names of the workloads if the plan has none."""
+        """Returns the names of the workloads to run if the plan specifies none."""
         return drawn
 
     def patched(self) -> AbstractContextManager[object]:
-        """Changes limits of the program that have no setting."""
+        """Returns a context that overrides the broker's limits that have no setting."""
         return nullcontext()
 
     async def begin(self) -> None:
@@ -63,17 +64,17 @@ class Story(ABC):
 
     @abstractmethod
     async def play(self, workloads: RunningWorkloads) -> None:
-        """Leaves a cluster that serves clients.
+        """Runs the story's faults and steps, after which the cluster must serve clients.
 
-        Before a step that may lose something, call `workloads.stop()`. Add the step's plan to `workloads.losses`.
+        Before a step that may lose data, call `workloads.stop()`. Add the step's plan to `workloads.losses`.
         """
 
     async def finish(self) -> None:
-        """Checks the story's own promises. No workload needs the cluster any more."""
+        """Checks the story's own guarantees, after the workloads have finished with the cluster."""
         return
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        """Runs work beside all steps, at most until the end of the world. Its error fails the world at once."""
+        """Runs a background task until the world ends at the latest. An exception in it fails the world at once."""
         self._spawned.append(self._task_group.create_task(work))
         return self._spawned[-1]
 

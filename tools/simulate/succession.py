@@ -1,7 +1,7 @@
 """Gives a partition two new leaders in quick succession. The second has records that the first lacks (KIP-279).
 
-The first heir falls behind, and the leader restarts. The heir is cut off as soon as it leads, before the other follower
-has truncated its log. By chance alone this hardly happens, because it needs three faults within milliseconds.
+The first successor lags, and the leader restarts. The successor is isolated as soon as it leads, before the other
+follower has truncated its log. Random faults rarely cause this, because it needs three of them within milliseconds.
 """
 
 from __future__ import annotations
@@ -15,9 +15,9 @@ from typing import Final
 from sprawl.broker.partitions.partition import Partition
 from tools.simulate.cluster import SimulatedCluster, SimulatedMember
 
-_BEHIND: Final = 0.3
-"""Seconds for which the heir gets no records."""
-_UNTIL_ELECTED: Final = 10.0
+_LAG_SECONDS: Final = 0.3
+"""Seconds for which the successor gets no records."""
+_ELECTION_TIMEOUT_SECONDS: Final = 10.0
 _POLL_SECONDS: Final = 0.002
 
 
@@ -34,7 +34,9 @@ class Succession:
         self._all_names = all_names
 
     async def strike(self, rng: random.Random, length: float) -> bool:
-        """Returns False if no partition has two followers in sync, or if the heir does not get to lead."""
+        """Injects the fault. Returns False if no partition has two in-sync followers, or the successor is
+        not elected.
+        """
         choices = [
             (member, partition, followers[0])
             for member in self._cluster.up
@@ -43,21 +45,21 @@ class Succession:
         ]
         if not choices:
             return False
-        leader, partition, heir_id = rng.choice(choices)
-        heir = self._cluster.members[heir_id]
-        await self._cut([(leader.name, heir.name)], _BEHIND)
+        leader, partition, successor_id = rng.choice(choices)
+        successor = self._cluster.members[successor_id]
+        await self._cut([(leader.name, successor.name)], _LAG_SECONDS)
         if leader.held:
             return False
         leader.restart()
         with suppress(TimeoutError):
-            async with asyncio.timeout(_UNTIL_ELECTED):
-                while not _leads(heir, partition):
+            async with asyncio.timeout(_ELECTION_TIMEOUT_SECONDS):
+                while not _leads(successor, partition):
                     await asyncio.sleep(_POLL_SECONDS)
-        if not _leads(heir, partition):
+        if not _leads(successor, partition):
             return False
-        others = [name for name in self._all_names() if name != heir.name]
-        pairs = [pair for other in others for pair in ((heir.name, other), (other, heir.name))]
-        return await self._cut(pairs, _until_replaced(heir) + length)
+        others = [name for name in self._all_names() if name != successor.name]
+        pairs = [pair for other in others for pair in ((successor.name, other), (other, successor.name))]
+        return await self._cut(pairs, _session_timeout_seconds(successor) + length)
 
 
 def _partitions_of(member: SimulatedMember) -> list[Partition]:
@@ -66,7 +68,7 @@ def _partitions_of(member: SimulatedMember) -> list[Partition]:
 
 
 def _followers_in_sync(partition: Partition) -> list[int]:
-    """Returns them in the order in which the controller elects them; none on a follower."""
+    """Returns a leader's in-sync followers in the controller's election order, or an empty list on a follower."""
     insync = partition.replica.insync
     return [] if insync is None else [node for node in insync.followers if node in insync.isr]
 
@@ -76,5 +78,5 @@ def _leads(member: SimulatedMember, wanted: Partition) -> bool:
     return any(each.leading for each in same)
 
 
-def _until_replaced(member: SimulatedMember) -> float:
+def _session_timeout_seconds(member: SimulatedMember) -> float:
     return int(member.config["broker.session.timeout.ms"]) / 1000

@@ -1,7 +1,7 @@
-"""Table writers on a bad day: one topic, writers that die at any moment, and a store that loses answers.
+"""Simulates table writers for one topic, which crash at random while the object store loses responses.
 
 `python -m tools.simulate.tables --worlds 300` compares the table of each world with what a `read_committed` consumer
-gets. A topic in memory stands for the cluster, so that a world takes a fraction of a second.
+gets. An in-memory topic replaces the cluster, so that a world takes a fraction of a second.
 """
 
 from __future__ import annotations
@@ -64,16 +64,16 @@ Place = tuple[int, int]
 _TOPIC: Final = "orders"
 _LOCATION: Final = "memory"
 _POLICY: Final = Policy(deadline=20.0, attempt=5.0, damaged_tries=20)
-_SECONDS: Final = 60.0
-"""Length of the bad day."""
+_FAULT_SECONDS: Final = 60.0
+"""The duration of the faults."""
 
 
 @dataclass
 class SimulatedPartition:
     batches: list[tuple[int, bytes]] = field(default_factory=list)
-    """With their first offsets."""
+    """The base offset and bytes of each batch."""
     start: int = 0
-    """Records before it were deleted."""
+    """The log start offset."""
     end: int = 0
     epoch: int = 0
     leader: int = 1
@@ -84,11 +84,11 @@ class SimulatedPartition:
     open: dict[int, int] = field(default_factory=dict)
     """First offset of each open transaction, by producer."""
     aborted: list[tuple[AbortedTransaction, int]] = field(default_factory=list)
-    """With the offsets of their markers."""
+    """The aborted transactions, with the offsets of their markers."""
     committed: dict[int, bytes | None] = field(default_factory=dict)
     """Values that a `read_committed` consumer gets, by offset."""
     pending: dict[int, dict[int, bytes | None]] = field(default_factory=dict)
-    """The same for open transactions, by producer."""
+    """The values of open transactions, by producer and offset."""
 
     @property
     def stable(self) -> int:
@@ -131,7 +131,7 @@ class SimulatedPartition:
             self.cuts.append(self.end)
 
     def lose(self, end: int) -> None:
-        """An unclean election gives the partition a leader whose log ends there."""
+        """Truncates the log to `end` in a new leader epoch, as an unclean election does."""
         self.batches = [each for each in self.batches if each[0] < end]
         self.epochs = {epoch: first for epoch, first in self.epochs.items() if first < end}
         self.committed = {offset: value for offset, value in self.committed.items() if offset < end}
@@ -141,14 +141,14 @@ class SimulatedPartition:
         self.end, self.epoch = end, self.epoch + 1
 
     def end_of(self, epoch: int) -> tuple[int, int]:
-        """Returns the newest leader epoch up to this one, and where it ends, as Kafka does."""
+        """Returns the newest leader epoch up to `epoch`, and its end offset, like OffsetsForLeaderEpoch."""
         if epoch > self.epoch or not self.epochs:
             return -1, -1
         later = [first for each, first in self.epochs.items() if each > epoch]
         return max((each for each in self.epochs if each <= epoch), default=epoch), min(later, default=self.end)
 
     def read(self, offset: int, limit: int) -> bytes:
-        """Returns a few batches, from the one with the offset on."""
+        """Returns up to `limit` batches, starting with the one that contains `offset`."""
         if not self.batches:
             return b""
         ends = [*(first for first, _ in self.batches[1:]), self.end]
@@ -291,7 +291,7 @@ async def _write(topic: SimulatedTopic, store: ObjectStore, runtime: Runtime, *,
     ).run(once=once)
 
 
-async def _writer_that_dies(topic: SimulatedTopic, store: ObjectStore, runtime: Runtime, until: float) -> None:
+async def _crashing_writer(topic: SimulatedTopic, store: ObjectStore, runtime: Runtime, until: float) -> None:
     while runtime.clock.monotonic() < until:
         writing = asyncio.ensure_future(_write(topic, store, runtime))
         await asyncio.sleep(runtime.rng.random() * 20)
@@ -309,9 +309,9 @@ async def _world(runtime: Runtime) -> list[str]:
         truncated=rng.random() * 0.1,
         slow=rng.random() * 0.1,
     )
-    until = runtime.clock.monotonic() + _SECONDS
+    until = runtime.clock.monotonic() + _FAULT_SECONDS
     writers = [
-        _writer_that_dies(topic, _store(bucket, faults, runtime), runtime, until) for _ in range(rng.randint(1, 3))
+        _crashing_writer(topic, _store(bucket, faults, runtime), runtime, until) for _ in range(rng.randint(1, 3))
     ]
     await asyncio.gather(_produce(topic, runtime, until), *writers)
     faults.heal()
@@ -322,7 +322,10 @@ async def _world(runtime: Runtime) -> list[str]:
 
 
 async def _differences(topic: SimulatedTopic, store: ObjectStore, runtime: Runtime) -> list[str]:
-    """Compares both tables with the committed records. Each must be in exactly one of them, once."""
+    """Compares the topic's table and the table of invalid records with the committed records.
+
+    Each record must appear exactly once, in one of them.
+    """
     found: dict[Place, dict[str, Any]] = {}
     problems = []
     for name in ("topics", "invalid"):
@@ -346,7 +349,9 @@ async def _differences(topic: SimulatedTopic, store: ObjectStore, runtime: Runti
 
 
 def _matches(row: dict[str, Any], value: bytes | None) -> bool:
-    """Fields are in their columns, or in `rest`. Values that are no JSON are invalid, with a reason."""
+    """Returns True if a row has the value's fields in its columns or in `rest`, or a reason if the value is
+    not JSON.
+    """
     if value is None or value.startswith(b"no"):
         return bool(row["kafka"]["tombstone"] == (value is None) and (row.get("reason") is None) == (value is None))
     document, rest = json.loads(value), json.loads(row.get("rest") or "{}")
@@ -357,7 +362,7 @@ def _matches(row: dict[str, Any], value: bytes | None) -> bool:
 
 
 def _is_same(cell: Any, value: Any) -> bool:
-    """Columns with several types have text, and columns of numbers take numbers in quotes."""
+    """Compares a cell with a JSON value. Mixed-type columns hold text, and numeric columns accept quoted numbers."""
     is_quoted_number = isinstance(value, str) and value.isdecimal()
     return bool(cell == value or cell == json.dumps(value) or (is_quoted_number and cell == int(value)))
 
@@ -377,7 +382,7 @@ async def rows_of(table: LakeTable, store: ObjectStore) -> list[dict[str, Any]]:
 
 
 def _key(path: str) -> str:
-    """Returns the name in the store for a path in the metadata."""
+    """Returns the object key for a path in the table's metadata."""
     return "/".join(path.rsplit("/", 4)[1:])
 
 

@@ -1,7 +1,7 @@
-"""Rules for the tasks of a streams group, whatever fails: one owner at a time, and no record processed twice or never.
+"""Checks that each task of a streams group has one owner at a time, and that each record is processed exactly once.
 
-Each member reports here what it sends and what it is told. A coordinator that was replaced, and does not know it yet,
-may still answer from memory. So answers count only if all nodes agreed on the coordinator meanwhile (`sure`).
+Members report their requests and responses here. A deposed coordinator may still respond from memory, so a response
+counts only if all nodes agreed on the coordinator meanwhile (`sure`).
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from typing import Final
 from tools.history.ledger import HistoryError
 
 NOTHING: Final = -1
-"""Committed offset of a partition without one."""
+"""The committed offset of a partition that has no commit."""
 
 
 @dataclass(slots=True)
@@ -20,12 +20,12 @@ class TaskProgress:
     """Offsets that the owners of one task have committed."""
 
     owner: str = ""
-    """The member that has asked for the committed offset last."""
+    """The member that fetched the committed offset last."""
     began: int = NOTHING
-    """The offset that it was told."""
+    """The committed offset that the owner fetched."""
     acknowledged: int = NOTHING
     unknown: set[int] = field(default_factory=set)
-    """Commits without an answer: any of them may have been the last."""
+    """Commits without a response, any of which may have taken effect last."""
 
 
 class TaskHistory:
@@ -34,22 +34,22 @@ class TaskHistory:
         self._progress = [TaskProgress() for _ in range(tasks)]
         self._owners: dict[int, str] = {}
         self._held: dict[str, frozenset[int]] = {}
-        """Tasks that each member believes to have."""
+        """The tasks that each member is running."""
         self._replaced: dict[str, tuple[float, int, str]] = {}
-        """Members whose task was given to another one: when, which task, and to whom."""
+        """For each member whose task was reassigned: the time, the task and the new owner."""
         self.commits = 0
 
     # -- owners -----------------------------------------------------------------------------------------------------
 
     def holds(self, member: str, tasks: frozenset[int]) -> None:
-        """Notes the tasks that a member has from now on. It may have fewer than before."""
+        """Records the tasks that a member runs from now on, which may be fewer than before."""
         self._held[member] = tasks
         replaced = self._replaced.get(member)
         if replaced is not None and replaced[1] not in tasks:
             del self._replaced[member]
 
     def given(self, member: str, tasks: frozenset[int], now: float) -> None:
-        """Notes the tasks that the coordinator has given to a member."""
+        """Records the tasks that the coordinator has assigned to a member."""
         for task in tasks:
             former = self._owners.get(task)
             self._owners[task] = member
@@ -57,7 +57,7 @@ class TaskHistory:
                 self._replaced.setdefault(former, (now, task, member))
 
     def accepted(self, member: str, sent_at: float) -> None:
-        """The coordinator takes a request, sent at `sent_at`, for one of a present member. Raises `HistoryError`."""
+        """Checks that the coordinator accepts no request from a member that still runs a reassigned task."""
         replaced = self._replaced.get(member)
         if replaced is not None and sent_at > replaced[0]:
             _, task, other = replaced
@@ -66,11 +66,11 @@ class TaskHistory:
     # -- offsets ----------------------------------------------------------------------------------------------------
 
     def inherit(self, task: int, offset: int) -> None:
-        """Notes an offset that was committed before this history began."""
+        """Records an offset that was committed before this history began."""
         self._progress[task] = TaskProgress(acknowledged=offset)
 
     def begins(self, member: str, task: int, offset: int) -> None:
-        """The new owner of a task is told the committed offset. Raises `HistoryError`."""
+        """Checks that a task's new owner starts at the last committed offset. Raises `HistoryError`."""
         progress = self._progress[task]
         if offset != progress.acknowledged and offset not in progress.unknown:
             raise HistoryError(
@@ -84,7 +84,7 @@ class TaskHistory:
             progress.unknown.add(offset)
 
     def committed(self, member: str, task: int, offset: int) -> None:
-        """Raises `HistoryError` if another member had begun to process the task before."""
+        """Records a commit, and checks that a former owner does not commit past the new owner's starting offset."""
         progress = self._progress[task]
         self.commits += 1
         if progress.owner == member:

@@ -1,7 +1,6 @@
-"""A cloud tier for a simulated cluster: one bucket that all nodes share, its bad days, and a topic that lives in it.
+"""The cloud tier of a simulated cluster: a shared bucket, its faults, and the settings of nodes and topics.
 
-In: nothing. Out: the settings of nodes and of the topic, and the store that each node opens. Closed segments leave the
-disks soon, so what is read at the end comes from the bucket, whatever befell nodes and store while it was uploaded.
+Closed segments soon leave the disks, so the final check reads from the bucket what was uploaded during the faults.
 """
 
 from __future__ import annotations
@@ -47,8 +46,8 @@ class SimulatedTier:
     def __init__(self) -> None:
         self.bucket = Bucket()
         self._faults = StoreFaults()
-        self._gone = 0
-        """Number of faults that keep the store away."""
+        self._outages = 0
+        """The number of active outages of the store."""
 
     async def open(self, url: str, runtime: Runtime) -> ObjectStore:
         return ObjectStore(self.backend(runtime), runtime, _POLICY)
@@ -60,15 +59,15 @@ class SimulatedTier:
         return Faulty(InMemory(bucket, runtime), self._faults, runtime)
 
     def go_away(self) -> None:
-        self._gone += 1
+        self._outages += 1
         self._faults.down = True
 
     def come_back(self) -> None:
-        self._gone -= 1
-        self._faults.down = self._gone > 0
+        self._outages -= 1
+        self._faults.down = self._outages > 0
 
     def cut_off(self, node: str) -> None:
-        """Lets all other nodes reach the store."""
+        """Makes the store unreachable for one node."""
         self._faults.cut_off = node
 
     def fail_now_and_then(self, rng: random.Random) -> None:
@@ -79,10 +78,10 @@ class SimulatedTier:
         faults.truncated = faults.flipped = faults.lost_deletes = faults.stale_lists = faults.slow = share
 
     def work_again(self) -> None:
-        """Ends all faults but the absence of the store."""
+        """Ends all faults except outages."""
         self._faults.heal()
-        self._faults.down = self._gone > 0
+        self._faults.down = self._outages > 0
 
     def heal(self) -> None:
-        self._gone = 0
+        self._outages = 0
         self._faults.heal()

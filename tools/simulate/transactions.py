@@ -1,7 +1,7 @@
-"""A transactional producer of a simulated cluster, and a reader that sees what is committed.
+"""A simulated transactional producer, and a `read_committed` consumer.
 
-Both behave as Kafka's clients. Version 1 of the protocol adds partitions by AddPartitionsToTxn. Version 2 leaves that
-to the brokers, and gets a new epoch at each end of a transaction (KIP-890).
+Both behave like Kafka's clients. Version 1 of the protocol adds partitions with AddPartitionsToTxn. Version 2 leaves
+that to the brokers, and bumps the epoch at the end of each transaction (KIP-890).
 """
 
 from __future__ import annotations
@@ -51,12 +51,12 @@ from tools.simulated_runtime import SimulatedRuntime
 _GROUP, _TRANSACTION = 0, 1
 """Key types of FindCoordinator."""
 _READ_COMMITTED = 1
-_ANSWER_SECONDS = 1.0
+_REQUEST_TIMEOUT_SECONDS = 1.0
 R = TypeVar("R", bound=Response)
 
 
 class TransactionError(Exception):
-    """A refusal after which a client does not ask again."""
+    """An error that is not retriable."""
 
     def __init__(self, code: ErrorCode) -> None:
         super().__init__(code.name)
@@ -75,35 +75,37 @@ class TransactionWriter:
         topic: str = TOPIC,
         keyed: bool = False,
     ) -> None:
-        """`version` of the transaction protocol: 1 or 2. `keyed`: each value is also its record's key."""
+        """Creates a producer for `version` 1 or 2 of the transaction protocol. If `keyed`, each value is
+        also the key.
+        """
         self._links = ClientLinks(runtime, names)
         self._clock = runtime.clock
         self._id = transactional_id
-        self._raises_epoch = version == 2
+        self._bumps_epoch = version == 2
         self._timeout_ms = timeout_ms
         self.topic = topic
         self._keyed = keyed
         self._sequences: dict[int, int] = {}
-        self._added: set[int] = set()
+        self._added_partitions: set[int] = set()
         self._acknowledged: dict[int, ProduceRequest] = {}
         """The latest request for each partition."""
         self.producer_id = self.epoch = -1
 
     async def start(self) -> None:
-        """Raises `TransactionError`."""
+        """Initializes the producer ID and epoch. Raises `TransactionError`."""
         request = InitProducerIdRequest(transactional_id=self._id, transaction_timeout_ms=self._timeout_ms)
         answer = await self._ask(request, InitProducerIdResponse, 5, lambda answer: answer.error_code)
         self._begin_epoch(answer.producer_id, answer.producer_epoch)
 
     async def write(self, partition: int, *values: bytes) -> int:
-        """Returns the offset of the first record. Raises `TransactionError`."""
-        if not self._raises_epoch and partition not in self._added:
+        """Produces one batch with retries, and returns its base offset. Raises `TransactionError`."""
+        if not self._bumps_epoch and partition not in self._added_partitions:
             await self.add(partition)
         first = self._sequences.get(partition, 0)
         request = self._produce_request(partition, first, values)
         while True:
             try:
-                async with asyncio.timeout(_ANSWER_SECONDS):
+                async with asyncio.timeout(_REQUEST_TIMEOUT_SECONDS):
                     answer = await self._produce(await self._leader_of(partition), request)
                 result = answer.responses[0].partition_responses[0]
                 code = ErrorCode(result.error_code)
@@ -118,23 +120,23 @@ class TransactionWriter:
             await asyncio.sleep(PAUSE)
 
     async def repeat(self, partition: int) -> None:
-        """Lets a copy of the partition's latest batch arrive late, as one may by a former connection."""
+        """Resends the partition's latest batch, like a duplicate that arrives late on an old connection."""
         request = self._acknowledged.get(partition)
         if request is not None and partition in self._sequences:
             with suppress(ClientError, OSError, TimeoutError, KeyError):
-                async with asyncio.timeout(_ANSWER_SECONDS):
+                async with asyncio.timeout(_REQUEST_TIMEOUT_SECONDS):
                     await self._produce(await self._leader_of(partition), request)
 
     async def write_in_vain(self, partition: int, value: bytes, seconds: float) -> None:
-        """Sends a batch and forgets it after `seconds`, as clients do at their time limit. It may arrive later.
+        """Sends a batch and abandons it after `seconds`, as a client does on a timeout. It may still arrive later.
 
-        The producer cannot go on after that, because it does not know its next sequence number.
+        The producer cannot continue after that, because its next sequence number is unknown.
         """
-        if not self._raises_epoch and partition not in self._added:
+        if not self._bumps_epoch and partition not in self._added_partitions:
             await self.add(partition)
         request = self._produce_request(partition, self._sequences.get(partition, 0), [value])
         with suppress(ClientError, OSError, TimeoutError, KeyError):
-            async with asyncio.timeout(_ANSWER_SECONDS):
+            async with asyncio.timeout(_REQUEST_TIMEOUT_SECONDS):
                 leader = await self._leader_of(partition)
             async with asyncio.timeout(seconds):
                 await self._produce(leader, request)
@@ -156,18 +158,18 @@ class TransactionWriter:
         )
 
     async def _leader_of(self, partition: int) -> KafkaClient:
-        """Raises `ClientError`, and `KeyError` if there is none."""
+        """Returns a connection to the partition's leader. Raises `ClientError`, or `KeyError` if there is no leader."""
         return await self._links.to((await self._links.leaders(self.topic))[partition])
 
     async def _produce(self, leader: KafkaClient, request: ProduceRequest) -> ProduceResponse:
-        """Raises `ClientError`."""
-        return await leader.request(request, version=12 if self._raises_epoch else 11, expect=ProduceResponse)
+        """Sends a produce request in the version that matches the transaction protocol. Raises `ClientError`."""
+        return await leader.request(request, version=12 if self._bumps_epoch else 11, expect=ProduceResponse)
 
     async def commit_offset(self, group: str, offset: int, topic: str = "") -> None:
         """Commits the group's offset of partition 0 as part of the transaction. Raises `TransactionError`.
 
         `topic`: empty for the topic that the transaction writes."""
-        if not self._raises_epoch:
+        if not self._bumps_epoch:
             added = AddOffsetsToTxnRequest(
                 transactional_id=self._id, producer_id=self.producer_id, producer_epoch=self.epoch, group_id=group
             )
@@ -185,28 +187,28 @@ class TransactionWriter:
             group,
             request,
             TxnOffsetCommitResponse,
-            5 if self._raises_epoch else 4,
+            5 if self._bumps_epoch else 4,
             lambda answer: answer.topics[0].partitions[0].error_code,
             key_type=_GROUP,
         )
 
     async def end(self, *, commit: bool) -> None:
-        """Raises `TransactionError`."""
+        """Commits or aborts the transaction. Raises `TransactionError`."""
         request = EndTxnRequest(
             transactional_id=self._id, producer_id=self.producer_id, producer_epoch=self.epoch, committed=commit
         )
-        version = 5 if self._raises_epoch else 4
+        version = 5 if self._bumps_epoch else 4
         answer = await self._ask(request, EndTxnResponse, version, lambda answer: answer.error_code)
-        self._added.clear()
-        if self._raises_epoch:
+        self._added_partitions.clear()
+        if self._bumps_epoch:
             self._begin_epoch(answer.producer_id, answer.producer_epoch)
 
     def take_back_sequence(self, partition: int) -> None:
-        """Uses the sequence of the partition's last record again, as librdkafka does if it aborts without an answer."""
+        """Reuses the sequence of the partition's last record, as librdkafka does if it aborts without a response."""
         self._sequences[partition] -= 1
 
     def forget_sequences(self) -> None:
-        """Begins with sequence 0 again, as a client does whose topic has a new id."""
+        """Resets all sequences to 0, as a client does when its topic has a new ID."""
         self._sequences.clear()
 
     def _begin_epoch(self, producer_id: int, epoch: int) -> None:
@@ -226,7 +228,7 @@ class TransactionWriter:
             return int(answer.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code)
 
         await self._ask(request, AddPartitionsToTxnResponse, 3, error_of)
-        self._added.add(partition)
+        self._added_partitions.add(partition)
 
     async def _ask(self, request: Request, expect: type[R], version: int, error_of: Callable[[Any], int]) -> R:
         return await ask_coordinator(self._links, self._id, request, expect, version, error_of)
@@ -241,11 +243,15 @@ async def ask_coordinator(
     error_of: Callable[[Any], int],
     key_type: int = _TRANSACTION,
 ) -> R:
-    """Asks the coordinator of a group or transaction until it does what is asked. Raises `TransactionError` if it
-    refuses for good."""
+    """Retries a request to a group or transaction coordinator until it succeeds.
+
+    Raises `TransactionError` for an error that is not retriable.
+    """
     while True:
         try:
-            async with asyncio.timeout(_ANSWER_SECONDS):  # a node that sleeps takes the request and says nothing
+            async with asyncio.timeout(
+                _REQUEST_TIMEOUT_SECONDS
+            ):  # a paused node accepts the request but never responds
                 found = await (await links.any()).request(
                     FindCoordinatorRequest(key=key, key_type=key_type), version=3, expect=FindCoordinatorResponse
                 )

@@ -1,8 +1,8 @@
-"""A change of the metadata quorum's voters that reaches one node only before the leader is gone.
+"""Fails the quorum leader during a voter change that has reached only one other node.
 
-In: a cluster with more nodes than voters. Out: the leader has added a voter, removes another one, and loses its power
-or its disk when only the removed voter has that record. The others still count that voter, and need it. By chance alone
-this happens once in some thousand worlds.
+It needs more nodes than voters. The leader adds a voter, removes another, and loses its power or its disk when only the
+removed voter has that record. The others still count that voter, and need its vote. Random faults cause this only once
+in a few thousand worlds.
 """
 
 from __future__ import annotations
@@ -19,25 +19,25 @@ from tools.simulate.cluster import SimulatedCluster, SimulatedMember
 from tools.simulated_runtime import Simulation
 from tools.simulated_runtime.node import NodeDownError
 
-_FEWEST: Final = 3
-"""Voters before the change."""
+_MIN_VOTERS: Final = 3
+"""The minimum number of voters before the change."""
 _CAUGHT_UP_WITHIN: Final = 1.0
 _WAIT_LIMIT_SECONDS: Final = 1.0
-"""Seconds: a leader that no majority fetches from steps down soon after."""
+"""Short, because a leader steps down soon after a majority stops fetching from it."""
 
 Loss = Callable[[SimulatedMember, random.Random, float], Awaitable[bool]]
 
 
 class VoterFaults:
     def __init__(self, world: Simulation, cluster: SimulatedCluster, lose_disk: Loss, lose_power: Loss) -> None:
-        """`lose_disk` returns False, and does nothing, where no disk may be lost now."""
+        """`lose_disk` must do nothing and return False if the cluster cannot tolerate the loss of a disk now."""
         self._world = world
         self._cluster = cluster
         self._lose_disk = lose_disk
         self._lose_power = lose_power
 
     async def interrupt(self, rng: random.Random, length: float) -> bool:
-        """False if there is no leader, or no registered broker that could vote as well."""
+        """Injects the fault. Returns False if there is no leader, or no registered broker that could become a voter."""
         quorums = {each: each.node.services.quorum for each in self._cluster.up if each.node and each.node.services}
         leader = next((each for each, quorum in quorums.items() if quorum.leading), None)
         if leader is None or leader.held:
@@ -46,7 +46,7 @@ class VoterFaults:
         others = [each for each, quorum in quorums.items() if quorum.me in voters and each is not leader]
         registered = quorums[leader].image.brokers  # a node that has just joined fetches metadata before it registers
         spare = [each for each in quorums if each.node_id in registered and voters.key_of(each.node_id) is None]
-        if len(voters) < _FEWEST or not others or not spare:
+        if len(voters) < _MIN_VOTERS or not others or not spare:
             return False
         removed, added = rng.choice(others), rng.choice(spare)
         if not quorums[leader].has_caught_up(quorums[added].me, _CAUGHT_UP_WITHIN):
@@ -62,7 +62,10 @@ class VoterFaults:
     async def _change(
         self, leader: SimulatedMember, quorum: MetadataQuorum, removed: MetadataQuorum, added: MetadataQuorum
     ) -> None:
-        """Raises `ApiError` if another change is under way, `TimeoutError` if the record does not get through."""
+        """Adds a voter, and replicates the removal of another only to the removed one.
+
+        Raises `ApiError` if another change is in progress, and `TimeoutError` if the record does not arrive.
+        """
         async with asyncio.timeout(_WAIT_LIMIT_SECONDS):
             address = peer_address(quorum.image.brokers[added.node_id])
             await quorum.change_voters(quorum.voters.with_voter(added.me, address))

@@ -1,7 +1,6 @@
-"""Worlds in several processes at once.
+"""Runs worlds in a pool of processes, and yields their results as they finish.
 
-In: pieces of work that can be pickled. Out: their results, as they come. A world needs nothing of another, so it does
-not matter which process runs it.
+The work must be picklable. Worlds are independent, so any process can run any of them.
 """
 
 from __future__ import annotations
@@ -29,7 +28,9 @@ def results(work: Sequence[Callable[[], T]], jobs: int) -> Iterator[T]:
 
 
 def _pooled(work: Sequence[Callable[[], T]], jobs: int) -> Iterator[T]:
-    with ProcessPoolExecutor(jobs, mp_context=multiprocessing.get_context("spawn"), initializer=_quiet) as pool:
+    with ProcessPoolExecutor(
+        jobs, mp_context=multiprocessing.get_context("spawn"), initializer=_disable_logging
+    ) as pool:
         waiting: set[Future[T]] = {pool.submit(each) for each in work}
         while waiting:
             done, waiting = wait(waiting, return_when=FIRST_COMPLETED)
@@ -37,5 +38,5 @@ def _pooled(work: Sequence[Callable[[], T]], jobs: int) -> Iterator[T]:
                 yield future.result()
 
 
-def _quiet() -> None:
+def _disable_logging() -> None:
     logging.disable(logging.CRITICAL)

@@ -1,4 +1,4 @@
-"""A workload runs clients of one kind, and checks its own promise. It knows its stage, but not the story."""
+"""A workload runs clients of one kind and checks their guarantees. It depends on the stage, but not on the story."""
 
 from __future__ import annotations
 
@@ -21,18 +21,18 @@ from tools.simulate.paces import ClientPace
 from tools.simulate.world import WorldChoices, WorldPlan
 
 RECORDS: Final = "records"
-"""The topic of the workload of that name. Groups read it."""
+"""The topic of the `records` workload, which the group workloads consume."""
 SETTLING: Final = 120.0
-"""Seconds after the last fault until all must be well."""
+"""Seconds after the last fault within which the cluster must recover."""
 
 
 @dataclass
 class ClientStage:
-    """All that a story tells its workloads."""
+    """The cluster and the parameters that a story provides to its workloads."""
 
     cluster: SimulatedCluster
     names: list[str]
-    """The nodes that clients know. The story may change the list."""
+    """The clients' bootstrap servers. The story may change the list."""
     pace: ClientPace
     choices: WorldChoices = field(default_factory=lambda: WorldChoices(WorldPlan("", 0)))
     settings_of: Callable[[str], Mapping[str, str]] = lambda topic: {}
@@ -41,9 +41,9 @@ class ClientStage:
     replicas: int = 3
     min_isr: int = 2
     wrong_ms: int = CLOCKS_DIFFER_MS
-    """The difference of clocks that no node notices."""
+    """The largest clock skew that the nodes do not detect."""
     grace: float = 4.3
-    """Seconds for which a replaced leader may still answer."""
+    """Seconds for which a deposed leader may still respond."""
     loses_replicas: bool = False
     """True if a replica may lose records that it had."""
     has_random_disk_faults: bool = False
@@ -60,13 +60,13 @@ class ClientStage:
         self._lost_logs: defaultdict[UUID, set[int]] = defaultdict(set)
         """By topic, the brokers whose logs the story has destroyed."""
         self.seen = [Seen() for _ in range(self.partitions)]
-        """Journals of the producers of `RECORDS`."""
+        """The histories of the producers of `RECORDS`."""
 
     def links(self) -> ClientLinks:
         return ClientLinks(self.runtime, self.names)
 
     async def create(self, topic: str, partitions: int = 1, settings: Mapping[str, str] | None = None) -> None:
-        """Creates a topic that stays. `settings` replace those of the story."""
+        """Creates a topic that exists until the end. `settings` replace those of the story."""
         settings = self.settings_of(topic) if settings is None else settings
         await create(
             self.links(),
@@ -101,15 +101,15 @@ class ClientStage:
 
 
 class Workload(ABC):
-    """`run` and `check` raise `AssertionError` for a broken promise."""
+    """The base class of workloads. `run` and `check` raise `AssertionError` if a guarantee is violated."""
 
     name: ClassVar[str]
     share: ClassVar[float] = 0.3
-    """Share of the worlds."""
+    """The fraction of worlds that run this workload."""
     needs: ClassVar[tuple[str, ...]] = ()
-    """Names of other workloads, which need none themselves. They are checked first."""
+    """The workloads that this one depends on. They are checked first, and have no dependencies themselves."""
     is_steady: ClassVar[bool] = False
-    """True if the clients go on while a cluster becomes whole again."""
+    """True if the clients keep running while the cluster recovers."""
 
     def __init__(self, stage: ClientStage) -> None:
         self._stage = stage
@@ -119,7 +119,7 @@ class Workload(ABC):
     @property
     @abstractmethod
     def acknowledged(self) -> int:
-        """Successes of the clients. A check without any does not count."""
+        """The number of acknowledged operations. A check without any does not count as coverage."""
 
     async def begin(self) -> None:
         """Creates topics, before the first fault."""
@@ -131,10 +131,10 @@ class Workload(ABC):
 
     @abstractmethod
     async def check(self, losses: NamedLosses) -> None:
-        """Checks that all is there but the `losses`, and that clients can go on."""
+        """Checks that nothing but the `losses` is missing, and that clients can make progress."""
 
     async def _run_until(self, goal: str, holds: Callable[[], object]) -> None:
-        """Lets the clients run again."""
+        """Runs the clients again until `holds` returns true. Raises `HistoryError` on timeout."""
         async with asyncio.TaskGroup() as tasks:
             running = tasks.create_task(self.run())
             for _ in range(int(4 * SETTLING)):
@@ -146,7 +146,7 @@ class Workload(ABC):
 
 
 class RunningWorkloads:
-    """A story can stop workloads and name losses. It cannot leave out a check."""
+    """A story's handle on its workloads. It can stop them and declare losses, but cannot skip their checks."""
 
     def __init__(
         self,

@@ -21,9 +21,9 @@ _START_SETTINGS: Final = {
     "sprawl.tier.cache.bytes": (10_000, 64 << 20),
     "sprawl.tier.page.segments": (2, 3, 4, 480),
 }
-"""Settings in which the nodes of a cluster may differ without harm to any promise."""
+"""Settings that may differ between the nodes of a cluster without breaking any guarantee."""
 _NODES_DIFFER: Final = 0.7
-"""Share of the worlds."""
+"""The fraction of worlds whose nodes have different settings."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,15 +31,15 @@ class WorldPlan:
     story: str
     seed: int
     seconds: float = 20.0
-    """Average time of faults. Stories that consist of steps take as long as these."""
+    """The average duration of the faults. Scripted stories take as long as their steps."""
     workloads: Collection[str] | None = None
-    """None: the seed decides."""
+    """The names of the workloads, or None to draw them from the seed."""
     options: Mapping[str, Any] = field(default_factory=dict)
     """Values that replace choices of the seed."""
 
 
 class WorldChoices:
-    """Draws from the seed, unless an option of the plan decides."""
+    """Draws a world's parameters from its seed, unless an option of the plan overrides them."""
 
     def __init__(self, plan: WorldPlan) -> None:
         self.plan = plan
@@ -48,7 +48,7 @@ class WorldChoices:
         self._installations = Counter[int]()
 
     def rng(self, subject: str) -> random.Random:
-        """Each subject has its own numbers, so that a new choice changes no other."""
+        """Returns a separate generator for each subject, so that adding a choice changes no other."""
         return random.Random(f"{subject} {self.plan.seed}")
 
     def option(self, name: str, drawn: T) -> T:
@@ -65,7 +65,7 @@ class WorldChoices:
         )
 
     def start_settings(self, node_id: int, *, fixed: Collection[str] = ()) -> dict[str, str]:
-        """Draws a node's own settings, anew at each call. Leaves out those that the story has `fixed`."""
+        """Draws new settings for a node on each call, except for those that the story has `fixed`."""
         if not self._nodes_differ:
             return {}
         self._installations[node_id] += 1

@@ -1,10 +1,11 @@
-"""Worlds of one node's logs and their write-ahead log: `python -m tools.simulate.write_ahead --seeds 300`, `--mutants`.
+"""Simulates one node's logs and WAL: `python -m tools.simulate.write_ahead --seeds 300`, optionally with `--mutants`.
 
-A world is several lives of a process. In each, tasks append small and large batches to some logs, and truncate, reset,
-compact, trim and delete them. The disk fills up, slowly or at once, and syncs fail. A life ends with a clean stop, a
-kill or a power failure, also during its start. After a kill, a file of the write-ahead log may be damaged or cut.
+A world starts the process several times. In each run, tasks append small and large batches to some logs, and truncate,
+reset, compact, trim and delete them. The disk fills up, slowly or at once, and fsyncs fail. A run ends with a clean
+shutdown, a kill or a power failure, possibly during recovery. After a kill, a WAL segment may be corrupted or
+truncated.
 
-Each start is compared with what the logs have acknowledged. The names W1 to W8 are those of the invariants in
+Each recovery is compared with what the logs have acknowledged. W1 to W8 are the invariants in
 `docs/inside/storage-design.md`.
 """
 
@@ -38,13 +39,13 @@ from tools.simulate.planting import Mutant, planted
 from tools.simulated_runtime import NodeDownError, SimulatedNode, Simulation
 
 _ROOT: Final = "/data"
-_LAPS: Final = f"{_ROOT}/{WAL_DIRECTORY}"
+_WAL_PATH: Final = f"{_ROOT}/{WAL_DIRECTORY}"
 _TOPIC_ID: Final = UUID(int=42)
 _PRODUCER: Final = 7
-_LIVES: Final = 14
-_LAP_BYTES: Final = 24_000
+_RESTARTS: Final = 14
+_WAL_SEGMENT_BYTES: Final = 24_000
 _LARGE_RUN: Final = 3_000
-_AMPLE: Final = 1 << 40
+_UNLIMITED_BYTES: Final = 1 << 40
 _FAULT_WEIGHTS: Final = (6, 2, 1, 1)
 """Each start draws its fault by these weights: none, the disk fills slowly, it fills at once, a sync fails."""
 _SETTINGS: Final = StorageSettings(
@@ -52,7 +53,7 @@ _SETTINGS: Final = StorageSettings(
     disk_reserve_bytes=0,
     retention_check_ms=1 << 40,
     producer_expiration_ms=1 << 50,
-    wal_segment_bytes=_LAP_BYTES,
+    wal_segment_bytes=_WAL_SEGMENT_BYTES,
 )
 
 
@@ -74,11 +75,11 @@ class _Expected:
     end: int = 0
     after_kill: int = 0
     after_power_failure: int = 0
-    """Least ends of the log."""
+    """The minimum log end offsets after a kill and after a power failure."""
     fsync_since: int = 0
     """End of the records that were acknowledged with a weaker durability."""
     reset_to: int | None = None
-    """Offset at which an unfinished change may have begun the log anew."""
+    """The offset to which an unfinished change may have reset the log."""
     may_be_damaged: bool = False
 
     def may_end_at(self, offset: int) -> None:
@@ -105,19 +106,19 @@ class _Expected:
 class _Progress:
     counts: Counter[str] = field(default_factory=Counter)
     large_acknowledged: int = 0
-    """Grows when a large batch is acknowledged as synced: a moment for a power failure."""
+    """Counts the large batches that were acknowledged as synced. Power failures target these moments."""
 
 
-class _LogUser:
-    """Does random things to one log, and the same to what is expected of it."""
+class _LogDriver:
+    """Applies random operations to one log, and to the model of its expected contents."""
 
-    def __init__(self, manager: LogManager, partition: int, expected: _Expected, rng: Random, watch: _Progress):
+    def __init__(self, manager: LogManager, partition: int, expected: _Expected, rng: Random, progress: _Progress):
         self._manager = manager
         self._partition = partition
         self._expected = expected
         self._rng = rng
-        self._counts = watch.counts
-        self._watch = watch
+        self._counts = progress.counts
+        self._progress = progress
         self._large_offset = -1
         """Offset of the first large batch that is not acknowledged yet; -1 if there is none."""
         self._is_truncating = False
@@ -139,10 +140,10 @@ class _LogUser:
                 expected.after_power_failure = max(expected.after_power_failure, durable)
                 if durable > self._large_offset >= 0:
                     self._large_offset = -1
-                    self._watch.large_acknowledged += 1
+                    self._progress.large_acknowledged += 1
 
     async def compare(self, *, power_failed: bool) -> None:
-        """Judges what a start has found, and repairs damage as a follower does."""
+        """Checks that the recovered log matches the model, and repairs damage as a follower does."""
         log, expected = self.log, self._expected
         if log.damaged is not None:
             assert expected.may_be_damaged, f"W5: {log} is damaged without a reason: {log.damaged}"
@@ -295,19 +296,19 @@ class _LogWorld:
         self._has_started = False
         self._has_crashed_at_work = False
         """True if the next start has something to replay."""
-        self._watch = _Progress()
-        self.counts = self._watch.counts
+        self._progress = _Progress()
+        self.counts = self._progress.counts
 
     async def run(self) -> None:
-        for _ in range(_LIVES):
-            await self._one_life(self._rng.choices(list(_Ending), (1, 2, 5))[0])
+        for _ in range(_RESTARTS):
+            await self._run_until_ending(self._rng.choices(list(_Ending), (1, 2, 5))[0])
         self._node.disk.heal()
-        await self._node.run(self._live(steps=0))
+        await self._node.run(self._run_process(steps=0))
 
-    async def _one_life(self, ending: _Ending) -> None:
+    async def _run_until_ending(self, ending: _Ending) -> None:
         node, rng = self._node, self._rng
         self._has_started = False
-        life = node.run(self._live(steps=rng.choice((30, 100, 300))))
+        life = node.run(self._run_process(steps=rng.choice((30, 100, 300))))
         if ending is _Ending.STOP:
             await asyncio.wait({life})
         else:
@@ -316,8 +317,8 @@ class _LogWorld:
                 while not self._has_started and not life.done():
                     await asyncio.sleep(0.01)
                 await asyncio.wait({life}, timeout=rng.random() * rng.choice((0.3, 0.5, 1, 5)))
-                before = self._watch.large_acknowledged if rng.random() < 0.5 else -1
-                while self._watch.large_acknowledged == before and not life.done():
+                before = self._progress.large_acknowledged if rng.random() < 0.5 else -1
+                while self._progress.large_acknowledged == before and not life.done():
                     await asyncio.sleep(0.0005)
             else:
                 await asyncio.wait({life}, timeout=rng.random() * (0.01 + 3 * node.disk.sync_seconds[1]))
@@ -330,34 +331,34 @@ class _LogWorld:
         node.disk.heal()
         node.boot()
         names = node.disk.names
-        if names.exists(_LAPS) and any(inode.data for inode in names.below(_LAPS)):
+        if names.exists(_WAL_PATH) and any(inode.data for inode in names.below(_WAL_PATH)):
             assert names.exists(f"{_ROOT}/{GUARD_FILE}"), "W6: an earlier release would start without the records"
             if ending is _Ending.KILL and not has_stopped and self._recovered_boot == node.runtime.boot_id:
-                self._damage_lap()
+                self._damage_wal_segment()
 
-    def _damage_lap(self) -> None:
+    def _damage_wal_segment(self) -> None:
         names = self._node.disk.names
-        name = self._rng.choice([name for name in names.entries(_LAPS) if names.get(f"{_LAPS}/{name}").data])
-        wal_segment, data = WalSegmentName.parse(name), self._node.disk.names.get(f"{_LAPS}/{name}").data
+        name = self._rng.choice([name for name in names.entries(_WAL_PATH) if names.get(f"{_WAL_PATH}/{name}").data])
+        wal_segment, data = WalSegmentName.parse(name), self._node.disk.names.get(f"{_WAL_PATH}/{name}").data
         assert wal_segment is not None
         if (size := data.rfind(wal_segment.salt)) > 0:
             position = self._rng.randrange(max(size - 3000, 0), size)
             if self._rng.random() < 0.5:
-                self._node.disk.corrupt(f"{_LAPS}/{name}", position)
+                self._node.disk.corrupt(f"{_WAL_PATH}/{name}", position)
             else:
-                self._node.disk.names.get(f"{_LAPS}/{name}").replace(bytes(data[:position]))
+                self._node.disk.names.get(f"{_WAL_PATH}/{name}").replace(bytes(data[:position]))
             self._has_damage = True
             self.counts["damaged laps"] += 1
             for expected in self._expected:
                 expected.may_be_damaged = True
 
-    async def _live(self, steps: int) -> None:
+    async def _run_process(self, steps: int) -> None:
         runtime, disk, rng = self._node.runtime, self._node.disk, self._rng
         power_failed = self._recovered_boot != runtime.boot_id
         manager = LogManager(runtime, _ROOT, _SETTINGS, power_failed=power_failed)
         await manager.start()  # on a full disk, too
-        disk.capacity = _AMPLE
-        users = [_LogUser(manager, at, expected, rng, self._watch) for at, expected in enumerate(self._expected)]
+        disk.capacity = _UNLIMITED_BYTES
+        users = [_LogDriver(manager, at, expected, rng, self._progress) for at, expected in enumerate(self._expected)]
         for user in users:
             await user.open()
             await user.compare(power_failed=power_failed)
@@ -373,31 +374,31 @@ class _LogWorld:
             return
         await manager.close()
         if fault is None:
-            assert not runtime.files.exists(_LAPS), "W6: a clean stop leaves the write-ahead log"
+            assert not runtime.files.exists(_WAL_PATH), "W6: a clean stop leaves the write-ahead log"
             assert not runtime.files.exists(f"{_ROOT}/{GUARD_FILE}"), "W6: a clean stop keeps earlier releases out"
             for expected in self._expected:
                 expected.after_kill = expected.after_power_failure = expected.end
 
-    async def _fill_slowly(self, users: list[_LogUser]) -> None:
-        """Only the node's own records fill the disk."""
+    async def _fill_slowly(self, users: list[_LogDriver]) -> None:
+        """Limits the disk's capacity, so that the node's own appends fill it."""
         disk = self._node.disk
-        disk.capacity = disk.used + 5 * _LAP_BYTES
+        disk.capacity = disk.used + 5 * _WAL_SEGMENT_BYTES
         self.counts["full disks"] += 1
         await asyncio.gather(*(user.work(200, only_appends=True) for user in users))
         await asyncio.sleep(2)
         for log in (user.log for user in users if not user.log.closed):
             assert log.written_offset >= log.durable_offset, f"W8: no room to move the records of {log} to a segment"
 
-    async def _fill_at_once(self, users: list[_LogUser]) -> None:
+    async def _fill_at_once(self, users: list[_LogDriver]) -> None:
         disk = self._node.disk
         disk.capacity = disk.used + self._rng.randrange(2000)
         self.counts["full disks"] += 1
         await asyncio.gather(*(user.work(20) for user in users))
         if self._rng.random() < 0.5:
-            disk.capacity = _AMPLE
+            disk.capacity = _UNLIMITED_BYTES
             await asyncio.sleep(2)
 
-    async def _fail_sync(self, users: list[_LogUser]) -> None:
+    async def _fail_sync(self, users: list[_LogDriver]) -> None:
         self._node.disk.failing_syncs = 1
         self.counts["failed syncs"] += 1
         await asyncio.gather(*(user.work(20, only_appends=True) for user in users))
@@ -416,7 +417,7 @@ def simulate(seed: int, fault_weights: Sequence[int] = _FAULT_WEIGHTS) -> Counte
 
 
 _FLUSHER: Final = "sprawl.storage.log.flusher:LogFlusher"
-_AHEAD: Final = "sprawl.storage.log.write_ahead:WriteAheadLog"
+_WAL: Final = "sprawl.storage.log.write_ahead:WriteAheadLog"
 _REPLAY: Final = "sprawl.storage.wal.write_ahead_replay:Replay"
 
 MUTANTS: Final = (
@@ -426,10 +427,10 @@ MUTANTS: Final = (
         " and self._sync.stable_offset >= self._direct_offset",
         "",
     ),
-    Mutant("W1: the write-ahead log is not synced", f"{_AHEAD}._sync", "wal_segment.file.sync()", "asyncio.sleep(0)"),
+    Mutant("W1: the write-ahead log is not synced", f"{_WAL}._sync", "wal_segment.file.sync()", "asyncio.sleep(0)"),
     Mutant(
         "W2: a WAL segment is freed before its logs are synced",
-        f"{_AHEAD}._rotate",
+        f"{_WAL}._rotate",
         "await _sync_logged(flusher)",
         "pass",
     ),
@@ -451,7 +452,7 @@ MUTANTS: Final = (
         "expected = 0",
         "expected = proven = 0",
     ),
-    Mutant("W6: a clean stop leaves the files", f"{_AHEAD}.close", "await self._disk.run(self._remove_files)", "pass"),
+    Mutant("W6: a clean stop leaves the files", f"{_WAL}.close", "await self._disk.run(self._remove_files)", "pass"),
     Mutant(
         "W7: a search by time misses logged batches",
         "sprawl.storage.log.log_reader:LogReader.offset_for_timestamp",
@@ -460,7 +461,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "W8: batches are logged until the disk is full",
-        f"{_AHEAD}.is_open",
+        f"{_WAL}.is_open",
         "<= 4 * self._wal_segment_bytes",
         "< 0",
         world={"fault_weights": (0, 1, 0, 0)},

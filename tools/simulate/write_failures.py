@@ -23,7 +23,7 @@ _TOPIC: Final = "unencodable"
 
 
 class InjectedWriteError(Exception):
-    """Stands for an unknown bug on a write path."""
+    """Simulates an unknown bug on a write path."""
 
 
 class WriteFailures:
@@ -31,7 +31,9 @@ class WriteFailures:
         self._cluster = cluster
 
     async def propose_unencodable(self, rng: random.Random, _length: float) -> bool:
-        """Bypasses the validation of requests, as a field that it overlooks would. Raises `InvariantError`."""
+        """Checks that an unencodable record, which validation could overlook, leaves the controller's image
+        unchanged.
+        """
         for member, services in self._running():
             if services.quorum.is_active_controller:
                 with suppress(NodeDownError):
@@ -40,8 +42,10 @@ class WriteFailures:
         return False
 
     async def fail_write(self, rng: random.Random, length: float) -> bool:
-        """The next append of the controller, or of one kind of coordinator on each broker, raises an exception before
-        or after it takes effect."""
+        """Makes the next append raise an exception, before or after it takes effect.
+
+        It targets the controller, or one kind of coordinator on every broker.
+        """
         log_of, method = rng.choice(_LOGS)
         is_appended = rng.random() < 0.5
         logs = [log_of(services) for _, services in self._running()]

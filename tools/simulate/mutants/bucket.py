@@ -1,4 +1,4 @@
-"""Bugs by which a mistake of the cluster or its operator reaches the bucket."""
+"""Bugs that let a mistake of the cluster or its operator damage the bucket."""
 
 from __future__ import annotations
 

@@ -18,7 +18,7 @@ _SLOW_COPIER: Final = Mutant(
     "    async def late(): await sleep(3); await self._with_retries(self._end)\n"
     "    await shield(late())",
 )
-"""A copier's commit is long on its way, so that it often arrives after a new leader has begun."""
+"""Delays a copier's commit, so that it often arrives after a new leader has started."""
 
 MUTANTS: Final = (
     Mutant(

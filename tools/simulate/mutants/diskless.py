@@ -32,7 +32,7 @@ _SLOW_SEALERS: Final = Mutant(
         ),
     ),
 )
-"""New leaders seal the journals of nodes that are alive, and take long for it. This is no bug."""
+"""A harmless change, with which new leaders slowly seal the journals of nodes that are alive."""
 _OFTEN_SWEPT: Final = Mutant(
     "",
     "sprawl.broker.diskless.partitions:DisklessPartitions.sweep",

@@ -1,4 +1,4 @@
-"""Bugs that give the all-clear for a value that is still stored."""
+"""Bugs that report a value as erased while it is still stored."""
 
 from __future__ import annotations
 

@@ -12,7 +12,7 @@ _PROOF: Final = "sprawl.broker.partitions.leader_proof:LeaderProof"
 _TASKS: Final = {**SMALL, "workloads": ("records", "streams"), "partitions": 4}
 _SHARES: Final = {**SMALL, "workloads": ("records", "share-group"), "partitions": 2}
 _LONG_SPLIT: Final = SimulatedFault(8.0, 25.0, FaultKind.SPLIT, 1)
-"""Lasts until a new leader has overtaken the former one, which clients still reach."""
+"""Lasts until a new leader is ahead of the former one, which clients can still reach."""
 
 MUTANTS: Final = (
     Mutant(

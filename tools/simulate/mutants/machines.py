@@ -1,4 +1,4 @@
-"""Bugs of the spread over machines, and of the handling of slow disks."""
+"""Bugs in the placement across machines, and in the handling of slow disks."""
 
 from __future__ import annotations
 

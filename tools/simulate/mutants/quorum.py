@@ -10,7 +10,7 @@ from tools.simulate.planting import Mutant
 
 _RAFT: Final = "sprawl.cluster.raft.raft:Raft"
 _MANY_PROPOSALS: Final = {**SMALL, "workloads": ("records", "recreated")}
-"""Topics come and go, so that the quorum's leader always has something to commit, also while it is cut off."""
+"""Creates and deletes topics, so that the quorum leader always has something to commit, even while isolated."""
 _QUORUM: Final = {**FAILOVERS, "workloads": ("records", "recreated"), "partitions": 1}
 
 _FAILING_WRITES: Final = {**_QUORUM, "rhythm": (2, 3)}

@@ -31,9 +31,9 @@ _QUESTIONED: Final = {
     "late_isr_changes": False,
 }
 _REJECTED: Final = {**_QUESTIONED, **ONE_BY_ONE, "partitions": 3, "pause": 0.2, "rhythm": (1, 4.5)}
-"""One node after another is replaced, while clients still reach it."""
+"""Replaces one leader after another, while clients can still reach it."""
 _LONG_REJECTED: Final = {**FAILOVERS, "workloads": ("records", "leader-acks"), "rhythm": (2, 8)}
-"""Outlasts the time for which the judge excuses the answers of a replaced leader."""
+"""Longer than the grace period in which the checks allow responses from a deposed leader."""
 _SHORT_LAG: Final = {
     "broker.heartbeat.interval.ms": "10000",
     "broker.session.timeout.ms": "50000",

@@ -12,7 +12,7 @@ from tools.simulate.planting import Mutant
 _TRANSACTIONS: Final = {**SMALL, "workloads": ("records", "transactions"), "late_markers": False, "silent": 0.04}
 _SILENT: Final = {**_TRANSACTIONS, "silent": 0.4, "faults": (), "pause": 0.2, "seconds": 60}
 _SLOW_MARKERS: Final = {**_TRANSACTIONS, "latency": 0.01}
-"""A decided transaction needs longer for its markers, so that faults strike it before its end."""
+"""Delays the markers of a prepared transaction, so that faults hit it before it completes."""
 _OFTEN_COMPACTED: Final = {**_TRANSACTIONS, "limits": LowLimits(last_epoch=5, snapshot_bytes=300)}
 _LATE_VERIFICATION: Final = Mutant(
     "",
@@ -20,7 +20,7 @@ _LATE_VERIFICATION: Final = Mutant(
     "return errors",
     "await asyncio.sleep(0.2); return errors",
 )
-"""A busy leader, which handles the coordinator's answers late. This is no bug, but markers overtake answers then."""
+"""A harmless change: a busy leader handles the coordinator's responses late, so that markers overtake them."""
 
 MUTANTS: Final = (
     Mutant(

@@ -1,4 +1,4 @@
-"""Worlds, faults and places that the bugs of several subjects share."""
+"""World options, fault kinds and code locations that the bugs of several subjects share."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ SMALL: Final = {
     "limits": LowLimits(last_epoch=5, snapshot_bytes=2000),
     "eager": False,
 }
-"""A small cluster with few kinds of clients, so that these do much."""
+"""A small cluster with few kinds of clients, so that each does more work."""
 RECORDS: Final = {
     **SMALL,
     "partitions": 2,
@@ -32,7 +32,7 @@ RECORDS: Final = {
 }
 """A small cluster with only producers and consumers."""
 FAR_REPLICAS: Final = {**RECORDS, "latency": 0.01}
-"""Batches are long on their way, so that replicas differ when a fault strikes."""
+"""High network latency, so that replicas differ when a fault occurs."""
 QUICK_SETTINGS: Final = {
     "broker.heartbeat.interval.ms": "400",
     "broker.session.timeout.ms": "1600",
@@ -42,11 +42,11 @@ QUICK_SETTINGS: Final = {
     "sprawl.routing": "direct",
 }
 ONE_BY_ONE: Final = {"rhythm": (4, 6), "settings": QUICK_SETTINGS}
-"""Each fault lasts until the others have replaced its node, and the cluster is whole before the next one."""
+"""Each fault lasts until a failover has happened, and the cluster recovers before the next one."""
 FAILOVERS: Final = {**RECORDS, **ONE_BY_ONE, "partitions": 3, "pause": 0.2}
 """Each node leads a partition."""
 SUCCESSIONS: Final = {**FAR_REPLICAS, **ONE_BY_ONE, "rhythm": (1, 6), "workloads": ("records",)}
 OF_COORDINATORS: Final = (FaultKind.KILL, FaultKind.PAUSE, FaultKind.RESET)
-"""Faults that move coordinators and lose their answers, and leave enough time for transactions in between."""
+"""Faults that move coordinators and lose their responses, with enough time for transactions in between."""
 OF_LEADERS: Final = (FaultKind.ISOLATION, FaultKind.SPLIT, FaultKind.KILL)
-"""Faults that leave a leader with records of which nobody else knows."""
+"""Faults that leave a leader with records that no other replica has."""

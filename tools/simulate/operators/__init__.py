@@ -1,5 +1,5 @@
-"""Worlds with an operator, who grows, stops, recovers and restores a cluster while faults go on.
+"""Stories in which an operator grows, stops, recovers and restores a cluster while faults continue.
 
-Each step that may lose something first shows a plan. The judge takes that plan as its contract. Read `world.py` first,
-then `judge.py`. `repairs.py` and `maintenance.py` each have a story.
+Each step that may lose data first shows a plan, and the checks allow only the losses in that plan. Read `world.py`
+first, then `judge.py`. `repairs.py` and `maintenance.py` each have a story.
 """

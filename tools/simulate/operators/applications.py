@@ -1,6 +1,6 @@
-"""The applications of an operator's world, and the journal of all that the cluster has told them.
+"""The client applications of the operator stories, and the history of everything that was acknowledged to them.
 
-Every value is unique, so the judge can find it in any partition and in any object of a bucket.
+Every value is unique, so that the checks can find it in any partition and in any object of a bucket.
 """
 
 from __future__ import annotations
@@ -30,14 +30,14 @@ from tools.simulated_runtime import NodeDownError
 ORDERS: Final = "orders"
 INVOICES: Final = "invoices"
 LEDGER: Final = "ledger"
-"""Each transaction writes to both of its partitions."""
+"""A topic with two partitions, both of which each transaction writes to."""
 GROUP: Final = "billing"
 VALUE: Final = re.compile(rb"<value \d+>")
 RETRY_SECONDS: Final = 0.4
 _PADDING: Final = b"." * 1000
-"""Fills the segments of one partition of the ledger sooner, so that its uploads are ahead."""
+"""Makes one partition of the ledger roll its segments sooner, so that its uploads are ahead of the other's."""
 _PAUSE: Final = 0.8
-_ANSWER_SECONDS: Final = 3.0
+_REQUEST_TIMEOUT_SECONDS: Final = 3.0
 
 
 class AcknowledgedSchema(NamedTuple):
@@ -47,13 +47,13 @@ class AcknowledgedSchema(NamedTuple):
 
 class Applications:
     def __init__(self, cluster: SimulatedCluster, names: list[str]) -> None:
-        """`names`: the nodes that clients know. The list may change."""
+        """`names` are the clients' bootstrap servers. The caller may change the list later."""
         self._cluster = cluster
         self._world = cluster.world
         self._runtime = cluster.world.driver.runtime
         self._names = names
         self._numbers = count()
-        self._is_booking = True
+        self._runs_transactions = True
         self.written: list[WrittenValue] = []
         self.bookings: list[Booking] = []
         self.invoices: dict[bytes, bytes] = {}
@@ -65,13 +65,13 @@ class Applications:
         self._identities: set[tuple[int, int]] = set()
 
     def forget_all(self) -> None:
-        """Forgets all but the ids that were given out, because the cluster's history is replaced by another."""
+        """Clears the history except for the allocated IDs, because the cluster's history is replaced by another."""
         for journal in (self.written, self.bookings, self.invoices, self.commits, self.schemas):
             journal.clear()
 
     def stop_booking(self) -> None:
-        """Lets the present instance be the last, so that no transaction stays open."""
-        self._is_booking = False
+        """Lets the transactional producer finish without a restart, so that no transaction stays open."""
+        self._runs_transactions = False
 
     def links(self) -> ClientLinks:
         return ClientLinks(self._runtime, self._names)
@@ -106,7 +106,7 @@ class Applications:
             await self._pause(2)
 
     async def bill(self) -> None:
-        """Writes some orders, later the invoice of each, and commits the order's offset behind its invoice."""
+        """Writes some orders. Then writes the invoice of each, and commits the order's offset after that."""
         links = self.links()
         while True:
             orders = [await self.write(links, ValuePlace(ORDERS, 0)) for _ in range(self._runtime.rng.randint(1, 6))]
@@ -127,23 +127,23 @@ class Applications:
         self.commits.append((self._world.now, offset))
 
     async def book(self, version: int) -> None:
-        """Runs one instance of a transactional producer after the other. Raises `HistoryError`."""
-        while self._is_booking:
+        """Runs successive instances of a transactional producer, and checks that each gets a unique ID and epoch."""
+        while self._runs_transactions:
             writer = TransactionWriter(self._runtime, self._names, "booker", version=version, topic=LEDGER)
             with suppress(TransactionError):
                 await writer.start()
-                self._note_identity(writer)
+                self._check_unique_identity(writer)
                 for _ in range(self._runtime.rng.randint(1, 6)):
-                    await self._book_once(writer)
+                    await self._run_transaction(writer)
             await self._pause()
 
-    def _note_identity(self, writer: TransactionWriter) -> None:
+    def _check_unique_identity(self, writer: TransactionWriter) -> None:
         identity = (writer.producer_id, writer.epoch)
         if identity in self._identities:
             raise HistoryError(f"producer id and epoch {identity} were given out twice")
         self._identities.add(identity)
 
-    async def _book_once(self, writer: TransactionWriter) -> None:
+    async def _run_transaction(self, writer: TransactionWriter) -> None:
         booking = Booking(writer.producer_id)
         self.bookings.append(booking)
         for index in range(2):
@@ -160,7 +160,7 @@ class Applications:
         booking.committed_at = self._world.now
 
     async def register(self) -> None:
-        """Raises `HistoryError`."""
+        """Registers schemas in a loop, and checks that no schema ID is reused. Raises `HistoryError`."""
         while True:
             name = f"S{next(self._numbers)}"
             text = json.dumps({"type": "enum", "name": "E", "symbols": [name]})
@@ -179,5 +179,7 @@ class Applications:
             if member is not None and member.node is not None and member.node.services is not None:
                 with suppress(ApiError, ClientError, OSError, NodeDownError):
                     asking = member.node.services.registry.service.answer(CallUser(ANONYMOUS), request)
-                    return json.loads((await asyncio.wait_for(member.machine.run(asking), _ANSWER_SECONDS)).body)
+                    return json.loads(
+                        (await asyncio.wait_for(member.machine.run(asking), _REQUEST_TIMEOUT_SECONDS)).body
+                    )
             await asyncio.sleep(RETRY_SECONDS)

@@ -48,12 +48,12 @@ _OWN_TOPICS: Final = (ARCHIVE, INVOICES, LEDGER, ORDERS)
 
 
 class MountedBuckets(OperatorBuckets):
-    """Each machine reaches the bucket, or whatever is mounted in its place."""
+    """Gives each machine the bucket, or another store that is mounted in its place."""
 
     def __init__(self, now: Callable[[], float], *, is_directory: bool) -> None:
         super().__init__()
         self.mounts: dict[str, Bucket] = {}
-        """By machine, for those without the bucket."""
+        """The stores that are mounted in place of the bucket, by machine."""
         self.misled_at: dict[str, float] = {}
         """When each machine last got a response from another store."""
         self.now = now
@@ -123,7 +123,7 @@ class BucketStory(OperatorWorld):
         self._starts_unshared = self.choices.chance("starts_unshared", 0.3) and nodes > 1
         self._wrong_stores: list[tuple[Bucket, dict[str, Any]]] = []
         self.is_taken = False
-        """True while a restore has the bucket, so that brokers must reject it."""
+        """True while a restore has claimed the bucket, so that brokers must reject it."""
         later: tuple[Step, ...] = (_restore_from_bucket,) * self.choices.chance("restores", 0.3)
         if step is start_over:  # only its own topic may lose records
             self.topic_settings = {**TOPIC_SETTINGS, "local.retention.bytes": "-1"}
@@ -169,7 +169,7 @@ class BucketStory(OperatorWorld):
         await self.until("all brokers use the bucket", lambda: all(_uses_store(member) for member in self.members))
 
     async def _share_first_claim(self) -> None:
-        """Each machine begins with a store of its own. The one that the cluster binds to becomes the bucket."""
+        """Starts each machine with its own store, and then shares the one that the cluster binds to."""
         tier = self.tier
         await self.until("the cluster is bound", lambda: self.image and bucket_binding(self.image, Region.FIRST))
         assert self.image is not None, "it has the binding"
@@ -303,16 +303,16 @@ async def restore_as_drill(world: OperatorWorld) -> None:
 
 
 async def _restore_from_bucket(world: OperatorWorld) -> None:
-    """Shows that the bucket lacks nothing, whatever the brokers have written elsewhere."""
+    """Restores the cluster, which proves that the bucket is complete despite any writes to other stores."""
     await until_backed_up(world)
     await restore_all(world)
 
 
 async def order(world: OperatorWorld, action: str) -> BucketChange:
-    return await eventually(f"that a broker carries out {action}", lambda: _ask(world, action))
+    return await eventually(f"that a broker carries out {action}", lambda: _request_bucket_change(world, action))
 
 
-async def _ask(world: OperatorWorld, action: str) -> BucketChange:
+async def _request_bucket_change(world: OperatorWorld, action: str) -> BucketChange:
     await world.until("all brokers are ready", lambda: all(member.ready for member in world.members))
     member = world.rng.choice(world.members)
     assert member.node is not None, "it is ready"
@@ -326,7 +326,7 @@ async def _ask(world: OperatorWorld, action: str) -> BucketChange:
 
 async def _expect_rejection(world: OperatorWorld, reason: str) -> None:
     try:
-        await _ask(world, "reset_bucket")
+        await _request_bucket_change(world, "reset_bucket")
     except ApiError as rejection:
         if reason in rejection.message or rejection.code.retriable:
             return
@@ -341,7 +341,7 @@ async def _check_archive(world: OperatorWorld, kept: dict[int, bytes]) -> None:
 
 
 def _check_catalogs(world: OperatorWorld) -> None:
-    """The auditor would upload a missing segment again, so the check must come soon."""
+    """Checks that the bucket has every segment in the catalogs, before the auditor can upload a missing one again."""
     stored, image = {key for key in world.tier.bucket.objects if key.endswith(LOG)}, world.image
     own_topics = {topic.id for name, topic in (image.topics if image else {}).items() if name in _OWN_TOPICS}
     for tier in filter(None, map(tier_of, world.members)):

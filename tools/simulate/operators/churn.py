@@ -1,6 +1,6 @@
-"""Replicas are added and removed, and leaders move, in the middle of a long operation. Its plan is the contract.
+"""Reassigns replicas and moves leaders during a long operation, which must still do what its plan says.
 
-Link promotions get the same treatment in `stories/links.py`.
+`stories/links.py` does the same for link promotions.
 """
 
 from __future__ import annotations
@@ -122,7 +122,9 @@ class ChurnStory(OperatorWorld):
         return list(filter(None, (services.records.partitions.find(ARCHIVE, 0) for services in ready)))
 
     async def prepare_archive(self) -> dict[int, bytes]:
-        """Fills a topic whose oldest records are only in the bucket. The others are also on one disk, the holder's."""
+        """Fills a topic whose oldest records are only in the bucket. The others are also on one broker, the
+        `holder`.
+        """
         await until_in_sync(self)
         await fill_archive(self, _ARCHIVE_SETTINGS, age_ms=2 * _HOUR_MS)
         self.archive_key: TopicIdPartition = (self.image.topics[ARCHIVE].id, 0)
@@ -165,7 +167,7 @@ def _is_archive(topic: str) -> bool:
 
 
 async def reset_tier(world: ChurnStory) -> None:
-    """The plan must keep all that any replica has, and the cluster must keep all that the plan does."""
+    """Checks that a reset's plan keeps every record that a replica has, and that the cluster follows the plan."""
     async with world.calm:
         values = await world.prepare_archive()
         world.tier.bucket = Bucket("new")
@@ -201,7 +203,7 @@ async def _crash_holder(world: ChurnStory) -> None:
 
 
 async def _read_during_churn(world: ChurnStory, promised: Mapping[int, bytes], keep: Collection[int] = ()) -> None:
-    """A consumer may have to wait, but must never skip a record."""
+    """Checks that a consumer skips no record while replicas move, although it may have to wait."""
     async with asyncio.TaskGroup() as tasks, world.churn.running(_is_archive, keep=keep):
         tasks.create_task(world.check_archive(promised))
         for _ in range(8):
@@ -210,7 +212,7 @@ async def _read_during_churn(world: ChurnStory, promised: Mapping[int, bytes], k
 
 
 async def _make_gap(world: ChurnStory) -> range:
-    """Leaves the catalog with a gap, as version 0.7.0 could. Its offsets are among the holder's."""
+    """Creates a gap in the catalog, as version 0.7.0 could, at offsets that the holder has on disk."""
     await asyncio.sleep(3)  # for the leader's claim
     catalog = world.archive_catalog()
     entries = [entry for entry in catalog.chain[:-1] if entry.segment.base_offset >= 16]
@@ -226,7 +228,7 @@ async def _make_gap(world: ChurnStory) -> range:
 
 
 async def repair_gap(world: ChurnStory) -> None:
-    """A replica has the records of a gap, and neither local retention nor a reassignment may delete them."""
+    """Checks that neither local retention nor a reassignment deletes a replica's records of a gap in the tier."""
     async with world.calm:
         values = await world.prepare_archive()
         await _make_gap(world)
@@ -240,7 +242,7 @@ async def repair_gap(world: ChurnStory) -> None:
 
 
 async def report_gap(world: ChurnStory) -> None:
-    """No replica has the records of a gap. Everything reports it, until the operator accepts the loss."""
+    """Checks that a gap whose records no replica has is reported everywhere, until the operator accepts the loss."""
     async with world.calm:
         values = await world.prepare_archive()
         await world.check_bucket_has(values)
@@ -284,7 +286,7 @@ async def _expect_gaps(world: ChurnStory, gaps: list[range]) -> None:
 
 
 async def repair_segments(world: ChurnStory) -> None:
-    """Objects disappear. Whichever replica leads must upload them again, as long as the holder is a replica."""
+    """Deletes objects, and checks that any leader uploads them again as long as the holder is a replica."""
     async with world.calm:
         values = await world.prepare_archive()
         chain = world.archive_catalog().chain
@@ -336,7 +338,7 @@ async def undelete_records(world: ChurnStory) -> None:
 
 
 async def _import(world: ChurnStory, logs: tuple[KafkaPartition, ...], values: Mapping[int, bytes]) -> None:
-    """No broker fails, so one run of the command must import exactly the records of its plan."""
+    """Checks that one run of the import writes exactly the records of its plan, because no broker fails."""
     request = topic_import.ImportRequest(_IMPORTED, 1, 3, TOPIC_SETTINGS, accept_loss=False)
     sources = topic_import.examined(logs, request, _ignore)
     target = Target(tuple(f"{name}:{PORT}" for name in world.names), 30.0)
@@ -368,7 +370,7 @@ def _ignore(size: int) -> None:
 
 
 async def commit_table(world: ChurnStory) -> None:
-    """The table must get each committed record of its topic exactly once."""
+    """Checks that the table gets each committed record of its topic exactly once."""
     async with world.churn.running(lambda topic: topic == ORDERS):
         await asyncio.sleep(_CHURN_SECONDS)
 

@@ -1,11 +1,11 @@
-"""Compares the cluster with the journal of its applications. Only the plan of a repair excuses a loss.
+"""Compares the cluster with the history of its applications. Only the plan of a repair allows a loss.
 
-- All that the plan did not name as lost is there: records at their offsets, transactions, offsets of groups, schemas.
-- A reader with `read_committed` reaches the end, and sees no part of a transaction that the plan did not name.
-- No restore skips the work of a group.
+- Everything that the plan did not report as lost exists: records at their offsets, transactions, commits and schemas.
+- A `read_committed` consumer reaches the end, and sees no partial transaction that the plan did not report.
+- No restore makes a group skip unprocessed records.
 - A value that a bucket had before a repair is still in a bucket or in its topic after all sweeps.
 
-The applications themselves notice an id with a second meaning.
+The applications themselves detect reused IDs.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ class OperatorJudge:
         self._stored: dict[str, set[bytes]] = {bucket.name: set() for bucket in buckets}
         """Acknowledged values that each bucket had before a repair."""
         self._offsets: Mapping[bytes, int] = {}
-        """The offset of each value in the last reading."""
+        """The offset of each value in the last full read."""
 
     def replace_bucket(self, first: Bucket) -> None:
         """Gives the first region another bucket."""
@@ -59,34 +59,34 @@ class OperatorJudge:
             self._stored[bucket.name] |= _values_in(bucket) & acknowledged
 
     def check_buckets(self) -> None:
-        """Raises `HistoryError`."""
+        """Checks that each value which a bucket had before a repair is still in it or in its topic."""
         for bucket in self._buckets:
             if destroyed := self._stored[bucket.name] - _values_in(bucket) - self._offsets.keys():
                 raise HistoryError(f"{bucket.name} had {len(destroyed)} records that are destroyed: {min(destroyed)!r}")
 
     async def check(self, places: Collection[ValuePlace], promise: PlanPromise) -> None:
-        """Reads everything, and then forgets the losses that the plan has named. Raises `HistoryError`."""
+        """Checks all partitions, offsets and schemas, and removes the plan's losses from the history."""
         began = self._now()
         readings = await asyncio.gather(*map(self._read, places))
         self._offsets = {value: offset for reading in readings for value, offset in reading.items()}
         self._check_records(promise, began)
-        self._check_bookings(promise, began)
+        self._check_transactions(promise, began)
         await self._check_group(promise, began)
         await self._check_schemas(promise)
 
-    def _has(self, written: WrittenValue) -> bool:
+    def _is_stored(self, written: WrittenValue) -> bool:
         return self._offsets.get(written.value) == written.offset
 
     def _check_records(self, promise: PlanPromise, began: float) -> None:
         for written in list(self._journal.written):
-            if written.acknowledged_at < began and not self._has(written):
+            if written.acknowledged_at < began and not self._is_stored(written):
                 if promise.covers(written):
                     raise HistoryError(f"a record is lost without a word: {written}")
                 self._journal.written.remove(written)
 
-    def _check_bookings(self, promise: PlanPromise, began: float) -> None:
+    def _check_transactions(self, promise: PlanPromise, began: float) -> None:
         for booking in list(self._journal.bookings):
-            seen = sum(map(self._has, booking.parts))
+            seen = sum(map(self._is_stored, booking.parts))
             is_new = promise.at < booking.commit_sent_at < math.inf
             is_former = bool(booking.parts) and booking.parts[0].sent_at < promise.at and not is_new
             if is_former and promise.may_split(booking):
@@ -123,7 +123,7 @@ class OperatorJudge:
                 raise HistoryError(f"schema {schema_id} was {schema}, and is {answer}")
 
     async def _read(self, place: ValuePlace) -> dict[bytes, int]:
-        """Writes a record, and reads all committed ones up to it."""
+        """Produces a record, and returns the offset of each committed value up to it."""
         offsets: dict[bytes, int] = {}
         links, position, step = self._journal.links(), 0, "takes no record"
         with suppress(TimeoutError):
@@ -138,7 +138,7 @@ class OperatorJudge:
                         leader = leader or (await links.leaders(place.topic))[place.partition]
                         client = await links.to(leader)
                         answer = await client.request(_fetch(place, position), version=12, expect=FetchResponse)
-                        position = _take(answer, position, offsets)
+                        position = _collect_committed(answer, position, offsets)
                     if position == before:
                         leader = ""
                         await asyncio.sleep(RETRY_SECONDS)
@@ -152,7 +152,7 @@ def _fetch(place: ValuePlace, offset: int) -> FetchRequest:
     return FetchRequest(max_wait_ms=500, min_bytes=1, isolation_level=1, topics=[topic])
 
 
-def _take(answer: FetchResponse, position: int, offsets: dict[bytes, int]) -> int:
+def _collect_committed(answer: FetchResponse, position: int, offsets: dict[bytes, int]) -> int:
     """Adds the committed records to `offsets`, and returns the next position."""
     data = answer.responses[0].partitions[0]
     if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:

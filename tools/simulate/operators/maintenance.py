@@ -1,6 +1,6 @@
-"""The operator's planned work: growth from one node, and stops through the hook, as Kubernetes carries them out.
+"""Planned maintenance: growth from one node, and shutdowns through the preStop hook, as on Kubernetes.
 
-Beside the world's judge, these steps check three promises:
+In addition to the checks of `judge.py`, these steps check three guarantees:
 
 - No two machines hold a grant together, and none gets one while the cluster needs it.
 - Topics that took records on one machine take them after the death of the second.
@@ -25,8 +25,8 @@ from tools.simulate.operators.world import OperatorStory, OperatorWorld, Step
 from tools.simulated_runtime import NodeDownError
 
 _MACHINES: Final = 3
-_ANSWER_SECONDS: Final = 5.0
-_PATIENCE_SECONDS: Final = 150.0
+_REQUEST_TIMEOUT_SECONDS: Final = 5.0
+_EVICTION_TIMEOUT_SECONDS: Final = 150.0
 
 
 class MaintenanceStory(OperatorWorld):
@@ -69,12 +69,15 @@ async def grow(world: OperatorWorld) -> None:
 
 
 async def grow_and_evict(world: OperatorWorld) -> None:
-    """Drains the first machine as soon as the budget allows. A fault beside a lost disk would excuse a loss."""
+    """Evicts the first machine as soon as the disruption budget allows.
+
+    Faults are suspended, because a fault in addition to the lost disk could legitimately lose records.
+    """
     async with world.calm:
         await grow(world)
         first, *others = world.members
-        deadline = world.simulation.now + _PATIENCE_SECONDS
-        while {await _ask(member, StopsFeature.is_available) for member in others} != {StopVerdict.YES}:
+        deadline = world.simulation.now + _EVICTION_TIMEOUT_SECONDS
+        while {await _stop_verdict(member, StopsFeature.is_available) for member in others} != {StopVerdict.YES}:
             if world.simulation.now > deadline:
                 raise HistoryError("the budget never allows an eviction")
             await asyncio.sleep(0.3)
@@ -94,19 +97,19 @@ async def grow_and_evict(world: OperatorWorld) -> None:
 
 
 class StopHooks:
-    """Runs the hooks of three machines that all have all replicas, and judges each grant."""
+    """Runs the preStop hooks of three machines that each have all replicas, and checks each granted stop."""
 
     def __init__(self, world: OperatorWorld) -> None:
         self._world = world
         self._granted: dict[SimulatedMember, tuple[int, float]] = {}
-        """The life in which a machine got its grant, and the time."""
+        """The process incarnation in which each machine got its grant, and the time."""
         self.known_down: set[SimulatedMember] = set()
 
     async def wait(self, member: SimulatedMember, seconds: float) -> bool:
-        """Returns True for a grant, and False if the time runs out. Raises `HistoryError`."""
+        """Requests a stop until it is granted, and checks that this is safe. Returns False on timeout."""
         simulation = self._world.simulation
         deadline = simulation.now + seconds
-        while await _ask(member, StopsFeature.request_stop) is not StopVerdict.YES:
+        while await _stop_verdict(member, StopsFeature.request_stop) is not StopVerdict.YES:
             if simulation.now >= deadline:
                 self._world.done["hook out of time"] += 1
                 return False
@@ -121,7 +124,7 @@ class StopHooks:
         return True
 
     async def restart(self, member: SimulatedMember, seconds: float) -> None:
-        """The machine stops after its hook, whatever the answer."""
+        """Runs the hook, and restarts the machine even without a grant."""
         rng = self._world.rng
         if await self.wait(member, seconds) and rng.random() < 0.3:
             await asyncio.sleep(1)
@@ -147,7 +150,9 @@ async def update_beside_a_dead_machine(world: OperatorWorld) -> None:
         dead.crash()
         await world.until("the machine is fenced", lambda: world.image and world.image.brokers[dead.node_id].fenced)
         await world.check()
-        if StopVerdict.YES not in [await _ask(member, StopsFeature.is_available) for member in (updated, other)]:
+        if StopVerdict.YES not in [
+            await _stop_verdict(member, StopsFeature.is_available) for member in (updated, other)
+        ]:
             raise HistoryError("no survivor is available")
     hooks.known_down.add(dead)
     await hooks.wait(updated, 10)
@@ -157,7 +162,7 @@ async def update_beside_a_dead_machine(world: OperatorWorld) -> None:
 
 
 async def abandon_a_stop(world: OperatorWorld) -> None:
-    """One machine gets a grant, and keeps running. Another must still get its turn."""
+    """Checks that a machine still gets a grant after another has got one but keeps running."""
     hooks = StopHooks(world)
     first, second = world.rng.sample(world.members, 2)
     await world.running.calm_down()  # this step waits for minutes
@@ -168,25 +173,25 @@ async def abandon_a_stop(world: OperatorWorld) -> None:
     await hooks.restart(second, 3)
 
 
-async def _ask(
+async def _stop_verdict(
     member: SimulatedMember, question: Callable[[StopsFeature], Coroutine[Any, Any, StopAnswer]]
 ) -> StopVerdict:
     if member.ready and member.node is not None and member.node.services is not None:
         with suppress(NodeDownError, TimeoutError):
             asking = member.machine.run(question(member.node.services.stops))
-            return (await asyncio.wait_for(asking, _ANSWER_SECONDS)).verdict
+            return (await asyncio.wait_for(asking, _REQUEST_TIMEOUT_SECONDS)).verdict
     return StopVerdict.UNKNOWN
 
 
 async def _until_in_sync(world: OperatorWorld) -> None:
-    def is_everywhere() -> bool:
+    def is_fully_replicated() -> bool:
         image, machines = world.image, len(world.members)
         if image is None or not all(member.ready for member in world.members):
             return False
         return all(len(partition.isr) == machines for _, partition in all_partitions(image))
 
     await asyncio.sleep(2)  # for the controller to notice the last fault
-    await world.until("each machine has each partition", is_everywhere)
+    await world.until("each machine has each partition", is_fully_replicated)
 
 
 async def _stop(member: SimulatedMember) -> None:

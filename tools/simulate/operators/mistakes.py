@@ -1,4 +1,4 @@
-"""Mistakes that the bucket must outlive: old copies of disks, forgotten settings, a lifecycle rule, and a bug."""
+"""Mistakes that the bucket's data must survive: stale disk copies, forgotten settings, a lifecycle rule, and a bug."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ from tools.simulated_runtime.disk import SimulatedDisk
 ARCHIVE: Final = "archive"
 READERS: Final = "archivists"
 _WITNESSED_SECONDS: Final = 11.0
-"""Age from which on witnesses tell a copy from its original."""
+"""The minimum age at which witnesses can distinguish a copy of a disk from its original."""
 _MONTH_MS: Final = 30 * 86_400_000
 _DELETING_BUGS: Final = (
     Mutant(
@@ -77,9 +77,9 @@ class MistakeStory(OperatorWorld):
     turns = 3
 
     def draw(self, rng: random.Random) -> OperatorStory:
-        steps = {step.__name__: step for step in _NODES}
+        steps = {step.__name__: step for step in _CLUSTER_SIZES}
         step = steps[self.choices.option("mistake", rng.choice(list(steps)))]
-        nodes = rng.choice(_NODES[step])
+        nodes = rng.choice(_CLUSTER_SIZES[step])
         return OperatorStory(
             (step,),
             nodes=nodes,
@@ -95,7 +95,7 @@ class MistakeStory(OperatorWorld):
 
 
 async def revert_voter(world: OperatorWorld) -> None:
-    """All machines go down. One returns with a snapshot of its disk, and has a majority with the second."""
+    """Crashes all machines, and restarts one from a disk snapshot, so that it could form a majority with a second."""
     await until_three_voters(world)
     reverted, second, third = world.rng.sample(world.members, 3)
     snapshot = await _snapshot(world, reverted)
@@ -119,7 +119,7 @@ async def revert_voter(world: OperatorWorld) -> None:
 
 
 async def revert_single_node(world: OperatorWorld) -> None:
-    """The only node returns with a snapshot. The operator then follows one of the ways that the node names."""
+    """Restarts the only node from a snapshot, and then applies one of the fixes that its error suggests."""
     (member,) = world.members
     await until_backed_up(world)
     snapshot = await _snapshot(world, member)
@@ -135,7 +135,7 @@ async def revert_single_node(world: OperatorWorld) -> None:
 
 
 async def start_clone(world: OperatorWorld) -> None:
-    """A copy starts on another machine while its original runs. The copy may be only a moment old."""
+    """Starts a copy of a disk, which may be only a moment old, on another machine while its original runs."""
     original = world.rng.choice(world.members)
     older = await _snapshot(world, original) if world.rng.random() < 0.5 else None
     config = original.config | {"listeners": f"PLAINTEXT://clone:{PORT}"}
@@ -151,7 +151,7 @@ async def start_clone(world: OperatorWorld) -> None:
 
 
 async def _snapshot(world: OperatorWorld, member: SimulatedMember) -> SimulatedDisk:
-    """Copies a disk at any moment, and lets the faults go on for a while."""
+    """Copies a disk at an arbitrary moment, and lets the faults continue for a while."""
     snapshot = member.machine.disk.copy()
     await asyncio.sleep(world.rng.uniform(0, 6))
     return snapshot
@@ -188,7 +188,7 @@ async def until_in_sync(world: OperatorWorld) -> None:
 
 
 async def forget_retention(world: OperatorWorld) -> None:
-    """Only a start setting keeps old records, and the restored node starts without it."""
+    """Checks that old records survive a restore without the static broker setting that retained them."""
     async with world.calm:
         for member in world.members:
             member.config[world.rng.choice(["log.retention.ms", "log.retention.hours"])] = "-1"
@@ -228,7 +228,7 @@ async def expire_marker(world: OperatorWorld) -> None:
 
 
 async def lose_first_upload(world: OperatorWorld) -> None:
-    """An old topic gets its backup, and the cluster is lost before its records are uploaded."""
+    """Enables the backup of an existing topic, and loses the cluster before its records are uploaded."""
     async with world.calm:
         await fill_archive(world, {})
         await until_backed_up(world)
@@ -249,7 +249,7 @@ async def lose_first_upload(world: OperatorWorld) -> None:
 
 
 async def recover_behind_groups(world: OperatorWorld) -> None:
-    """The survivor knows neither a new group nor a trim. The bucket knows both."""
+    """Recovers from a survivor that has missed a new group and a record deletion, both of which the bucket has."""
     await until_three_voters(world)
     survivor = world.rng.choice(world.members)
     async with world.calm:
@@ -289,7 +289,7 @@ async def delete_by_a_bug(world: OperatorWorld) -> None:
     world.done["undeletion from the trash"] += 1
 
 
-_NODES: Final = {
+_CLUSTER_SIZES: Final = {
     revert_voter: (3,),
     revert_single_node: (1,),
     start_clone: (3,),
@@ -308,7 +308,7 @@ def _store(world: OperatorWorld) -> ObjectStore:
 
 
 async def until_backed_up(world: OperatorWorld) -> None:
-    """Waits until the bucket says that it has all present records and offsets."""
+    """Waits until the backup is marked as complete for all current records and offsets."""
     wanted_ms = world.stage.runtime.clock.wall_ms() + CLOCKS_DIFFER_MS
     for _ in range(int(SETTLING)):
         await asyncio.sleep(2)

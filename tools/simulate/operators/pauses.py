@@ -1,7 +1,7 @@
-"""An operator pauses, moves and resumes a group whose members come and go, and send late commits.
+"""Pauses a group, resets its offsets and resumes it, while its members join, leave and send late commits.
 
-Each move goes to the next million. So an offset tells whether a late commit has overwritten a move. The members also
-subscribe to `ORDERS`, where they never commit, and must not skip the records of a pause.
+Each reset (a move) goes to the next million, so that the offset shows whether a late commit has overwritten it. The
+members also subscribe to `ORDERS`, where they never commit, and must not skip the records of a pause.
 """
 
 from __future__ import annotations
@@ -67,8 +67,8 @@ from tools.simulated_runtime import NodeDownError
 
 Q = TypeVar("Q")
 _GROUP: Final = "paused"
-_MOVE: Final = 1_000_000
-_PATIENCE_SECONDS: Final = 150.0
+_MOVE_DISTANCE: Final = 1_000_000
+_TIMEOUT_SECONDS: Final = 150.0
 _SESSION_MS: Final = 6000
 _SUBSCRIPTION: Final = bytes(2) + ConsumerProtocolSubscription(topics=[NOTES, ORDERS]).encode(0)
 _ASSIGNMENT: Final = bytes(2) + ConsumerProtocolAssignment(
@@ -82,7 +82,7 @@ class PauseStory(OperatorWorld):
     moves = 0
     reads = 0
     end_in_pause: int | None = None
-    """The log end of `ORDERS` when the group last stood still."""
+    """The log end offset of `ORDERS` when the group was last fully paused."""
     resumed_at = 0.0
 
     def draw(self, rng: random.Random) -> OperatorStory:
@@ -94,31 +94,33 @@ class PauseStory(OperatorWorld):
     async def begin(self) -> None:
         await super().begin()
         for protocol in self._protocols:
-            self.spawn(self._run_members(_CarelessClassic if protocol == "classic" else _CarelessConsumer))
+            self.spawn(self._run_members(_ClassicProtocolMember if protocol == "classic" else _ConsumerProtocolMember))
         await self._until_reading()
 
-    async def _run_members(self, kind: type[_CarelessMember]) -> None:
+    async def _run_members(self, kind: type[_StaleCommitMember]) -> None:
         while True:
             with suppress(TimeoutError):
                 await asyncio.wait_for(kind(self).run(), self.rng.uniform(10, 90))
 
     async def move(self) -> None:
         async def stands_still() -> bool:
-            return (await self._order(PAUSE_STATUS, OneGroup(_GROUP))).stands_still
+            return (await self._request(PAUSE_STATUS, OneGroup(_GROUP))).stands_still
 
-        await self._order(PAUSE_GROUP, PauseQuery(_GROUP, PauseOptions()))
-        await eventually(stands_still, _PATIENCE_SECONDS)
+        await self._request(PAUSE_GROUP, PauseQuery(_GROUP, PauseOptions()))
+        await eventually(stands_still, _TIMEOUT_SECONDS)
         self.stands_still = True
         links = self.stage.links()
-        self.end_in_pause = (await eventually(lambda: _latest_of_orders(links), _PATIENCE_SECONDS))[0]
-        await self._order(MOVE_PAUSED, PausedMoveQuery(_GROUP, [MovedOffset(NOTES, 0, (self.moves + 1) * _MOVE)]))
+        self.end_in_pause = (await eventually(lambda: _orders_end_offset(links), _TIMEOUT_SECONDS))[0]
+        await self._request(
+            MOVE_PAUSED, PausedMoveQuery(_GROUP, [MovedOffset(NOTES, 0, (self.moves + 1) * _MOVE_DISTANCE)])
+        )
         self.moves += 1
         if self.happens("failover in a pause", 0.3):
             await self._restart_coordinator()
         await asyncio.sleep(self.rng.uniform(0, 12))
         self.stands_still = False
         self.resumed_at = self.simulation.now
-        await self._order(RESUME_GROUP, ResumeQuery(_GROUP, ""))
+        await self._request(RESUME_GROUP, ResumeQuery(_GROUP, ""))
         await self._until_reading()
         self.done["live move"] += 1
 
@@ -134,7 +136,7 @@ class PauseStory(OperatorWorld):
         return -1 if topic is None else topic.partitions[0].leader
 
     async def abandon_a_move(self) -> None:
-        await self._order(PAUSE_GROUP, PauseQuery(_GROUP, PauseOptions(seconds=5, move_id="killed")))
+        await self._request(PAUSE_GROUP, PauseQuery(_GROUP, PauseOptions(seconds=5, move_id="killed")))
         await asyncio.sleep(7)
         await self._until_reading()
         self.done["abandoned move"] += 1
@@ -143,8 +145,8 @@ class PauseStory(OperatorWorld):
         reads = self.reads
         await self.until(f"group {_GROUP} commits", lambda: self.reads > reads + 2)
 
-    async def _order(self, call: NodeCall[Q, PauseStatus], query: Q) -> PauseStatus:
-        """Asks any node, so also one that only believes to be the coordinator."""
+    async def _request(self, call: NodeCall[Q, PauseStatus], query: Q) -> PauseStatus:
+        """Sends a request to a random node, which may be a deposed coordinator, until one succeeds."""
 
         async def ask() -> PauseStatus | None:
             member = self.rng.choice(self.members)
@@ -155,11 +157,11 @@ class PauseStory(OperatorWorld):
                     )
             return None
 
-        return await eventually(ask, _PATIENCE_SECONDS)
+        return await eventually(ask, _TIMEOUT_SECONDS)
 
 
-async def _latest_of_orders(links: ClientLinks) -> tuple[int] | None:
-    """Returns None after an error."""
+async def _orders_end_offset(links: ClientLinks) -> tuple[int] | None:
+    """Returns the end offset of `ORDERS` in a tuple, or None after an error."""
     topic = ListOffsetsTopic(name=ORDERS, partitions=[ListOffsetsPartition(partition_index=0, timestamp=LATEST)])
     with suppress(ClientError, OSError):
         if leader := (await links.leaders(ORDERS)).get(0):
@@ -170,8 +172,10 @@ async def _latest_of_orders(links: ClientLinks) -> tuple[int] | None:
     return None
 
 
-class _CarelessMember(ABC):
-    """Reads one record after each heartbeat. Keeps sending the commit that it made in the last pause."""
+class _StaleCommitMember(ABC):
+    """A member that consumes one record after each heartbeat, and keeps resending a stale commit from the
+    last pause.
+    """
 
     def __init__(self, world: PauseStory) -> None:
         self._world = world
@@ -183,14 +187,14 @@ class _CarelessMember(ABC):
         self._position: int | None = None
 
     @abstractmethod
-    async def _beat(self) -> None: ...
+    async def _heartbeat(self) -> None: ...
 
     async def run(self) -> None:
         world = self._world
         late: tuple[str, int, int] | None = None
         while True:
             await asyncio.sleep(world.rng.uniform(0.2, 0.8))
-            await self._beat()
+            await self._heartbeat()
             if self._owns:
                 await self._read()
             elif world.stands_still and self._id and self._epoch > 0:
@@ -210,11 +214,13 @@ class _CarelessMember(ABC):
             if answer is None or error_of(answer):
                 return
             self._position = answer.groups[0].topics[0].partitions[0].committed_offset
-            start = await _latest_of_orders(self._links)
+            start = await _orders_end_offset(self._links)
         self._position += 1
         if await self._commit(self._id, self._epoch, self._position):
             assert not (stood_still and world.stands_still), f"{self._id} reads in a pause"
-            assert self._position >= moves * _MOVE, f"{self._id} reads offset {self._position} after move {moves}"
+            assert self._position >= moves * _MOVE_DISTANCE, (
+                f"{self._id} reads offset {self._position} after move {moves}"
+            )
             if start and end_in_pause is not None and world.simulation.now < world.resumed_at + RESET_SECONDS:
                 # A lookup by time passes over the one record that may have been in flight when the pause began.
                 assert start[0] <= end_in_pause + 1, f"{self._id} skips from offset {end_in_pause} to {start[0]}"
@@ -234,10 +240,10 @@ class _CarelessMember(ABC):
             self._position = None
 
 
-class _CarelessClassic(_CarelessMember):
+class _ClassicProtocolMember(_StaleCommitMember):
     _is_synced = False
 
-    async def _beat(self) -> None:
+    async def _heartbeat(self) -> None:
         if self._is_synced:
             request = HeartbeatRequest(group_id=_GROUP, generation_id=self._epoch, member_id=self._id)
             answer = await self._coordinator.ask(request, HeartbeatResponse, 3)
@@ -274,8 +280,8 @@ class _CarelessClassic(_CarelessMember):
         return True
 
 
-class _CarelessConsumer(_CarelessMember):
-    async def _beat(self) -> None:
+class _ConsumerProtocolMember(_StaleCommitMember):
+    async def _heartbeat(self) -> None:
         self._id = self._id or f"consumer-{self._world.rng.getrandbits(32)}"
         request = ConsumerGroupHeartbeatRequest(
             group_id=_GROUP,

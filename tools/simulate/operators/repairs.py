@@ -45,7 +45,7 @@ NO_TRASH: Final = {"sprawl.tier.trash.ms": "0"}
 """The trash would hide a wrong deletion until the world has ended."""
 _RECOVERY_CHANGES: Final = 170
 _RESTORE_CHANGES: Final = 350
-"""About the number of changes that a repair makes to its disk."""
+"""The approximate number of disk operations that a repair performs."""
 
 
 class RepairStory(OperatorWorld):
@@ -83,13 +83,13 @@ async def recover(world: OperatorWorld) -> None:
     await until_three_voters(world)
     survivor = world.rng.choice(world.members)
     if world.happens("stale survivor", 0.7):
-        await _go_on_without(world, survivor)
+        await _make_stale(world, survivor)
     await lose_all_but(world, [survivor])
     await resume(world, [survivor], await recover_on(world, survivor))
 
 
 async def recover_again(world: OperatorWorld) -> None:
-    """Loses the recovered machine too, and finds the disk of another. That disk knows nothing of the first recovery."""
+    """Loses the recovered machine too, and recovers from another's disk, which predates the first recovery."""
     found = world.rng.choice([member for member in world.cluster.members.values() if member not in world.members])
     await lose_all_but(world, [found])
     world.applications.forget_all()
@@ -104,11 +104,11 @@ async def recover_two(world: OperatorWorld) -> None:
     world.rng.shuffle(survivors)
     first, second = survivors
     if world.happens("stale survivor", 0.5):
-        await _go_on_without(world, first)
+        await _make_stale(world, first)
     await lose_all_but(world, survivors)
     if world.happens("kept node", 0.5):
         promise = await recover_on(world, first, [second.node_id])
-        await _start_unseen(world, survivors, lambda: second.ready or second.is_given_up)
+        await _start_without_clients(world, survivors, lambda: second.ready or second.is_given_up)
         if second.is_given_up:  # it has newer metadata, and says to recover from it
             world.done["kept node was newer"] += 1
             world.take_out(first)
@@ -119,8 +119,10 @@ async def recover_two(world: OperatorWorld) -> None:
     world.done["recovery on both"] += 1
     promises = {member.node_id: await recover_on(world, member) for member in survivors}
     if world.rng.random() < 0.5:
-        await _start_unseen(world, [first], lambda: first.ready)
-    await _start_unseen(world, survivors, lambda: all(member.ready or member.is_given_up for member in survivors))
+        await _start_without_clients(world, [first], lambda: first.ready)
+    await _start_without_clients(
+        world, survivors, lambda: all(member.ready or member.is_given_up for member in survivors)
+    )
     await asyncio.sleep(1)
     if first.is_given_up == second.is_given_up:
         raise HistoryError("the nodes of two recoveries both serve clients, or both stop")
@@ -129,8 +131,10 @@ async def recover_two(world: OperatorWorld) -> None:
     await resume(world, [winner], promises[winner.node_id])
 
 
-async def _start_unseen(world: OperatorWorld, members: Sequence[SimulatedMember], done: Callable[[], bool]) -> None:
-    """Starts nodes that no client reaches yet."""
+async def _start_without_clients(
+    world: OperatorWorld, members: Sequence[SimulatedMember], done: Callable[[], bool]
+) -> None:
+    """Starts nodes that clients cannot reach yet, and waits until `done` returns True."""
     async with world.calm:
         for member in members:
             if not member.up:
@@ -139,7 +143,7 @@ async def _start_unseen(world: OperatorWorld, members: Sequence[SimulatedMember]
 
 
 async def lost_machines_return(world: OperatorWorld) -> None:
-    """The machines that were given up run again. At first they reach only each other, and the bucket."""
+    """Restarts the machines that a recovery has abandoned. At first they reach only each other and the bucket."""
     lost = [member for member in world.cluster.members.values() if member not in world.members]
     async with world.calm:
         world.simulation.links.split([member.name for member in lost], [*world.names, world.simulation.driver.name])
@@ -169,7 +173,7 @@ async def until_three_voters(world: OperatorWorld) -> list[int]:
     return voters()[0]
 
 
-async def _go_on_without(world: OperatorWorld, member: SimulatedMember) -> None:
+async def _make_stale(world: OperatorWorld, member: SimulatedMember) -> None:
     world.done["stale survivor"] += 1
     member.held = True
     if member.ready and world.rng.random() < 0.25:
@@ -215,7 +219,9 @@ async def resume(world: OperatorWorld, members: Sequence[SimulatedMember], promi
 
 
 async def _run_on(member: SimulatedMember, command: Callable[[Runtime], Coroutine[Any, Any, T]], cut_at: int = -1) -> T:
-    """Cuts the power before the change `cut_at` of the disk. Raises `NodeDownError` then."""
+    """Runs a command on a stopped node. Cuts the power before disk operation `cut_at`, and raises
+    `NodeDownError` then.
+    """
     member.kill()
     wire = Tripwire(cut_at, member.machine.crash)
     wire.armed = True
@@ -223,7 +229,7 @@ async def _run_on(member: SimulatedMember, command: Callable[[Runtime], Coroutin
 
 
 async def recover_on(world: OperatorWorld, member: SimulatedMember, kept: Collection[int] = ()) -> PlanPromise:
-    """Adds --accept-loss if the command asks for it."""
+    """Runs `recover-quorum`, with --accept-loss if it requires that, and returns the guarantees of its plan."""
     config = BrokerConfig.of({"log.dirs": DIRECTORY})
     accept_loss = False
 
@@ -256,7 +262,10 @@ async def recover_on(world: OperatorWorld, member: SimulatedMember, kept: Collec
 
 
 async def _ends_in_bucket(world: OperatorWorld) -> dict[ValuePlace, int]:
-    """Returns the ends that a restore would have. A recovery must reach them, unless they may be a namesake's."""
+    """Returns the end offsets that a restore would have.
+
+    A recovery must reach them, except in a topic that may have been recreated with the same name.
+    """
     if not world.story.tiered:
         return {}
     report = await restore_plan(world)
@@ -265,20 +274,22 @@ async def _ends_in_bucket(world: OperatorWorld) -> dict[ValuePlace, int]:
 
 
 def _promise_of_recovery(world: OperatorWorld, plan: RecoveryPlan, in_bucket: dict[ValuePlace, int]) -> PlanPromise:
-    heard = world_time(world.simulation, plan.caught_up_ms / 1000)
+    caught_up_at = world_time(world.simulation, plan.caught_up_ms / 1000)
     parts = {ValuePlace(part.topic.name, part.index): part for part in plan.partitions}
 
     def complete_until(topic: str) -> float:
         fates = {part.fate for place, part in parts.items() if place.topic == topic}
-        return heard if fates <= {PartitionFate.COMPLETE} else -math.inf
+        return caught_up_at if fates <= {PartitionFate.COMPLETE} else -math.inf
 
     def keeps(written: WrittenValue) -> bool:
         part = parts.get(written.place)
         if written.offset < in_bucket.get(written.place, 0):
             return True
         if part is None or part.fate is PartitionFate.COMPLETE:
-            return written.acknowledged_at < heard
-        return written.offset < (part.end_offset or 0) and written.acknowledged_at < heard and not part.may_diverge
+            return written.acknowledged_at < caught_up_at
+        return (
+            written.offset < (part.end_offset or 0) and written.acknowledged_at < caught_up_at and not part.may_diverge
+        )
 
     def may_split(booking: Booking) -> bool:
         topics = {"__transaction_state", *(part.place.topic for part in booking.parts)}
@@ -337,8 +348,11 @@ async def _restore_on_new_machine(world: OperatorWorld) -> tuple[SimulatedMember
         with suppress(NodeDownError, StoreError):
             await run(world.rng.randrange(_RESTORE_CHANGES))
     report = await run()
-    young = (f"all of topic {fleeting.TOPIC},", "all of topic undone-")  # workloads create these until the last moment
-    if damages := [text for text in report.damages if not text.startswith(young)]:
+    recent_topics = (
+        f"all of topic {fleeting.TOPIC},",
+        "all of topic undone-",
+    )  # workloads create these until the last moment
+    if damages := [text for text in report.damages if not text.startswith(recent_topics)]:
         raise HistoryError(f"the bucket lacks records: {damages}")
     assert report.new_cluster_id is not None, "it was carried out"
     world.cluster.become(report.new_cluster_id, member.machine.runtime.files.read_bytes(f"{DIRECTORY}/{SECRET_FILE}"))

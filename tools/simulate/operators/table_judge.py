@@ -22,7 +22,7 @@ class TableJudge:
         self._before.update(await self.rows())
 
     async def check(self) -> None:
-        """Raises `HistoryError`."""
+        """Checks that no recorded row is missing. Raises `HistoryError`."""
         if destroyed := self._before - set(await self.rows()):
             raise HistoryError(f"tables had {len(destroyed)} rows that are destroyed: {min(destroyed)!r}")
 

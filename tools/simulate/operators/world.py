@@ -1,4 +1,4 @@
-"""An operator's world: a cluster, its applications, faults that never end, and the judge. Steps act on it."""
+"""The base of the operator stories: a cluster, its applications, continuous faults, and the checks that steps run."""
 
 from __future__ import annotations
 
@@ -53,10 +53,10 @@ _SWEEPS_SECONDS: Final = 90.0
 _FAULTS: Final = tuple(
     map(FaultKind, ("kill", "crash", "pause", "reset", "store-gone", "store-cut", "store-bad", "isolation"))
 )
-_FAULTS_OF_SEVERAL: Final = (FaultKind.ONE_WAY, FaultKind.SPLIT, FaultKind.BLACKOUT)
-_UPLOADED_SOON: Final = {ORDERS: 0.8, LEDGER: 0.3}
-"""Share of the worlds in which a topic has many small segments. It is then ahead of the others in the bucket."""
-_LONGEST_FAULT: Final = 5.0
+_MULTI_NODE_FAULTS: Final = (FaultKind.ONE_WAY, FaultKind.SPLIT, FaultKind.BLACKOUT)
+_SMALL_SEGMENT_RATES: Final = {ORDERS: 0.8, LEDGER: 0.3}
+"""The fraction of worlds in which a topic has many small segments, so that its uploads are ahead of the others."""
+_MAX_FAULT_SECONDS: Final = 5.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,15 +70,15 @@ class OperatorStory:
     """True if a disk is wiped while no other node runs."""
     tiered: bool = False
     diskless: Sequence[str] = ()
-    """Names of topics."""
+    """The names of the diskless topics."""
     second_region: bool = False
     tables: Sequence[str] = ()
-    """Names of topics."""
+    """The names of the topics that have a table."""
     fault_pause: float = 12.0
     """Average seconds between two faults."""
     settings: Mapping[str, str] = field(default_factory=dict)
     twists: Mapping[str, bool] = field(default_factory=dict)
-    """Outcomes of `OperatorWorld.happens` that are not left to chance."""
+    """Fixed outcomes for `OperatorWorld.happens`, by name."""
 
 
 class OperatorBuckets(SimulatedTier):
@@ -96,7 +96,10 @@ class OperatorBuckets(SimulatedTier):
 
 
 class OperatorWorld(Story):
-    """The applications go on through all steps. Workloads run until the first loss, and are checked after the last."""
+    """A story of operator steps.
+
+    The applications run through all steps. Workloads run until the first loss, and are checked after the last.
+    """
 
     running: RunningWorkloads
     topic_settings: Mapping[str, str] = TOPIC_SETTINGS
@@ -132,7 +135,7 @@ class OperatorWorld(Story):
             },
         )
         self.names = [member.name for member in self.cluster.members.values()]
-        """The nodes of the present cluster. Clients know these only."""
+        """The nodes of the current cluster, which are also the clients' bootstrap servers."""
         self.applications = Applications(self.cluster, self.names)
         self.judge = OperatorJudge(self.applications, (self.tier.bucket, self.tier.second), lambda: simulation.now)
         self.tables = TableJudge(self.tier.lake, simulation.driver.runtime)
@@ -140,7 +143,7 @@ class OperatorWorld(Story):
             simulation, self.cluster, bool, lambda: [m.node_id for m in self.members], list, self.done
         )
         self.calm = asyncio.Lock()
-        """No fault goes on while a step holds this lock."""
+        """A step holds this lock to suspend the faults."""
         self.places: list[ValuePlace] = []
         self._running: dict[str, asyncio.Task[None]] = {}
         self._was_repaired = False
@@ -180,7 +183,7 @@ class OperatorWorld(Story):
     async def play(self, workloads: RunningWorkloads) -> None:
         self.running = workloads
         await asyncio.sleep(4)
-        self._spawn("faults", self._disturb(random.Random(self.rng.random())))
+        self._spawn("faults", self._inject_faults(random.Random(self.rng.random())))
         for number, step in enumerate(self.story.steps):
             await asyncio.sleep(self.rng.uniform(0, self.rng.choice([1, 10, 20]) if number else 12))
             await step(self)
@@ -198,7 +201,7 @@ class OperatorWorld(Story):
 
     async def begin(self) -> None:
         self.cluster.start()
-        self._spawn("service manager", self._keep_running())
+        self._spawn("service manager", self._restart_stopped_nodes())
         await self.until("all nodes are ready", lambda: all(member.ready for member in self.members))
         for topic in (ORDERS, INVOICES, LEDGER, NOTES):
             await self.create(topic, self.story.replicas)
@@ -215,13 +218,13 @@ class OperatorWorld(Story):
         self.applications.stop_booking()
 
     async def pause_billing(self) -> None:
-        """Keeps the group's offset as it is, until the next check."""
+        """Stops the billing application until the next check, so that its group's offset stays unchanged."""
         await cancel_all([self._running[ORDERS]])
 
     async def create(self, topic: str, replicas: int) -> None:
         story, partitions = self.story, 2 if topic == LEDGER else 1
         settings = self.topic_settings if story.tiered and topic != NOTES else {}
-        if settings and self.rng.random() < _UPLOADED_SOON.get(topic, 0):
+        if settings and self.rng.random() < _SMALL_SEGMENT_RATES.get(topic, 0):
             settings = {**settings, "segment.ms": "1000"}
         if topic in story.diskless:
             settings, replicas = DISKLESS_TOPIC_SETTINGS, 1
@@ -234,7 +237,7 @@ class OperatorWorld(Story):
         self.places += [ValuePlace(topic, index) for index in range(partitions)]
 
     async def check(self, promise: PlanPromise | None = None) -> None:
-        """Lets the judge read everything. Without the `promise` of a repair, nothing may be lost."""
+        """Checks all data against the history. Without the `promise` of a repair, nothing may be lost."""
         if promise is not None:
             self._was_repaired = True
             self.running.losses.add(promise)
@@ -245,7 +248,7 @@ class OperatorWorld(Story):
         self._spawn(ORDERS, self.applications.bill())
 
     async def until(self, goal: str, holds: Callable[[], object], seconds: float = 150.0) -> None:
-        """Raises `HistoryError`."""
+        """Waits until `holds` returns true. Raises `HistoryError` on timeout."""
         deadline = self.simulation.now + seconds
         while not holds():
             if self.simulation.now > deadline:
@@ -268,7 +271,7 @@ class OperatorWorld(Story):
         if member.name in self.names and len(self.names) > 1:  # clients need an address
             self.names.remove(member.name)
 
-    async def _keep_running(self) -> None:
+    async def _restart_stopped_nodes(self) -> None:
         """Restarts the nodes that have stopped by themselves."""
         while True:
             await asyncio.sleep(1)
@@ -278,9 +281,11 @@ class OperatorWorld(Story):
                     member.life.result()
                     member.restart()
 
-    async def _disturb(self, rng: random.Random) -> None:
+    async def _inject_faults(self, rng: random.Random) -> None:
         while True:
             await asyncio.sleep(rng.expovariate(1 / self.story.fault_pause))
             async with self.calm:
-                kind = rng.choice(_FAULTS + _FAULTS_OF_SEVERAL * (len(self.cluster.members) > 1))
-                await self.nemesis.run([SimulatedFault(0, rng.uniform(0.3, _LONGEST_FAULT), kind, rng.getrandbits(32))])
+                kind = rng.choice(_FAULTS + _MULTI_NODE_FAULTS * (len(self.cluster.members) > 1))
+                await self.nemesis.run(
+                    [SimulatedFault(0, rng.uniform(0.3, _MAX_FAULT_SECONDS), kind, rng.getrandbits(32))]
+                )

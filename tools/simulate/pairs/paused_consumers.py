@@ -15,17 +15,17 @@ from tools.simulate.pairs.users import VERSION, PairedUser, TopicPartition, fetc
 
 BATCH_BYTES: Final = 30_000
 TURN_BATCHES: Final = 4
-"""Batches that fit into the limit of a partition."""
+"""The number of batches that fit into a partition's fetch limit."""
 _QUEUED_BATCHES: Final = 3 * TURN_BATCHES
 
 
 class FetchHabit(Enum):
     EMPTY_BROKER = auto()
-    """Java from 4.0 on asks a broker when it has consumed all records of that broker."""
+    """The Java client since 4.0 fetches from a broker once it has consumed all buffered records of that broker."""
     EMPTY_PARTITIONS = auto()
-    """Older Java and kafka-python ask for the partitions whose records they have consumed."""
+    """Older Java clients and kafka-python fetch the partitions that have no buffered records."""
     SHORT_QUEUE = auto()
-    """librdkafka asks for all partitions while its queue has room, and has no session."""
+    """librdkafka fetches all partitions while its queue has room, and uses no fetch session."""
 
 
 class PausingConsumer:
@@ -38,7 +38,7 @@ class PausingConsumer:
         self._changed = asyncio.Condition()
 
     async def consume(self, pauses: Iterable[float]) -> list[int]:
-        """Polls the batches of one turn before each pause. Returns the number of batches of each partition."""
+        """Consumes `TURN_BATCHES` batches before each pause. Returns the number of batches from each partition."""
         consumed = Counter[TopicPartition]()
         hosts = dict.fromkeys(self._user.leaders[partition] for partition in self._positions)
         async with meanwhile(*map(self._fetch_from, hosts)):
@@ -77,10 +77,10 @@ class PausingConsumer:
             if answer.session_id:
                 session_id, epoch, named = answer.session_id, epoch + 1, positions
             async with self._changed:
-                self._take(answer)
+                self._buffer_response(answer)
                 self._changed.notify_all()
 
-    def _take(self, answer: messages.FetchResponse) -> None:
+    def _buffer_response(self, answer: messages.FetchResponse) -> None:
         for topic in answer.responses:
             for row in topic.partitions:
                 partition = topic.topic, row.partition_index

@@ -1,6 +1,7 @@
-"""The troubles of paired worlds. A scene draws the same sizes with both routings, and notes what its clients get.
+"""The load and fault scenes of the routing story.
 
-A scene asserts the promises that need no comparison.
+A scene draws the same sizes with both routings, and records what its clients get for the comparison. It asserts the
+guarantees that need no comparison itself.
 """
 
 from __future__ import annotations
@@ -19,14 +20,14 @@ from tools.simulate.pairs.stage import ANSWER_BYTES, REQUEST_BYTES, PairedStage,
 from tools.simulate.pairs.users import VERSION, PairedUser, TopicPartition, fetch_request, produce_request
 
 Scene = Callable[[PairedStage, Random], Awaitable[None]]
-_BYTES_OF_CLIENT: Final = 64 * 1024
+_BYTES_PER_CLIENT: Final = 64 * 1024
 """Memory that each client may hold beyond the budget."""
-_OLD_RIGHTS_SECONDS: Final = 5.0
+_STALE_ACL_SECONDS: Final = 5.0
 _HUNG_LEADER_SECONDS: Final = 4.0
 
 
 def _sizes(stage: PairedStage, rng: Random, total: int) -> list[int]:
-    """Returns sizes of records that differ, so that their checksums show the order."""
+    """Returns varying record sizes, so that the checksums show the order."""
     largest, sizes = stage.draw(rng, [30_000, 200_000, 1_000_000], worst=1_000_000), list[int]()
     while sum(sizes) < total:
         sizes.append(rng.randint(largest // 2, largest))
@@ -34,7 +35,7 @@ def _sizes(stage: PairedStage, rng: Random, total: int) -> list[int]:
 
 
 async def backlog(stage: PairedStage, rng: Random) -> None:
-    """Consumers read records that have left the memory, over a slow line or a fast one."""
+    """Consumers read records that are no longer in memory, over a slow or a fast network link."""
     partitions = await stage.topic(*[[stage.far]] * 3, [rng.choice([stage.far, stage.controller, stage.entry])])
     sizes, count = _sizes(stage, rng, 600_000), stage.draw(rng, [1, 1, 4, 8], worst=1)
     await stage.fill(partitions, sizes)
@@ -69,7 +70,7 @@ async def pausing_consumers(stage: PairedStage, rng: Random) -> None:
 
 
 async def bulk_load(stage: PairedStage, rng: Random) -> None:
-    """A producer sends megabytes at once over a slow line, first in small batches."""
+    """A producer sends megabytes at once over a slow network link, starting with small batches."""
     partitions = await stage.topic([stage.far])
     sizes, rate = [100, 200, *_sizes(stage, rng, 1_500_000), 300], stage.draw(rng, [200_000, 1_000_000], worst=200_000)
     producer, consumer = await stage.user(), await stage.user()
@@ -81,12 +82,12 @@ async def bulk_load(stage: PairedStage, rng: Random) -> None:
 
 
 async def slow_readers(stage: PairedStage, rng: Random) -> None:
-    """Consumers ask for a backlog again and again, and take no answer off their sockets."""
+    """Consumers repeatedly fetch a backlog, but never read the responses from their sockets."""
     partitions, sizes = await stage.topic(*[[stage.far]] * 3), _sizes(stage, rng, 700_000)
     await stage.fill(partitions, sizes)
     readers = [await stage.user() for _ in range(rng.randint(14, 20))]
     frames = frame_request(1, "slow", fetch_request(dict.fromkeys(partitions, 0)), VERSION)
-    limit = ANSWER_BYTES * 5 // 4 + 2 * max(sizes) + len(readers) * _BYTES_OF_CLIENT
+    limit = ANSWER_BYTES * 5 // 4 + 2 * max(sizes) + len(readers) * _BYTES_PER_CLIENT
     async with stage.bystanders("slow readers"):
         clients: list[Any] = [await reader.connection(reader.leaders[partitions[0]]) for reader in readers]
         for client in clients:
@@ -100,7 +101,7 @@ async def slow_readers(stage: PairedStage, rng: Random) -> None:
 
 
 async def odd_requests(stage: PairedStage, rng: Random) -> None:
-    """A client without the right to write sends requests that cannot be passed on as they are."""
+    """A client without WRITE permission sends requests that cannot be relayed unchanged."""
     (partition,) = await stage.topic([stage.far])
     await stage.deny("odd", Operation.WRITE, partition[0])
     named = produce_request(partition, 10)
@@ -111,13 +112,13 @@ async def odd_requests(stage: PairedStage, rng: Random) -> None:
     frames.append(b"".join(frame_request(1, "", produce_request(partition, REQUEST_BYTES - framing), 7)))
     async with stage.bystanders("odd requests"):
         with stage.timed("the refusal of odd requests", 0.5):
-            codes = [await _refusal_of(await stage.user("odd"), partition, frame) for frame in rng.sample(frames, 3)]
+            codes = [await _error_code_of(await stage.user("odd"), partition, frame) for frame in rng.sample(frames, 3)]
     stage.notes.facts["odd requests that are refused for good"] = [bool(code) and not code.retriable for code in codes]
     user = await stage.user("odd")
     stage.notes.facts["a denied record"] = await user.write(partition, 10), user.errors
 
 
-async def _refusal_of(user: PairedUser, partition: TopicPartition, frame: bytes) -> ErrorCode:
+async def _error_code_of(user: PairedUser, partition: TopicPartition, frame: bytes) -> ErrorCode:
     client, version = await user.connection(user.leaders[partition]), int.from_bytes(frame[6:8], "big")
     answers: asyncio.Queue[bytes | bytearray | memoryview] = asyncio.Queue()
     async with meanwhile(client.receive_frames(answers.put_nowait)):
@@ -145,7 +146,7 @@ async def quota(stage: PairedStage, rng: Random) -> None:
 
 
 async def named_brokers(stage: PairedStage, rng: Random) -> None:
-    """Admin clients find the address of a broker in Metadata, whichever answer has named the broker."""
+    """Every broker ID in a response must also be in Metadata, where admin clients look up its address."""
     ((name, _),) = await stage.topic([stage.far])
     for software in ("apache-kafka-java", "librdkafka"):
         user = await stage.user()
@@ -180,7 +181,7 @@ async def lost_leader(stage: PairedStage, rng: Random) -> None:
 
 
 async def revoked_right(stage: PairedStage, rng: Random) -> None:
-    """READ is denied while a node is cut off. That node follows one partition, and alone has another one."""
+    """READ is revoked while a node is isolated that follows one partition, and is the only replica of another."""
     partitions = followed, own = await stage.topic([stage.far, stage.entry]) + await stage.topic([stage.entry])
     producers = {followed: await stage.user(at=stage.far), own: await stage.user()}
     readers = [await stage.user("revoked") for _ in range(2)]
@@ -195,7 +196,7 @@ async def revoked_right(stage: PairedStage, rng: Random) -> None:
         await asyncio.sleep(rng.uniform(0, 3))
         for topic, _ in partitions:
             await stage.deny("revoked", Operation.READ, topic)
-        await asyncio.sleep(_OLD_RIGHTS_SECONDS)
+        await asyncio.sleep(_STALE_ACL_SECONDS)
         async with meanwhile(*(producer.write(at, 20) for at, producer in producers.items() for _ in range(2))):
             await asyncio.sleep(1.5)
     counts = [len(reader.batches[partition]) for reader in readers for partition in partitions]
@@ -203,7 +204,7 @@ async def revoked_right(stage: PairedStage, rng: Random) -> None:
 
 
 async def no_controller(stage: PairedStage, rng: Random) -> None:
-    """Two of three nodes stop. No right can change, so the third one serves new records."""
+    """Two of three nodes stop. No ACL can change then, so the third must keep serving new records."""
     partitions = await stage.topic([stage.entry])
     producer, consumer = await stage.user(), await stage.user()
     async with stage.traffic("a record without a controller", 0.25, producer, consumer, partitions):

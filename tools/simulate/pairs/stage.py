@@ -1,4 +1,4 @@
-"""Three nodes with logins, ACLs and small budgets, and the notes of what their clients get."""
+"""A cluster of three nodes with authentication, ACLs and small memory budgets, and its clients' observations."""
 
 from __future__ import annotations
 
@@ -43,11 +43,11 @@ _ALLOW: Final = 3
 @dataclass(slots=True)
 class ClientNotes:
     facts: dict[str, object] = field(default_factory=dict)
-    """Records and refusals, which must be equal with both routings."""
+    """Records and errors, which must be equal with both routings."""
     seconds: dict[str, tuple[float, float]] = field(default_factory=dict)
-    """Each time, and by how much `any` may exceed twice that of direct routing."""
+    """Each duration, and the slack by which `any` may exceed twice the duration with direct routing."""
     shares: dict[str, list[int]] = field(default_factory=dict)
-    """Batches that a consumer has got of each partition."""
+    """The number of batches that a consumer has received from each partition."""
 
 
 def services_of(member: SimulatedMember) -> Services:
@@ -57,7 +57,7 @@ def services_of(member: SimulatedMember) -> Services:
 
 @asynccontextmanager
 async def meanwhile(*work: Coroutine[Any, Any, object]) -> AsyncIterator[None]:
-    """Runs work until the end of the block, and raises its errors then."""
+    """Runs coroutines in the background until the block ends, and then raises their errors."""
     tasks = [asyncio.create_task(coroutine) for coroutine in work]
     try:
         yield
@@ -71,10 +71,10 @@ async def meanwhile(*work: Coroutine[Any, Any, object]) -> AsyncIterator[None]:
 class PairedStage:
     controller: SimulatedMember
     entry: SimulatedMember
-    """The node whose address clients know."""
+    """The clients' bootstrap server."""
     far: SimulatedMember
     is_harsh = False
-    """True if scenes take the worst of their choices."""
+    """If True, scenes use their worst-case parameters."""
 
     def __init__(
         self, world: Simulation, routing: str, settings_of: Callable[[int], Mapping[str, str]] = lambda _: {}
@@ -155,7 +155,7 @@ class PairedStage:
 
     @contextmanager
     def slow_line(self, member: SimulatedMember, bytes_per_second: float) -> Iterator[None]:
-        """Limits all that a node sends, and all that it receives."""
+        """Limits a node's inbound and outbound bandwidth during the block."""
         links, sending, receiving = self.world.links, Bottleneck(bytes_per_second), Bottleneck(bytes_per_second)
         for other in self.world.nodes.keys() - {member.name}:
             links.between(member.name, other).bottleneck = sending
@@ -172,7 +172,7 @@ class PairedStage:
 
     @asynccontextmanager
     async def bystanders(self, scene: str) -> AsyncIterator[None]:
-        """Sends small records through the same nodes meanwhile, which must meet no error and no delay."""
+        """Sends small records through the same nodes during the block, and records their errors and latency."""
         partitions = await self.topic([self.far])
         producer, consumer = await self.user(), await self.user()
         async with self.traffic(f"a small record beside {scene}", 0.25, producer, consumer, partitions):
@@ -184,7 +184,7 @@ class PairedStage:
     async def traffic(
         self, name: str, slack: float, producer: PairedUser, consumer: PairedUser, partitions: list[TopicPartition]
     ) -> AsyncIterator[None]:
-        """Notes the longest time until a record of the first partition is acknowledged and read."""
+        """Produces to the first partition during the block, and records the maximum end-to-end latency."""
         arrived, is_over, delays = asyncio.Event(), False, []
         consumer.on_record = lambda partition, _: arrived.set() if partition == partitions[0] else None
 

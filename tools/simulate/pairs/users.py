@@ -1,4 +1,4 @@
-"""A client that logs in, finds leaders by Metadata, and keeps one connection to each address, as real ones do."""
+"""A client that authenticates, discovers leaders with Metadata requests, and keeps one connection per address."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ class PairedUser:
         self._connecting: dict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
 
     async def connection(self, host: str) -> KafkaClient:
-        """Raises `ClientError`."""
+        """Returns an authenticated connection to `host`. Raises `ClientError`."""
         async with self._connecting[host]:
             if host not in self._connections or not self._connections[host].connected:
                 client = KafkaClient(self._runtime, client_id=self._login.username, timeout=_REQUEST_SECONDS)
@@ -71,7 +71,7 @@ class PairedUser:
             client.abort()
 
     async def ask(self, request: Request, version: int | None = None, host: str = "") -> Any:
-        """Raises `ClientError`."""
+        """Sends a request to `host`, or to the bootstrap server. Raises `ClientError`."""
         answer: Any = await (await self.connection(host or self._bootstrap)).request(request, version)
         self.was_throttled |= answer.throttle_time_ms > 0
         return answer
@@ -85,7 +85,7 @@ class PairedUser:
                     self.leaders[topic.name, partition.partition_index] = hosts[partition.leader_id]
 
     async def write(self, partition: TopicPartition, size: int, **producer: Any) -> int:
-        """Returns the record's offset; -1 after an error that clients do not retry."""
+        """Produces one record with retries. Returns its offset, or -1 after an error that is not retriable."""
         request = produce_request(partition, size, **producer)
         while True:
             try:
@@ -105,9 +105,9 @@ class PairedUser:
         by_host = defaultdict(list)
         for partition in partitions:
             by_host[self.leaders[partition]].append(partition)
-        await asyncio.gather(*(self._read_at(host, led, end, in_session) for host, led in by_host.items()))
+        await asyncio.gather(*(self._fetch_from(host, led, end, in_session) for host, led in by_host.items()))
 
-    async def _read_at(self, host: str, partitions: list[TopicPartition], end: float, in_session: bool) -> None:
+    async def _fetch_from(self, host: str, partitions: list[TopicPartition], end: float, in_session: bool) -> None:
         now = self._runtime.clock.monotonic
         paused_until = dict.fromkeys(partitions, 0.0)
         named: dict[TopicPartition, int] = {}
@@ -130,11 +130,11 @@ class PairedUser:
                 await asyncio.sleep(_BACKOFF_SECONDS)
             session_id = answer.session_id
             epoch, named = (epoch + 1, positions) if session_id else (0, {})
-            for partition in self._take(answer):
+            for partition in self._record_response(answer):
                 paused_until[partition] = now() + _BACKOFF_SECONDS
 
-    def _take(self, answer: messages.FetchResponse) -> list[TopicPartition]:
-        """Returns the partitions that were refused."""
+    def _record_response(self, answer: messages.FetchResponse) -> list[TopicPartition]:
+        """Records the batches and errors of a fetch response, and returns the partitions that had an error."""
         refused = []
         for topic in answer.responses:
             for row in topic.partitions:

@@ -24,7 +24,7 @@ _RELEASE_SECONDS: Final = 10.0
 _FAULT_SECONDS: Final = {"pause": 5.0, "hang": 20.0, "kill": 5.0}
 """A pause is too short for a failover, and a hang is long enough."""
 _BUSY: Final = "busy"
-"""The producer that cannot be disconnected safely."""
+"""The topic of the producer that is too busy to be disconnected safely."""
 _FAILOVER_JITTER_SECONDS: Final = 1.0
 """The amount by which the same failover can differ between the two variants."""
 
@@ -76,7 +76,7 @@ class AfterMoveStory(HandoverStory):
         await self._move_to([*order[1:], former])
         await asyncio.sleep(self._delay)
         self._check_release(self._members[former])
-        await self._strike(self._members[former if self._victim == "former" else new])
+        await self._inject_fault(self._members[former if self._victim == "former" else new])
         await self._until_healthy()
         await asyncio.sleep(2)
 
@@ -95,7 +95,7 @@ class AfterMoveStory(HandoverStory):
             traffic = services_of(former).records.forwarded_producers.traffic(former.machine.runtime.clock.monotonic())
             assert traffic.clients, "the former leader does not report its forwarded producer"
 
-    async def _strike(self, victim: SimulatedMember) -> None:
+    async def _inject_fault(self, victim: SimulatedMember) -> None:
         self._fault_at = self.stage.runtime.clock.monotonic()
         self.done[f"{self._fault} of the {self._victim} leader"] += 1
         begin, end = (

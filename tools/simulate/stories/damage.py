@@ -1,4 +1,4 @@
-"""One broker's files are damaged again and again, also during power failures. No record may be lost.
+"""Repeatedly damages one broker's files, also during power failures, and checks that no record is lost.
 
 The option `rounds` lists pairs of a `DamageOutage` and a `FileLoss`, by their values.
 """

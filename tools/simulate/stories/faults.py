@@ -1,7 +1,7 @@
-"""Stories of random faults. Safety is checked all the time. After the last fault, the cluster must become whole.
+"""Stories with random faults. Safety is checked continuously, and the cluster must recover after the last fault.
 
-With the option `only`, just the faults of these numbers strike, and all else stays the same. Shrinking needs that.
-With `rhythm=[LENGTH, PERIOD]`, the `kinds` take turns. The option `settings` adds to those that the seed draws.
+The option `only` keeps just the faults with these indexes and changes nothing else, which shrinking needs. With
+`rhythm=[LENGTH, PERIOD]`, the `kinds` occur in rotation. The option `settings` adds to those that the seed draws.
 """
 
 from __future__ import annotations
@@ -52,36 +52,36 @@ from tools.simulate.workloads.streams_group import streams_settings
 log = logging.getLogger(__name__)
 
 _RESTART_AFTER: Final = 1.0
-"""Seconds until a node that stopped by itself is started again, as by a service manager."""
-_QUIET_KINDS: Final = 0.35
+"""Seconds until a node that stopped by itself is restarted, as by a service manager."""
+_KIND_OMISSION_RATE: Final = 0.35
 _LATENCIES: Final = (0.0003, 0.0003, 0.003, 0.03)
-"""Racks, cities, continents."""
-_TIERED: Final = 0.3
-_DISKLESS: Final = 0.3
-_MACHINES: Final = 0.1
-_FIREWALLS: Final = 0.2
-_WRITE_FAILURES: Final = 0.3
-_LATE_ISR_CHANGES: Final = 0.2
-_LIMPING: Final = 0.15
-_ONLY_LIMPS: Final = 0.3
-"""Share of the worlds of the story `limping` without other faults."""
+"""Typical latencies between racks, cities and continents."""
+_TIERED_RATE: Final = 0.3
+_DISKLESS_RATE: Final = 0.3
+_MACHINES_RATE: Final = 0.1
+_FIREWALLS_RATE: Final = 0.2
+_WRITE_FAILURES_RATE: Final = 0.3
+_LATE_ISR_CHANGES_RATE: Final = 0.2
+_LIMPING_RATE: Final = 0.15
+_ONLY_LIMPS_RATE: Final = 0.3
+"""The fraction of `limping` worlds that have no other faults."""
 _JITTERS: Final = (0.5, 0.5, 0.5, 5.0)
-_OF_DISKLESS: Final = 4
-"""Faults of diskless topics in a world, on average."""
-_OF_MACHINES: Final = 4
-"""Faults of machines in a world, on average."""
-_OF_FIREWALLS: Final = 4
-"""Faults of firewalls in a world, on average."""
-_OF_WRITES: Final = 6
-"""Faults of writes in a world, on average."""
-_STORE_AWAY: Final = 600.0
-_WITHOUT_STORE: Final = 3
-"""One of so many patient worlds has no store for ten minutes."""
-_MOST_JITTER: Final = 0.015
-"""Seconds. With more, heartbeats come too late in a cluster without faults."""
+_DISKLESS_FAULTS: Final = 4
+"""The average number of diskless faults per world."""
+_MACHINE_FAULTS: Final = 4
+"""The average number of machine faults per world."""
+_FIREWALL_FAULTS: Final = 4
+"""The average number of firewall faults per world."""
+_WRITE_FAULTS: Final = 6
+"""The average number of write faults per world."""
+_STORE_OUTAGE_SECONDS: Final = 600.0
+_STORE_OUTAGE_ONE_IN: Final = 3
+"""One in this many quiet diskless worlds has a store outage of ten minutes."""
+_MAX_JITTER: Final = 0.015
+"""In seconds. With more jitter, heartbeats time out even without faults."""
 _LAST_EPOCHS: Final = (5, 20, 32_766)
 _SNAPSHOT_BYTES: Final = (2_000, 20_000, 16_777_216)
-_CLEAR_CUT: Final = frozenset(
+_PROMPT_FAILOVER_FAULTS: Final = frozenset(
     {
         FaultKind.KILL,
         FaultKind.CRASH,
@@ -92,29 +92,29 @@ _CLEAR_CUT: Final = frozenset(
         FaultKind.CLOCK,
     }
 )
-"""Faults after which a leader's successor is never known to others before the leader could know it itself."""
-_TAKES_KEPT_LOGS: Final = LOSES_RECORDS | {
+"""Faults after which a deposed leader can always learn of its successor as early as any other node."""
+_DESTROYS_RETAINED_LOGS: Final = LOSES_RECORDS | {
     FaultKind.FULL_DISK,
     FaultKind.FAILING_SYNC,
     FaultKind.FAILING_READ,
     FaultKind.FAILING_APPEND,
 }
 """Faults after which a node may lack the logs of a deleted topic."""
-_TRANSIT: Final = 0.3
-_REST: Final = 2.0
-"""Seconds between checks of the invariants when there was no fault for some time."""
+_IN_FLIGHT_SECONDS: Final = 0.3
+_IDLE_CHECK_SECONDS: Final = 2.0
+"""Seconds between checks of the invariants when there has been no recent fault."""
 
 
 @dataclass(frozen=True, slots=True)
 class FaultsPlan:
-    """Each field is also an option."""
+    """The parameters of a world with random faults. Each field is also an option."""
 
     seconds: float
     """Seconds with faults."""
     nodes: int
     partitions: int
     latency: float
-    """Seconds from one machine to another."""
+    """The one-way network latency, in seconds."""
     tempo: WorldPace
     pause: float
     """Seconds between two records of one producer."""
@@ -125,28 +125,33 @@ class FaultsPlan:
     diskless: bool
     """True if the records are in the object store alone."""
     jitter: float
-    """Average of the random part of the latency, in seconds. With much of it, connections overtake each other."""
+    """The mean of the random part of the latency, in seconds. High jitter reorders requests across connections."""
     limits: LowLimits
     timeouts: NodeTimeouts
     storage: WorldStorage
     layout: MachineLayout | None
-    """None if each node has a machine of its own, and the racks go by turns."""
+    """None if each node has its own machine, and racks are assigned round-robin."""
     limps: tuple[Limp, ...] = ()
 
     @property
     def grace(self) -> float:
-        """Returns the time for which a replaced leader may still answer, because a response was under way, or
-        because it stepped down in order and did not know its successor."""
+        """Returns the time for which a deposed leader may still respond.
+
+        Its response may have been in flight, or it may have stepped down cleanly before its successor was known.
+        """
         kinds = {fault.kind for fault in self.faults}
-        if kinds <= _CLEAR_CUT:
-            return _TRANSIT
-        return _TRANSIT + max(CLIENT_TIMEOUT, 2 * int(self.settings["broker.heartbeat.interval.ms"]) / 1000)
+        if kinds <= _PROMPT_FAILOVER_FAULTS:
+            return _IN_FLIGHT_SECONDS
+        return _IN_FLIGHT_SECONDS + max(CLIENT_TIMEOUT, 2 * int(self.settings["broker.heartbeat.interval.ms"]) / 1000)
 
 
 def _draw_plan(
     seed: int, seconds: float, pace: str | None, kinds: Collection[FaultKind] | None, story: str
 ) -> FaultsPlan:
-    """`seconds`: on average over many seeds, or of this one if it has a `pace`. `kinds`: None for any fault."""
+    """Draws a world's parameters, with faults of `kinds`, or of any kind if that is None.
+
+    `seconds` is the exact duration if a `pace` is given, and otherwise the average over many seeds.
+    """
     diskless, machines, limping, firewalls = (
         story == name for name in ("diskless", "machines", "limping", "firewalls")
     )
@@ -156,9 +161,9 @@ def _draw_plan(
         seconds *= drawn.stretch
     else:
         drawn = PACES[pace]
-    away = diskless and drawn.patient and seed % _WITHOUT_STORE == 0
-    if away:
-        seconds = max(seconds, 1.2 * _STORE_AWAY)
+    has_store_outage = diskless and drawn.patient and seed % _STORE_OUTAGE_ONE_IN == 0
+    if has_store_outage:
+        seconds = max(seconds, 1.2 * _STORE_OUTAGE_SECONDS)
     if limping:
         seconds = max(seconds, LEAST_SECONDS)
     nodes = rng.choice(drawn.nodes)
@@ -176,36 +181,40 @@ def _draw_plan(
     } | drawn.settings(rng)
     general = (kind for kind in FaultKind if kind not in OF_DISKLESS_TOPICS | OF_MACHINES | OF_FIREWALLS | OF_WRITES)
     allowed = list(general) if kinds is None else sorted(kinds, key=lambda kind: kind.value)
-    chosen = [kind for kind in allowed if rng.random() > _QUIET_KINDS] or allowed
+    chosen = [kind for kind in allowed if rng.random() > _KIND_OMISSION_RATE] or allowed
     faults = schedule(rng, seconds, chosen, rng.choice(drawn.faults), drawn.longest)
-    own = random.Random(f"diskless {seed}")
-    diskless = own.random() < _DISKLESS or diskless
+    diskless_rng = random.Random(f"diskless {seed}")
+    diskless = diskless_rng.random() < _DISKLESS_RATE or diskless
     if diskless and kinds is None:
-        faults += schedule(own, seconds, OF_DISKLESS_TOPICS, seconds / _OF_DISKLESS, drawn.longest)
-    if away:
-        at = own.random() * (seconds - _STORE_AWAY)
-        faults.append(SimulatedFault(at, at + 10, FaultKind.STORE_BAD, own.getrandbits(32)))
-        faults.append(SimulatedFault(at, _STORE_AWAY, FaultKind.STORE_GONE, own.getrandbits(32)))
-    places = random.Random(f"places {seed}")
-    layout = MachineLayout.drawn(places) if (places.random() < _MACHINES and kinds is None) or machines else None
+        faults += schedule(diskless_rng, seconds, OF_DISKLESS_TOPICS, seconds / _DISKLESS_FAULTS, drawn.longest)
+    if has_store_outage:
+        at = diskless_rng.random() * (seconds - _STORE_OUTAGE_SECONDS)
+        faults.append(SimulatedFault(at, at + 10, FaultKind.STORE_BAD, diskless_rng.getrandbits(32)))
+        faults.append(SimulatedFault(at, _STORE_OUTAGE_SECONDS, FaultKind.STORE_GONE, diskless_rng.getrandbits(32)))
+    layout_rng = random.Random(f"places {seed}")
+    layout = (
+        MachineLayout.drawn(layout_rng)
+        if (layout_rng.random() < _MACHINES_RATE and kinds is None) or machines
+        else None
+    )
     if layout is not None:
         nodes = layout.founders
-        settings["sprawl.weight.ramp.step.ms"] = str(places.choice([1000, 60_000]))
+        settings["sprawl.weight.ramp.step.ms"] = str(layout_rng.choice([1000, 60_000]))
         if kinds is None:
-            faults += schedule(places, seconds, OF_MACHINES, seconds / _OF_MACHINES, drawn.longest)
-    walls = random.Random(f"firewalls {seed}")
-    if (walls.random() < _FIREWALLS or firewalls) and kinds is None:
-        faults += schedule(walls, seconds, OF_FIREWALLS, seconds / _OF_FIREWALLS, drawn.longest)
-    writes = random.Random(f"writes {seed}")
-    if writes.random() < _WRITE_FAILURES and kinds is None:
-        faults += schedule(writes, seconds, OF_WRITES, seconds / _OF_WRITES, drawn.longest)
+            faults += schedule(layout_rng, seconds, OF_MACHINES, seconds / _MACHINE_FAULTS, drawn.longest)
+    firewall_rng = random.Random(f"firewalls {seed}")
+    if (firewall_rng.random() < _FIREWALLS_RATE or firewalls) and kinds is None:
+        faults += schedule(firewall_rng, seconds, OF_FIREWALLS, seconds / _FIREWALL_FAULTS, drawn.longest)
+    write_rng = random.Random(f"writes {seed}")
+    if write_rng.random() < _WRITE_FAILURES_RATE and kinds is None:
+        faults += schedule(write_rng, seconds, OF_WRITES, seconds / _WRITE_FAULTS, drawn.longest)
     storage = WorldStorage()
     if kinds is None:
         storage = WorldStorage.drawn(random.Random(f"storage {seed}"), always_syncs=diskless)
         faults = [fault for fault in faults if fault.kind not in storage.broken_by]
-    lame = random.Random(f"limping {seed}")
-    has_limps = (lame.random() < _LIMPING and pace is None and kinds is None) or limping
-    if lame.random() < _ONLY_LIMPS and limping:
+    limp_rng = random.Random(f"limping {seed}")
+    has_limps = (limp_rng.random() < _LIMPING_RATE and pace is None and kinds is None) or limping
+    if limp_rng.random() < _ONLY_LIMPS_RATE and limping:
         faults = []
     partitions, latency = rng.randint(1, 4), rng.choice(_LATENCIES)
     records = rng.choice(drawn.records)
@@ -218,14 +227,14 @@ def _draw_plan(
         pause=records,
         settings=settings,
         faults=tuple(faults),
-        tiered=rng.random() < _TIERED or story == "restore",
+        tiered=rng.random() < _TIERED_RATE or story == "restore",
         diskless=diskless,
-        jitter=min(_MOST_JITTER, latency * rng.choice(_JITTERS)),
+        jitter=min(_MAX_JITTER, latency * rng.choice(_JITTERS)),
         limits=LowLimits(rng.choice(_LAST_EPOCHS), rng.choice(_SNAPSHOT_BYTES)),
         timeouts=drawn.timeouts(rng),
         storage=storage,
         layout=layout,
-        limps=draw_limps(lame, seconds) if has_limps else (),
+        limps=draw_limps(limp_rng, seconds) if has_limps else (),
     )
 
 
@@ -241,7 +250,7 @@ class FaultsStory(Story):
             drawn = replace(drawn, faults=in_rhythm(choices.rng("rhythm"), drawn.seconds, kinds or (), *rhythm))
         plan = choices.with_options(drawn)
         plan = self.plan = replace(plan, settings=drawn.settings | plan.settings)
-        self._has_late_isr_changes = choices.chance("late_isr_changes", _LATE_ISR_CHANGES)
+        self._has_late_isr_changes = choices.chance("late_isr_changes", _LATE_ISR_CHANGES_RATE)
         self.faults = [plan.faults[number] for number in choices.option("only", range(len(plan.faults)))]
         log.info("%s", plan)
         self.limit_seconds += plan.seconds + RETURN_SECONDS
@@ -289,7 +298,7 @@ class FaultsStory(Story):
             wrong_ms=CLOCKS_DIFFER_MS + MAX_CLOCK_SKEW_MS * (FaultKind.CLOCK in kinds),
             grace=plan.grace,
             loses_replicas=bool(kinds & LOSES_RECORDS),
-            has_random_disk_faults=bool(kinds & _TAKES_KEPT_LOGS),
+            has_random_disk_faults=bool(kinds & _DESTROYS_RETAINED_LOGS),
         )
 
     def workloads(self, drawn: Collection[str]) -> Collection[str]:
@@ -303,9 +312,9 @@ class FaultsStory(Story):
 
     async def begin(self) -> None:
         self._cluster.start()
-        self._watching = [self.spawn(self._watch()), self.spawn(self._keep_running())]
+        self._watching = [self.spawn(self._watch()), self.spawn(self._restart_stopped_nodes())]
         await self._limping.begin(self.stage.links())
-        await self._until_whole("at the start")
+        await self._until_in_sync("at the start")
 
     async def play(self, workloads: RunningWorkloads) -> None:
         await self._disturb()
@@ -322,13 +331,13 @@ class FaultsStory(Story):
     async def _disturb(self) -> None:
         if self.plan.layout is not None:
             self.plan.layout.start_the_rest(self._cluster)
-        striking = [self.spawn(self._nemesis.run(self.faults)), self.spawn(self._limping.run())]
+        fault_tasks = [self.spawn(self._nemesis.run(self.faults)), self.spawn(self._limping.run())]
         if self._has_late_isr_changes:
             rng = self.choices.rng("isr changes")
             late = LateRequests(self._cluster, rng, AlterPartitionRequest, share=0.5, most_seconds=10)
-            striking.append(self.spawn(late.run()))
+            fault_tasks.append(self.spawn(late.run()))
         await asyncio.sleep(self.plan.seconds)
-        await cancel_all(striking)
+        await cancel_all(fault_tasks)
         self.done["step aside"] += self._limping.steps_aside
 
     async def _watch(self) -> None:
@@ -338,9 +347,9 @@ class FaultsStory(Story):
             for member in () if may_damage else self._cluster.up:
                 self._invariants.check_undamaged(member)
             self._limping.poll()
-            await asyncio.sleep(self.plan.tempo.looks if self._nemesis.lately() else _REST)
+            await asyncio.sleep(self.plan.tempo.looks if self._nemesis.lately() else _IDLE_CHECK_SECONDS)
 
-    async def _keep_running(self) -> None:
+    async def _restart_stopped_nodes(self) -> None:
         while True:
             await asyncio.sleep(_RESTART_AFTER)
             self._nemesis.attend()
@@ -349,7 +358,7 @@ class FaultsStory(Story):
                     member.life.result()
                     member.restart()
 
-    async def _until_whole(self, when: str) -> None:
+    async def _until_in_sync(self, when: str) -> None:
         reason = ""
         try:
             async with asyncio.timeout(SETTLING):
@@ -361,7 +370,7 @@ class FaultsStory(Story):
 
     async def _until_healthy(self) -> None:
         await self._limping.until_returned()
-        await self._until_whole("after the last fault")
+        await self._until_in_sync("after the last fault")
         if self.plan.layout is not None:
             if any(fault.kind in (FaultKind.MOVE, FaultKind.MOVES) for fault in self.plan.faults):
                 self._cluster.members[1].restart()  # an operator's placement stays until a node returns
@@ -369,7 +378,7 @@ class FaultsStory(Story):
 
 
 class DisklessStory(FaultsStory):
-    """Topics are diskless. In some quiet worlds, the store is away for ten minutes."""
+    """Uses diskless topics. In some quiet worlds, the store is unavailable for ten minutes."""
 
     name = "diskless"
 
@@ -381,12 +390,12 @@ class MachinesStory(FaultsStory):
 
 
 class LimpingStory(FaultsStory):
-    """Disks limp or hang for long."""
+    """Disks are slow or hang for long periods."""
 
     name = "limping"
 
 
 class FirewallsStory(FaultsStory):
-    """Nodes refuse or lose each other's packets, and coordinators move."""
+    """Firewalls reject or drop packets between nodes, and coordinators move."""
 
     name = "firewalls"

@@ -41,7 +41,7 @@ _STEPS: Final = ("elect", "elect_twice", "reassign", "restart", "abandon_transfe
 _FAULTS: Final = ("crash_leader", "crash_successor", "crash_controller", "cut_successor", "pause_successor")
 _UNMOVED: Final = "unmoved"
 _PAUSING_INTERVAL: Final = 0.1
-"""Interval of the producers whose connections are idle between two records."""
+"""The interval of the producers whose connections are idle between two records."""
 _ELECTION_DELAY: Final = 0.25
 _UNMOVED_DELAY: Final = 0.1
 
@@ -156,7 +156,9 @@ class HandoverStory(Story):
 
     async def _reassign(self) -> None:
         await self._assign(lambda partition: [broker for broker in self._members if broker != partition.leader][:3])
-        await self._until(lambda: "a reassignment is in progress" if Move.of(self._watched()).under_way else "")
+        await self._until(
+            lambda: "a reassignment is in progress" if Move.of(self._watched_partition()).under_way else ""
+        )
 
     async def _restart(self) -> None:
         member = self._leader()
@@ -223,14 +225,14 @@ class HandoverStory(Story):
         images = (services_of(member).image() for member in self._members.values() if member.ready)
         return max(images, key=lambda image: image.offset)
 
-    def _watched(self) -> PartitionImage:
+    def _watched_partition(self) -> PartitionImage:
         return self._image().topics[self._producers[0].topic].partitions[0]
 
     def _leader(self) -> SimulatedMember:
-        return self._members[self._watched().leader]
+        return self._members[self._watched_partition().leader]
 
     def _successor(self) -> SimulatedMember:
-        partition = self._watched()
+        partition = self._watched_partition()
         return self._members[
             partition.replicas[(partition.replicas.index(partition.leader) + 1) % len(partition.replicas)]
         ]

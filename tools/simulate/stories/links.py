@@ -1,7 +1,7 @@
-"""Worlds with two clusters, of which one follows the other: faults strike both, then both logs must be equal.
+"""Stories with two linked clusters. Both get faults, after which their logs must be equal.
 
-All replicas of both clusters are compared batch by batch, so that a follower with other records than its leader is
-found too. The workloads run at the source, and the copy must get the committed records of their topics.
+All replicas of both clusters are compared batch by batch, which also detects a follower that diverges from its leader.
+The workloads run on the source, and the copy must get the committed records of their topics.
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ _KINDS: Final = (
 _ROUND_TRIPS: Final = (0.03, 0.0, 0.03, 0.1, 0.25)
 _UNCLEAN: Final = {"unclean.leader.election.enable": "true"}
 _NO_MARGIN: Final = Mutant("", "sprawl.features.links.changes:_ahead_of", "+ EPOCHS_AHEAD", "+ 0")
-"""Each election at the source needs a new leader epoch at the copy. This is no bug."""
+"""A harmless change, with which each election on the source needs a new leader epoch on the copy."""
 
 
 class LinkedLogsError(AssertionError):
@@ -98,16 +98,16 @@ class _TwoClusters(Story):
     def patched(self) -> AbstractContextManager[object]:
         return planted(_NO_MARGIN) if self._low_epochs else nullcontext()
 
-    async def _strike_both(self) -> None:
+    async def _inject_into_both(self) -> None:
         nemeses = [self._nemesis(each) for each in (self.source, self.copy)]
         cutting = asyncio.create_task(self._cut_link())
-        await asyncio.gather(*(self._strike(each) for each in nemeses))
+        await asyncio.gather(*(self._inject_faults(each) for each in nemeses))
         cutting.cancel()
         for nemesis in nemeses:
             nemesis.heal()
 
     async def _cut_link(self) -> None:
-        """Cuts the connections between some nodes of both clusters, now and then, while each cluster stays whole."""
+        """Repeatedly blocks some connections between the clusters, but none within a cluster."""
         while True:
             await asyncio.sleep(self._rng.expovariate(1 / 8))
             some = [
@@ -124,13 +124,13 @@ class _TwoClusters(Story):
     def _nemesis(self, cluster: SimulatedCluster) -> Nemesis:
         return Nemesis(self.simulation, cluster, lambda: False, list, list, self.done)
 
-    async def _strike(self, nemesis: Nemesis) -> None:
+    async def _inject_faults(self, nemesis: Nemesis) -> None:
         await nemesis.run(schedule(self._rng, self.choices.plan.seconds, _KINDS, self._rng.choice((2.0, 6.0))))
 
     # -- the judge --------------------------------------------------------------------------------------------------
 
     async def _until_equal(self, difference: Callable[[int], Awaitable[str]]) -> None:
-        """Raises `LinkedLogsError` if `difference` still finds one after a while."""
+        """Waits until `difference` reports none for each partition. Raises `LinkedLogsError` on timeout."""
         for index in range(self._partitions):
             until, problem, pause = self.simulation.now + SETTLING, "no comparison yet", 0.5
             while problem:
@@ -144,17 +144,20 @@ class _TwoClusters(Story):
             if topic == delays.DELAY_TOPIC:  # a link copies only its target
                 continue
             for index in range(partitions):
-                lacking = partial(self._lacking, topic, index)
+                lacking = partial(self._missing_offsets, topic, index)
                 await eventually(
                     f"no offset of {topic}-{index} that the copy lacks", lacking, lambda offsets: not offsets
                 )
 
-    async def _lacking(self, topic: str, index: int) -> list[int]:
-        """Each cluster compacts at its own pace, so only the last record of a compacted topic counts."""
+    async def _missing_offsets(self, topic: str, index: int) -> list[int]:
+        """Returns the offsets that the copy lacks.
+
+        Each cluster compacts at its own pace, so only the last record of a compacted topic counts.
+        """
         original = list((await read_log(self._at_source, topic, index)).items())
         copied = await read_log(self._at_copy, topic, index)
-        owed = original[-1:] if topic == compacted.TOPIC else original
-        return [offset for offset, value in owed if copied.get(offset) != value]
+        required = original[-1:] if topic == compacted.TOPIC else original
+        return [offset for offset, value in required if copied.get(offset) != value]
 
 
 class MoveStory(_TwoClusters):
@@ -181,12 +184,12 @@ class MoveStory(_TwoClusters):
 
     async def play(self, workloads: RunningWorkloads) -> None:
         if not self._has_churn:
-            await self._move.run(self._strike_both)
+            await self._move.run(self._inject_into_both)
             return
 
         at_source, at_copy = (ReplicaChurn(cluster, self._rng, self.done) for cluster in self.clusters())
         async with at_source.running(lambda topic: topic == TOPIC), at_copy.running(lambda topic: topic == TOPIC):
-            await self._move.run(self._strike_both)
+            await self._move.run(self._inject_into_both)
         for churn, index in product((at_source, at_copy), range(self._partitions)):
             await churn.place(TOPIC, range(1, _NODES + 1), index)
 
@@ -197,7 +200,7 @@ class MoveStory(_TwoClusters):
 
 
 class LinkStory(_TwoClusters):
-    """In half of the worlds, the source elects leaders that lack records. `link_incidents.py` ends the story."""
+    """Mirrors a topic, with unclean elections on the source in half of the worlds. Ends with `link_incidents.py`."""
 
     name = "link"
     _min_isr = 1
@@ -229,7 +232,7 @@ class LinkStory(_TwoClusters):
                 )
             ]
             reading = [tasks.create_task(reader.run()) for reader in self._readers]
-            await self._strike_both()
+            await self._inject_into_both()
             if self._unclean:
                 await self._incidents.elect_uncleanly()
             await asyncio.sleep(5)
@@ -252,7 +255,7 @@ class LinkStory(_TwoClusters):
         await self._incidents.lose_source()
 
     async def _produce(self, partition: int) -> None:
-        """Sends records once each, whatever becomes of them."""
+        """Produces records with acks=1, without retries and ignoring errors."""
         while True:
             with suppress(ClientError, OSError, KeyError):
                 await send(self._at_source, partition, self._runtime.clock.wall_ms(), self._rng.randint(1, 3), acks=1)
@@ -278,8 +281,8 @@ class LinkStory(_TwoClusters):
                 bounds, copied = (start, bounds[1]), (start, copied[1])
             if copied != bounds:
                 return f"the source has offsets {bounds}, the copy {copied}"
-            expected = await self._whole(self.source, self._at_source, index, bounds)
-            found = await self._whole(self.copy, self._at_copy, index, bounds)
+            expected = await self._batches_by_replica(self.source, self._at_source, index, bounds)
+            found = await self._batches_by_replica(self.copy, self._at_copy, index, bounds)
         except (ClientError, OSError, KeyError) as problem:
             return f"not readable: {problem!r}"
         reference = next(iter(expected.values()))
@@ -294,10 +297,10 @@ class LinkStory(_TwoClusters):
             return f"a consumer read {len(read)} batches, which are not the last ones of {len(reference)}"
         return ""
 
-    async def _whole(
+    async def _batches_by_replica(
         self, cluster: SimulatedCluster, links: ClientLinks, index: int, bounds: tuple[int, int]
     ) -> Mapping[str, list[StoredBatch]]:
-        """Returns what each replica has."""
+        """Returns the batches of each replica, by node name."""
         return {
             member.name: await replica_batches(links, member.name, index, *bounds)
             for member in replicas_of(cluster, index)

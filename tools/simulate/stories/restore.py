@@ -20,8 +20,8 @@ from tools.simulate.stories.faults import FaultsStory
 from tools.simulate.workload import RECORDS, SETTLING, ClientStage, RunningWorkloads
 from tools.simulate.world import WorldChoices
 
-_LATE: Final = 70.0
-"""Seconds in which the store carries out all requests of the lost nodes."""
+_LATE_REQUEST_SECONDS: Final = 70.0
+"""Seconds within which all late requests of the lost nodes take effect in the store."""
 
 
 class RestoreStory(FaultsStory):
@@ -60,11 +60,11 @@ class RestoreStory(FaultsStory):
             member.crash()
             member.machine.disk.wipe()
         self._nemesis.heal_surroundings()
-        await asyncio.sleep(_LATE * (1 + self.choices.rng("restore").random()))
+        await asyncio.sleep(_LATE_REQUEST_SECONDS * (1 + self.choices.rng("restore").random()))
 
 
 async def restore_first_node(stage: ClientStage, choices: WorldChoices, open_store: OpenStore) -> RestoreReport:
-    """Leaves the first node running, with a right clock and new start settings."""
+    """Restores the cluster onto its first node, and starts that node with a correct clock and new settings."""
     first = stage.cluster.members[1]
     first.machine.jump_clock(-first.machine.clock.wall_error_ms)
     runtime = first.machine.boot()

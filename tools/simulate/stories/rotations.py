@@ -1,4 +1,4 @@
-"""An operator changes the cluster's secret or the nodes' addresses as the manual says. Nodes crash at any step."""
+"""Rotates the cluster's secret or the nodes' addresses as the manual describes, with crashes at any step."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from tools.simulate.workloads.streams_group import streams_settings
 
 _FILE: Final = f"{DIRECTORY}/{SECRET_FILE}"
 _RETURN_SECONDS: Final = 25.0
-"""Less than the time after which a node searches everywhere."""
+"""Shorter than the time after which a node tries all known addresses."""
 _ABSENT_SECONDS: Final = 90.0
 _FIRST_PEER_PORT: Final = 9100
 _LINK: Final = {"bootstrap.servers": "source:9092", "paused": "true", "sasl.jaas.config": 'username="a" password="b"'}
@@ -91,7 +91,7 @@ class RotationStory(Story):
 
 
 class SecretStory(RotationStory):
-    """A `hasty` operator replaces the files at once. The manual then allows no restart."""
+    """Rotates the secret. A `hasty` operator replaces it in one step, during which the manual allows no restart."""
 
     name = "secret"
 
@@ -116,9 +116,9 @@ class SecretStory(RotationStory):
         self.spawn(self._watch_signatures())
         if not self._is_hasty:
             await self._write_everywhere(old + b"next: " + new)
-            await self._until_doctor_says(SECRET_TO_REMOVE)
+            await self._until_doctor_reports(SECRET_TO_REMOVE)
         await self._write_everywhere(new)
-        await self._until_doctor_says(SECRET_CHANGED)
+        await self._until_doctor_reports(SECRET_CHANGED)
         await asyncio.sleep(0.1)
         for member in self._members:
             with suppress(ClientError):
@@ -150,7 +150,7 @@ class SecretStory(RotationStory):
                 await self._maybe_crash()
             await self._until_ready()
 
-    async def _until_doctor_says(self, kind: ProblemKind) -> None:
+    async def _until_doctor_reports(self, kind: ProblemKind) -> None:
         for _ in range(20):
             member = self._rng.choice(self._members)
             findings = list(check_secret(await member.machine.run(services_of(member).secret.rotation(None))))
@@ -160,7 +160,7 @@ class SecretStory(RotationStory):
         raise AssertionError(f"the doctor does not get to {kind.name}: {findings}")
 
     async def _watch_signatures(self) -> None:
-        """A node that has restarted may sign with the old secret for a moment."""
+        """Checks that every node signs with a secret that all others accept, except briefly after a restart."""
         agreed_at = self.simulation.now
         while True:
             await asyncio.sleep(0.5)
@@ -171,16 +171,17 @@ class SecretStory(RotationStory):
 
 
 class AddressesStory(RotationStory):
-    """Nodes get new ports for each other: `in turn`, in turn while one is `absent`, or all `at once`.
+    """Changes the inter-node ports: `in turn`, in turn while one node is `absent`, or all `at once`.
 
-    Clients keep their port, because workloads know only names."""
+    The client port stays, because workloads address nodes only by name.
+    """
 
     name = "addresses"
 
     def build(self) -> ClientStage:
         stage = super().build()
         self._way = self.choices.option("way", self._rng.choice(["in turn", "absent", "at once"]))
-        self._is_behind = self.choices.chance("behind", 0.5)
+        self._first_mover_lags = self.choices.chance("behind", 0.5)
         for member in self._members:
             member.config |= _listeners(member, _FIRST_PEER_PORT)
             member.config["sprawl.seeds"] = f"{self._members[0].name}:{_FIRST_PEER_PORT}"
@@ -198,7 +199,7 @@ class AddressesStory(RotationStory):
             await self._maybe_crash()
         else:
             if self._way == "absent":
-                if self._is_behind:  # the node that moves first lacks metadata, so it cannot be elected
+                if self._first_mover_lags:  # the node that moves first lacks metadata, so it cannot be elected
                     others[0].kill()
                     await asyncio.sleep(5)
                 first.held = True

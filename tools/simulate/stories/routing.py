@@ -1,4 +1,6 @@
-"""Compares two worlds of one seed. Direct routing says what is right."""
+"""Runs one seed with direct routing and with relaying, and compares what clients get. Direct routing is the
+reference.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +25,7 @@ _SHARE_FACTOR: Final = 1.5
 
 
 class RoutingStory(Story):
-    """The seed chooses two loads and a fault. The option `scenes` names others."""
+    """Runs two load scenes and one fault scene, which the seed draws unless the option `scenes` lists them."""
 
     name = "routing"
     variants = 2
@@ -58,7 +60,9 @@ class RoutingStory(Story):
             await asyncio.sleep(2.5)  # sessions outlast their connections
             for member in members:
                 assert not member.endings, f"{title}: {member.name} has failed: {member.endings}"
-                assert await _frees_answers(member), f"{title}: {member.name} holds answers for clients that have gone"
+                assert await _frees_response_memory(member), (
+                    f"{title}: {member.name} holds answers for clients that have gone"
+                )
             self.done[scene.__name__] += 1
         self.simulation.links.heal()
         for member in members:
@@ -84,8 +88,8 @@ class RoutingStory(Story):
             )
 
 
-async def _frees_answers(member: SimulatedMember) -> bool:
-    """Looks several times, because the answers for workloads come and go."""
+async def _frees_response_memory(member: SimulatedMember) -> bool:
+    """Returns True if the node frees all response memory. Polls repeatedly, because the workloads also use some."""
     for _ in range(50):
         if not member.up or not services_of(member).listeners.answers.taken:
             return True

@@ -1,4 +1,4 @@
-"""The autoscaler grows and shrinks a stateful set, while nodes and controllers crash."""
+"""The autoscaler grows and shrinks a StatefulSet, while nodes and controllers crash."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from tools.simulate.workloads.streams_group import streams_settings
 
 _MINIMUM: Final = "sprawl.autoscale.nodes.min"
 _MAXIMUM: Final = 5
-"""With one node down, more are left than the three that are wanted."""
+"""Large enough that more than the three desired nodes remain while one is down."""
 _SETTINGS: Final = {
     _MINIMUM: "3",
     "sprawl.autoscale.nodes.max": str(_MAXIMUM),
@@ -40,7 +40,7 @@ _STEP_SECONDS: Final = 240.0
 
 
 class ScalingStory(RotationStory):
-    """The set removes its last pod for a lower number, whatever that pod holds. So the story judges each call."""
+    """Checks that each scale-down is safe, because a StatefulSet removes its last pod even if that has replicas."""
 
     name = "scaling"
 
@@ -60,7 +60,7 @@ class ScalingStory(RotationStory):
         return ClientStage(cluster, names_of(cluster), pace, choices, partitions=4)
 
     def workloads(self, drawn: Collection[str]) -> Collection[str]:
-        """Only a cluster with traffic knows its load, and shrinks."""
+        """Always includes `records`, because only a cluster with traffic measures its load and scales down."""
         return {*drawn, "records"}
 
     def patched(self) -> AbstractContextManager[object]:
@@ -77,14 +77,16 @@ class ScalingStory(RotationStory):
 
     async def play(self, workloads: RunningWorkloads) -> None:
         self.spawn(self._run_stateful_set())
-        await self._want(_MAXIMUM)
+        await self._set_min_nodes(_MAXIMUM)
         await self._maybe_crash()
         await self._until(
-            "replicas on the last node", lambda: any(_holds(image, _MAXIMUM) for image in self._images()), _STEP_SECONDS
+            "replicas on the last node",
+            lambda: any(_has_replicas(image, _MAXIMUM) for image in self._images()),
+            _STEP_SECONDS,
         )
         await self._maybe_crash()
         await self._until_ready(60)
-        await self._want(3)
+        await self._set_min_nodes(3)
         if self._outage != "never":
             await self._until(f"the moment {self._outage!r}", self._is_outage_due, _STEP_SECONDS)
             victim = self._rng.choice(self._members[:3])
@@ -98,7 +100,7 @@ class ScalingStory(RotationStory):
     def _is_outage_due(self) -> bool:
         if self._outage == "draining":
             return self._is_draining()
-        return self._outage == "before" or not all(_holds(image, _MAXIMUM) for image in self._images())
+        return self._outage == "before" or not all(_has_replicas(image, _MAXIMUM) for image in self._images())
 
     def _is_draining(self) -> bool:
         return any(weight_of(image, pod.node_id, 1.0) == 0 for image in self._images() for pod in self._members)
@@ -106,7 +108,7 @@ class ScalingStory(RotationStory):
     def _images(self) -> list[MetadataImage]:
         return [services_of(member).image() for member in self._members if member.ready]
 
-    async def _want(self, nodes: int) -> None:
+    async def _set_min_nodes(self, nodes: int) -> None:
         while True:
             for member in self._members:
                 if member.ready and services_of(member).quorum.leading:
@@ -122,7 +124,9 @@ class ScalingStory(RotationStory):
             wanted, image = await self._calls.get()
             while len(self._members) > wanted:
                 last = self._members.pop()
-                assert not _holds(image, last.node_id), f"{wanted} pods would remove {last.name}, which has replicas"
+                assert not _has_replicas(image, last.node_id), (
+                    f"{wanted} pods would remove {last.name}, which has replicas"
+                )
                 down = [member.name for member in self._members if not image.brokers[member.node_id].active]
                 assert not down, f"{last.name} is removed while {down} are down"
                 await last.stop()
@@ -137,5 +141,5 @@ class ScalingStory(RotationStory):
                 self.done["node added"] += 1
 
 
-def _holds(image: MetadataImage, node: int) -> bool:
+def _has_replicas(image: MetadataImage, node: int) -> bool:
     return any(node in partition.replicas for topic in image.topics.values() for partition in topic.partitions)

@@ -1,12 +1,12 @@
-"""A simulated year with all features, in which nothing may grow but the records.
+"""Simulates a year with all features, and checks that nothing grows except the records.
 
     python -m tools.simulate --story year --seed 1 --set visits=365
 
-Nodes cannot be simulated for thirty million seconds. So all machines sleep between two visits, and both of their clocks
-go on. During a visit, clients work for some seconds, and `census.py` counts. Each node restarts early in
-the year, and then no more, so that leaks add up. At the end, all disks are lost and the cluster is restored.
-Times after which state expires are a few visits long, and all caches and logs have small limits.
-Without that option, a world has only the first visits of a year, which are too few to show a leak.
+Simulating thirty million seconds would take too long. So all machines are suspended between visits, while both of their
+clocks advance. During a visit, clients run for a few seconds, and `census.py` counts the state. Each node restarts
+once, early in the year, so that leaks accumulate afterwards. At the end, all disks are lost and the cluster is
+restored. State expires after a few visits, and all caches and logs have small limits. Without the option `visits`, a
+world has too few visits to show a leak.
 """
 
 from __future__ import annotations
@@ -50,16 +50,16 @@ from tools.simulate.workloads.schemas import SchemaClients
 from tools.simulate.workloads.streams_group import SimulatedStreams, streams_settings
 
 _YEAR: Final = 365 * 86_400.0
-_AWAKE: Final = 24.0
-"""Seconds of a visit."""
+_VISIT_SECONDS: Final = 24.0
+"""The duration of a visit, in seconds."""
 _PAUSE: Final = 2.0
 """Seconds between two records of a producer."""
-_LIFETIME: Final = 2.5
-"""Visits after which records, offsets and ids expire."""
+_EXPIRY_VISITS: Final = 2.5
+"""The number of visits after which records, offsets and IDs expire."""
 _CENSUS_VISITS: Final = 16
-"""The fewest visits in which leaks show."""
+"""The minimum number of visits that reveals leaks."""
 _BOUNDED_WORKLOADS: Final = ("records", "group", "share-group", "transactions", "delays", "recreated")
-"""Other workloads keep ever more, such as schemas, which a census would take for leaks."""
+"""Other workloads accumulate state, such as schemas, which the census would report as leaks."""
 _MIRRORED: Final = "mirrored"
 _NODE_SETTINGS: Final = {
     "remote.log.storage.system.enable": "true",
@@ -81,7 +81,7 @@ _NODE_SETTINGS: Final = {
     "metadata.log.max.record.bytes.between.snapshots": "4000",
 }
 _DISKLESS: Final = {"diskless.enable": "true", "diskless.segment.ms": "1000"}
-_FOR_EVER: Final = {"retention.ms": "-1"}
+_UNLIMITED_RETENTION: Final = {"retention.ms": "-1"}
 _TIERED: Final = {"remote.storage.enable": "true", "local.retention.ms": "1000", "segment.ms": "3600000"}
 _COST_OF_A_PAGE: Final = {
     **dict.fromkeys(("memory: Catalog._chain", "memory: Catalog._entries", "memory: Catalog._pages"), 3),
@@ -96,7 +96,7 @@ _COST_OF_A_PAGE: Final = {
 def _settings_of(topic: str) -> dict[str, str]:
     if topic == delays.DELAY_TOPIC:
         return {}
-    return _DISKLESS | _FOR_EVER if topic in (RECORDS, fleeting.TOPIC) else _TIERED | _FOR_EVER
+    return _DISKLESS | _UNLIMITED_RETENTION if topic in (RECORDS, fleeting.TOPIC) else _TIERED | _UNLIMITED_RETENTION
 
 
 @contextmanager
@@ -128,16 +128,16 @@ class YearStory(Story):
 
     def build(self) -> ClientStage:
         world, choices = self.simulation, self.choices
-        self._visits = choices.option("visits", 1 + int(choices.plan.seconds / _AWAKE))
+        self._visits = choices.option("visits", 1 + int(choices.plan.seconds / _VISIT_SECONDS))
         self._has_census = self._visits >= _CENSUS_VISITS
         self._restarts = choices.option("restarts", self._has_census)
-        self._night = _YEAR / max(self._visits, _CENSUS_VISITS)
-        self.limit_seconds += self._visits * (self._night + 600)
+        self._seconds_between_visits = _YEAR / max(self._visits, _CENSUS_VISITS)
+        self.limit_seconds += self._visits * (self._seconds_between_visits + 600)
         self._censuses: list[Census] = []
         pace = ClientPace(records=2 * _PAUSE) if self._has_census else ClientPace.drawn(choices.rng("pace"))
         self._runtime = world.driver.runtime
         self._buckets = {f"s3://{name}": Bucket(name) for name in ("first", "second", "tables")}
-        lifetime_ms = int(_LIFETIME * self._night * 1000)
+        lifetime_ms = int(_EXPIRY_VISITS * self._seconds_between_visits * 1000)
         self._expiring = {"retention.ms": str(lifetime_ms), "segment.ms": "3600000"}
         expirations = {
             "offsets.retention.minutes": str(lifetime_ms // 60_000),
@@ -182,15 +182,15 @@ class YearStory(Story):
     async def play(self, workloads: RunningWorkloads) -> None:
         schemas = SchemaClients(self.stage)
         if self._has_census:
-            await _for_a_while([schemas], 5 * _PAUSE)
+            await _run_clients([schemas], 5 * _PAUSE)
         for number in range(self._visits):
             if number:
-                await self._sleep(self._night)
+                await self._suspend_machines(self._seconds_between_visits)
             await self._visit(number)
             self.done["visit"] += 1
             if self._has_census:
                 await schemas.check(workloads.losses)
-                await self._count()
+                await self._take_census()
             if self._restarts and (member := self._cluster.members.get(number + 1)) is not None:
                 await member.stop()
                 member.start()
@@ -224,7 +224,7 @@ class YearStory(Story):
             await create(self._links, partitions=1, replicas=3, min_isr=2, topic=topic, settings=settings)
 
     async def _visit(self, number: int) -> None:
-        """Runs clients that never come back: new producer ids, new connections, and a new group."""
+        """Runs one-time clients, with new producer IDs, new connections and a new group."""
         runtime, names = self._runtime, self._names
         visitors = [
             *(
@@ -235,10 +235,10 @@ class YearStory(Story):
             SimulatedProducer(runtime, ["source1"], 0, Seen(), topic=_MIRRORED, pause=_PAUSE),
             SimulatedCommitter(runtime, ClientLinks(runtime, names), f"visit-{number}", "plain", 0, 5 * _PAUSE),
         ]
-        await _for_a_while(visitors, _AWAKE)
+        await _run_clients(visitors, _VISIT_SECONDS)
 
-    async def _count(self) -> None:
-        """Counts all but the objects in which the catalog has the records that are kept for ever."""
+    async def _take_census(self) -> None:
+        """Takes a census, which excludes the objects of the records that have unlimited retention."""
         census = sum(map(count_node, self._cluster.members.values()), Census())
         buckets = [replace(bucket, objects=dict(bucket.objects)) for bucket in self._buckets.values()]
         services = self._cluster.members[1].node.services
@@ -255,7 +255,7 @@ class YearStory(Story):
         pages = self.done["page"] = sum(bool(entry.segment.paged) for chain in chains.values() for entry in chain)
         self._censuses.append(census - Census({name: cost * pages for name, cost in _COST_OF_A_PAGE.items()}))
 
-    async def _sleep(self, seconds: float) -> None:
+    async def _suspend_machines(self, seconds: float) -> None:
         self.slept_seconds += seconds
         machines = list(self.simulation.nodes.values())
 
@@ -269,7 +269,7 @@ class YearStory(Story):
         await asyncio.sleep(seconds)
 
 
-async def _for_a_while(clients: Iterable[Any], seconds: float) -> None:
+async def _run_clients(clients: Iterable[Any], seconds: float) -> None:
     async with asyncio.TaskGroup() as group:
         tasks = [group.create_task(client.run()) for client in clients]
         await asyncio.sleep(seconds)

@@ -1,7 +1,4 @@
-"""A delay topic of a simulated cluster, and a `read_committed` consumer of its target.
-
-In: a cluster. Out: an error if a record is early, lost or delivered twice, whatever dies.
-"""
+"""Produces to a delay topic, and checks with `read_committed` that no record arrives early, twice or never."""
 
 from __future__ import annotations
 
@@ -21,7 +18,7 @@ TOPIC: Final = "due"
 DELAY_TOPIC: Final = "due.later"
 _DELAYS_MS: Final = (*(-1000, 0, 200, 1000, 5000) * 3, 30_000)
 """Some records are overdue when they are sent. A few wait so long that the copier moves them to the end of the log."""
-_READ_EVERY: Final = 2.0
+_POLL_SECONDS: Final = 2.0
 
 
 class SimulatedDelays(Workload):
@@ -57,24 +54,26 @@ class SimulatedDelays(Workload):
         async with asyncio.TaskGroup() as group:
             group.create_task(self._producer.run())
             while True:
-                await asyncio.sleep(_READ_EVERY)
+                await asyncio.sleep(_POLL_SECONDS)
                 now_ms = self._runtime.clock.wall_ms()
                 count = sum(self._due[value] <= now_ms for value in self._seen.acknowledged)
                 values = await read_committed(self._links, 0, count=count, topic=TOPIC)
-                self._judge([int(value) for value in values], may_repeat=False)
+                self._check_deliveries([int(value) for value in values], may_repeat=False)
 
     async def check(self, losses: NamedLosses) -> None:
-        owed = await self._owed_after(losses) if losses else set(self._seen.acknowledged)
-        for _ in range(int(SETTLING / _READ_EVERY)):
+        expected = await self._expected_after(losses) if losses else set(self._seen.acknowledged)
+        for _ in range(int(SETTLING / _POLL_SECONDS)):
             values = [value for _, value in await read_numbers(self._links, TOPIC)]
-            self._judge(values, may_repeat=bool(losses))
-            if not (missing := owed.difference(values)):
+            self._check_deliveries(values, may_repeat=bool(losses))
+            if not (missing := expected.difference(values)):
                 return
-            await asyncio.sleep(_READ_EVERY)
+            await asyncio.sleep(_POLL_SECONDS)
         raise HistoryError(f"the delayed records {sorted(missing)} do not arrive, though all is well")
 
-    async def _owed_after(self, losses: NamedLosses) -> set[int]:
-        """Returns the values that the target has kept, those that still wait, and a new one."""
+    async def _expected_after(self, losses: NamedLosses) -> set[int]:
+        """Returns the values that must arrive after a repair: those that the target kept, those not yet due, and a new
+        one.
+        """
         kept = {value for value, at in self._delivered.items() if losses.keeps_change(TOPIC, at)}
         not_due_ms = self._runtime.clock.wall_ms() + self._stage.wrong_ms
         waiting = {value for _, value in await read_numbers(self._links, DELAY_TOPIC) if self._due[value] > not_due_ms}
@@ -88,8 +87,10 @@ class SimulatedDelays(Workload):
             self._due[value] = self._runtime.clock.wall_ms() + self._runtime.rng.choice(_DELAYS_MS)
         return [("deliverAt", b"%d" % self._due[value])]
 
-    def _judge(self, values: list[int], *, may_repeat: bool) -> None:
-        """A copier repeats work after a repair, as all groups do."""
+    def _check_deliveries(self, values: list[int], *, may_repeat: bool) -> None:
+        """Checks that no record is early or duplicated. After a repair, the copier may repeat records, like
+        any group.
+        """
         clock = self._runtime.clock
         for value in set(values) - self._delivered.keys():
             self._delivered[value] = clock.monotonic()

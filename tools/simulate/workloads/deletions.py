@@ -1,7 +1,4 @@
-"""A topic whose records are deleted again and again (DeleteRecords). None may come back with another leader.
-
-In: a cluster. Out: an error if its log begins before the last deletion, or uses an offset twice.
-"""
+"""Repeatedly calls DeleteRecords, and checks that no leader restores deleted records or reuses an offset."""
 
 from __future__ import annotations
 
@@ -37,13 +34,13 @@ class Deletions(Workload):
         self._pause = stage.pace.records
         self._seen = Seen()
         self._producer = SimulatedProducer(stage.runtime, stage.names, 0, self._seen, topic=TOPIC, pause=self._pause)
-        self._start = 0
-        """The log may not begin before."""
+        self._min_log_start = 0
+        """The minimum log start offset, from the last acknowledged deletion."""
         self._epoch = -1
-        """Leader epoch in which it was so."""
+        """The leader epoch of that deletion."""
         self._deletions: list[tuple[float, int]] = []
         """Time and offset of the acknowledged deletions."""
-        self._most_requested = 0
+        self._max_requested_offset = 0
 
     @property
     def acknowledged(self) -> int:
@@ -57,32 +54,37 @@ class Deletions(Workload):
             group.create_task(self._producer.run())
             while True:
                 await asyncio.sleep(self._pause * 10 * self._runtime.rng.random())
-                await self._scan(delete=True)
+                await self._try_check_log_start(delete=True)
 
     async def check(self, losses: NamedLosses) -> None:
         if losses:
-            self._start = max((start for at, start in self._deletions if losses.keeps_change(TOPIC, at)), default=0)
+            self._min_log_start = max(
+                (start for at, start in self._deletions if losses.keeps_change(TOPIC, at)), default=0
+            )
             self._epoch = -1
         stored = dict(await read_numbers(self._links, TOPIC))
         for value, offset in losses.kept_offsets(TOPIC, self._seen.journal).items():
-            if offset >= self._most_requested and stored.get(offset) != value:
+            if offset >= self._max_requested_offset and stored.get(offset) != value:
                 raise HistoryError(f"{TOPIC}: the record at offset {offset} is lost, and no client has deleted it")
-        while not await self._scan(delete=False):
+        while not await self._try_check_log_start(delete=False):
             await asyncio.sleep(PAUSE)
         offsets = [offset for offset in self._seen.acknowledged.values() if offset >= 0]
         if offsets != sorted(set(offsets)):
             raise HistoryError(f"{TOPIC}: an offset was used again after its record was deleted")
 
-    async def _scan(self, *, delete: bool) -> bool:
-        """Returns False if there was no answer. Raises `HistoryError`."""
+    async def _try_check_log_start(self, *, delete: bool) -> bool:
+        """Checks the log start offset, and optionally deletes records. Returns False if the leader did not respond."""
         try:
-            return await self._ask(delete=delete)
+            return await self._check_log_start(delete=delete)
         except (ClientError, OSError):
             await asyncio.sleep(PAUSE)
             return False
 
-    async def _ask(self, *, delete: bool) -> bool:
-        """Raises `ClientError`, `OSError`, `HistoryError`."""
+    async def _check_log_start(self, *, delete: bool) -> bool:
+        """Checks that the log start offset has not moved back, and optionally advances it.
+
+        Raises `ClientError`, `OSError`, `HistoryError`.
+        """
         name, epoch = (await self._links.leadership(TOPIC)).get(0, ("", -1))
         if not name or epoch < self._epoch:
             return False
@@ -92,15 +94,20 @@ class Deletions(Workload):
         found = (await client.request(request, expect=ListOffsetsResponse)).topics[0].partitions[0]
         if found.error_code:
             return False
-        if found.offset < self._start:
-            raise HistoryError(f"{TOPIC}: records from {found.offset} to {self._start - 1} were deleted, and are back")
+        if found.offset < self._min_log_start:
+            raise HistoryError(
+                f"{TOPIC}: records from {found.offset} to {self._min_log_start - 1} were deleted, and are back"
+            )
         known = list(self._seen.acknowledged.values())
         if delete and known:
             part = DeleteRecordsPartition(partition_index=0, offset=max(self._runtime.rng.choice(known[-5:]), 0))
-            self._most_requested = max(self._most_requested, part.offset)
+            self._max_requested_offset = max(self._max_requested_offset, part.offset)
             deletion = DeleteRecordsRequest(topics=[DeleteRecordsTopic(name=TOPIC, partitions=[part])], timeout_ms=2000)
             answer = (await client.request(deletion, expect=DeleteRecordsResponse)).topics[0].partitions[0]
             if not answer.error_code:
-                self._start, self._epoch = max(self._start, answer.low_watermark), max(self._epoch, epoch)
-                self._deletions.append((self._runtime.clock.monotonic(), self._start))
+                self._min_log_start, self._epoch = (
+                    max(self._min_log_start, answer.low_watermark),
+                    max(self._epoch, epoch),
+                )
+                self._deletions.append((self._runtime.clock.monotonic(), self._min_log_start))
         return True

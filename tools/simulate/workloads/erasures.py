@@ -1,6 +1,6 @@
-"""Keys are written and erased. After each all-clear, a judge searches the bytes of all disks and buckets.
+"""Writes and erases keys. Whenever a key search reports no value, checks the raw bytes of all disks and buckets.
 
-Tombstones expire within seconds here. So the last reading also shows a value that has outlived its tombstone.
+Tombstones expire within seconds here, so the final read also detects a value that has outlived its tombstone.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from tools.simulated_runtime import NodeDownError
 
 TOPIC: Final = "members"
 _SEARCH_SECONDS: Final = 20.0
-_KEYS_AT_ONCE: Final = 2
+_CONCURRENT_ERASURES: Final = 2
 
 
 def stored_bytes(members: Iterable[SimulatedMember], buckets: Iterable[Bucket]) -> Iterator[tuple[str, bytes]]:
@@ -55,7 +55,7 @@ def stored_bytes(members: Iterable[SimulatedMember], buckets: Iterable[Bucket]) 
 
 
 async def search_key(member: SimulatedMember, topic: str, key: bytes) -> KeyInFiles:
-    """Raises `ApiError`, `NodeDownError`."""
+    """Searches the stored files for a key, through one node. Raises `ApiError`, `NodeDownError`."""
     query = StoredKeyQuery(topic, key, [], _SEARCH_SECONDS)
     return await member.machine.run(member.node.services.feature(ErasureFeature).search(CallUser(ANONYMOUS), query))
 
@@ -73,10 +73,10 @@ class ErasedKeys(Workload):
         self._numbers = count()
         self._keeps_all_on_disk = stage.choices.chance("erased_on_disk", 0.5)
         self._kept: dict[bytes, tuple[int, float]] = {}
-        """Offset and time of the values that stay, by key."""
+        """The offset and time of each value that is not erased, by key."""
         self._tombstones: dict[bytes, tuple[int, float]] = {}
-        self._gone = 0
-        """Keys of which a search found no value, with or without an all-clear."""
+        self._erased_count = 0
+        """The number of keys for which a search found no value, even if the search was incomplete."""
 
     @property
     def acknowledged(self) -> int:
@@ -98,7 +98,7 @@ class ErasedKeys(Workload):
         await self._stage.create(TOPIC, settings=settings)
 
     async def run(self) -> None:
-        await run_all([self._write_kept_keys(), *(self._erase_keys() for _ in range(_KEYS_AT_ONCE))])
+        await run_all([self._write_kept_keys(), *(self._erase_keys() for _ in range(_CONCURRENT_ERASURES))])
 
     async def check(self, losses: NamedLosses) -> None:
         stored = await read_log(self._links, TOPIC)
@@ -113,14 +113,16 @@ class ErasedKeys(Workload):
         for member in self._stage.cluster.up:
             if member.machine.clock.in_doubt:  # the node compacts nothing until an operator has set its clock
                 member.machine.jump_clock(-member.machine.clock.wall_error_ms)
-        before = self._gone
-        await self._run_until(f"the values of an erased key leave {TOPIC}", lambda: self._gone > before)
+        before = self._erased_count
+        await self._run_until(f"the values of an erased key leave {TOPIC}", lambda: self._erased_count > before)
 
     async def _pause(self) -> None:
         await asyncio.sleep(max(self._stage.pace.records, 1.0) * (0.5 + self._runtime.rng.random()))
 
     async def _send(self, key: bytes, value: bytes | None) -> tuple[int, float] | None:
-        """Returns offset and time. Tries once, because a repeated value may arrive after its erasure."""
+        """Produces a record, and returns its offset and time. Never retries, because a duplicate could follow the
+        tombstone.
+        """
         await self._pause()
         try:
             offset = await send_records(self._links, TOPIC, 0, [Record(0, self._runtime.clock.wall_ms(), key, value)])
@@ -144,7 +146,7 @@ class ErasedKeys(Workload):
                 self._tombstones[key] = written
                 while not await self._is_gone(key):
                     await self._pause()
-                self._gone += 1
+                self._erased_count += 1
 
     async def _is_gone(self, key: bytes) -> bool:
         cluster = self._stage.cluster
@@ -156,13 +158,13 @@ class ErasedKeys(Workload):
             async with asyncio.timeout(2 * _SEARCH_SECONDS):
                 result = await search_key(member, TOPIC, key)
             if not result.values and not result.unsearched:
-                self._judge(
+                self._check_not_stored(
                     key, [each for each in cluster.members.values() if each.node_id in services.image().brokers]
                 )
             return not result.values
         return False
 
-    def _judge(self, key: bytes, members: Iterable[SimulatedMember]) -> None:
+    def _check_not_stored(self, key: bytes, members: Iterable[SimulatedMember]) -> None:
         tier = self._stage.cluster.tier
         contents = stored_bytes(members, [] if tier is None else [tier.bucket])
         if holders := [name for name, data in contents if key + b"@" in data]:

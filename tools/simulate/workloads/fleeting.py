@@ -1,8 +1,7 @@
-"""A topic that is deleted and made anew by the same name, again and again, while it is written to.
+"""Repeatedly deletes a topic and recreates it with the same name, while producing to it.
 
-In: a cluster. Out: a `HistoryError` if what was acknowledged is not there while the topic lives, or if the topic shows
-records of one of its predecessors. It is written and read by its id, as new clients do (KIP-516): what was sent to a
-topic that is gone by now has no place in the next.
+Each incarnation must have its acknowledged records, and none of an earlier one. The clients address the topic by ID
+(KIP-516), so a record that was sent to a deleted topic must not appear in the next.
 """
 
 from __future__ import annotations
@@ -42,31 +41,31 @@ from tools.simulate.reading import read_numbers
 from tools.simulate.workload import ClientStage, Workload
 
 TOPIC: Final = "fleeting"
-_GONE: Final = (ErrorCode.NONE, ErrorCode.UNKNOWN_TOPIC_ID, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+_DELETED_CODES: Final = (ErrorCode.NONE, ErrorCode.UNKNOWN_TOPIC_ID, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
 _MAX_RECORDS: Final = 12
 
 
 class FleetingTopic(Workload):
-    """One life after the other. Values are numbered over all of them."""
+    """Creates, writes, reads and deletes a topic in a loop. Values are numbered across all its incarnations."""
 
     name = "recreated"
     share = 0.4
 
     def __init__(self, stage: ClientStage) -> None:
         super().__init__(stage)
-        self._wait = stage.pace.records
+        self._interval = stage.pace.records
         self._settings = {"min.insync.replicas": str(stage.min_isr), **stage.settings_of(TOPIC)}
         self._next_value = 0
         self._id = UUID(int=0)
-        self._past: set[UUID] = set()
-        """Ids of those that are gone: some nodes may still tell of them."""
-        self._first = 0
-        """The first value of the present life."""
+        self._deleted_ids: set[UUID] = set()
+        """The IDs of deleted incarnations, which stale metadata may still report."""
+        self._first_value = 0
+        """The first value of the current incarnation."""
         self._kept: dict[int, int] = {}
-        """Offset to value of what was acknowledged in it."""
+        """The acknowledged values of the current incarnation, by offset."""
         self._sent_to: dict[int, UUID] = {}
         self._acknowledged: dict[int, tuple[int, float]] = {}
-        """Offset and time of each value, in all lives."""
+        """The offset and time of each acknowledged value, in all incarnations."""
 
     @property
     def acknowledged(self) -> int:
@@ -74,19 +73,19 @@ class FleetingTopic(Workload):
 
     async def run(self) -> None:
         while True:
-            await self._make()
+            await self._create()
             for _ in range(self._runtime.rng.randrange(_MAX_RECORDS)):
                 await self._write()
-                await asyncio.sleep(self._wait * self._runtime.rng.random())
-            await self._read_present_life()
-            self._first, self._kept = self._next_value, {}
+                await asyncio.sleep(self._interval * self._runtime.rng.random())
+            await self._check_current_incarnation()
+            self._first_value, self._kept = self._next_value, {}
             await self._delete()
 
     async def check(self, losses: NamedLosses) -> None:
         if not losses:
-            await self._read_present_life()
-        elif losses.has_topic(TOPIC):  # the repair may have brought back an earlier life
-            topic_id = await eventually(f"the id of {TOPIC}", self._present_id, lambda known: known.int)
+            await self._check_current_incarnation()
+        elif losses.has_topic(TOPIC):  # the repair may have restored an earlier incarnation
+            topic_id = await eventually(f"the id of {TOPIC}", self._current_id, lambda known: known.int)
             stored = dict(await read_numbers(self._links, TOPIC))
             if foreign := [value for value in stored.values() if self._sent_to[value] != topic_id]:
                 raise HistoryError(f"{TOPIC} has the records {foreign} of a namesake")
@@ -95,12 +94,12 @@ class FleetingTopic(Workload):
                     if stored.get(offset) != value and losses.keeps_record(TOPIC, 0, *self._acknowledged[value]):
                         raise HistoryError(f"{TOPIC}: the record at offset {offset} is lost without a word")
 
-    async def _present_id(self) -> UUID:
+    async def _current_id(self) -> UUID:
         request = MetadataRequest(topics=[MetadataRequestTopic(name=TOPIC)], allow_auto_topic_creation=False)
         answer = await (await self._links.any()).request(request, version=12, expect=MetadataResponse)
         return answer.topics[0].topic_id
 
-    async def _make(self) -> None:
+    async def _create(self) -> None:
         configs = [CreatableTopicConfig(name=name, value=value) for name, value in self._settings.items()]
         topic = CreatableTopic(name=TOPIC, num_partitions=1, replication_factor=self._stage.replicas, configs=configs)
         while True:
@@ -110,7 +109,7 @@ class FleetingTopic(Workload):
                 await client.request(request, expect=CreateTopicsResponse)
                 asked = MetadataRequest(topics=[MetadataRequestTopic(name=TOPIC)])
                 found = (await client.request(asked, version=12, expect=MetadataResponse)).topics[0]
-                if not found.error_code and found.topic_id not in self._past:
+                if not found.error_code and found.topic_id not in self._deleted_ids:
                     self._id = found.topic_id
                     return
             except (ClientError, OSError):
@@ -124,15 +123,15 @@ class FleetingTopic(Workload):
             try:
                 client = await self._links.any()
                 answer = await client.request(request, version=6, expect=DeleteTopicsResponse)
-                if answer.responses[0].error_code in _GONE:
-                    self._past.add(self._id)
+                if answer.responses[0].error_code in _DELETED_CODES:
+                    self._deleted_ids.add(self._id)
                     return
             except (ClientError, OSError):
                 pass
             await asyncio.sleep(PAUSE)
 
     async def _write(self) -> None:
-        """One record, tried until it is acknowledged; of a plain producer, so it may be there more than once."""
+        """Retries one record until it is acknowledged. The producer is not idempotent, so duplicates are allowed."""
         value = self._next_value
         self._next_value += 1
         self._sent_to[value] = self._id
@@ -144,10 +143,10 @@ class FleetingTopic(Workload):
                 if client is not None:
                     request = ProduceRequest(acks=-1, timeout_ms=1000, topic_data=[data])
                     answer = await client.request(request, version=13, expect=ProduceResponse)
-                    told = answer.responses[0].partition_responses[0]
-                    if not told.error_code:
-                        self._kept[told.base_offset] = value
-                        self._acknowledged[value] = told.base_offset, self._runtime.clock.monotonic()
+                    result = answer.responses[0].partition_responses[0]
+                    if not result.error_code:
+                        self._kept[result.base_offset] = value
+                        self._acknowledged[value] = result.base_offset, self._runtime.clock.monotonic()
                         return
             except (ClientError, OSError):
                 pass
@@ -157,9 +156,9 @@ class FleetingTopic(Workload):
         name = (await self._links.leaders(TOPIC)).get(0)
         return None if name is None else await self._links.to(name)
 
-    async def _read_present_life(self) -> None:
-        """Read everything up to the last acknowledged record. Raises `HistoryError`."""
-        first, kept = self._first, self._kept
+    async def _check_current_incarnation(self) -> None:
+        """Checks that the topic has all its acknowledged records, and none of an earlier incarnation."""
+        first, kept = self._first_value, self._kept
         offset, until = 0, max(kept, default=-1) + 1
         while offset < until:
             wanted = FetchPartition(partition=0, fetch_offset=offset, partition_max_bytes=1 << 20)

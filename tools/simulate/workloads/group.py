@@ -1,9 +1,9 @@
-"""A consumer group whose members come, go and fall silent while its coordinators fail.
+"""A consumer group whose members join, leave and time out while its coordinators fail.
 
-Raises `HistoryError` if a partition has two owners in a generation, if a member of an older generation may commit,
-or if a committed offset is lost. At the end all members must form one group.
+Raises `HistoryError` if a partition has two owners in a generation, if a member of an older generation can commit, or
+if a committed offset is lost. At the end, all members must be in one generation.
 
-The members read nothing. The owner of a partition reads the committed offset and commits the next number.
+The members consume no records. The owner of a partition fetches the committed offset and commits the next number.
 """
 
 from __future__ import annotations
@@ -45,8 +45,8 @@ from tools.simulate.workload import RECORDS, ClientStage, Workload, run_all
 from tools.simulated_runtime import SimulatedRuntime
 
 GROUP: Final = "workers"
-_DEPARTURES: Final = 0.03
-"""Share of the heartbeats before which a member goes."""
+_LEAVE_RATE: Final = 0.03
+"""The probability that a member leaves instead of sending a heartbeat."""
 R = TypeVar("R", bound=Response)
 
 
@@ -56,11 +56,11 @@ class CommitProgress:
 
     acknowledged: int = -1
     unknown: dict[int, int] = field(default_factory=dict)
-    """Offsets that may be committed at any time, with the generation in which they were sent."""
+    """Commits without a response, which may take effect at any time, with the generation in which they were sent."""
 
 
 class SimulatedGroup(Workload):
-    """Common observations of a group's members."""
+    """Runs the members of a classic consumer group, and records their assignments and commits."""
 
     name = "group"
     share = 0.5
@@ -78,7 +78,7 @@ class SimulatedGroup(Workload):
     def _begin_history(self) -> None:
         self.progress = [CommitProgress() for _ in range(self.partitions)]
         self.newest = -1
-        """Generation that a member was given its share in."""
+        """The newest generation in which a member has received an assignment."""
         self.owners: dict[tuple[int, int], str] = {}
         """Owners by generation and partition."""
         times = GroupTimes(self._stage.pace.beats)
@@ -100,24 +100,24 @@ class SimulatedGroup(Workload):
             self._begin_history()
         self.may_depart = False
         commits = self.commits
-        await self._run_until(f"{GROUP} is one group, and commits", lambda: self.together and self.commits > commits)
+        await self._run_until(f"{GROUP} is one group, and commits", lambda: self.is_stable and self.commits > commits)
 
-    def given(self, generation: int, member: str, partitions: list[int]) -> None:
-        self.newest = max(self.newest, generation)
+    def record_assignment(self, generation: int, member: str, partitions: list[int]) -> None:
+        self.newest = max(self.newest_generation, generation)
         for partition in partitions:
             owner = self.owners.setdefault((generation, partition), member)
             if owner != member:
                 raise HistoryError(f"{GROUP}: {owner} and {member} own partition {partition} in {generation}")
 
     @property
-    def together(self) -> bool:
+    def is_stable(self) -> bool:
         """Returns True if all members are in one generation and every partition has an owner."""
         owned = sorted(partition for member in self.members for partition in member.partitions)
         return len({member.generation for member in self.members}) == 1 and owned == list(range(self.partitions))
 
 
-class _RefusedByCoordinator(Exception):
-    """Raised when the coordinator refuses a request, so that the member has to join again."""
+class _RejoinRequiredError(Exception):
+    """Raised when the coordinator rejects a request, so that the member must rejoin."""
 
 
 class _Member:
@@ -132,7 +132,7 @@ class _Member:
         self._group = group
         self._runtime = runtime
         self._times = times
-        self._instance = instance
+        self._instance_id = instance
         self._coordinator = GroupLink(links, GROUP)
         self.member_id = ""
         self.generation = -1
@@ -144,17 +144,17 @@ class _Member:
                 await self._join()
                 while True:
                     await asyncio.sleep(self._times.beat * (0.5 + self._runtime.rng.random()))
-                    if self._group.may_depart and self._runtime.rng.random() < _DEPARTURES:
-                        await self._depart()
+                    if self._group.may_depart and self._runtime.rng.random() < _LEAVE_RATE:
+                        await self._leave()
                         break
-                    await self._beat()
+                    await self._heartbeat()
                     for partition in list(self.partitions):
-                        await self._work(partition)
-            except _RefusedByCoordinator:
+                        await self._commit_next(partition)
+            except _RejoinRequiredError:
                 self.partitions = []
 
-    async def _ask(self, request: Request, expect: type[R], version: int) -> R | None:
-        """Asks the coordinator. Returns None without an answer."""
+    async def _request(self, request: Request, expect: type[R], version: int) -> R | None:
+        """Sends a request to the coordinator. Returns None if there is no response."""
         joins = isinstance(request, JoinGroupRequest | SyncGroupRequest)
         timeout = 2 * self._times.rebalance_ms / 1000 if joins else None
         return await self._coordinator.ask(request, expect, version, timeout)
@@ -168,11 +168,11 @@ class _Member:
                 session_timeout_ms=self._times.session_ms,
                 rebalance_timeout_ms=self._times.rebalance_ms,
                 member_id=self.member_id,
-                group_instance_id=self._instance,
+                group_instance_id=self._instance_id,
                 protocol_type="consumer",
                 protocols=[JoinGroupRequestProtocol(name="range", metadata=b"")],
             )
-            joined = await self._ask(request, JoinGroupResponse, 7)
+            joined = await self._request(request, JoinGroupResponse, 7)
             if joined is None:
                 continue
             error = ErrorCode(joined.error_code)
@@ -187,9 +187,9 @@ class _Member:
                 await asyncio.sleep(PAUSE)
 
     async def _sync(self, joined: JoinGroupResponse) -> bool:
-        """Returns True if the member has its partitions now."""
+        """Sends SyncGroup. Returns True if the member has received its assignment."""
         members = [each.member_id for each in joined.members]
-        shares = [
+        assignments_by_member = [
             SyncGroupRequestAssignment(
                 member_id=each, assignment=bytes(range(number, self._group.partitions, len(members)))
             )
@@ -199,47 +199,47 @@ class _Member:
             group_id=GROUP,
             generation_id=self.generation,
             member_id=self.member_id,
-            group_instance_id=self._instance,
+            group_instance_id=self._instance_id,
             protocol_type="consumer",
             protocol_name="range",
-            assignments=shares,
+            assignments=assignments_by_member,
         )
-        synced = await self._ask(request, SyncGroupResponse, 5)
+        synced = await self._request(request, SyncGroupResponse, 5)
         if synced is None or synced.error_code:
             return False
         self.partitions = list(bytes(synced.assignment))
-        self._group.given(self.generation, self._instance or self.member_id, self.partitions)
+        self._group.record_assignment(self.generation, self._instance_id or self.member_id, self.partitions)
         return True
 
-    async def _beat(self) -> None:
+    async def _heartbeat(self) -> None:
         request = HeartbeatRequest(
             group_id=GROUP,
             generation_id=self.generation,
             member_id=self.member_id,
-            group_instance_id=self._instance,
+            group_instance_id=self._instance_id,
         )
-        self._obey(await self._ask(request, HeartbeatResponse, 3))
+        self._rejoin_on_error(await self._request(request, HeartbeatResponse, 3))
 
-    def _obey(self, answer: Response | None) -> None:
+    def _rejoin_on_error(self, answer: Response | None) -> None:
         error = ErrorCode.NONE if answer is None else error_of(answer)
         if error in (ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.FENCED_INSTANCE_ID):
             self.member_id = ""
         if error is not ErrorCode.NONE:
-            raise _RefusedByCoordinator
+            raise _RejoinRequiredError
 
-    async def _depart(self) -> None:
-        """Leaves the group, with or without a request."""
+    async def _leave(self) -> None:
+        """Leaves the group, either with LeaveGroup or by letting the session expire."""
         if self._runtime.rng.random() < 0.5:
-            leaving = [MemberIdentity(member_id=self.member_id, group_instance_id=self._instance)]
-            await self._ask(LeaveGroupRequest(group_id=GROUP, members=leaving), LeaveGroupResponse, 3)
+            leaving = [MemberIdentity(member_id=self.member_id, group_instance_id=self._instance_id)]
+            await self._request(LeaveGroupRequest(group_id=GROUP, members=leaving), LeaveGroupResponse, 3)
         self.member_id, self.generation, self.partitions = "", -1, []
 
     # -- its work -------------------------------------------------------------------------------------------------
 
-    async def _work(self, partition: int) -> None:
-        """Raises `HistoryError`."""
+    async def _commit_next(self, partition: int) -> None:
+        """Commits the partition's next offset, and checks that the commit fails if the generation is stale."""
         progress = self._group.progress[partition]
-        found = await self._committed(partition, progress)
+        found = await self._fetch_committed(partition, progress)
         if found is None:
             return
         wanted, fenced = found + 1, self.generation < self._group.newest
@@ -250,10 +250,10 @@ class _Member:
             group_id=GROUP,
             generation_id_or_member_epoch=self.generation,
             member_id=self.member_id,
-            group_instance_id=self._instance,
+            group_instance_id=self._instance_id,
             topics=[OffsetCommitRequestTopic(name=RECORDS, partitions=[at])],
         )
-        answer = await self._ask(request, OffsetCommitResponse, 8)
+        answer = await self._request(request, OffsetCommitResponse, 8)
         if answer is None:
             return
         if error_of(answer) is ErrorCode.NONE:
@@ -265,19 +265,21 @@ class _Member:
             self._group.journals[partition].acknowledged(wanted, self._runtime.clock.monotonic())
             progress.acknowledged = max(progress.acknowledged, wanted)
             progress.unknown.pop(wanted, None)
-        self._obey(answer)
+        self._rejoin_on_error(answer)
 
-    async def _committed(self, partition: int, progress: CommitProgress) -> int | None:
-        """None if this member is not the one to go on from there."""
+    async def _fetch_committed(self, partition: int, progress: CommitProgress) -> int | None:
+        """Fetches the committed offset, and checks that no commit is lost. Returns None on an error or a stale
+        generation.
+        """
         before, generation = progress.acknowledged, self.generation
         asked = OffsetFetchRequestTopics(name=RECORDS, partition_indexes=[partition])
         request = OffsetFetchRequest(groups=[OffsetFetchRequestGroup(group_id=GROUP, topics=[asked])])
-        answer = await self._ask(request, OffsetFetchResponse, 8)
+        answer = await self._request(request, OffsetFetchResponse, 8)
         if answer is None or error_of(answer) is not ErrorCode.NONE or generation < self._group.newest:
             return None
         found = answer.groups[0].topics[0].partitions[0].committed_offset
         if found < before and found not in progress.unknown:
             raise HistoryError(f"{GROUP}: offset {before} was committed for partition {partition}, {found} is known")
         for offset in [each for each, sent_in in progress.unknown.items() if sent_in < generation]:
-            del progress.unknown[offset]  # too late for them now
+            del progress.unknown[offset]  # its generation is fenced
         return found

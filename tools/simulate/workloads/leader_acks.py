@@ -1,8 +1,7 @@
-"""A topic whose producers are content with the leader's word (acks=1), and keep several requests under way.
+"""Produces with acks=1 and several requests in flight, and checks the history with `tools.history`.
 
-In: a cluster. Out: journals for `tools.history`. A leader may take such records with it when it dies. But a node that
-was paused, or cut off, must not acknowledge any that its successor does not have: requests lie in its sockets when it
-wakes up, and it does not know yet that it was replaced.
+Such records may be lost when a leader dies. But a leader that was paused or isolated must not acknowledge records that
+its successor lacks, although it resumes with requests in its sockets and with stale metadata.
 """
 
 from __future__ import annotations
@@ -23,11 +22,11 @@ from tools.simulate.workload import ClientStage, Workload, run_all
 
 TOPIC: Final = "clicks"
 _PARTITIONS: Final = 2
-_UNDER_WAY: Final = 4
-_BY_THE_LEADER: Final = 1
-_BY_ALL: Final = -1
+_MAX_IN_FLIGHT: Final = 4
+_ACKS_LEADER: Final = 1
+_ACKS_ALL: Final = -1
 _UNKNOWN_LEADER: Final = -2
-"""A node has passed the request on."""
+"""Marks an acknowledgment of a request that may have been relayed to another node."""
 
 
 class LeaderAcks(Workload):
@@ -46,21 +45,24 @@ class LeaderAcks(Workload):
         return self._acknowledged
 
     async def begin(self) -> None:
-        """With Kafka's default of 1, a partition has no leader once the disk of its last in-sync replica is lost."""
+        """Creates the topic with Kafka's default min.insync.replicas of 1, unless disks may be lost.
+
+        With 1, a partition stays offline once the disk of its last in-sync replica is lost.
+        """
         stage = self._stage
         min_isr = stage.min_isr if stage.loses_replicas else 1
         await stage.create(TOPIC, _PARTITIONS, {**stage.settings_of(TOPIC), "min.insync.replicas": str(min_isr)})
 
     async def run(self) -> None:
-        await run_all(self._write_on(partition) for partition in range(_PARTITIONS) for _ in range(_UNDER_WAY))
+        await run_all(self._produce_loop(partition) for partition in range(_PARTITIONS) for _ in range(_MAX_IN_FLIGHT))
 
-    async def _write_on(self, partition: int) -> None:
+    async def _produce_loop(self, partition: int) -> None:
         while True:
-            await self._write(partition, _BY_THE_LEADER)
-            await asyncio.sleep(_UNDER_WAY * self._pause * (0.5 + self._runtime.rng.random()))
+            await self._write(partition, _ACKS_LEADER)
+            await asyncio.sleep(_MAX_IN_FLIGHT * self._pause * (0.5 + self._runtime.rng.random()))
 
     async def _write(self, partition: int, acks: int) -> int:
-        """One record, sent until it is acknowledged. Returns its offset."""
+        """Retries one record until it is acknowledged, and returns its offset."""
         value = self._next_value
         self._next_value += 1
         self._journal.append(["send", self._runtime.clock.monotonic(), partition, value])
@@ -75,20 +77,20 @@ class LeaderAcks(Workload):
                     client = await self._links.to(leader)
                     request = ProduceRequest(acks=acks, timeout_ms=3000, topic_data=[data])
                     answer = await client.request(request, version=12, expect=ProduceResponse)
-                    told = answer.responses[0].partition_responses[0]
-                    if not told.error_code:
-                        self._observe(partition, value, told.base_offset, leader, acks)
-                        return told.base_offset
+                    result = answer.responses[0].partition_responses[0]
+                    if not result.error_code:
+                        self._record_ack(partition, value, result.base_offset, leader, acks)
+                        return result.base_offset
             except (ClientError, OSError):
                 pass
             if self._leaders.get(partition) == leader:
                 self._leaders.pop(partition, None)
             await asyncio.sleep(PAUSE)
 
-    def _observe(self, partition: int, value: int, offset: int, leader: str, acks: int) -> None:
+    def _record_ack(self, partition: int, value: int, offset: int, leader: str, acks: int) -> None:
         self._acknowledged += 1
         entry: Entry = ["ack", self._runtime.clock.monotonic(), partition, value, offset]
-        if acks == _BY_THE_LEADER:
+        if acks == _ACKS_LEADER:
             members = self._stage.cluster.members.values()
             (member,) = (member for member in members if leader in (member.name, member.machine.address))
             entry.append(_UNKNOWN_LEADER if member.config.get("sprawl.routing") == "any" else member.node_id)
@@ -98,7 +100,7 @@ class LeaderAcks(Workload):
         self._leaders.clear()
         found: dict[int, list[tuple[int, int]]] = {}
         for partition in range(_PARTITIONS):
-            await self._write(partition, _BY_ALL)
+            await self._write(partition, _ACKS_ALL)
             found[partition] = await read_numbers(self._links, TOPIC, partition)
         terms = self._stage.invariants.terms(TOPIC)
         journal = [self._with_leader(entry, terms, losses) for entry in losses.without_lost(TOPIC, self._journal)]
@@ -110,7 +112,7 @@ class LeaderAcks(Workload):
             raise HistoryError(f"{TOPIC}: {'; '.join(problems)}")
 
     def _with_leader(self, entry: Entry, terms: list[tuple[float, int, int]], losses: NamedLosses) -> Entry:
-        """Names the leader of a record that was passed on. Without a later leader, nothing excuses its loss."""
+        """Fills in the leader of a relayed record. Its loss is allowed only if the leader changed later."""
         if entry[-1] != _UNKNOWN_LEADER:
             return entry
         _, at, partition, *_ = entry

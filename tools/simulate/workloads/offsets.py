@@ -1,4 +1,4 @@
-"""Groups without members commit offsets. No acknowledged commit is forgotten."""
+"""Commits offsets for groups without members, and checks that no acknowledged commit is lost."""
 
 from __future__ import annotations
 

@@ -1,4 +1,6 @@
-"""Idempotent producers and their readers. Each acknowledged record is there once, at its offset and in order."""
+"""Idempotent producers and their consumers. Each acknowledged record must be stored once, at its offset and
+in order.
+"""
 
 from __future__ import annotations
 

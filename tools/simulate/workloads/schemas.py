@@ -1,7 +1,6 @@
-"""Clients of the schema registry that register schemas on any node, several at a time.
+"""Registers schemas concurrently through random nodes, and retries after a timeout, as serializers do.
 
-In: a cluster. Out: a `HistoryError` if one id was given to two schemas, or one schema got two ids, or an acknowledged
-registration is gone. What was in doubt is sent again, as serializers do.
+Raises `HistoryError` if two schemas get one ID, if one schema gets two IDs, or if an acknowledged registration is lost.
 """
 
 from __future__ import annotations
@@ -24,8 +23,8 @@ from tools.simulated_runtime import NodeDownError
 
 _CLIENTS: Final = 3
 _SUBJECTS: Final = 4
-_REPEATED: Final = 0.3
-"""Share of registrations that repeat a schema, often while another client registers it."""
+_REPEAT_RATE: Final = 0.3
+"""The fraction of registrations that repeat a schema, often while another client registers it."""
 
 
 class _SchemaClient:
@@ -40,12 +39,12 @@ class SchemaClients(Workload):
     def __init__(self, stage: ClientStage) -> None:
         super().__init__(stage)
         self._cluster = stage.cluster
-        self._wait = stage.pace.records
+        self._interval = stage.pace.records
         self._registered_at: dict[int, float] = {}
         self._last = 0
         """The newest schema's number."""
         self._ids: dict[int, int] = {}
-        """Schema to id, of acknowledged registrations."""
+        """The acknowledged ID of each schema."""
         self._schemas: dict[int, int] = {}
 
     @property
@@ -58,48 +57,48 @@ class SchemaClients(Workload):
                 group.create_task(self._register_many())
 
     async def check(self, losses: NamedLosses) -> None:
-        for number, given in self._ids.items():
-            status, answer = await self._ask("GET", f"/schemas/ids/{given}")
+        for number, schema_id in self._ids.items():
+            status, answer = await self._request("GET", f"/schemas/ids/{schema_id}")
             if status == 404 and not losses.keeps_schema(self._registered_at[number]):
                 continue
             if status != 200 or json.loads(answer["schema"]) != _schema(number):
-                raise HistoryError(f"schema {number} got id {given}, which now is {answer}")
+                raise HistoryError(f"schema {number} got id {schema_id}, which now is {answer}")
         if losses:  # a new schema must not get the id of a lost one
             await self._register(self._last + 1)
 
     async def _register_many(self) -> None:
         rng = self._runtime.rng
         while True:
-            if not self._last or rng.random() > _REPEATED:
+            if not self._last or rng.random() > _REPEAT_RATE:
                 self._last += 1
             await self._register(self._last)
-            await asyncio.sleep(self._wait * rng.random())
+            await asyncio.sleep(self._interval * rng.random())
 
     async def _register(self, number: int) -> None:
         subject = f"/subjects/s{self._runtime.rng.randrange(_SUBJECTS)}/versions"
-        status, answer = await self._ask("POST", subject, {"schema": json.dumps(_schema(number))})
+        status, answer = await self._request("POST", subject, {"schema": json.dumps(_schema(number))})
         if status != 200:
             raise HistoryError(f"schema {number} was refused: {answer}")
-        given = answer["id"]
+        schema_id = answer["id"]
         self._registered_at.setdefault(number, self._runtime.clock.monotonic())
-        if self._ids.setdefault(number, given) != given:
-            raise HistoryError(f"schema {number} got the ids {self._ids[number]} and {given}")
-        if self._schemas.setdefault(given, number) != number:
-            raise HistoryError(f"id {given} was given to the schemas {self._schemas[given]} and {number}")
-        status, answer = await self._ask("GET", f"/schemas/ids/{given}")
+        if self._ids.setdefault(number, schema_id) != schema_id:
+            raise HistoryError(f"schema {number} got the ids {self._ids[number]} and {schema_id}")
+        if self._schemas.setdefault(schema_id, number) != number:
+            raise HistoryError(f"id {schema_id} was given to the schemas {self._schemas[schema_id]} and {number}")
+        status, answer = await self._request("GET", f"/schemas/ids/{schema_id}")
         if status != 200:
-            raise HistoryError(f"schema {number} has just got id {given}, which is {answer}")
+            raise HistoryError(f"schema {number} has just got id {schema_id}, which is {answer}")
 
-    async def _ask(self, method: str, path: str, body: Mapping[str, Any] | None = None) -> tuple[int, Any]:
-        """Asks any node until one answers."""
-        asked = RestRequest(method, path, body="" if body is None else json.dumps(body))
+    async def _request(self, method: str, path: str, body: Mapping[str, Any] | None = None) -> tuple[int, Any]:
+        """Retries a REST request on random nodes, and returns the status and body of the first response."""
+        request = RestRequest(method, path, body="" if body is None else json.dumps(body))
         while True:
             member = self._runtime.rng.choice(list(self._cluster.members.values()))
             services = member.node.services if member.ready and member.node is not None else None
             if services is not None:
                 try:
                     async with asyncio.timeout(self._runtime.rng.choice(PATIENCES_MS) / 1000):
-                        answer = await member.machine.run(services.registry.service.answer(_SchemaClient(), asked))
+                        answer = await member.machine.run(services.registry.service.answer(_SchemaClient(), request))
                     return answer.status, json.loads(answer.body)
                 except (ApiError, ClientError, OSError, NodeDownError, InjectedWriteError):
                     pass
@@ -107,5 +106,5 @@ class SchemaClients(Workload):
 
 
 def _schema(number: int) -> dict[str, Any]:
-    """Each can read all others."""
+    """Returns a distinct schema for each number. All of them are compatible with each other."""
     return {"type": "enum", "name": "E", "symbols": [f"S{number}"], "default": f"S{number}"}

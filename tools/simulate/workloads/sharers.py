@@ -1,7 +1,7 @@
-"""Members of a share group in a simulated cluster, and the rules that hold whatever dies (`Deliveries`).
+"""Runs the members of a share group, and checks their deliveries (`Deliveries`).
 
-A member whose acceptance or rejection was confirmed was the last one: nobody gets the record again. Members are as slow
-as real ones, so that some acknowledge too late. A group with an order by key also follows the rules of `KeyJudge`.
+A record must not be delivered again once its acceptance or rejection is confirmed. Some members are slow, so that they
+acknowledge after their lock has expired. `KeyJudge` also checks groups that are ordered by key.
 """
 
 from __future__ import annotations
@@ -52,14 +52,14 @@ from tools.simulated_runtime import SimulatedRuntime
 
 GROUP: Final = "sharers"
 _MEMBERS: Final = 3
-_SETTLING: Final = 180.0
-"""Virtual seconds in which a group finishes all records when there are no faults."""
+_FINISH_TIMEOUT_SECONDS: Final = 180.0
+"""Virtual seconds within which a group must finish all records when there are no faults."""
 _GROUP_KEY: Final = 0
 _GROUP_RESOURCE: Final = 32
 _DELIVERY_LIMIT: Final = 5
 _PAUSE: Final = 0.1
-_SLOWNESS: Final = (16, 3, 1)
-"""Weights of a member's times for its records: none, half a second, and 20 s, after which it may be too late."""
+_PROCESSING_TIME_WEIGHTS: Final = (16, 3, 1)
+"""The weights of a member's processing times: 0 s, 0.5 s, and 20 s, after which its lock may have expired."""
 
 
 PartitionKey = tuple[int, bytes]
@@ -67,13 +67,13 @@ PartitionKey = tuple[int, bytes]
 
 @dataclass(eq=False, slots=True)
 class KeyedDelivery:
-    """A record of a key with a member."""
+    """The delivery of a keyed record to a member."""
 
     place: Place
     member: str
     fetch: KeySnapshot
     problem: str = ""
-    """A broken rule. It counts if the broker confirms an acknowledgement: otherwise the member had no lock any more."""
+    """A violation. It counts only if the broker confirms an acknowledgment, because the lock may have expired."""
 
 
 class KeySnapshot(NamedTuple):
@@ -82,21 +82,22 @@ class KeySnapshot(NamedTuple):
 
 
 class KeyJudge:
-    """Judges the order of keys: `strict`, or `batch`, where one member may have several records of a key.
+    """Checks the delivery order of keys, in `strict` mode or in `batch` mode, where a member may hold several records
+    of a key.
 
-    An answer may arrive late, so a delivery is compared with what was known when its fetch began.
+    A response may arrive late, so a delivery is compared with the state at the start of its fetch.
     """
 
     def __init__(self, *, strict: bool) -> None:
         self._strict = strict
         self._finished: dict[PartitionKey, int] = {}
-        """Greatest offset of each key that a member has finished for sure."""
-        self._out: dict[PartitionKey, tuple[KeyedDelivery, ...]] = {}
+        """The highest offset of each key whose acceptance or rejection was confirmed."""
+        self._in_flight: dict[PartitionKey, tuple[KeyedDelivery, ...]] = {}
         self._deliveries: dict[tuple[Place, str], tuple[PartitionKey, KeyedDelivery]] = {}
 
     def begin(self) -> KeySnapshot:
-        """Call it before a fetch."""
-        return KeySnapshot(dict(self._finished), dict(self._out))
+        """Returns a snapshot of the state, which the caller must take before each fetch."""
+        return KeySnapshot(dict(self._finished), dict(self._in_flight))
 
     def delivered(self, place: Place, key: bytes | None, member: str, before: KeySnapshot) -> None:
         if key is None:
@@ -104,19 +105,19 @@ class KeyJudge:
         found, new = (place.partition, key), KeyedDelivery(place, member, before)
         if place.offset < before.finished.get(found, -1):
             new.problem = f"{place} of key {key!r} came after {before.finished[found]} was finished"
-        out = self._out.get(found, ())
+        out = self._in_flight.get(found, ())
         for other in (each for each in out if (each.place, each.member) != (place, member)):
             is_known = other.fetch is before or other in before.out.get(found, ())
             if is_known and (self._strict or other.member != member):
                 other.problem = f"{other.place} and {place} of key {key!r} were with members at once"
-        self._out[found] = (*(each for each in out if (each.place, each.member) != (place, member)), new)
+        self._in_flight[found] = (*(each for each in out if (each.place, each.member) != (place, member)), new)
         self._deliveries[place, member] = found, new
 
     def acknowledging(self, place: Place, member: str) -> None:
-        """The member has handled the record. From now on, others may get the next one."""
+        """Records that the member is about to acknowledge a record, after which others may get the key's next one."""
         key, delivery = self._deliveries.get((place, member), (None, None))
         if key is not None:
-            self._out[key] = tuple(each for each in self._out[key] if each is not delivery)
+            self._in_flight[key] = tuple(each for each in self._in_flight[key] if each is not delivery)
 
     def confirmed(self, place: Place, member: str, kind: AcknowledgeType) -> None:
         """Checks an acknowledgement that the broker has confirmed. Raises `HistoryError`."""
@@ -132,23 +133,23 @@ class KeyJudge:
 
 
 class Deliveries:
-    """All that the members of one group have seen."""
+    """The deliveries and acknowledgments of all members of one share group."""
 
     def __init__(self, order: str | None = None) -> None:
-        """`order`: `share.key.order.mode` of the group."""
+        """`order` is the group's `share.key.order.mode`."""
         self.keys: Final = None if order is None else KeyJudge(strict=order == "strict")
         self.judge: Final = ShareJudge(_DELIVERY_LIMIT)
         self.finished: Final[set[Place]] = set()
         """Records whose acceptance or rejection was confirmed."""
 
     def delivered(self, place: Place, finished_before: Set[Place]) -> None:
-        """`finished_before`: those that were finished when the fetch began. Raises `HistoryError`."""
+        """Records a delivery, and checks that the record was not finished before the fetch began."""
         self.judge.delivered([place])
         if place in finished_before:
             raise HistoryError(f"record {place} was delivered again, although a member had finished it")
 
     def lost(self) -> list[Place]:
-        """Returns records without a delivery, although members got an earlier and a later one of the partition."""
+        """Returns the records that were skipped: never delivered, although an earlier and a later one were."""
         offsets: defaultdict[int, set[int]] = defaultdict(set)
         for partition, offset in self.judge.deliveries:
             offsets[partition].add(offset)
@@ -160,7 +161,7 @@ class Deliveries:
         ]
 
     def acknowledged(self, places: Collection[Place], kind: AcknowledgeType, outcome: Outcome) -> None:
-        """Raises `HistoryError`."""
+        """Records acknowledgments, and checks that no record is finished twice. Raises `HistoryError`."""
         if kind is AcknowledgeType.RENEW:
             return
         finishes = kind is not AcknowledgeType.RELEASE
@@ -174,7 +175,7 @@ class Deliveries:
 
 
 class SimulatedShareGroup(Workload):
-    """Members of one share group that read while nodes fail."""
+    """Runs the members of one share group while nodes fail."""
 
     name = "share-group"
     needs = ("records",)
@@ -223,7 +224,7 @@ class SimulatedShareGroup(Workload):
             await asyncio.sleep(_PAUSE)
 
     async def run(self) -> None:
-        """Raises `HistoryError`."""
+        """Runs all members until it is cancelled. Raises `HistoryError`."""
         async with asyncio.TaskGroup() as group:
             for member in self._members:
                 group.create_task(member.run())
@@ -232,12 +233,15 @@ class SimulatedShareGroup(Workload):
         await (self._check_repaired(losses) if losses else self._finish())
 
     async def _check_repaired(self, losses: NamedLosses) -> None:
-        """The group may have lost its progress. It skips no record that it never had, and no new one, unless a plan has
-        warned that new records get offsets which it has passed."""
+        """Checks that the group skips no undelivered or new record after a repair, although it may have lost its
+        progress.
+
+        The exception is a plan that warns that new records get offsets which the group has already passed.
+        """
         if not self._group_survives:
             await self._configure({**self._settings, "share.auto.offset.reset": "earliest"})
         earlier = set(self._seen.judge.deliveries)
-        owed: set[Place] = set()
+        expected: set[Place] = set()
         for index in range(self._stage.partitions):
             new = await write_one(self._stage, RECORDS, index)
             passed = [place.offset for place in earlier if place.partition == index]
@@ -247,11 +251,11 @@ class SimulatedShareGroup(Workload):
                     new = await write_one(self._stage, RECORDS, index)
             first = min(passed, default=new)
             stored = {Place(index, offset) for offset in await read_log(self._links, RECORDS, index) if offset >= first}
-            owed |= (stored - earlier) | {Place(index, new)}
+            expected |= (stored - earlier) | {Place(index, new)}
         self._begin_history()
         for member in self._members:
             member.hurries = True
-        await self._run_until(f"{GROUP} gets {sorted(owed)}", lambda: owed <= self._seen.finished)
+        await self._run_until(f"{GROUP} gets {sorted(expected)}", lambda: expected <= self._seen.finished)
 
     async def _stored_start(self, index: int) -> int:
         """Returns the start offset, or -1. DescribeShareGroupOffsets omits it until a member has completed a record."""
@@ -270,7 +274,7 @@ class SimulatedShareGroup(Workload):
         reading = asyncio.create_task(self.run())
         lags: dict[int, int] = {}
         try:
-            async with asyncio.timeout(_SETTLING):
+            async with asyncio.timeout(_FINISH_TIMEOUT_SECONDS):
                 while not reading.done():
                     lags = await self._lags()
                     if max(lags.values(), default=0) <= 0 and not self._seen.lost():  # an unknown lag is -1
@@ -303,7 +307,7 @@ class SimulatedShareGroup(Workload):
 
 
 class Sharer:
-    """Reads and acknowledges until it is cancelled."""
+    """A share consumer, which fetches and acknowledges records until it is cancelled."""
 
     def __init__(
         self,
@@ -323,24 +327,24 @@ class Sharer:
         self._id = f"member-{number}"
         self._seen = seen
         self.hurries = False
-        """True to accept all records at once."""
+        """If True, the member accepts all records without delay."""
         self._epoch = 0
         self._assigned: dict[UUID, list[int]] = {}
         self._sessions: defaultdict[str, int] = defaultdict(int)
-        """Epoch of the next request to each node."""
+        """The next share session epoch for each node."""
 
     async def run(self) -> None:
         while True:
             try:
-                await self._beat()
+                await self._heartbeat()
                 await self._read()
-            except TransactionError:  # the group does not know the member any more
+            except TransactionError:  # the coordinator has removed the member
                 self._epoch = 0
             except (ClientError, OSError):
                 self._sessions.clear()
             await asyncio.sleep(_PAUSE if self.hurries else self._pause)
 
-    async def _beat(self) -> None:
+    async def _heartbeat(self) -> None:
         request = ShareGroupHeartbeatRequest(
             group_id=self._group,
             member_id=self._id,
@@ -356,7 +360,7 @@ class Sharer:
             self._assigned = {each.topic_id: each.partitions for each in answer.assignment.topic_partitions}
 
     async def _read(self) -> None:
-        """Raises `ClientError`."""
+        """Fetches from the leaders of the assigned partitions. Raises `ClientError`."""
         led: defaultdict[str, list[int]] = defaultdict(list)
         for index, (name, _) in (await self._links.leadership(self._topic)).items():
             if any(index in indexes for indexes in self._assigned.values()):
@@ -365,7 +369,7 @@ class Sharer:
             await self._fetch(name, next(iter(self._assigned)), indexes)
 
     async def _fetch(self, name: str, topic_id: UUID, indexes: list[int]) -> None:
-        """Raises `ClientError`."""
+        """Sends one ShareFetch request, and acknowledges the acquired records. Raises `ClientError`."""
         random, before = self._runtime.rng, frozenset(self._seen.finished)
         judge = self._seen.keys
         keys_before = None if judge is None else judge.begin()
@@ -400,7 +404,7 @@ class Sharer:
         for index, first, last in found:
             kind = AcknowledgeType.ACCEPT
             if not self.hurries:
-                await asyncio.sleep(random.choices((0, 0.5, 20), _SLOWNESS)[0])
+                await asyncio.sleep(random.choices((0, 0.5, 20), _PROCESSING_TIME_WEIGHTS)[0])
                 kind = random.choices((*AcknowledgeType,), (0, 7, 2, 1, 1))[0]
             await self._acknowledge(name, topic_id, index, range(first, last + 1), kind)
             if kind is AcknowledgeType.RENEW:
@@ -408,7 +412,7 @@ class Sharer:
                 await self._acknowledge(name, topic_id, index, range(first, last + 1), AcknowledgeType.ACCEPT)
 
     async def _acknowledge(self, name: str, topic_id: UUID, index: int, offsets: range, kind: AcknowledgeType) -> None:
-        """Raises `ClientError`."""
+        """Sends a ShareAcknowledge request, and records its outcome. Raises `ClientError`."""
         places = [Place(index, offset) for offset in offsets]
         batch = AcknowledgementBatch(first_offset=offsets[0], last_offset=offsets[-1], acknowledge_types=[int(kind)])
         partition = AcknowledgePartition(partition_index=index, acknowledgement_batches=[batch])

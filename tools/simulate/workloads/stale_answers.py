@@ -1,7 +1,7 @@
-"""Asks every node, leader or not, for what clients have written: the judge of stale answers.
+"""Checks that no node, leader or not, returns stale data.
 
-A node may refuse. If it answers, the answer must have all that was acknowledged before the question: the offset of a
-group, the end of a partition, and the epoch of a transactional producer. Raises `HistoryError` otherwise.
+A node may return an error. A successful response must reflect everything that was acknowledged before the request: a
+group's committed offset, a partition's end offset, and a transactional producer's epoch.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from tools.simulate.workload import RECORDS, ClientStage, Workload
 from tools.simulate.workloads.offsets import OffsetCommits
 
 _TRANSACTIONAL_IDS: Final = [f"witness-{number}" for number in range(3)]
-"""One for each partition of the coordinators."""
+"""One for each partition of the transaction state topic."""
 _TRANSACTION: Final = 1
 _LATEST: Final = -1
 
@@ -48,7 +48,7 @@ class StaleAnswers(Workload):
         self._names = stage.names
         self._offsets = OffsetCommits(stage, "questioned")
         self._producers = dict.fromkeys(_TRANSACTIONAL_IDS, (-1, -1))
-        """Id and epoch that a coordinator has acknowledged last."""
+        """The last acknowledged producer ID and epoch of each transactional ID."""
         self.answers = 0
 
     @property
@@ -59,7 +59,7 @@ class StaleAnswers(Workload):
         async with asyncio.TaskGroup() as group:
             group.create_task(self._offsets.run())
             for name in self._names:
-                for ask in (self._raise_epochs, self._judge_coordinators, self._judge_present_ends):
+                for ask in (self._bump_epochs, self._check_coordinators, self._check_current_end_offsets):
                     group.create_task(self._repeat(name, ask))
 
     async def check(self, losses: NamedLosses) -> None:
@@ -67,20 +67,24 @@ class StaleAnswers(Workload):
         ends = [max(losses.kept_offsets(RECORDS, seen.journal).values(), default=-1) + 1 for seen in self._stage.seen]
         for name in self._names:
             client = await eventually(f"a connection to {name}", partial(self._links.to, name))
-            await self._judge_ends(name, client, ends)
+            await self._check_end_offsets(name, client, ends)
             if not losses:  # a repair ends all producer ids of transactions
-                await self._judge_epochs(name, client)
+                await self._check_producer_epochs(name, client)
 
     async def _repeat(self, name: str, ask: Callable[[str, KafkaClient], Awaitable[None]]) -> None:
-        """Has its own connection, so that an answer which waits for its proof delays no other question."""
+        """Repeats a request on a separate connection, so that a response which awaits proof of leadership delays no
+        other.
+        """
         links = self._stage.links()
         while True:
             with suppress(ClientError):
                 await ask(name, await links.to(name))
             await asyncio.sleep(self._stage.pace.commits * (0.5 + self._runtime.rng.random()))
 
-    async def _raise_epochs(self, name: str, client: KafkaClient) -> None:
-        """Asks one node, so that a new coordinator writes at once, however long the former one takes to refuse."""
+    async def _bump_epochs(self, name: str, client: KafkaClient) -> None:
+        """Bumps the epochs that one node coordinates, so that a new coordinator writes without waiting for the former
+        one.
+        """
         find = FindCoordinatorRequest(key_type=_TRANSACTION, coordinator_keys=_TRANSACTIONAL_IDS)
         for found in (await client.request(find, expect=FindCoordinatorResponse)).coordinators:
             if found.host == name:
@@ -89,16 +93,16 @@ class StaleAnswers(Workload):
                 if not answer.error_code:
                     self._producers[found.key] = answer.producer_id, answer.producer_epoch
 
-    async def _judge_coordinators(self, name: str, client: KafkaClient) -> None:
+    async def _check_coordinators(self, name: str, client: KafkaClient) -> None:
         for committer in self._offsets.committers:
             self.answers += await committer.poll(client)
-        await self._judge_epochs(name, client)
+        await self._check_producer_epochs(name, client)
 
-    async def _judge_present_ends(self, name: str, client: KafkaClient) -> None:
+    async def _check_current_end_offsets(self, name: str, client: KafkaClient) -> None:
         ends = [max(seen.acknowledged.values(), default=-1) + 1 for seen in self._stage.seen]
-        await self._judge_ends(name, client, ends)
+        await self._check_end_offsets(name, client, ends)
 
-    async def _judge_ends(self, name: str, client: KafkaClient, minimum: Sequence[int]) -> None:
+    async def _check_end_offsets(self, name: str, client: KafkaClient, minimum: Sequence[int]) -> None:
         asked = [ListOffsetsPartition(partition_index=index, timestamp=_LATEST) for index in range(len(minimum))]
         request = ListOffsetsRequest(replica_id=-1, topics=[ListOffsetsTopic(name=RECORDS, partitions=asked)])
         answer = await client.request(request, 7, expect=ListOffsetsResponse)
@@ -108,7 +112,7 @@ class StaleAnswers(Workload):
                 partition = f"{RECORDS}-{row.partition_index}"
                 raise HistoryError(f"{name}: {partition} ends at {row.offset}, but {acknowledged} was acknowledged")
 
-    async def _judge_epochs(self, name: str, client: KafkaClient) -> None:
+    async def _check_producer_epochs(self, name: str, client: KafkaClient) -> None:
         acknowledged = dict(self._producers)
         request = DescribeTransactionsRequest(transactional_ids=_TRANSACTIONAL_IDS)
         for state in (await client.request(request, expect=DescribeTransactionsResponse)).transaction_states:

@@ -1,9 +1,9 @@
-"""An application of Kafka Streams (KIP-1071) whose threads come, go and fall silent while its coordinators fail.
+"""A Kafka Streams application (KIP-1071) whose threads join, leave and time out while its coordinators fail.
 
-Each thread runs the tasks that the coordinator gives to it. A task begins at its committed offset, and commits each
-record that it has processed. The records themselves are not read. `tasks.py` has the rules.
+Each thread runs the tasks that the coordinator assigns to it. A task starts at its committed offset and commits after
+each record, but fetches no records. `tasks.py` has the checks.
 
-At the end all threads must be at one epoch, and each task must have a thread.
+At the end, all threads must have the same epoch, and each task must have a thread.
 """
 
 from __future__ import annotations
@@ -42,14 +42,14 @@ _CHANGELOG: Final = f"{GROUP}-counts-changelog"
 _THREADS: Final = 3
 _PROCESSES: Final = 2
 _LEAVING: Final = -1
-_DEPARTURES: Final = 0.03
-"""Share of the heartbeats before which a thread goes."""
+_LEAVE_RATE: Final = 0.03
+"""The probability that a thread leaves instead of sending a heartbeat."""
 _FENCED: Final = (ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.FENCED_MEMBER_EPOCH)
-_AGAIN: Final = (ErrorCode.STALE_MEMBER_EPOCH, ErrorCode.UNSTABLE_OFFSET_COMMIT)
+_RETRIABLE_ERRORS: Final = (ErrorCode.STALE_MEMBER_EPOCH, ErrorCode.UNSTABLE_OFFSET_COMMIT)
 
 
 def streams_settings(pace: ClientPace) -> dict[str, str]:
-    """Returns the settings of nodes on which such applications run."""
+    """Returns the broker settings that this workload needs."""
     return {
         "group.streams.min.session.timeout.ms": "1000",
         "group.streams.session.timeout.ms": str(GroupTimes(pace.beats).session_ms),
@@ -107,7 +107,7 @@ class SimulatedStreams(Workload):
         return len({thread.epoch for thread in self._threads}) == 1 and running == list(range(self._tasks))
 
     async def run(self) -> None:
-        """Raises `HistoryError`."""
+        """Runs all threads until it is cancelled. Raises `HistoryError`."""
         async with asyncio.TaskGroup() as group:
             for thread in self._threads:
                 group.create_task(thread.run())
@@ -132,54 +132,54 @@ class _StreamThread:
         self._times = GroupTimes(stage.pace.beats)
         self._agreed_epoch = partial(stage.invariants.agreed_epoch, group)
         self._number = number
-        self._lives = 0
+        self._incarnation = 0
         self._id = ""
         self.may_depart = True
         self.epoch = 0
         self.positions: dict[int, int | None] = {}
         """The next offset to process of each task, or None while the committed one is not known."""
         self._standby: list[TaskIds] = []
-        self._begin_anew()
+        self._reset_member_id()
 
     async def run(self) -> None:
         rng = self._runtime.rng
         while True:
             await asyncio.sleep(self._times.beat * (0.5 + rng.random()))
-            if self.epoch and self.may_depart and rng.random() < _DEPARTURES:
-                await self._depart()
+            if self.epoch and self.may_depart and rng.random() < _LEAVE_RATE:
+                await self._leave()
                 continue
-            await self._beat()
+            await self._send_heartbeat()
             await self._find_positions()
             await self._process()
 
     # -- membership -------------------------------------------------------------------------------------------------
 
-    def _begin_anew(self) -> None:
+    def _reset_member_id(self) -> None:
         """Becomes a new member without tasks."""
-        self._lives += 1
-        self._id = f"thread-{self._number}-{self._lives}"
-        self._give_up()
+        self._incarnation += 1
+        self._id = f"thread-{self._number}-{self._incarnation}"
+        self._release_tasks()
 
-    def _give_up(self) -> None:
+    def _release_tasks(self) -> None:
         self.epoch, self.positions, self._standby = 0, {}, []
         self._history.holds(self._id, frozenset())
 
-    async def _depart(self) -> None:
-        """Leaves the group, with or without a request."""
+    async def _leave(self) -> None:
+        """Leaves the group, either with a request or by letting the session expire."""
         if self._runtime.rng.random() < 0.5:
-            await self._coordinator.ask(self._heartbeat(_LEAVING), StreamsGroupHeartbeatResponse, 1)
-        self._give_up()
-        self._begin_anew()
+            await self._coordinator.ask(self._heartbeat_request(_LEAVING), StreamsGroupHeartbeatResponse, 1)
+        self._release_tasks()
+        self._reset_member_id()
 
-    async def _beat(self) -> None:
-        """Raises `HistoryError`."""
+    async def _send_heartbeat(self) -> None:
+        """Sends a heartbeat, and applies the assignment in its response. Raises `HistoryError`."""
         sent_at, agreed = self._now(), self._agreed_epoch()
-        answer = await self._coordinator.ask(self._heartbeat(self.epoch), StreamsGroupHeartbeatResponse, 1)
+        answer = await self._coordinator.ask(self._heartbeat_request(self.epoch), StreamsGroupHeartbeatResponse, 1)
         if answer is None:
             return
         code = error_of(answer)
         if code in _FENCED:
-            self._give_up()
+            self._release_tasks()
             return
         if code is not ErrorCode.NONE:
             if not code.retriable:
@@ -198,7 +198,7 @@ class _StreamThread:
         if sure:
             self._history.given(self._id, tasks, self._now())
 
-    def _heartbeat(self, epoch: int) -> StreamsGroupHeartbeatRequest:
+    def _heartbeat_request(self, epoch: int) -> StreamsGroupHeartbeatRequest:
         active = TaskIds(subtopology_id=_SUBTOPOLOGY, partitions=list(self.positions))
         standby = [TaskIds(subtopology_id=each.subtopology_id, partitions=each.partitions) for each in self._standby]
         request = StreamsGroupHeartbeatRequest(
@@ -217,7 +217,7 @@ class _StreamThread:
     # -- its tasks --------------------------------------------------------------------------------------------------
 
     async def _find_positions(self) -> None:
-        """Asks for the committed offsets of new tasks. Raises `HistoryError`."""
+        """Fetches the committed offsets of newly assigned tasks. Raises `HistoryError`."""
         new = [task for task, position in self.positions.items() if position is None]
         if not new:
             return
@@ -227,7 +227,7 @@ class _StreamThread:
             group_id=self._group, member_id=self._id, member_epoch=self.epoch, topics=topics
         )
         answer = await self._coordinator.ask(OffsetFetchRequest(groups=[wanted]), OffsetFetchResponse, 9)
-        if answer is None or self._is_refused(error_of(answer)) or agreed is None or agreed != self._agreed_epoch():
+        if answer is None or self._handle_error(error_of(answer)) or agreed is None or agreed != self._agreed_epoch():
             return
         for each in answer.groups[0].topics[0].partitions:
             if not each.error_code:
@@ -253,17 +253,19 @@ class _StreamThread:
             topics=[OffsetCommitRequestTopic(name=RECORDS, partitions=partitions)],
         )
         answer = await self._coordinator.ask(request, OffsetCommitResponse, 9)
-        if answer is None or self._is_refused(error_of(answer)):
+        if answer is None or self._handle_error(error_of(answer)):
             return
         for task, offset in done.items():
             self._history.committed(self._id, task, offset)
             self._journals[task].acknowledged(offset, self._now())
 
-    def _is_refused(self, code: ErrorCode) -> bool:
-        """Gives up all tasks if the coordinator does not know the member. Raises `HistoryError`."""
+    def _handle_error(self, code: ErrorCode) -> bool:
+        """Returns True for an error, and releases all tasks if the member is fenced. Raises `HistoryError` if it is
+        fatal.
+        """
         if code in _FENCED:
-            self._give_up()
-        elif code is not ErrorCode.NONE and code not in _AGAIN and not code.retriable:
+            self._release_tasks()
+        elif code is not ErrorCode.NONE and code not in _RETRIABLE_ERRORS and not code.retriable:
             raise HistoryError(f"{self._group}: offsets refused: {code.name}")
         return code is not ErrorCode.NONE
 

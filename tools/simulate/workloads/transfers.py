@@ -1,11 +1,11 @@
-"""Transactions that write to two partitions of a simulated cluster, and a consumer that reads committed records.
+"""Runs transactions of both protocol versions across two partitions, with a `read_committed` consumer.
 
-In: the nodes' names. Out: transactions of both protocol versions, some of them aborted, while nodes fail; and a
-`HistoryError` for a torn, lost or repeated one, or for a record or offset that was never committed.
+Raises `HistoryError` for a partial, lost or duplicated transaction, and for a visible record or offset that was never
+committed.
 
-Some producers fall silent until their transaction has timed out. Others end it while a batch is still on its way.
-With `late_markers`, markers arrive after their coordinator has given them up, and producers whose epoch stays use
-sequences again, as librdkafka does.
+Some producers stall until their transaction times out. Others abort it while a batch is in flight. With `late_markers`,
+markers arrive after their coordinator has abandoned the request, and producers that keep their epoch reuse sequences,
+as librdkafka does.
 """
 
 from __future__ import annotations
@@ -27,32 +27,34 @@ from tools.simulate.workload import ClientStage, Workload
 TOPIC: Final = "transfers"
 _PARTITIONS: Final = range(2)
 _VERSIONS: Final = {f"transfers-v{version}-{number}": version for version in (1, 2) for number in range(2)}
-"""Transactional id to version of the transaction protocol. Transactions of several producers are open at a time."""
+"""The protocol version of each transactional ID. Several producers have open transactions at a time."""
 _TIMEOUTS_MS: Final = (2_000, 10_000)
-_PATIENCE_MS: Final = 300_000
-"""Timeout of the last transactions, which nothing may abort."""
-_ABORTED: Final = 0.3
-_WITH_OFFSET: Final = 0.5
-_SILENT: Final = (0.04, 0.04, 0.4)
-_IN_VAIN: Final = 0.2
-"""Share of the transactions."""
-_LONGEST_SILENCE: Final = 3.0
-"""Relative to the timeout of the transaction."""
-_IN_VAIN_SECONDS: Final = (0.001, 0.01, 0.1)
-"""Average times after which a producer forgets a batch, because worlds differ in their latency."""
+_FINAL_TIMEOUT_MS: Final = 300_000
+"""The timeout of the final transactions, which must not expire."""
+_ABORT_RATE: Final = 0.3
+_OFFSET_COMMIT_RATE: Final = 0.5
+_STALL_RATES: Final = (0.04, 0.04, 0.4)
+_ABANDON_RATE: Final = 0.2
+"""The fraction of transactions that are aborted with a batch in flight."""
+_MAX_STALL_FACTOR: Final = 3.0
+"""The longest stall, as a multiple of the transaction timeout."""
+_ABANDON_SECONDS: Final = (0.001, 0.01, 0.1)
+"""Average times after which a producer abandons a batch. There are several, because worlds differ in latency."""
 _BATCHES_IN_A_ROW: Final = 5
-"""Batches to one partition in a transaction that is given up, so that a new leader gets some behind a repeated one."""
-_LONGEST_REST: Final = 1.0
-"""Seconds from a transaction that was given up to the next start of its producer. The start fences late batches.
-Before it, only the verification with the coordinator keeps them out."""
-_READ_EVERY: Final = 5.0
-"""Seconds from one reading to the next."""
+"""Batches to one partition in an abandoned transaction, so that a new leader gets some after a duplicate."""
+_MAX_RESTART_DELAY: Final = 1.0
+"""The longest time from an abandoned transaction to the producer's restart, which fences late batches.
+
+Until then, only the verification with the coordinator rejects them.
+"""
+_POLL_SECONDS: Final = 5.0
+"""Seconds between two reads of the committed records."""
 _FENCED: Final = frozenset(
     {ErrorCode.PRODUCER_FENCED, ErrorCode.INVALID_PRODUCER_EPOCH, ErrorCode.TRANSACTION_ABORTABLE}
 )
-"""Errors of a producer whose transaction timed out. It starts again, as Kafka's clients do."""
-_UNANSWERED: Final = 0.3
-"""Share of the aborted transactions whose producer takes its last batch for lost."""
+"""Errors after a transaction has timed out. The producer then restarts, as Kafka's clients do."""
+_SEQUENCE_REUSE_RATE: Final = 0.3
+"""The fraction of aborted transactions whose producer treats its last batch as lost."""
 
 
 class Transfers(Workload):
@@ -66,24 +68,24 @@ class Transfers(Workload):
             self._late_markers = LateRequests(
                 stage.cluster, stage.choices.rng("markers"), WriteTxnMarkersRequest, share=0.15, most_seconds=3
             )
-        self._silent = stage.choices.option("silent", stage.choices.rng("silent").choice(_SILENT))
+        self._stall_rate = stage.choices.option("silent", stage.choices.rng("silent").choice(_STALL_RATES))
         self._names = stage.names
         self._pause = stage.pace.records
         self._bookings: dict[int, Booking] = {}
         self._history = TransactionHistory()
         self._offsets = dict.fromkeys(_VERSIONS, -1)
-        """Newest transaction of each producer that committed its number as the offset of a group."""
+        """The number of each producer's newest transaction that committed this number as a group offset."""
 
     @property
     def acknowledged(self) -> int:
         return self._history.commits
 
     async def run(self) -> None:
-        """Raises `HistoryError`, or `TransactionError` for a refusal that no fault explains."""
+        """Runs all clients. Raises `HistoryError`, or `TransactionError` for an error that no fault explains."""
         async with asyncio.TaskGroup() as group:
             for transactional_id in _VERSIONS:
-                group.create_task(self._write_on(transactional_id))
-            group.create_task(self._read_on())
+                group.create_task(self._produce_loop(transactional_id))
+            group.create_task(self._consume_loop())
             if self._late_markers is not None:
                 group.create_task(self._late_markers.run())
 
@@ -91,7 +93,7 @@ class Transfers(Workload):
         await self._stage.create(TOPIC, len(_PARTITIONS))
 
     async def check(self, losses: NamedLosses) -> None:
-        producers = [self._producer(transactional_id, _PATIENCE_MS) for transactional_id in _VERSIONS]
+        producers = [self._producer(transactional_id, _FINAL_TIMEOUT_MS) for transactional_id in _VERSIONS]
         for transactional_id, producer in zip(_VERSIONS, producers, strict=True):
             await producer.start()
             if not losses:
@@ -119,7 +121,7 @@ class Transfers(Workload):
             topic=TOPIC,
         )
 
-    async def _write_on(self, transactional_id: str) -> None:
+    async def _produce_loop(self, transactional_id: str) -> None:
         rng = self._runtime.rng
         while True:
             timeout_ms = rng.choice(_TIMEOUTS_MS)
@@ -127,22 +129,28 @@ class Transfers(Workload):
             try:
                 await producer.start()
                 await self._check_offset(transactional_id)
-                while rng.random() >= _IN_VAIN:
-                    is_silent = rng.random() < self._silent
-                    silence = rng.random() * _LONGEST_SILENCE * timeout_ms / 1000 if is_silent else 0.0
-                    await self._transfer(transactional_id, producer, commit=rng.random() >= _ABORTED, silence=silence)
+                while rng.random() >= _ABANDON_RATE:
+                    is_silent = rng.random() < self._stall_rate
+                    silence = rng.random() * _MAX_STALL_FACTOR * timeout_ms / 1000 if is_silent else 0.0
+                    await self._transfer(
+                        transactional_id, producer, commit=rng.random() >= _ABORT_RATE, silence=silence
+                    )
                     await asyncio.sleep(self._pause * (0.5 + rng.random()))
-                await self._give_up(producer)
-                await asyncio.sleep(rng.random() * _LONGEST_REST)
+                await self._abort_with_batch_in_flight(producer)
+                await asyncio.sleep(rng.random() * _MAX_RESTART_DELAY)
             except TransactionError as problem:
                 reused_sequence = problem.code is ErrorCode.UNKNOWN_PRODUCER_ID and self._late_markers is not None
-                if problem.code not in _FENCED and not reused_sequence and not _is_replaced(producer, problem.code):
+                if (
+                    problem.code not in _FENCED
+                    and not reused_sequence
+                    and not _has_exhausted_epochs(producer, problem.code)
+                ):
                     raise
 
     async def _transfer(
         self, transactional_id: str, producer: TransactionWriter, *, commit: bool, silence: float
     ) -> int:
-        """Is silent for so many seconds before the end. Returns the transaction's number. Raises `TransactionError`."""
+        """Runs a transaction that stalls for `silence` seconds before it ends, and returns its number."""
         number = self._history.begin(_PARTITIONS)
         world, value = self._stage.cluster.world, b"%d" % number
         booking = self._bookings[number] = Booking(producer.producer_id)
@@ -150,7 +158,7 @@ class Transfers(Workload):
             sent_at = world.now
             offset = await producer.write(partition, value)
             booking.parts.append(WrittenValue(value, ValuePlace(TOPIC, partition), offset, sent_at, world.now))
-        with_offset = self._runtime.rng.random() < _WITH_OFFSET
+        with_offset = self._runtime.rng.random() < _OFFSET_COMMIT_RATE
         if with_offset:
             await producer.commit_offset(transactional_id, number)
         await asyncio.sleep(silence)
@@ -164,33 +172,37 @@ class Transfers(Workload):
             booking.committed_at = world.now
             if with_offset:
                 self._offsets[transactional_id] = number
-        elif self._late_markers and _VERSIONS[transactional_id] == 1 and self._runtime.rng.random() < _UNANSWERED:
+        elif (
+            self._late_markers
+            and _VERSIONS[transactional_id] == 1
+            and self._runtime.rng.random() < _SEQUENCE_REUSE_RATE
+        ):
             producer.take_back_sequence(_PARTITIONS[-1])
         return number
 
-    async def _give_up(self, producer: TransactionWriter) -> None:
-        """Aborts a transaction while one of its batches is on its way. Raises `TransactionError`."""
+    async def _abort_with_batch_in_flight(self, producer: TransactionWriter) -> None:
+        """Aborts a transaction while one of its batches is in flight. Raises `TransactionError`."""
         number = self._history.begin(_PARTITIONS)
         rng = self._runtime.rng
         first, second = rng.sample(_PARTITIONS, 2)
         await producer.repeat(first)
         for _ in range(_BATCHES_IN_A_ROW):
             await producer.write(first, b"%d" % number)
-        await producer.write_in_vain(second, b"%d" % number, rng.expovariate(1 / rng.choice(_IN_VAIN_SECONDS)))
+        await producer.write_in_vain(second, b"%d" % number, rng.expovariate(1 / rng.choice(_ABANDON_SECONDS)))
         await producer.end(commit=False)
 
     async def _check_offset(self, transactional_id: str) -> None:
-        """Asks for the group's offset when no transaction can change it. Raises `HistoryError`."""
+        """Checks that the group's stable offset matches the committed transactions. Raises `HistoryError`."""
         number = await stable_offset(self._links, transactional_id, TOPIC)
         if number >= 0 or not self._stage.offsets_expire:
             self._history.check_offset(number, self._offsets[transactional_id])
         self._offsets[transactional_id] = number
 
-    async def _read_on(self) -> None:
+    async def _consume_loop(self) -> None:
         while True:
             for partition in _PARTITIONS:
                 self._history.check(partition, await self._read(partition))
-            await asyncio.sleep(_READ_EVERY)
+            await asyncio.sleep(_POLL_SECONDS)
 
     async def _read(self, partition: int) -> list[int]:
         """Reads as many records as are known to be committed."""
@@ -198,6 +210,6 @@ class Transfers(Workload):
         return [int(value) for value in values]
 
 
-def _is_replaced(producer: TransactionWriter, code: ErrorCode) -> bool:
+def _has_exhausted_epochs(producer: TransactionWriter, code: ErrorCode) -> bool:
     """Returns True if the transaction timed out in the last epoch of its producer id. The next one has another id."""
     return code is ErrorCode.INVALID_PRODUCER_ID_MAPPING and producer.epoch >= state_machine.LAST_EPOCH

@@ -1,8 +1,8 @@
-"""A topic that is deleted and undeleted again and again, sometimes while another topic has its name.
+"""Repeatedly deletes and undeletes a topic, sometimes while another topic has its name.
 
-In: a cluster. Out: a `HistoryError` if an acknowledged record or the offset of a group does not come back, or if the
-cluster says that records are missing although no fault could take them. The topic is used by its id only, because a
-late request may delete or undelete it at any time.
+Raises `HistoryError` if an acknowledged record or a group offset is not restored, or if the cluster reports missing
+records although no fault can have destroyed them. The topic is addressed only by ID, because a late request may delete
+or undelete it at any time.
 """
 
 from __future__ import annotations
@@ -59,8 +59,8 @@ T = TypeVar("T")
 
 _GROUP: Final = "undone"
 _MAX_RECORDS: Final = 12
-_MOST_SECONDS_DELETED: Final = (0.0, 1.0, 5.0, 25.0)
-"""The longest is more than the tier waits before it deletes the segments of a topic that is gone."""
+_MAX_SECONDS_DELETED: Final = (0.0, 1.0, 5.0, 25.0)
+"""The largest value exceeds the tier's grace period for the segments of a deleted topic."""
 _COMPACTED: Final = {"cleanup.policy": "compact", "segment.ms": "1000", "min.cleanable.dirty.ratio": "0.01"}
 _FILLER: Final = b"filler"
 """Key of records that compaction removes. All others have a key of their own."""
@@ -71,7 +71,7 @@ _HANGING_SECONDS: Final = 120.0
 
 
 class _RecordsMissingError(Exception):
-    """The cluster has refused the undeletion for good, and has named the partition."""
+    """The cluster has permanently rejected the undeletion, because a partition's records are missing."""
 
 
 class UndoneTopic(Workload):
@@ -86,7 +86,7 @@ class UndoneTopic(Workload):
         self._create = partial(create, self._links, partitions=1, replicas=stage.replicas, min_isr=stage.min_isr)
         self._written_at: dict[bytes, float] = {}
         self._number = 0
-        """Makes names, values and offsets unique."""
+        """A counter that makes names, values and offsets unique."""
         self._id: UUID | None = None
         self._name = ""
         self._acknowledged: dict[int, bytes] = {}
@@ -111,7 +111,7 @@ class UndoneTopic(Workload):
                 while True:
                     await self._write_and_commit()
                     await self._delete_for_a_while()
-                    await self._check()
+                    await self._check_restored()
 
     async def check(self, losses: NamedLosses) -> None:
         if losses:
@@ -119,7 +119,7 @@ class UndoneTopic(Workload):
             return
         with suppress(_RecordsMissingError):
             if self._id is not None:
-                await self._check()
+                await self._check_restored()
                 await self._transactions.abort_open()
                 await self._retry(self._write)
                 try:
@@ -130,7 +130,7 @@ class UndoneTopic(Workload):
                     raise HistoryError(f"{self._name}: a transaction hangs, though all is well") from None
 
     async def _check_repaired(self, losses: NamedLosses) -> None:
-        """Plans promise nothing about a topic that was deleted at the time."""
+        """Checks the records after a repair, whose plan guarantees nothing for a topic that was deleted at the time."""
         if self._id is None:
             return
         (topic,) = (
@@ -175,10 +175,10 @@ class UndoneTopic(Workload):
                     await self._commit(namesake, _FOREIGN_OFFSET)
                     if rng.random() < 0.5:
                         await self._delete(namesake)
-        await asyncio.sleep(rng.choice(_MOST_SECONDS_DELETED) * rng.random())
+        await asyncio.sleep(rng.choice(_MAX_SECONDS_DELETED) * rng.random())
 
-    async def _check(self) -> None:
-        """Undeletes the topic, and compares its records and the group's offset."""
+    async def _check_restored(self) -> None:
+        """Undeletes the topic, and checks that its records and the group's offset are restored."""
         records: dict[int, bytes] = {}
         read_until = 0
         while read_until <= max(self._acknowledged, default=-1):
@@ -186,13 +186,13 @@ class UndoneTopic(Workload):
         for offset, value in self._acknowledged.items():
             if records.get(offset) != value:
                 raise HistoryError(f"{self._name}: offset {offset} had {value!r}, and has {records.get(offset)!r}")
-        offset = await self._retry(self._committed)
+        offset = await self._retry(self._fetch_committed)
         if offset != self._group_offset and offset not in self._unanswered:
             raise HistoryError(f"{self._name}: the group was at {self._group_offset}, and is at {offset}")
         await self._check_transactions()
 
     async def _check_transactions(self) -> int:
-        """Reads as a read_committed consumer, and returns the offset at which it has to wait."""
+        """Checks the records that a read_committed consumer sees, and returns the offset at which it is blocked."""
         offset = 0
         while True:
             data = await self._retry(partial(self._fetch, offset, _READ_COMMITTED))
@@ -210,7 +210,7 @@ class UndoneTopic(Workload):
                     return result
             await asyncio.sleep(PAUSE)
 
-    # Single attempts. None: try again.
+    # The following methods make one attempt, and return None if it must be retried.
 
     async def _metadata(self, topic: MetadataRequestTopic) -> MetadataResponse:
         request = MetadataRequest(topics=[topic], allow_auto_topic_creation=False)
@@ -221,7 +221,7 @@ class UndoneTopic(Workload):
         return None if topic.error_code else topic.topic_id
 
     async def _leader(self) -> KafkaClient | None:
-        """Undeletes the topic if it is missing."""
+        """Returns a connection to the leader, or None. Undeletes the topic if it is missing."""
         assert self._id is not None
         answer = await self._metadata(MetadataRequestTopic(name=None, topic_id=self._id))
         (topic,) = answer.topics
@@ -236,11 +236,11 @@ class UndoneTopic(Workload):
     async def _undelete(self) -> None:
         try:
             try:
-                await self._order(topic=str(self._id))
+                await self._request_undeletion(topic=str(self._id))
             except ApiError as refusal:
                 if refusal.code is not ErrorCode.TOPIC_ALREADY_EXISTS:
                     raise
-                await self._order(topic=str(self._id), new_name=f"undone-{self._next()}")
+                await self._request_undeletion(topic=str(self._id), new_name=f"undone-{self._next()}")
         except NodeDownError:
             return
         except ApiError as refusal:
@@ -250,7 +250,7 @@ class UndoneTopic(Workload):
                 self._id = None
                 raise _RecordsMissingError from None
 
-    async def _order(self, **fields: Any) -> None:
+    async def _request_undeletion(self, **fields: Any) -> None:
         member = self._runtime.rng.choice(list(self._cluster.members.values()))
         services = member.node.services if member.up and member.node is not None else None
         if services is not None:
@@ -330,7 +330,7 @@ class UndoneTopic(Workload):
         answer = await coordinator.request(request, version=10, expect=OffsetCommitResponse)
         return not answer.topics[0].partitions[0].error_code
 
-    async def _committed(self) -> int | None:
+    async def _fetch_committed(self) -> int | None:
         await self._leader()
         coordinator = await self._coordinator()
         if coordinator is None or self._id is None:

@@ -1,8 +1,7 @@
-"""Transactions that are open while their topic is deleted, replaced by a namesake, and undeleted.
+"""Runs transactions that are open while their topic is deleted, recreated with the same name, and undeleted.
 
-In: the present name of the topic. Out: a `HistoryError` if a read_committed consumer sees a record of a transaction
-that was not committed, or misses one of a committed transaction. Producers write by name, so a record may also go to a
-namesake. Only records that the topic has are judged.
+Raises `HistoryError` if a read_committed consumer sees an uncommitted record, or misses a committed one. Producers
+address the topic by name, so a record may go to the recreated topic. Only records in the original are checked.
 """
 
 from __future__ import annotations
@@ -24,9 +23,9 @@ from tools.simulated_runtime import SimulatedRuntime
 
 _VERSIONS: Final = (1, 2)
 _TIMEOUTS_MS: Final = (2_000, 60_000)
-_MOST_SECONDS_OPEN: Final = (0.1, 1.0, 5.0)
+_MAX_SECONDS_OPEN: Final = (0.1, 1.0, 5.0)
 _WRITE_SECONDS: Final = 5.0
-"""A producer starts again after this time, because the name may be gone for good."""
+"""A producer restarts after this time, because the topic's name may never exist again."""
 
 
 class UndoneTransactions:
@@ -36,23 +35,25 @@ class UndoneTransactions:
         self._links = ClientLinks(runtime, names)
         self._topic = topic
         self._committed: dict[bytes, bool | None] = {}
-        """Outcomes by the value of the records. None: the commit has no answer."""
+        """The outcome of each transaction by its record's value, or None if the commit got no response."""
 
     async def run(self) -> None:
-        await asyncio.gather(*map(self._write_on, _VERSIONS))
+        await asyncio.gather(*map(self._produce_loop, _VERSIONS))
 
     async def abort_open(self) -> None:
         for version in _VERSIONS:
             await self._producer(version).start()
 
     def judge(self, data: PartitionData) -> int | None:
-        """Checks the answer to a read_committed fetch. Returns the next offset, or None if it has no records."""
+        """Checks that exactly the committed records are visible in a fetch response. Returns the next
+        offset, if any.
+        """
         batches = bytes(data.records or b"")
         consumer = ReadCommitted(data.aborted_transactions)
-        following = None
+        next_offset = None
         for position, header in headers(batches):
             visible = consumer.sees(batches, position, header)
-            following = header.last_offset + 1
+            next_offset = header.last_offset + 1
             if header.attributes & (TRANSACTIONAL | CONTROL) != TRANSACTIONAL:
                 continue
             for record in records_of(batches, position):
@@ -60,7 +61,7 @@ class UndoneTransactions:
                 if committed is not None and committed != visible:
                     outcome = "committed, but is hidden" if committed else "not committed, but is visible"
                     raise HistoryError(f"{self._topic()}: the transaction at offset {record.offset} was {outcome}")
-        return following
+        return next_offset
 
     def _producer(self, version: int) -> TransactionWriter:
         timeout_ms = self._runtime.rng.choice(_TIMEOUTS_MS)
@@ -68,8 +69,10 @@ class UndoneTransactions:
             self._runtime, self._names, f"undone-v{version}", version=version, timeout_ms=timeout_ms, keyed=True
         )
 
-    async def _write_on(self, version: int) -> None:
-        """A namesake breaks the producer's sequence, and a timeout fences it. It starts again after each refusal."""
+    async def _produce_loop(self, version: int) -> None:
+        """Runs transactions, and restarts after each error: a recreated topic breaks the sequence, and a timeout
+        fences.
+        """
         while True:
             producer = self._producer(version)
             with suppress(TransactionError, TimeoutError):
@@ -85,7 +88,7 @@ class UndoneTransactions:
         producer.topic = await self._existing_name()
         async with asyncio.timeout(_WRITE_SECONDS):
             await producer.write(0, value)
-        await asyncio.sleep(rng.choice(_MOST_SECONDS_OPEN) * rng.random())
+        await asyncio.sleep(rng.choice(_MAX_SECONDS_OPEN) * rng.random())
         commit = rng.random() < 0.5
         if commit:
             self._committed[value] = None
