@@ -25,7 +25,7 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import DescribeAclsRequest, DescribeAclsResponse
 
 _EVERY: Final = 10.0
-_AT_ONCE: Final = 200
+_MAX_ACLS_PER_CHANGE: Final = 200
 """Maximum number of ACLs per metadata change."""
 ALL_ACLS: Final = DescribeAclsRequest(
     resource_type_filter=ResourceType.ANY,
@@ -47,7 +47,7 @@ class AclFollower:
         self._controller = controller
         self._image = image
         self._wanted: Set[AclEntry] | None = None
-        self._done: object = None
+        self._synced_acls: object = None
         """The local ACLs at the time when they were last in sync."""
         self.problem = ""
 
@@ -65,13 +65,13 @@ class AclFollower:
         news = await self._source.news("acls", ALL_ACLS, partial(read_acls, self._source.settings.follows_acls))
         if news is not None:
             self._wanted = news
-            self._done = None
+            self._synced_acls = None
         wanted = self._wanted
         settings = self._source.settings
         assert wanted is not None, "the first answer is news"
-        while self._done is not (before := self._image().security.acls):
+        while self._synced_acls is not (before := self._image().security.acls):
             await self._controller.commit(lambda context: follow_acls(context.image, self._link, settings, wanted))
-            self._done = before
+            self._synced_acls = before
 
 
 def read_acls(follows: Callable[[str], bool], answer: DescribeAclsResponse) -> Set[AclEntry]:
@@ -110,8 +110,10 @@ def follow_acls(image: MetadataImage, link: str, settings: LinkSettings, wanted:
         for id_, entry in present.items()
         if entry not in wanted and settings.follows_acls(entry.principal) and id_ == _id_of(link, entry)
     ]
-    records: list[MetadataRecord] = [acl_record(_id_of(link, entry), entry) for entry in missing[:_AT_ONCE]]
-    return records + [RemoveAccessControlEntryRecord(id=id_) for _, id_ in sorted(gone)[: _AT_ONCE - len(records)]]
+    records: list[MetadataRecord] = [acl_record(_id_of(link, entry), entry) for entry in missing[:_MAX_ACLS_PER_CHANGE]]
+    return records + [
+        RemoveAccessControlEntryRecord(id=id_) for _, id_ in sorted(gone)[: _MAX_ACLS_PER_CHANGE - len(records)]
+    ]
 
 
 def _id_of(link: str, entry: AclEntry) -> UUID:

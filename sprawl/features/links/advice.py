@@ -18,8 +18,8 @@ from sprawl.base.contract.fields import with_fields
 from sprawl.base.contract.link_findings import LinkAspect, LinkFinding, LinkOutcome, MoveStep, outcomes_of
 from sprawl.base.contract.links import LinkAction, LinkAdvice, MirrorProgress
 
-_CURRENT_SECONDS: Final = 5
-_TO_FORWARD: Final = "To move producers, enable write forwarding on the link."
+_MAX_CAUGHT_UP_LAG_SECONDS: Final = 5
+_FORWARDING_ADVICE: Final = "To move producers, enable write forwarding on the link."
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -35,7 +35,7 @@ class LinkSituation:
     mirrors: Sequence[MirrorProgress]
     groups_at_source: Sequence[str]
     findings: Sequence[LinkFinding] | None
-    """None: the link is not verified yet."""
+    """The verification's findings, or None if the link is not verified yet."""
     has_compared_records: bool
 
     @property
@@ -61,7 +61,11 @@ def link_command(name: str, advice: LinkAdvice, mirrors: int) -> str:
 
 def _is_quiet(mirror: MirrorProgress) -> bool:
     """Returns True if the mirror is known to be current, and no producer writes at the source."""
-    return mirror.direct_per_second == 0 and mirror.lag_seconds is not None and mirror.lag_seconds < _CURRENT_SECONDS
+    return (
+        mirror.direct_per_second == 0
+        and mirror.lag_seconds is not None
+        and mirror.lag_seconds < _MAX_CAUGHT_UP_LAG_SECONDS
+    )
 
 
 def _advice(link: LinkSituation) -> LinkAdvice:
@@ -89,7 +93,7 @@ def _before_the_move(link: LinkSituation, findings: Sequence[LinkFinding]) -> Li
         text = f"Before you move consumers, review the findings: {first_of(mattering)}."
     else:
         text = "The records have not been compared yet. Run `link verify` before you move consumers."
-    return LinkAdvice(f"{text} {_TO_FORWARD}", LinkAction.FORWARD)
+    return LinkAdvice(f"{text} {_FORWARDING_ADVICE}", LinkAction.FORWARD)
 
 
 def _during_the_move(link: LinkSituation, findings: Sequence[LinkFinding]) -> LinkAdvice:

@@ -12,7 +12,7 @@ from sprawl.node.alerts.rule import AlertKind, Conditions
 if TYPE_CHECKING:
     from sprawl.features.links.feature import LinksFeature
 
-_LATE_SECONDS: Final = 60
+_MAX_LAG_SECONDS: Final = 60
 
 
 @AlertKind(
@@ -20,7 +20,7 @@ _LATE_SECONDS: Final = 60
     Level.WARNING,
     headline="Link {name} is lagging",
     after=60,
-    expr=f"sprawl_link_lag_seconds > {_LATE_SECONDS}",
+    expr=f"sprawl_link_lag_seconds > {_MAX_LAG_SECONDS}",
     summary="Link $link is $value s behind on $instance, in mirroring or write-back. See sprawl-admin link describe.",
 )
 def link_lagging(feature: LinksFeature) -> Conditions:
@@ -30,7 +30,7 @@ def link_lagging(feature: LinksFeature) -> Conditions:
     rejects a batch or lacks a partition that was added here."""
     links = feature.service
     for link, seconds in () if links is None else links.lags().items():
-        if seconds > _LATE_SECONDS:
+        if seconds > _MAX_LAG_SECONDS:
             cause = f"link {link} is lagging by {duration_text(seconds)}"
             cause += ", either in mirroring to this cluster or in write-back to the former source"
             command = f"sprawl-admin link describe {link}"

@@ -33,7 +33,9 @@ class AwsSigner:
         request = AWSRequest("GET", f"kafka://{host}/", params={"Action": "kafka-cluster:Connect"})
         try:
             region = self._region(host)
-            SigV4QueryAuth(self._present_keys(), "kafka-cluster", region, expires=_VALID_SECONDS).add_auth(request)
+            SigV4QueryAuth(self._current_credentials(), "kafka-cluster", region, expires=_VALID_SECONDS).add_auth(
+                request
+            )
         except (BotoCoreError, ClientError) as problem:
             raise SaslError(f"no credentials for AWS: {problem}") from None
         signed = {name.lower(): value for name, value in parse_qsl(urlsplit(request.url).query)}
@@ -46,7 +48,7 @@ class AwsSigner:
             return match[1]
         raise SaslError(f'the host name {host} contains no AWS region: add awsRegion="..." to sasl.jaas.config')
 
-    def _present_keys(self) -> Any:
+    def _current_credentials(self) -> Any:
         options = self._options
         if self._credentials is None and "username" in options:
             self._credentials = Credentials(options["username"], options["password"], options.get("awsSessionToken"))

@@ -68,9 +68,10 @@ from sprawl_protocol.primitives import NO_ID
 
 PAUSED: Final = "paused"
 EPOCHS_AHEAD: Final = 10
-"""Distance by which a mirror's leader epoch is raised above its source's, so that few elections there need a change
-here."""
-_LARGEST_EPOCH: Final = 2**31 - 1
+"""The margin by which a mirror's leader epoch is raised above its source's, so that few elections on the source need a
+local metadata change.
+"""
+_MAX_EPOCH: Final = 2**31 - 1
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,7 +83,7 @@ class SourceTopic:
     epochs: tuple[int, ...]
     """The leader epoch of each partition."""
     settings: Mapping[str, str] | None = None
-    """Settings that differ from Kafka's defaults; None: not known now."""
+    """The settings that differ from Kafka's defaults, or None if they are currently unknown."""
 
 
 def linked_topic(image: MetadataImage, topic: str) -> LinkedTopic:
@@ -283,7 +284,7 @@ def _raise_above_former(records: Iterable[MetadataRecord], offset: int) -> None:
     """
     for record in records:
         if isinstance(record, PartitionRecord):
-            record.leader_epoch = min(record.leader_epoch + max(offset, 0), _LARGEST_EPOCH)
+            record.leader_epoch = min(record.leader_epoch + max(offset, 0), _MAX_EPOCH)
 
 
 def _with_epochs(records: list[MetadataRecord], topic: SourceTopic) -> list[MetadataRecord]:
@@ -295,14 +296,14 @@ def _with_epochs(records: list[MetadataRecord], topic: SourceTopic) -> list[Meta
 
 
 def _ahead_of(epoch: int) -> int:
-    return min(max(epoch, 0) + EPOCHS_AHEAD, _LARGEST_EPOCH)
+    return min(max(epoch, 0) + EPOCHS_AHEAD, _MAX_EPOCH)
 
 
 def _settings_to_follow(topic: SourceTopic) -> dict[str, str]:
-    return {name: value for name, value in (topic.settings or {}).items() if _fits(name, value)}
+    return {name: value for name, value in (topic.settings or {}).items() if _is_valid_mirrored_setting(name, value)}
 
 
-def _fits(name: str, value: str) -> bool:
+def _is_valid_mirrored_setting(name: str, value: str) -> bool:
     """Returns True if a mirror copies the setting, and this version allows the value."""
     try:
         return name in MIRRORED_SETTINGS and TOPIC_DEFINITIONS[name].parse(value) is not None

@@ -44,10 +44,10 @@ def link_settings_of(file: bytes, read: ReadFile) -> dict[str, str]:
     client = java_settings({entry.key: entry.value.strip() for entry in entries})
     settings = {name: value for name, value in client.items() if name in LINK_DEFINITIONS}
     if store := _store(client, read, "truststore", "ssl.truststore.certificates"):
-        with _naming("the trust store"):
-            settings["ssl.truststore.certificates"] = _trusted(store, client)
+        with _prefixed_errors("the trust store"):
+            settings["ssl.truststore.certificates"] = _trust_store_pem(store, client)
     if store := _store(client, read, "keystore", "ssl.keystore.key", "ssl.keystore.certificate.chain"):
-        with _naming("the key store"):
+        with _prefixed_errors("the key store"):
             settings["ssl.keystore.key"] = _key(store, client)
     return with_normalized_case(settings | _login(client))
 
@@ -74,7 +74,7 @@ def _login(client: Mapping[str, str]) -> dict[str, str]:
     return settings
 
 
-def _trusted(store: bytes, client: Mapping[str, str]) -> str:
+def _trust_store_pem(store: bytes, client: Mapping[str, str]) -> str:
     password = client.get("ssl.truststore.password")
     if store.startswith(_JAVA_FORMATS):
         from sprawl.features.links.java_stores import trusted_pem  # its libraries take long to load
@@ -94,7 +94,7 @@ def _key(store: bytes, client: Mapping[str, str]) -> str:
 
 
 @contextmanager
-def _naming(subject: str) -> Iterator[None]:
+def _prefixed_errors(subject: str) -> Iterator[None]:
     try:
         yield
     except KeyStoreError as problem:

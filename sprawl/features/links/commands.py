@@ -59,9 +59,9 @@ _SIDES: Final = {
     "none": "without members",
 }
 _WAIT_LIMIT_SECONDS: Final = 40.0
-_RANGES_AT_ONCE: Final = 500
-_QUIET_SECONDS: Final = 10.0
-"""Time for which a comparison neither reports its progress, nor needs a new inventory."""
+_RANGES_PER_REQUEST: Final = 500
+_PROGRESS_SECONDS: Final = 10.0
+"""Seconds between progress reports. A comparison that takes longer also refreshes its inventory."""
 _SHOWN_FINDINGS: Final = 10
 _PEM: Final = "-----BEGIN"
 
@@ -121,7 +121,7 @@ def link_create(
 
 
 def _source(typed: str) -> dict[str, str]:
-    """Returns the settings for the connection. Ends the command if they are in a file that cannot be used."""
+    """Returns the connection settings from addresses or a properties file. Exits if the file is invalid."""
     path = Path(typed)
     if not path.is_file():
         return {"bootstrap.servers": typed}
@@ -254,7 +254,7 @@ def _verify(where: NodeTarget, name: str, body: TopicsToVerify) -> VerificationR
 
 
 def _compare_all(where: NodeTarget, name: str, topics: list[str], inventory: VerificationReport) -> VerificationReport:
-    """Compares the unread records. Returns the inventory with their findings: a new one if that has taken long."""
+    """Compares the unread records, and adds their findings to the inventory, which it refreshes after a long run."""
     if resumed := inventory.resumed_offsets:
         click.echo(f"an interrupted run has already compared {resumed:,} offsets; resuming from there", err=True)
     unread = inventory.unread
@@ -263,16 +263,16 @@ def _compare_all(where: NodeTarget, name: str, topics: list[str], inventory: Ver
     equal = 0
     findings: list[LinkFindingRow] = []
     while unread:
-        body = RangesToCompare(unread[:_RANGES_AT_ONCE])
+        body = RangesToCompare(unread[:_RANGES_PER_REQUEST])
         part = ask(where, "POST", f"{_path(name)}/compare", body, _WAIT_LIMIT_SECONDS, answer=VerificationReport)
-        unread = part.unread + unread[_RANGES_AT_ONCE:]
+        unread = part.unread + unread[_RANGES_PER_REQUEST:]
         equal += part.equal_records
         findings += [finding for finding in part.findings if finding not in findings]
         now = time.monotonic()
-        if unread and now - reported >= _QUIET_SECONDS:
+        if unread and now - reported >= _PROGRESS_SECONDS:
             reported = now
             click.echo(_progress(total, _offsets_in(unread), now - began), err=True)
-    if time.monotonic() - began >= _QUIET_SECONDS:
+    if time.monotonic() - began >= _PROGRESS_SECONDS:
         inventory = _verify(where, name, TopicsToVerify(topics))
     findings = inventory.findings + [finding for finding in findings if finding not in inventory.findings]
     outcomes = UNSET if inventory.outcomes is UNSET else outcomes_of(findings, LinkAspect)

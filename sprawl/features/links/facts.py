@@ -73,7 +73,7 @@ def forget_gaps(image: MetadataImage, link: str, topics: Iterable[str] | None = 
 
 
 def earlier_topics(image: MetadataImage, link: str) -> set[UUID]:
-    """Returns the ids of the topics that this cluster had of its own before the link's first promotion."""
+    """Returns the IDs of the unlinked topics that existed in this cluster before the link's first promotion."""
     return {topic_id for ids in read_facts(image, link, _EARLIER, list[UUID]).values() for topic_id in ids}
 
 

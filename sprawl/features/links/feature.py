@@ -62,7 +62,7 @@ FIRST_LINK: Final = "source"
 _VERIFY_QUEUE_SECONDS: Final = 15.0
 """Half of the timeout of a call to the controller."""
 _PAUSE: Final = 1.0
-_ORDER_SECONDS: Final = 10.0
+_REQUEST_TIMEOUT_SECONDS: Final = 10.0
 
 
 class LinksFeature(OptionalFeature):
@@ -73,13 +73,13 @@ class LinksFeature(OptionalFeature):
         self._records = node.records
         self._groups = node.groups
         self.service: LinkService | None = None
-        """Follows other clusters; None if this cluster has no links."""
+        """The link service, or None if this cluster has no links."""
         self.verifier: LinkVerifier | None = None
         self._verify_orders: VerifyOrders | None = None
         self._running = asyncio.Event()
         self._orders: LinkOrders | None = None
         self._changed = asyncio.Event()
-        self._asking: set[tuple[int, int]] = set()
+        self._calls_in_flight: set[tuple[int, int]] = set()
         """Brokers and channels with a call in flight. Each call has its own channel, because some of them block
         producers."""
         node.quorum.subscribe(lambda before, after: self._changed.set())
@@ -133,7 +133,7 @@ class LinksFeature(OptionalFeature):
     async def _run(self) -> None:
         node = self.services
         if node.config.sprawl_follow or node.config.sprawl_follow_config:
-            await self._create_first()
+            await self._create_first_link()
         await node.quorum.until(lambda image: any(image.configured(ConfigKind.LINK)))
         await import_in_thread(node.runtime.in_thread, "sprawl.features.links.service")
         await import_in_thread(node.runtime.in_thread, "sprawl.features.links.verify.orders")
@@ -144,7 +144,7 @@ class LinksFeature(OptionalFeature):
         from sprawl.features.links.verify.orders import VerifyOrders
         from sprawl.features.links.verify.verifier import LinkVerifier
 
-        nodes = NodeChannel(self._metadata.topic_dependencies, _CHANNEL, _ORDER_SECONDS)
+        nodes = NodeChannel(self._metadata.topic_dependencies, _CHANNEL, _REQUEST_TIMEOUT_SECONDS)
         followers = FollowerServices(
             node.runtime.clock,
             self._raise_epochs,
@@ -175,7 +175,7 @@ class LinksFeature(OptionalFeature):
             lambda link, source: survey(self._metadata.controller.context(), nodes, link, source),
         )
         metadata = self._metadata
-        readers = NodeChannel(metadata.topic_dependencies, link_calls.VERIFY.name, _ORDER_SECONDS)
+        readers = NodeChannel(metadata.topic_dependencies, link_calls.VERIFY.name, _REQUEST_TIMEOUT_SECONDS)
         broker = CallUser(Principal(NODE, str(node.identity.node_id)))
         in_thread = partial(node.long_requests.in_thread, broker)  # periodic verifications have no user
         verifier = self.verifier = LinkVerifier(
@@ -191,11 +191,11 @@ class LinksFeature(OptionalFeature):
         """Returns each link's persistent issues that need an operator. Empty except on the controller."""
         return {} if self.verifier is None else self.verifier.alerts()
 
-    async def _create_first(self) -> None:
+    async def _create_first_link(self) -> None:
         """Creates the link that the settings ask for, unless the cluster has had a link before."""
         node = self.services
         try:
-            settings = await node.runtime.in_thread(self._first_settings)
+            settings = await node.runtime.in_thread(self._first_link_settings)
         except (OSError, ValueError) as problem:
             log.error("cannot mirror another cluster: %s: %s", node.config.sprawl_follow_config, problem)
             return
@@ -217,7 +217,7 @@ class LinksFeature(OptionalFeature):
             why = f"the link {FIRST_LINK} was deleted: `sprawl-admin link create`"
             log.info("not mirroring %s, because %s", addresses, why)
 
-    def _first_settings(self) -> dict[str, str]:
+    def _first_link_settings(self) -> dict[str, str]:
         """Reads the settings of the first link. Raises `OSError`, `ValueError`."""
         config, read = self.services.config, self.services.runtime.files.read_bytes
         settings: dict[str, str] = {}
@@ -258,7 +258,7 @@ class LinksFeature(OptionalFeature):
                 node.runtime,
                 lambda: self.service,
                 self.link_secrets(),
-                NodeChannel(self._metadata.topic_dependencies, _CHANNEL, _ORDER_SECONDS),
+                NodeChannel(self._metadata.topic_dependencies, _CHANNEL, _REQUEST_TIMEOUT_SECONDS),
                 self._ask_leader,
             )
         return self._orders
@@ -335,12 +335,12 @@ class LinksFeature(OptionalFeature):
         return ends
 
     async def _ask_leader(self, node: int, call: NodeCall[Q, A], query: Q) -> A:
-        channel = next(channel for channel in count() if (node, channel) not in self._asking)
-        self._asking.add((node, channel))
+        channel = next(channel for channel in count() if (node, channel) not in self._calls_in_flight)
+        self._calls_in_flight.add((node, channel))
         try:
             return await self._metadata.calls.ask_node(node, call, query, channel=f"{call.name} {channel}")
         finally:
-            self._asking.remove((node, channel))
+            self._calls_in_flight.remove((node, channel))
 
     async def _raise_epochs(self, minimum: Mapping[TopicIdPartition, int]) -> None:
         epochs = MinEpochs([(topic_id, index, epoch) for (topic_id, index), epoch in minimum.items()])

@@ -69,7 +69,7 @@ _BACKOFF: Final = 0.5
 """Seconds until a partition is fetched again after an error."""
 _MAX_BYTES: Final = 16 * 1024 * 1024
 _PARTITION_MAX_BYTES: Final = 1024 * 1024
-_TURN_BYTES: Final = 64 * 1024
+_BYTES_PER_YIELD: Final = 64 * 1024
 """Bytes appended before yielding to the event loop. With the smallest batches, that takes about 5 ms."""
 _PARTITION_BYTES: Final = 512
 """Fixed cost per partition in bytes, because an empty response takes time too."""
@@ -77,22 +77,22 @@ _PARTITION_BYTES: Final = 512
 
 @dataclass(frozen=True, slots=True)
 class MirrorEvents:
-    """The calls that a fetcher makes to its owner."""
+    """The callbacks through which a fetcher reports to its owner."""
 
     moved: Callable[[TopicIdPartition], None]
-    """The broker no longer leads the partition at the source, or does not respond."""
+    """Called if the broker no longer leads the partition at the source, or does not respond."""
     new_epoch: Callable[[Partition], Awaitable[None]]
     """Asks the controller for a new leader epoch of this node. Raises `ApiError`, `ClientError`."""
     stop: Callable[[Partition, str], Awaitable[None]]
-    """Stops the mirror, which cannot continue by itself. Raises `ApiError`, `ClientError`."""
+    """Stops a mirror that cannot continue without an operator. Raises `ApiError`, `ClientError`."""
     record: Callable[[str, str, str], None]
-    """Writes an event: its kind, its subject, the reason."""
+    """Records an event with its kind, subject and reason."""
     follows_start: Callable[[str], bool]
-    """Returns True if the source decides which old records the topic keeps."""
+    """Returns True if the topic follows the source's log start offset, instead of its own retention."""
     stale: Callable[[Partition, str], Awaitable[None]]
     """Marks a mirror that may have missed deletions. Raises `ApiError`, `ClientError`."""
     gap: Callable[[MirrorGap], Awaitable[None]]
-    """Lets the controller remember a gap. Raises `ApiError`, `ClientError`."""
+    """Stores a gap through the controller. Raises `ApiError`, `ClientError`."""
 
 
 @dataclass(slots=True)
@@ -101,11 +101,11 @@ class MirrorPartition:
 
     partition: Partition
     shift: EpochShift = field(default_factory=EpochShift)
-    """Relates leader epochs here to those of the source."""
+    """Maps local leader epochs to those of the source."""
     last_epoch: int | None = None
     """The source's epoch for the last local record, if the source reported it. If None, it is derived from the log."""
     epoch: int = -1
-    """Leader epoch here."""
+    """The local leader epoch."""
     source_epoch: int = -1
     """Leader epoch at the source."""
     skip_to: int = 0
@@ -156,9 +156,9 @@ class MirrorFetcher:
         self._followed = FollowedPartitions[MirrorPartition](self._requests, clock, _BACKOFF)
         self._names: dict[UUID, str] = {}
         self._ids: dict[str, UUID] = {}
-        self._starts: dict[FetchKey, int] = {}
+        self._pending_log_starts: dict[FetchKey, int] = {}
         """The source's log start offsets that have not been applied locally yet."""
-        self._left: set[FetchKey] = set()
+        self._removed_partitions: set[FetchKey] = set()
         """Partitions removed since the last request, which are still in the source's fetch session."""
 
     def follow(self, key: TopicIdPartition, mirror: MirrorPartition) -> None:
@@ -168,7 +168,7 @@ class MirrorFetcher:
 
     def leave(self, key: TopicIdPartition) -> None:
         self._followed.remove(fetch_key(*key))
-        self._left.add(fetch_key(*key))
+        self._removed_partitions.add(fetch_key(*key))
 
     async def run(self) -> None:
         """Fetches until it is cancelled."""
@@ -178,9 +178,9 @@ class MirrorFetcher:
             if not requests.positions:
                 await self._followed.back_off()
                 continue
-            if not requests.positions.keys().isdisjoint(self._left):
+            if not requests.positions.keys().isdisjoint(self._removed_partitions):
                 requests.forget()  # in the old session, the source would not tell the end of an idle partition again
-            self._left.clear()
+            self._removed_partitions.clear()
             request = self._with_names(requests.request(-1))
             try:
                 answer = await self._source.ask(
@@ -196,7 +196,7 @@ class MirrorFetcher:
             if answer.error_code:
                 await self._fail_all(f"the source returned {error_code(answer.error_code).name}")
                 continue
-            await self._take(answer)
+            await self._handle_response(answer)
             self._follow_starts()
             requests.answered(answer.session_id)
             copied = sum(len(data.records or b"") for topic in answer.responses for data in topic.partitions)
@@ -228,9 +228,9 @@ class MirrorFetcher:
                 continue
             self._requests.fetch_from(key, mirror.next_offset, mirror.source_epoch, mirror.last_fetched_epoch, -1)
 
-    # -- taking answers ---------------------------------------------------------------------------------------------
+    # -- responses --------------------------------------------------------------------------------------------------
 
-    async def _take(self, answer: FetchResponse) -> None:
+    async def _handle_response(self, answer: FetchResponse) -> None:
         for topic in answer.responses:
             if topic.topic:  # Kafka before 3.1 responds with names
                 topic.topic_id = self._ids[topic.topic]
@@ -238,7 +238,7 @@ class MirrorFetcher:
         for key, mirror, place, data in self._followed.answered(answer):
             self._followed.changed(key)
             size += _PARTITION_BYTES + len(data.records or b"")
-            if size > _TURN_BYTES:
+            if size > _BYTES_PER_YIELD:
                 size = 0
                 await sleep(0)
             partition = mirror.partition
@@ -264,7 +264,7 @@ class MirrorFetcher:
                         if bounds is not None and isinstance(step, Append):
                             self._followed.pause(key)  # the source's log has changed meanwhile
                         else:
-                            await self._carry_out(key, mirror, step, data)
+                            await self._apply_step(key, mirror, step, data)
                         if is_old:
                             mirror.last_epoch = -1
             except (ApiError, ClientError, ProtocolError, OSError, ValueError) as problem:
@@ -274,7 +274,7 @@ class MirrorFetcher:
                 mirror.problem = reason
                 self._followed.pause(key)
 
-    async def _carry_out(self, key: FetchKey, mirror: MirrorPartition, step: Step, data: PartitionData) -> None:
+    async def _apply_step(self, key: FetchKey, mirror: MirrorPartition, step: Step, data: PartitionData) -> None:
         """Executes one mirroring step for a partition.
 
         Raises `ApiError`, `ClientError`, `ProtocolError`, `OSError`, `ValueError`.
@@ -286,7 +286,7 @@ class MirrorFetcher:
                 if not records:
                     _reject_unreadable(memoryview(data.records or b""))
                 else:
-                    records = _with_epochs_here(records, mirror.shift)
+                    records = _with_local_epochs(records, mirror.shift)
                     mirror.last_epoch = None
                     if reason := await why_stale(partition, records, mirror.current_ms, self._clock.wall_ms()):
                         await self._events.stale(partition, reason)
@@ -299,7 +299,7 @@ class MirrorFetcher:
                 if partition.log.log_end_offset >= mirror.source_end:
                     mirror.current_ms = self._clock.wall_ms()
                 mirror.problem = ""
-                self._starts[key] = data.log_start_offset
+                self._pending_log_starts[key] = data.log_start_offset
             case KnowEpoch(epoch):
                 mirror.last_epoch = epoch
             case Truncate(offset):
@@ -324,8 +324,8 @@ class MirrorFetcher:
                 await self._events.stop(partition, reason)
 
     def _follow_starts(self) -> None:
-        """Deletes what the source has deleted, once the high watermark has passed it."""
-        for key, start in list(self._starts.items()):
+        """Advances each log start offset to the source's, once the high watermark has passed it."""
+        for key, start in list(self._pending_log_starts.items()):
             mirror = self._followed.all.get(key)
             if mirror is not None and mirror.partition.leading:
                 partition = mirror.partition
@@ -341,12 +341,12 @@ class MirrorFetcher:
                     partition.trimmed_until = reached  # the source may have erased these records
                 if reached < start:
                     continue
-            del self._starts[key]
+            del self._pending_log_starts[key]
 
     async def _truncate(self, partition: Partition, offset: int) -> None:
-        """Removes lost records in a new leader epoch. Otherwise followers and consumers would keep them.
+        """Truncates records that the source has lost, in a new leader epoch so that followers and consumers detect it.
 
-        The partition takes its new role only after this, because its lock is held.
+        The caller holds the partition's lock, so the partition enters the new epoch only after the truncation.
         """
         log_ = partition.log
         offset = max(min(offset, log_.log_end_offset), log_.log_start_offset)
@@ -376,7 +376,7 @@ class MirrorFetcher:
         self._events.record("mirror-gap", str(partition), reason)
 
     async def _bounds(self, partition: Partition, epoch: int) -> tuple[int, int]:
-        """Returns where the source's log begins and ends. Raises `ApiError`, `ClientError`."""
+        """Returns the source's log start and end offsets. Raises `ApiError`, `ClientError`."""
         place = partition.topic, partition.index
         leaders = {place: Leader(self._broker, epoch)}
         start, end = [(await offsets_of(self._source, leaders, which))[place] for which in (EARLIEST, LATEST)]
@@ -410,7 +410,7 @@ def whole_batches(records: memoryview) -> memoryview:
     return records[: end_of_whole(records, 0)]
 
 
-def _with_epochs_here(records: memoryview, shift: EpochShift) -> memoryview:
+def _with_local_epochs(records: memoryview, shift: EpochShift) -> memoryview:
     """Returns the batches with their leader epochs converted to local ones."""
     if not shift:
         return records

@@ -35,7 +35,7 @@ log = logging.getLogger("sprawl.links.follower")
 _PAUSE: Final = 0.5
 """Seconds between leader lookups at the source."""
 
-_LOCATED_AT_ONCE: Final = 200
+_TOPICS_PER_LOOKUP: Final = 200
 """Topics per Metadata request, so that its response does not block the event loop for long."""
 
 _SAME_EPOCHS: Final = EpochShift()
@@ -51,7 +51,7 @@ class FollowerServices:
     clock: Clock
     raise_epochs: RaiseEpochs
     stop: Callable[[Partition, str], Awaitable[None]]
-    """Tells the controller that a mirror cannot continue. Raises `ApiError`, `ClientError`."""
+    """Reports to the controller that a mirror cannot continue. Raises `ApiError`, `ClientError`."""
     note: Callable[[str, str, str], None]
     follows_start: Callable[[str], bool]
     stale: Callable[[Partition, str], Awaitable[None]]
@@ -74,11 +74,11 @@ class LinkFollower:
         self.mirrors: dict[TopicIdPartition, MirrorPartition] = {}
         """All partitions to follow."""
         self.rate = LinkRate(source.settings.bytes_per_second)
-        self._at: dict[TopicIdPartition, int] = {}
+        self._source_brokers: dict[TopicIdPartition, int] = {}
         """The source broker from which each partition is fetched."""
-        self._lost: set[TopicIdPartition] = set()
+        self._unlocated: set[TopicIdPartition] = set()
         """Partitions whose leader at the source is unknown, or whose epoch here is too low."""
-        self._due = asyncio.Event()
+        self._lookup_due = asyncio.Event()
         self._new_epochs = asyncio.Event()
         """Cuts the pause between leader lookups short, because producers are waiting for the result."""
         self._fetchers: dict[int, tuple[MirrorFetcher, asyncio.Task[None]]] = {}
@@ -96,14 +96,14 @@ class LinkFollower:
 
     def leave(self, key: TopicIdPartition) -> None:
         self.mirrors.pop(key, None)
-        self._lost.discard(key)
-        broker = self._at.pop(key, None)
+        self._unlocated.discard(key)
+        broker = self._source_brokers.pop(key, None)
         if broker is not None:
             self._fetchers[broker][0].leave(key)
 
     def broker_of(self, key: TopicIdPartition) -> int | None:
         """Returns the broker that leads a partition at the source; None while that is not known."""
-        return None if key in self._lost else self._at.get(key)
+        return None if key in self._unlocated else self._source_brokers.get(key)
 
     async def run(self) -> None:
         """Follows until it is cancelled."""
@@ -111,38 +111,38 @@ class LinkFollower:
             self.locate_again(key)
         try:
             while True:
-                await self._due.wait()
-                self._due.clear()
+                await self._lookup_due.wait()
+                self._lookup_due.clear()
                 self._new_epochs.clear()
                 try:
                     await self._locate()
                 except (ApiError, ClientError) as problem:
                     log.debug("the source did not report its leaders, retrying: %s", problem)
-                    for key in self._lost:
+                    for key in self._unlocated:
                         self.mirrors[key].problem = str(problem)
-                if self._lost:
-                    self._due.set()
+                if self._unlocated:
+                    self._lookup_due.set()
                 await wait_for_event(self._new_epochs, _PAUSE)
         finally:
             tasks = [task for _, task in self._fetchers.values()]
             self._fetchers.clear()
-            self._at.clear()
+            self._source_brokers.clear()
             await cancel_all(tasks)
 
     def locate_again(self, key: TopicIdPartition) -> None:
-        """Asks the source for the leader of a partition."""
+        """Schedules a new lookup of the partition's leader at the source."""
         if key in self.mirrors:
-            self._lost.add(key)
-            self._due.set()
+            self._unlocated.add(key)
+            self._lookup_due.set()
 
     async def _locate(self) -> None:
         """Looks up the source's leaders for mirrors that have none, in batches. Raises `ApiError`, `ClientError`."""
         by_topic = defaultdict[str, list[TopicIdPartition]](list)
-        for key in self._lost:
+        for key in self._unlocated:
             by_topic[self.mirrors[key].partition.topic].append(key)
         names = list(by_topic)
-        for start in range(0, len(names), _LOCATED_AT_ONCE):
-            some = names[start : start + _LOCATED_AT_ONCE]
+        for start in range(0, len(names), _TOPICS_PER_LOOKUP):
+            some = names[start : start + _TOPICS_PER_LOOKUP]
             await self._locate_some(some, [key for name in some for key in by_topic[name]])
 
     async def _locate_some(self, topics: Sequence[str], keys: Sequence[TopicIdPartition]) -> None:
@@ -161,9 +161,9 @@ class LinkFollower:
             for topic in answer.topics
             if topic.error_code
         }
-        await self._leave_out_old({key: leaders[key][0] for key in keys if leaders.get(key, (-1,))[0] >= 0})
+        await self._skip_to_start_time({key: leaders[key][0] for key in keys if leaders.get(key, (-1,))[0] >= 0})
         too_low: dict[TopicIdPartition, int] = {}
-        for key in self._lost.intersection(keys):
+        for key in self._unlocated.intersection(keys):
             leader, epoch = leaders.get(key, (-1, -1))
             if leader < 0:
                 mirror = self.mirrors[key]
@@ -171,13 +171,13 @@ class LinkFollower:
             elif (wanted := self.mirrors[key].shift.to_here(epoch)) > self.mirrors[key].partition.leader_epoch:
                 too_low[key] = wanted
             else:
-                self._lost.discard(key)
+                self._unlocated.discard(key)
                 self._fetch_from(key, leader, epoch)
         if too_low:
             await self._services.raise_epochs(too_low)
 
-    async def _leave_out_old(self, brokers: Mapping[TopicIdPartition, int]) -> None:
-        """Lets new mirrors begin at the link's `start`. Raises `ApiError`, `ClientError`."""
+    async def _skip_to_start_time(self, brokers: Mapping[TopicIdPartition, int]) -> None:
+        """Starts new mirrors at the link's `start` time, skipping older records. Raises `ApiError`, `ClientError`."""
         start_ms = self._source.settings.start_ms
         known = {key: self.mirrors[key] for key in brokers if key in self.mirrors}
         new = {
@@ -203,12 +203,12 @@ class LinkFollower:
                     mirror.skip_to = first
 
     def _fetch_from(self, key: TopicIdPartition, broker: int, epoch: int) -> None:
-        before = self._at.get(key)
+        before = self._source_brokers.get(key)
         mirror = self.mirrors[key]
         if before is not None and before != broker:
             self._fetchers[before][0].leave(key)
         mirror.source_epoch = epoch
-        self._at[key] = broker
+        self._source_brokers[key] = broker
         self._fetcher(broker).follow(key, mirror)
 
     def _fetcher(self, broker: int) -> MirrorFetcher:
@@ -221,13 +221,13 @@ class LinkFollower:
         return running[0]
 
     def _fetcher_ended(self, broker: int, task: asyncio.Task[None]) -> None:
-        """Lets a new fetcher replace one that has failed."""
+        """Reports a failed fetcher, and schedules its partitions for a new one."""
         report_bug(task)
         running = self._fetchers.get(broker)
         if running is not None and running[1] is task:
             del self._fetchers[broker]
-            for key in [key for key, at in self._at.items() if at == broker]:
-                del self._at[key]
+            for key in [key for key, at in self._source_brokers.items() if at == broker]:
+                del self._source_brokers[key]
                 self.locate_again(key)
 
     async def _new_epoch(self, partition: Partition) -> None:

@@ -77,14 +77,14 @@ _HAS_MEMBERS: Final = (
     ErrorCode.REBALANCE_IN_PROGRESS,
     ErrorCode.NON_EMPTY_GROUP,
 )
-_WAIT: Final = 0.05
-_LONGEST_WAIT: Final = 60.0
+_BACKOFF_SECONDS: Final = 0.05
+_MAX_JOIN_WAIT_SECONDS: Final = 60.0
 """Time without a complete poll after which new groups may start here anyway, because the source may be lost."""
 
 
 @dataclass(frozen=True, slots=True)
 class GroupServices:
-    """The services of a node that this uses."""
+    """The services of a node that a `GroupFollower` uses."""
 
     node_id: int
     coordinator: GroupCoordinator
@@ -93,7 +93,7 @@ class GroupServices:
     ends: Callable[[Iterable[tuple[str, int]]], Awaitable[Mapping[tuple[str, int], int]]]
     """Returns high watermarks of partitions, without those of leaders that did not respond."""
     written: Callable[[str], Awaitable[Ends]]
-    """Returns the ends of the records that a link has written back, with the same omission."""
+    """Returns the end offsets that a link has written back, also without those of leaders that did not respond."""
     image: Callable[[], MetadataImage]
     clock: Clock
 
@@ -105,14 +105,14 @@ class _FollowedGroup:
     group: SourceGroup
     is_listed: bool = False
     at_source: SourceOffsets | None = None
-    """The positions that count as seen; None before the first exchange."""
+    """The source's positions that have been processed, or None before the first sync."""
     here: SourceOffsets = field(default_factory=dict)
     latest: SourceOffsets = field(default_factory=dict)
     """All positions at the source."""
     awaited_topics: set[str] = field(default_factory=set)
     """Topics with positions at the source that the link includes, and that are not here yet."""
     ends: Ends = field(default_factory=dict)
-    """The limits of the latest exchange."""
+    """The offsets below which both clusters had the same records at the latest sync."""
     changed_at: float | None = None
     """Time at which the group itself last changed a position at the source."""
     share_starts: dict[TopicNamePartition, tuple[int, int]] = field(default_factory=dict)
@@ -138,9 +138,9 @@ class GroupFollower:
         self._services = services
         self._groups: dict[str, _FollowedGroup] = {}
         """Groups that this node coordinates here."""
-        self._left_out: list[LinkFinding] = []
+        self._unsynced_findings: list[LinkFinding] = []
         """Findings about groups that the latest poll could not sync, because a coordinator was unknown."""
-        self._read_again: set[str] = set()
+        self._outdated_groups: set[str] = set()
         """Groups whose positions in the current poll are out of date, because a member has joined meanwhile."""
         self._written: Ends | None = None
         """End offsets of the records that were written back; None if not yet requested in this poll."""
@@ -161,8 +161,8 @@ class GroupFollower:
     async def poll(self) -> None:
         """Synchronizes the groups' offsets once. Raises `ApiError`, `ClientError`."""
         async with self._polling:
-            await self._exchange_all()
-        lasting = [finding for finding in self._left_out if finding.kind is not FindingKind.UNCHECKED]
+            await self._sync_all()
+        lasting = [finding for finding in self._unsynced_findings if finding.kind is not FindingKind.UNCHECKED]
         for failure in (*(followed.failure for followed in self._groups.values()), *lasting):
             if failure is not None:
                 raise ClientError(str(failure))
@@ -174,8 +174,8 @@ class GroupFollower:
         """
         lacking = {TopicNamePartition(offsets.topic, offsets.partition): offsets for offsets in only_there}
         async with self._polling:
-            await self._exchange_all()
-            findings = list(self._left_out)
+            await self._sync_all()
+            findings = list(self._unsynced_findings)
             async for followed in cooperatively(list(self._groups.values()), 32):
                 try:
                     findings += [followed.failure] if followed.failure else []
@@ -225,11 +225,11 @@ class GroupFollower:
             ends = await self._ends(positions)
             if all(position.offset <= ends.get((at.topic, at.partition), -1) for at, position in positions.items()):
                 break
-            await sleep(_WAIT)
+            await sleep(_BACKOFF_SECONDS)
         if followed.sendings != sendings:  # a concurrent poll has sent newer positions
             positions = {**positions, **followed.latest}
-        self._read_again.add(name)
-        await self._exchange(followed, positions, sends=False)
+        self._outdated_groups.add(name)
+        await self._sync_group(followed, positions, sends=False)
         if followed.awaited_topics:
             raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"{min(followed.awaited_topics)} is not mirrored yet")
         if any((at.topic, at.partition) not in followed.ends for at in positions):
@@ -244,11 +244,11 @@ class GroupFollower:
             return False
         now = self._services.clock.monotonic()
         since = min(self._waiting.get(name, now), self._polled_at)
-        if now - since > _LONGEST_WAIT or not self._source.settings.follows_group(name):
+        if now - since > _MAX_JOIN_WAIT_SECONDS or not self._source.settings.follows_group(name):
             return False
         image = self._services.image()
         topics = [*mirrors_of(image, self._link), *promoted_topics(image, self._link)]
-        if topics and not any(self._has(image, topic) for topic in topics):
+        if topics and not any(self._is_linked_topic(image, topic) for topic in topics):
             return False  # all have stopped or failed over
         listing = self._services.coordinator.listing_of(name)
         here = _FollowedGroup(SourceGroup(name, -1, "" if listing is None else listing.group_type))
@@ -267,14 +267,14 @@ class GroupFollower:
             positions = (await self._read([followed], stable=True))[followed.group.name]
             if positions is not ErrorCode.UNSTABLE_OFFSET_COMMIT:
                 return positions
-            await sleep(_WAIT)
+            await sleep(_BACKOFF_SECONDS)
 
-    # -- one look ---------------------------------------------------------------------------------------------------
+    # -- one poll ---------------------------------------------------------------------------------------------------
 
-    async def _exchange_all(self) -> None:
+    async def _sync_all(self) -> None:
         """Syncs all groups. If one fails, it records the failure and continues. Raises `ApiError`, `ClientError`."""
         began = self._services.clock.monotonic()
-        self._read_again.clear()
+        self._outdated_groups.clear()
         self._written = None
         groups = await self._coordinated_here()
         answers = await self._read(groups)
@@ -284,13 +284,15 @@ class GroupFollower:
             positions = answers[name]
             if isinstance(positions, ErrorCode):
                 followed.failure = refusal_finding(name, positions)
-            elif name not in self._read_again:
+            elif name not in self._outdated_groups:
                 try:
-                    followed.failure = await self._exchange(followed, positions, sends=not followed.group.has_members)
+                    followed.failure = await self._sync_group(followed, positions, sends=not followed.group.has_members)
                 except ApiError as refusal:
                     followed.failure = _not_copied(name, refusal, positions)
         self._polled_at = began
-        self._waiting = {name: since for name, since in self._waiting.items() if began - since < 2 * _LONGEST_WAIT}
+        self._waiting = {
+            name: since for name, since in self._waiting.items() if began - since < 2 * _MAX_JOIN_WAIT_SECONDS
+        }
 
     async def _coordinated_here(self) -> list[_FollowedGroup]:
         """Returns the mirrored groups that this broker coordinates. Raises `ApiError`, `ClientError`."""
@@ -301,10 +303,12 @@ class GroupFollower:
             await topic.ensure_topic()
         coordinators = {name: topic.leader_of(name) async for name in cooperatively(listed)}
         uncoordinated = [name for name, node in coordinators.items() if node is None or node < 0]
-        self._left_out = [_unchecked(name, "it currently has no coordinator in this cluster") for name in uncoordinated]
+        self._unsynced_findings = [
+            _unchecked(name, "it currently has no coordinator in this cluster") for name in uncoordinated
+        ]
         groups = [listed[name] for name, node in coordinators.items() if node == self._services.node_id]
         groups += await self._unlisted(listed)
-        known = {name: self._groups[name] for name in self._read_again if name in self._groups}
+        known = {name: self._groups[name] for name in self._outdated_groups if name in self._groups}
         for group in groups:
             followed = known[group.name] = self._groups.get(group.name) or _FollowedGroup(group)
             followed.group = group
@@ -329,21 +333,23 @@ class GroupFollower:
                     if positions and (forwards or deleted_at_source({}, positions)):
                         groups.append(replace(group, coordinator=await coordinator_of(self._source, name)))
                 except ApiError as refusal:
-                    self._left_out.append(
+                    self._unsynced_findings.append(
                         _not_sent(name, refusal.code, positions)
                         if positions and forwards
                         else _unchecked(name, str(refusal))
                     )
         return groups
 
-    async def _exchange(self, followed: _FollowedGroup, at_source: SourceOffsets, *, sends: bool) -> LinkFinding | None:
+    async def _sync_group(
+        self, followed: _FollowedGroup, at_source: SourceOffsets, *, sends: bool
+    ) -> LinkFinding | None:
         """Syncs a group's positions. With `sends`, it also copies local ones back, and returns the source's error.
 
         Raises `ApiError`, `ClientError`.
         """
         name = followed.group.name
         before = followed.at_source
-        if before is not None and _numbers(at_source) != _numbers(followed.latest):
+        if before is not None and _offsets_only(at_source) != _offsets_only(followed.latest):
             followed.changed_at = self._services.clock.monotonic()
         followed.latest = at_source
         sends = sends and self._source.settings.writes == FORWARD
@@ -506,7 +512,7 @@ class GroupFollower:
         forwards = self._source.settings.writes == FORWARD
         offsets = {}
         for at, position in positions.items():
-            if not self._has(image, at.topic):
+            if not self._is_linked_topic(image, at.topic):
                 continue
             promotion = self._promoted_at(at)
             shifted = promotion is not None or EPOCHS in topic_settings(image, at.topic)
@@ -529,7 +535,9 @@ class GroupFollower:
         offsets = await self._services.coordinator.offsets(followed.group.name, stable=False)
         image = self._services.image()
         return {
-            at: own for at, own in offsets if self._has(image, at.topic) and own.belongs_to(image.topics[at.topic].id)
+            at: own
+            for at, own in offsets
+            if self._is_linked_topic(image, at.topic) and own.belongs_to(image.topics[at.topic].id)
         }
 
     async def _start_offsets_here(self, followed: _FollowedGroup) -> dict[TopicNamePartition, CommittedOffset]:
@@ -545,7 +553,7 @@ class GroupFollower:
         image = self._services.image()
         topics = image.topics_by_id
         stored = self._services.coordinator.share_group(name).state.states.initialized
-        linked = [key for key in stored if key[0] in topics and self._has(image, topics[key[0]].name)]
+        linked = [key for key in stored if key[0] in topics and self._is_linked_topic(image, topics[key[0]].name)]
         states = self._services.share_states
         positions = {}
         for (topic_id, index), state in (await states.summaries(name, linked)).items():
@@ -624,13 +632,13 @@ class GroupFollower:
     def _promoted_at(self, at: TopicNamePartition) -> int | None:
         return promoted_at(self._services.image(), at.topic, at.partition)
 
-    def _has(self, image: MetadataImage, name: str) -> bool:
+    def _is_linked_topic(self, image: MetadataImage, name: str) -> bool:
         """Returns True if a topic here is the same as at the source."""
         topic = topic_settings(image, name).linked
         return topic.link == self._link and topic.state in (MirrorState.FOLLOWING, MirrorState.PROMOTED)
 
 
-def _numbers(positions: SourceOffsets) -> dict[TopicNamePartition, int]:
+def _offsets_only(positions: SourceOffsets) -> dict[TopicNamePartition, int]:
     return {at: position.offset for at, position in positions.items()}
 
 

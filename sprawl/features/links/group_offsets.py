@@ -18,9 +18,10 @@ from sprawl.base.contract.fields import with_fields
 from sprawl.broker.groups.offsets import CommittedOffset, GroupOffsets, OffsetOrigin, TopicNamePartition
 from sprawl.broker.share.record_states import RecordStateBatch
 
-_RENEWED_MS: Final = 86_400_000
-"""Age at which an unchanged offset is committed again, or it would expire here even while the group is active at the
-source."""
+_RECOMMIT_AGE_MS: Final = 86_400_000
+"""The age at which an unchanged offset is committed again, so that it does not expire here while the group is active at
+the source.
+"""
 SourceOffsets = Mapping[TopicNamePartition, CommittedOffset]
 Ends = Mapping[tuple[str, int], int]
 """Offsets below which both clusters have the same records. An offset above would make consumers skip records."""
@@ -165,9 +166,9 @@ def commits_in_transactions(here: SourceOffsets) -> bool:
 def share_start(start: int, lag: int, end: int, earlier: int | None) -> int:
     """Returns an offset below which a share group has finished all records at the source.
 
-    Kafka stores a start offset only with the next acknowledgement, so `start` is before the last finished records. The
-    `lag` of unfinished records narrows it down. `end`: the end here before the source responded. `earlier`: the result
-    at the last poll, if `start` was the same.
+    Kafka stores a start offset only with the next acknowledgment, so `start` is before the last finished records. The
+    `lag` of unfinished records narrows it down. `end` is the local end offset from before the source's response.
+    `earlier` is the result of the last poll, if `start` was the same then.
     """
     if lag == 0:
         return max(start, end)
@@ -209,4 +210,4 @@ def _is_new(at: TopicNamePartition, at_source: SourceOffsets, before: SourceOffs
 def _is_same(present: CommittedOffset, wanted: CommittedOffset) -> bool:
     """Returns True if the offset need not be written again."""
     same = (present.offset, present.metadata) == (wanted.offset, wanted.metadata)
-    return same and wanted.committed_ms - present.committed_ms < _RENEWED_MS
+    return same and wanted.committed_ms - present.committed_ms < _RECOMMIT_AGE_MS

@@ -58,23 +58,25 @@ async def read_group_settings(source: SourceCluster, context: DecisionContext) -
     for describing in settings_requests(sorted(filter(source.settings.follows_group, names)), None, ConfigKind.GROUP):
         for name, settings in (await source.read(describing, read_settings)).items():
             groups[name] = (
-                settings if isinstance(settings, ErrorCode) else _needed(settings, kinds.get(name), context.broker)
+                settings
+                if isinstance(settings, ErrorCode)
+                else _required_settings(settings, kinds.get(name), context.broker)
             )
     return groups
 
 
-def _needed(settings: SourceSettings, kind: str | None, broker: BrokerConfig) -> dict[str, str]:
+def _required_settings(settings: SourceSettings, kind: str | None, broker: BrokerConfig) -> dict[str, str]:
     needed = {name: setting.value for name, setting in settings.items() if setting.origin == ConfigSource.GROUP}
     for name, setting in settings.items() if kind in (SHARE, STREAMS) else ():
         definition = GROUP_DEFINITIONS.get(name)
         if definition is not None and name.startswith(f"{kind}.") and not definition.internal:
             inherited = getattr(broker, attribute(f"group.{name}"), definition.default)
-            if inherited is not None and _meaning(name, setting.value) != inherited:
+            if inherited is not None and _parsed_value(name, setting.value) != inherited:
                 needed[name] = setting.value
     return canonical(GROUP_DEFINITIONS, needed)
 
 
-def _meaning(name: str, value: str) -> object:
+def _parsed_value(name: str, value: str) -> object:
     try:
         return GROUP_DEFINITIONS[name].parse(value)
     except ValueError:

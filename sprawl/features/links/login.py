@@ -29,9 +29,9 @@ _URL: Final = "sasl.oauthbearer.token.endpoint.url"
 _CLIENT: Final = "sasl.oauthbearer.client.credentials.client"
 EXTENSION: Final = "extension_"
 """Prefix of options in `sasl.jaas.config` that are sent with the token."""
-_SECONDS: Final = 10.0
+_TOKEN_TIMEOUT_SECONDS: Final = 10.0
 _MAX_BYTES: Final = 64 * 1024
-_USED_PART: Final = 0.5
+_RENEWAL_FRACTION: Final = 0.5
 """Fraction of a token's lifetime after which it is renewed."""
 
 
@@ -89,7 +89,7 @@ class LinkLogin:
         self._runtime = runtime
         self._token = ""
         self._renew_at = 0.0
-        self._asking = asyncio.Lock()
+        self._credentials_lock = asyncio.Lock()
         self._signer: AwsSigner | None = None
 
     async def prove(self, client: KafkaClient, host: str) -> int:
@@ -122,12 +122,12 @@ class LinkLogin:
             self._signer = self._signer or AwsSigner(identity.options)
             return self._signer.message(host)
 
-        async with self._asking:
+        async with self._credentials_lock:
             return Credentials(AWS_MSK_IAM, "", await self._runtime.in_thread(sign))
 
     async def _bearer(self, grant: TokenGrant) -> Credentials:
         """Returns OAUTHBEARER credentials, and renews the token when it is due. Raises `SaslError`."""
-        async with self._asking:
+        async with self._credentials_lock:
             if not self._token or self._runtime.clock.monotonic() >= self._renew_at:
                 await self._get_token(grant)
         parts = {"auth": f"Bearer {self._token}", **grant.extensions}
@@ -138,7 +138,7 @@ class LinkLogin:
         form = {"grant_type": "client_credentials", **({"scope": grant.scope} if grant.scope else {})}
         basic = b64encode(f"{quote_plus(grant.client)}:{quote_plus(grant.secret)}".encode()).decode()
         try:
-            async with asyncio.timeout(_SECONDS):
+            async with asyncio.timeout(_TOKEN_TIMEOUT_SECONDS):
                 answer = await http_request(
                     self._runtime.network,
                     "POST",
@@ -157,7 +157,7 @@ class LinkLogin:
         except (ValueError, KeyError, TypeError, RecursionError):
             raise SaslError(f"no token from {_URL}, status {answer.status}: check the client's ID and secret") from None
         self._token = token
-        self._renew_at = self._runtime.clock.monotonic() + _USED_PART * seconds
+        self._renew_at = self._runtime.clock.monotonic() + _RENEWAL_FRACTION * seconds
 
 
 def check_security(settings: LinkSettings) -> None:

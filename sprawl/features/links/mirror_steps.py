@@ -63,21 +63,21 @@ class Truncate:
 
 @dataclass(frozen=True, slots=True)
 class KnowEpoch:
-    """Nothing is lost: the last record here has this leader epoch at the source."""
+    """Records the source's leader epoch for the last local record. No truncation is needed."""
 
     epoch: int
 
 
 @dataclass(frozen=True, slots=True)
 class BeginAt:
-    """Begins an empty log at this offset, which may be before the present one."""
+    """Resets an empty log to this offset, which may be lower than its current one."""
 
     offset: int
 
 
 @dataclass(frozen=True, slots=True)
 class SkipTo:
-    """Asks for records from this offset on, because the source has deleted those before it."""
+    """Fetches from this offset onward, because the source has deleted the earlier records."""
 
     offset: int
 
@@ -96,14 +96,14 @@ class AskBounds:
 
 @dataclass(frozen=True, slots=True)
 class LocateAgain:
-    """Asks the source which of its brokers leads the partition."""
+    """Looks up the partition's leader at the source again."""
 
     error: ErrorCode
 
 
 @dataclass(frozen=True, slots=True)
 class GiveUp:
-    """The mirror cannot continue by itself."""
+    """Stops the mirror, which cannot continue without an operator."""
 
     reason: str
 
@@ -129,15 +129,17 @@ def next_step(end: MirrorEnd, answer: PartitionData) -> Step:
         kept = _common_end(end, diverging.epoch, diverging.end_offset)
         if end.shift and kept == end.offset:
             return KnowEpoch(diverging.epoch)
-        return _lose(end, kept)
+        return _truncate_or_stop(end, kept)
     if not end.is_empty and answer.log_start_offset >= end.offset and len(answer.records or b"") >= HEADER_SIZE:
         first = read_header(answer.records or b"")
         if first.record_count and first.base_offset < end.offset:
-            return _lose(end, first.base_offset)  # the source has also deleted the offset at which the logs diverged
+            return _truncate_or_stop(
+                end, first.base_offset
+            )  # the source has also deleted the offset at which the logs diverged
     return Append()
 
 
-def _lose(end: MirrorEnd, offset: int) -> Step:
+def _truncate_or_stop(end: MirrorEnd, offset: int) -> Step:
     return GiveUp(f"the source has lost records from offset {offset} onward") if end.is_diskless else Truncate(offset)
 
 

@@ -116,7 +116,7 @@ def _unpacked(outer: _OldMessage) -> list[_OldMessage]:
         return [outer]
     packed = bytes(outer.record.value or b"")
     if outer.codec is Codec.LZ4 and not outer.format:
-        packed = _with_right_checksum(packed)
+        packed = _with_repaired_checksum(packed)
     records = [inner.record for inner in _messages(memoryview(decompress(outer.codec, packed)))]
     if not records:
         raise ProtocolError(f"the compressed record at offset {outer.record.offset} is empty")
@@ -128,7 +128,7 @@ def _unpacked(outer: _OldMessage) -> list[_OldMessage]:
     return [_OldMessage(record, outer.format, outer.codec, outer.log_append_time) for record in records]
 
 
-def _with_right_checksum(frame: bytes) -> bytes:
+def _with_repaired_checksum(frame: bytes) -> bytes:
     """Repairs the LZ4 header checksum, which is wrong in format 0 (KIP-57), by trying all 256 values."""
     for checksum in range(256):
         header = frame[:_LZ4_CHECKSUM_AT] + bytes([checksum])

@@ -47,10 +47,10 @@ def with_progress(
     findings: Sequence[LinkFinding] | None = None,
     all_compared_ms: int | None = None,
 ) -> LinkDetails:
-    """Returns a link with the lag of each topic, and the sides on which its groups read.
+    """Returns a link's details, with the lag of each topic and the cluster from which each group consumes.
 
-    `link`: as the controller knows it. `nodes`: the partitions and groups of each node. `silent`: nodes that did not
-    respond, so that the lag of their partitions is unknown. `findings`: None if the link is not verified yet.
+    `link` is the controller's view, and `nodes` has the partitions and groups of each broker. The `silent` brokers did
+    not respond, so the lag of their partitions is unknown. `findings` is None if the link is not verified yet.
     """
     parts = _by_topic(nodes)
     groups = [LinkGroup(group.group, _side(group)) for node in nodes for group in node.groups]
@@ -203,12 +203,12 @@ def with_losses(rows: Sequence[TopicOutcome], nodes: Collection[LinkProgress]) -
     """Adds the records that would be lost to the plan of a failover. `nodes`: as for `with_progress`."""
     parts = _by_topic(nodes)
     return [
-        TopicOutcome(row.topic, row.problem, "; ".join(filter(None, (_loss(parts[row.topic]), row.note))))
+        TopicOutcome(row.topic, row.problem, "; ".join(filter(None, (_describe_loss(parts[row.topic]), row.note))))
         for row in rows
     ]
 
 
-def _loss(parts: Sequence[FollowedPartition]) -> str:
+def _describe_loss(parts: Sequence[FollowedPartition]) -> str:
     if not parts or any(part.source_end is None for part in parts):
         return "loses an unknown number of records"
     if not any(part.problem for part in parts):
@@ -233,12 +233,12 @@ def _written_back(link: KnownLink, partitions: Sequence[WrittenBackPartition]) -
         else:
             topic.lag += max(part.end - part.source_end, 0)
         if part.left_behind is not None:
-            topic.next_steps.append(_copying(link.settings["bootstrap.servers"], part, part.left_behind))
+            topic.next_steps.append(_copy_command(link.settings["bootstrap.servers"], part, part.left_behind))
     return list(topics.values())
 
 
-def _copying(source: str, partition: WrittenBackPartition, left: LeftBehind) -> str:
-    """Returns a command for records that another producer wrote to the former source."""
+def _copy_command(source: str, partition: WrittenBackPartition, left: LeftBehind) -> str:
+    """Returns a command that copies the records that another producer wrote to the former source."""
     topic = quote(partition.topic)
     count = "" if left.count is None else f" --count {left.count}"
     return (

@@ -111,7 +111,7 @@ class LinkOrders:
         finally:
             await source.close()
 
-    async def _checked(self, name: str, settings: Mapping[str, str], before: Mapping[str, str]) -> None:
+    async def _validate(self, name: str, settings: Mapping[str, str], before: Mapping[str, str]) -> None:
         """Validates a link's name and settings. Raises `ApiError`."""
         check_link_name(name)
         wanted = LinkSettings.of(settings)
@@ -125,18 +125,18 @@ class LinkOrders:
                 raise ApiError(ErrorCode.POLICY_VIOLATION, reason)
 
     async def plan(self, order: NewLinkOrder) -> LinkPlan:
-        """Asks the source for its topics, and changes nothing."""
+        """Returns the plan for a new link from the source's topics, without changing anything."""
         name = order.link_name
         settings = with_start_time(with_normalized_case(order.settings), self._runtime.clock.wall_ms())
         changes.create_link(self._quorum.proposed, name, settings)
-        await self._checked(name, settings, {})
+        await self._validate(name, settings, {})
         async with self._source(name, settings) as source:
             return await survey(self._controller.context(), self._nodes, name, source)
 
     async def create(self, order: NewLinkOrder) -> KnownLink:
         name = order.link_name
         settings = with_start_time(with_normalized_case(order.settings), self._runtime.clock.wall_ms())
-        await self._checked(name, settings, {})
+        await self._validate(name, settings, {})
         await self._controller.commit(
             lambda context: (
                 changes.create_link(context.image, name, self._secrets.seal(settings))
@@ -164,9 +164,9 @@ class LinkOrders:
         values = {key: value for key, value in wanted.items() if value is not None}
         if wanted.keys() != {changes.PAUSED}:
             after = self._secrets.open({key: value for key, value in before.items() if key not in wanted}) | values
-            await self._checked(name, after, before)
+            await self._validate(name, after, before)
             if values.get("writes") == FORWARD != before.get("writes"):
-                await self._check_rights(name, after)
+                await self._check_permissions(name, after)
         sealed = dict.fromkeys(wanted) | self._secrets.seal(values)
         if not order.plan:
             await self._controller.commit(
@@ -177,7 +177,7 @@ class LinkOrders:
             )
         return self._describe_now(name)
 
-    async def _check_rights(self, name: str, settings: Mapping[str, str]) -> None:
+    async def _check_permissions(self, name: str, settings: Mapping[str, str]) -> None:
         """Checks that the link's user has the required permissions on all its topics. Raises `ApiError`."""
         async with self._source(name, settings) as source:
             topics = list(filter(source.settings.follows, changes.mirrors_of(self._quorum.proposed, name)))

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from sprawl.broker.partitions.partition import Partition
 
 RANGE: Final = 2**32
-"""Number of ids of each cluster. The first range is that of Kafka, and of older ids."""
+"""The size of each cluster's producer ID range. Kafka, and IDs from before the first link, use the first range."""
 _ACTIVE_MINUTES: Final = 10
 
 
@@ -44,7 +44,9 @@ def may_be_own(image: MetadataImage, producer_id: int) -> bool:
 
 
 async def low_ids(partitions: Iterable[Partition], now_ms: int) -> list[LowProducer]:
-    """Returns producers with ids of the first range: all in topics of links, and the active ones in other topics."""
+    """Returns the producers with IDs in the first range: all of them in linked topics, and the active ones
+    elsewhere.
+    """
     producers: dict[tuple[str, int], LowProducer] = {}
     async for partition in cooperatively(list(partitions)):
         is_linked = bool(partition.config.sprawl_link or partition.config.sprawl_link_promoted)

@@ -15,10 +15,10 @@ class LinkRate:
         """Sets the limit in bytes/s; -1 means unlimited."""
         self._limit = bytes_per_second
         self.share = 1.0
-        """Part of the limit that this node may use."""
+        """The fraction of the limit that this broker may use."""
         self.total = 0
         """Bytes that were copied here."""
-        self._paid_at = 0.0
+        self._next_fetch_at = 0.0
 
     def max_bytes(self, usual: int) -> int:
         """Returns the fetch size that uses at most half a second of the limit."""
@@ -29,5 +29,5 @@ class LinkRate:
         self.total += size
         if self._limit < 0:
             return 0.0
-        self._paid_at = max(self._paid_at, now) + size / (self._limit * self.share)
-        return self._paid_at - now
+        self._next_fetch_at = max(self._next_fetch_at, now) + size / (self._limit * self.share)
+        return self._next_fetch_at - now

@@ -184,7 +184,7 @@ class LinkRoutes(HttpRoutes):
         return with_findings(rows, verification, obstacles)
 
     async def _verified(self, call: ApiCall, node_call: NodeCall[Order, A], order: Order) -> A | LinkVerification:
-        """Asks for a verification. An older controller, or unusable settings of the link, give a finding."""
+        """Requests a verification. Reports an older controller or invalid link settings as a finding."""
         try:
             return await self._order(call, node_call, order)
         except ApiError as refusal:

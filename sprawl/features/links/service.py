@@ -55,7 +55,7 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 
 log = logging.getLogger("sprawl.links.service")
 
-_CHANGE_SECONDS: Final = 2.0
+_OFFSET_REFRESH_SECONDS: Final = 2.0
 """Timeout for refreshing a group's offsets before its first member joins."""
 _UNREADY_SECONDS: Final = 0.5
 """Delay before rechecking partitions that were still opening."""
@@ -96,7 +96,7 @@ class _RunningLink:
         self._watching: list[asyncio.Task[None]] = []
 
     def watch(self, image: Callable[[], MetadataImage], controller: Controller, clock: Clock, poll: Survey) -> None:
-        """Does the work of the active controller."""
+        """Starts the link's tasks that run only on the active controller."""
         watcher = self.watcher = LinkWatcher(self._name, self.source, controller, image, clock)
 
         async def run() -> None:
@@ -259,7 +259,7 @@ class LinkService:
         return None
 
     def _share_limits(self, image: MetadataImage) -> None:
-        """Lets each node use its part of a link's limit."""
+        """Sets this broker's share of each link's rate limit."""
         for name, link in self._links.items():
             if link.source.settings.bytes_per_second >= 0 and link.follower.mirrors:
                 whole = sum(len(image.topics[topic].partitions) for topic in mirrors_of(image, name))
@@ -274,7 +274,7 @@ class LinkService:
         asking = [asyncio.create_task(link.groups.bring_up_to_date(group)) for link in links]
         if not asking:
             return
-        done, late = await asyncio.wait(asking, timeout=_CHANGE_SECONDS)
+        done, late = await asyncio.wait(asking, timeout=_OFFSET_REFRESH_SECONDS)
         await cancel_all(late)
         problems = [problem for task in done if (problem := task.exception()) is not None]
         for problem in problems:
@@ -321,7 +321,7 @@ class LinkService:
     # -- for operators ----------------------------------------------------------------------------------------------
 
     def add_watched(self, known: KnownLink) -> None:
-        """Adds what the controller has seen of a link's source."""
+        """Adds the controller's observations of the source to a link's description."""
         link = self._links.get(known.name)
         if link is None or link.watcher is None:
             known.problem = self._unusable.get(known.name, known.problem)

@@ -53,9 +53,9 @@ ANY: Final = -1
 OPTIONAL: Final = "optional"
 """Channel for requests that a managed service may answer by closing the connection."""
 _CONNECT_SECONDS: Final = 10.0
-_ANSWER_SECONDS: Final = 30.0
-_DESCRIBED_AT_ONCE: Final = 200
-_USED_PART: Final = 0.5
+_REQUEST_TIMEOUT_SECONDS: Final = 30.0
+_RESOURCES_PER_REQUEST: Final = 200
+_RENEWAL_FRACTION: Final = 0.5
 """Fraction of a SASL session's lifetime after which it is renewed. The rest is for in-flight requests."""
 
 
@@ -68,10 +68,10 @@ def settings_requests(
         DescribeConfigsRequest(
             resources=[
                 DescribeConfigsResource(resource_type=kind, resource_name=resource, configuration_keys=keys)
-                for resource in resources[start : start + _DESCRIBED_AT_ONCE]
+                for resource in resources[start : start + _RESOURCES_PER_REQUEST]
             ]
         )
-        for start in range(0, len(resources), _DESCRIBED_AT_ONCE)
+        for start in range(0, len(resources), _RESOURCES_PER_REQUEST)
     ]
 
 
@@ -129,13 +129,13 @@ class SourceCluster:
         self._addresses: dict[int, tuple[str, int]] = {}
         """Addresses of the brokers, from the latest metadata."""
         self._connections: dict[tuple[int, str], _SourceConnection] = {}
-        self._turns: defaultdict[tuple[int, str], asyncio.Lock] = defaultdict(asyncio.Lock)
-        """Keep the requests of a channel in order while its connection is opened, or its login is renewed."""
+        self._channel_locks: defaultdict[tuple[int, str], asyncio.Lock] = defaultdict(asyncio.Lock)
+        """Locks that keep a channel's requests in order during a reconnect or a reauthentication."""
         self._for_client = settings.for_client()
         self._login = LinkLogin(self._for_client, runtime) if settings.uses_sasl else None
         self._context: ssl.SSLContext | None = None
         self._closed = False
-        self._known_answers: dict[str, bytes] = {}
+        self._response_digests: dict[str, bytes] = {}
         """Digests of the latest responses, by subject."""
         self.wrong_addresses: dict[tuple[str, int], str] = {}
         """Addresses that led to another cluster at the latest attempt, each with a description."""
@@ -147,7 +147,7 @@ class SourceCluster:
         broker: int = ANY,
         *,
         channel: str = "",
-        timeout: float = _ANSWER_SECONDS,
+        timeout: float = _REQUEST_TIMEOUT_SECONDS,
         version: int | None = None,
     ) -> R:
         """Sends a request with `version` or an older one. Raises `ClientError`."""
@@ -167,16 +167,16 @@ class SourceCluster:
         """Like `read`, but returns None if the response for this `subject` is unchanged. Raises `ClientError`."""
         body, version = await self._unparsed(request, ANY, "")
         digest = blake2b(body, digest_size=16).digest()
-        if self._known_answers.get(subject) == digest:
+        if self._response_digests.get(subject) == digest:
             return None
         news = await self._parsed(request, body, version, read)
-        self._known_answers[subject] = digest
+        self._response_digests[subject] = digest
         return news
 
     async def _unparsed(self, request: Request, broker: int, channel: str) -> tuple[bytes, int]:
         client = await self._client(broker, channel)
         version = client.version_for(type(request))
-        return bytes(await client.request_bytes(request, version, _ANSWER_SECONDS)), version
+        return bytes(await client.request_bytes(request, version, _REQUEST_TIMEOUT_SECONDS)), version
 
     async def _parsed(self, request: Request, body: bytes, version: int, read: Callable[[R], T]) -> T:
         def parse() -> T:
@@ -189,10 +189,10 @@ class SourceCluster:
 
     def forget_answers(self) -> None:
         """Clears the digests, so that `news` treats every response as changed."""
-        self._known_answers.clear()
+        self._response_digests.clear()
 
     async def version_of(self, request: type[Request], broker: int = ANY) -> int:
-        """Returns the newest version of a request that both sides know; -1 if there is none. Raises `ClientError`."""
+        """Returns the newest version of a request that both sides support, or -1. Raises `ClientError`."""
         client = await self._client(broker, "")
         try:
             return client.version_for(request)
@@ -254,18 +254,18 @@ class SourceCluster:
     async def _client(self, broker: int, channel: str) -> KafkaClient:
         """Returns a channel's client, after reconnecting or reauthenticating if necessary. Raises `ClientError`."""
         key = broker, channel
-        async with self._turns[key]:
+        async with self._channel_locks[key]:
             connection = self._connections.get(key)
             if connection is not None and self._runtime.clock.monotonic() >= connection.renew_at:
-                await self._renew(connection)
+                await self._reauthenticate(connection)
             if connection is None or not connection.client.connected:
                 connection = self._connections[key] = await self._open(broker)
             return connection.client
 
-    async def _renew(self, connection: _SourceConnection) -> None:
+    async def _reauthenticate(self, connection: _SourceConnection) -> None:
         """Reauthenticates. On failure it closes the connection, and the reconnect reports the reason."""
         try:
-            await self._log_in(connection)
+            await self._authenticate(connection)
         except (SaslError, ClientError) as problem:
             log.debug("link %s: reauthentication failed, reconnecting: %s", self._link, problem)
             connection.client.abort()
@@ -273,12 +273,14 @@ class SourceCluster:
             connection.client.abort()  # the broker accepts no other request in the middle of a login
             raise
 
-    async def _log_in(self, connection: _SourceConnection) -> None:
+    async def _authenticate(self, connection: _SourceConnection) -> None:
         """Authenticates a connection, and sets its reauthentication time. Raises `SaslError`, `ClientError`."""
         if self._login is not None:
             began = self._runtime.clock.monotonic()
             lifetime_ms = await self._login.prove(connection.client, connection.host)
-            connection.renew_at = began + max(_USED_PART * lifetime_ms / 1000, 1.0) if lifetime_ms > 0 else math.inf
+            connection.renew_at = (
+                began + max(_RENEWAL_FRACTION * lifetime_ms / 1000, 1.0) if lifetime_ms > 0 else math.inf
+            )
 
     async def _open(self, broker: int, client_id: str = "") -> _SourceConnection:
         """Connects to the first address that leads to the source. Raises `ClientError`."""
@@ -290,7 +292,7 @@ class SourceCluster:
             )
             connection = _SourceConnection(client, host)
             try:
-                await client.connect(host, port, partial(self._log_in, connection))
+                await client.connect(host, port, partial(self._authenticate, connection))
                 await self._check_cluster(client, host, port)
             except SaslError as problem:
                 problems.append(f"{listeners.address(host, port)}: {problem}")

@@ -51,13 +51,13 @@ from sprawl_protocol.messages import (
 
 SHARE: Final = "share"
 STREAMS: Final = "streams"
-_AT_ONCE: Final = 100
-"""Groups whose positions are asked for in one round trip."""
-_BY_NAME: Final = 9
+_GROUPS_PER_REQUEST: Final = 100
+"""The maximum number of groups whose positions are fetched in one round trip."""
+_LAST_VERSION_WITH_NAMES: Final = 9
 """The last version of OffsetFetch and OffsetCommit that identifies topics by name."""
-_SEVERAL_GROUPS: Final = 8
-_STABLE_OFFSETS: Final = 7
-_SEVERAL_COORDINATORS: Final = 4
+_BATCHED_OFFSET_FETCH_VERSION: Final = 8
+_REQUIRE_STABLE_VERSION: Final = 7
+_BATCHED_FIND_COORDINATOR_VERSION: Final = 4
 _WITHOUT_MEMBERS: Final = ("Empty", "Dead")
 _NO_GROUP: Final = (ErrorCode.NONE, ErrorCode.GROUP_ID_NOT_FOUND)
 _HIDDEN_TOPIC: Final = (ErrorCode.TOPIC_AUTHORIZATION_FAILED, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
@@ -98,7 +98,7 @@ async def list_groups(source: SourceCluster) -> dict[str, SourceGroup]:
 
 async def coordinator_of(source: SourceCluster, group: str) -> int:
     """Returns the ID of a group's coordinator at the source. Raises `ApiError`, `ClientError`."""
-    several = await source.version_of(FindCoordinatorRequest) >= _SEVERAL_COORDINATORS
+    several = await source.version_of(FindCoordinatorRequest) >= _BATCHED_FIND_COORDINATOR_VERSION
     request = FindCoordinatorRequest(key="" if several else group, key_type=0)
     if several:
         request.coordinator_keys = [group]
@@ -127,8 +127,8 @@ async def read_positions(
         alike.setdefault((group.coordinator, group.kind == SHARE), []).append(group.name)
     positions: dict[str, SourcePositions | ErrorCode] = {}
     for (broker, is_share), names in alike.items():
-        for start in range(0, len(names), _AT_ONCE):
-            some = names[start : start + _AT_ONCE]
+        for start in range(0, len(names), _GROUPS_PER_REQUEST):
+            some = names[start : start + _GROUPS_PER_REQUEST]
             if is_share:
                 positions |= await _start_offsets(source, broker, some)
             else:
@@ -139,9 +139,9 @@ async def read_positions(
 async def _committed_offsets(
     source: SourceCluster, broker: int, groups: Sequence[str], *, stable: bool
 ) -> dict[str, SourcePositions | ErrorCode]:
-    version = min(await source.version_of(OffsetFetchRequest, broker), _BY_NAME)
-    stable = stable and version >= _STABLE_OFFSETS
-    if version >= _SEVERAL_GROUPS:
+    version = min(await source.version_of(OffsetFetchRequest, broker), _LAST_VERSION_WITH_NAMES)
+    stable = stable and version >= _REQUIRE_STABLE_VERSION
+    if version >= _BATCHED_OFFSET_FETCH_VERSION:
         wanted = [OffsetFetchRequestGroup(group_id=group, topics=None) for group in groups]
         request = OffsetFetchRequest(groups=wanted, require_stable=stable)
         answer = await source.ask(request, OffsetFetchResponse, broker, version=version)
@@ -239,7 +239,7 @@ async def write_positions(
             for index, position in partitions
         ]
         request.topics.append(OffsetCommitRequestTopic(name=name, partitions=parts))
-    answer = await source.ask(request, OffsetCommitResponse, group.coordinator, version=_BY_NAME)
+    answer = await source.ask(request, OffsetCommitResponse, group.coordinator, version=_LAST_VERSION_WITH_NAMES)
     return {
         TopicNamePartition(topic.name, partition.partition_index): error_code(partition.error_code)
         for topic in answer.topics

@@ -47,9 +47,9 @@ _EVERY: Final = 5.0
 _TIERED: Final = ("remote.storage.enable", "redpanda.remote.read")
 _ESTIMATE_SECONDS: Final = 10.0
 _SAMPLE_WAIT_MS: Final = 3000
-_WITH_RIGHTS: Final = 8
-_WITH_IDS: Final = 10
-"""Versions of Metadata."""
+_AUTHORIZED_OPERATIONS_VERSION: Final = 8
+_TOPIC_IDS_VERSION: Final = 10
+"""The first versions of Metadata with authorized operations and with topic IDs."""
 _WITHOUT_IDS: Final = (
     "the source has no topic IDs, which a link needs to detect a re-created topic: upgrade the source to Apache "
     "Kafka 2.8 or newer with inter.broker.protocol.version 2.8 or higher, or use MirrorMaker"
@@ -83,22 +83,22 @@ async def survey(context: DecisionContext, nodes: BrokerRequests, link: str, sou
     followed = [row for row in topics if not row.problem]
     new = [row for row in followed if row.topic not in image.topics]
     needed = None if sizes is None else sum(row.bytes or 0 for row in new)
-    room = None if context.broker.log_diskless_enable else await _room(context, nodes)
-    has_ids = await source.version_of(MetadataRequest) >= _WITH_IDS and not (
+    room = None if context.broker.log_diskless_enable else await _free_capacity(context, nodes)
+    has_ids = await source.version_of(MetadataRequest) >= _TOPIC_IDS_VERSION and not (
         matching and all(topic.topic_id == NO_ID for topic in matching)
     )
     return LinkPlan(
         name=link,
         source_id=answer.cluster_id,
         topics=topics,
-        summary=summary(len(followed), needed, settings) + _about_tiers(estimates),
+        summary=summary(len(followed), needed, settings) + _tiered_size_note(estimates),
         problem=why_no_room(needed, room, settings) if has_ids else _WITHOUT_IDS,
     )
 
 
 async def all_topics(source: SourceCluster) -> MetadataResponse:
     """Returns the metadata of all topics, with the permissions of the link's user. Raises `ClientError`."""
-    with_rights = await source.version_of(MetadataRequest) >= _WITH_RIGHTS
+    with_rights = await source.version_of(MetadataRequest) >= _AUTHORIZED_OPERATIONS_VERSION
     request = MetadataRequest(
         topics=None, allow_auto_topic_creation=False, include_topic_authorized_operations=with_rights
     )
@@ -162,7 +162,7 @@ async def _estimated_size(source: SourceCluster, topic: MetadataResponseTopic) -
     return len(sample) * sum(counts.values()) // (batches[-1][1].next_offset - batches[0][1].base_offset)
 
 
-def _about_tiers(estimates: Mapping[str, int | None]) -> str:
+def _tiered_size_note(estimates: Mapping[str, int | None]) -> str:
     unknown = [name for name, size in estimates.items() if size is None]
     if unknown:
         return f"; not counted, because their size in the source's tiered storage is unknown: {some_names(unknown)}"
@@ -243,8 +243,8 @@ def _log_dirs(answer: DescribeLogDirsResponse) -> DescribeLogDirsResponse:
     return answer
 
 
-async def _room(context: DecisionContext, nodes: BrokerRequests) -> int | None:
-    """Returns the bytes of records that fit if replicas spread evenly; None if no broker reports its space.
+async def _free_capacity(context: DecisionContext, nodes: BrokerRequests) -> int | None:
+    """Returns the free capacity for records if replicas are spread evenly, or None if no broker reports its space.
 
     Raises `ApiError`.
     """

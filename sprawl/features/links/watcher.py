@@ -35,7 +35,7 @@ from sprawl_protocol.messages import (
 
 _EVERY: Final = 5.0
 """Seconds between polls."""
-_COMMITTED_AT_ONCE: Final = 50
+_TOPICS_PER_COMMIT: Final = 50
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,7 +72,7 @@ class LinkWatcher:
         self._done: tuple[object, ...] = ()
         """Parts of the image at the end of the latest poll, if nothing was left to do."""
         self._settled: dict[str, tuple[SourceTopic, TopicImage | None, OwnTopicSettings]] = {}
-        """Topics that needed no change, with what was known of them at the source and here."""
+        """Topics that needed no change, with their source and local state at that time."""
         self.source_id = ""
         """Cluster id of the source; empty until it has responded."""
         self.looked_at: int | None = None
@@ -105,7 +105,7 @@ class LinkWatcher:
         self.source_id = seen.answer.cluster_id or ""
         check_source(seen.answer, self._image().cluster_id)
         await self._remember_source(seen.answer)
-        if await self._ask_settings([topic.name for topic in seen.followed]) or news is not None:
+        if await self._refresh_settings([topic.name for topic in seen.followed]) or news is not None:
             self._done = ()
         if not self._is_done(self._done):
             await self._follow_all(seen)
@@ -129,16 +129,16 @@ class LinkWatcher:
         """Updates the mirrors to match the source's topics, in batches. Raises `ApiError`."""
         self._done = ()
         left_out: dict[str, str] = {}
-        for first in range(0, len(seen.followed), _COMMITTED_AT_ONCE):
-            left_out |= await self._follow(seen.followed[first : first + _COMMITTED_AT_ONCE])
+        for first in range(0, len(seen.followed), _TOPICS_PER_COMMIT):
+            left_out |= await self._follow(seen.followed[first : first + _TOPICS_PER_COMMIT])
         self.left_out = left_out
         settings = self._source.settings
-        before = self._relevant()
+        before = self._decision_inputs()
         await self._controller.commit(lambda context: leave_topics(context.image, self._name, settings, seen.names))
         if self._is_done(before):
             self._done = before
 
-    def _relevant(self) -> tuple[object, ...]:
+    def _decision_inputs(self) -> tuple[object, ...]:
         """Returns the parts of the image on which the decisions depend."""
         image = self._image()
         settings = image.revision(ConfigKind.TOPIC), image.revision(ConfigKind.BROKER)
@@ -146,7 +146,7 @@ class LinkWatcher:
 
     def _is_done(self, before: tuple[object, ...]) -> bool:
         """Returns True if nothing has changed here since `before`."""
-        return bool(before) and all(then is now for then, now in zip(before, self._relevant(), strict=True))
+        return bool(before) and all(then is now for then, now in zip(before, self._decision_inputs(), strict=True))
 
     def _read_topics(self, answer: MetadataResponse) -> _SourceTopics:
         followed = tuple(source_topic(topic) for topic in topics_to_follow(self._source, answer))
@@ -169,7 +169,10 @@ class LinkWatcher:
         return refused
 
     def _decide(self, context: DecisionContext, topic: SourceTopic) -> list[MetadataRecord]:
-        """Creates no mirror without the source's settings, because a compacted topic would lose its old keys."""
+        """Returns the records that update one mirror.
+
+        It creates no mirror without the source's settings, because a compacted topic would lose its old keys.
+        """
         image = context.image
         settings = self._settings.get(topic.name)
         if settings is not None and not isinstance(settings, ErrorCode):
@@ -191,7 +194,7 @@ class LinkWatcher:
             self._defaults = broker, TopicConfig.accepted({}, broker)
         return self._defaults[1]
 
-    async def _ask_settings(self, topics: Sequence[str]) -> bool:
+    async def _refresh_settings(self, topics: Sequence[str]) -> bool:
         """Asks for the settings of new topics at each poll, and for those of all topics at every second poll.
 
         Returns True if some have changed. Raises `ClientError`.

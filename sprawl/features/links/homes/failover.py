@@ -54,7 +54,7 @@ async def fail_over(image: MetadataImage, topics: Sequence[str], controller: Con
 async def ends_of(
     image: MetadataImage, topics: Sequence[str], nodes: BrokerRequests, *, committed: bool = False
 ) -> dict[str, list[int]]:
-    """Returns where the partitions of topics end. Raises `ApiError`."""
+    """Returns the end offsets of the topics' partitions. Raises `ApiError`."""
     leaders = {
         (topic, partition.index): Leader(partition.leader)
         for topic in topics

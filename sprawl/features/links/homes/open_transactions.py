@@ -24,27 +24,27 @@ from sprawl_protocol.messages import (
     WriteTxnMarkersResponse,
 )
 
-_SECONDS: Final = 10.0
+_TIMEOUT_SECONDS: Final = 10.0
 _PAUSE: Final = 0.1
-_AT_ONCE: Final = 50
+_MAX_CONCURRENT_PARTITIONS: Final = 50
 
 
 async def abort_open(
     image: Callable[[], MetadataImage], topics: Sequence[str], nodes: BrokerRequests, clock: Clock
 ) -> dict[str, str]:
-    """Writes abort markers to the promoted ones of these topics. Returns the topics that failed, with the reasons."""
-    until = clock.monotonic() + _SECONDS
+    """Aborts the source's open transactions in those topics that are promoted. Returns the reason for each failure."""
+    until = clock.monotonic() + _TIMEOUT_SECONDS
     promoted = [topic for topic in topics if linked_topic(image(), topic).is_promoted]
     left = [(topic, partition.index) for topic in promoted for partition in image().topics[topic].partitions]
     reasons: dict[str, str] = {}
     while left and clock.monotonic() < until:
-        places, left = left[:_AT_ONCE], left[_AT_ONCE:]
+        places, left = left[:_MAX_CONCURRENT_PARTITIONS], left[_MAX_CONCURRENT_PARTITIONS:]
         problems = await asyncio.gather(*(_abort(image(), *place, nodes) for place in places))
         if failed := {place: problem for place, problem in zip(places, problems, strict=True) if problem}:
             left += failed
             reasons |= {topic: problem for (topic, _), problem in failed.items()}
             await sleep(_PAUSE)
-    return {topic: reasons.get(topic, f"not reached within {_SECONDS:g} s") for topic, _ in left}
+    return {topic: reasons.get(topic, f"not reached within {_TIMEOUT_SECONDS:g} s") for topic, _ in left}
 
 
 async def _abort(image: MetadataImage, topic: str, index: int, nodes: BrokerRequests) -> str:

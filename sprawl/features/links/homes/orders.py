@@ -107,7 +107,7 @@ class HomeOrders:
         return sorted(named.intersection(waiting)), sorted(named.intersection(done))
 
     async def _abort_open(self, topics: Sequence[str]) -> dict[str, str]:
-        """Returns the topics in which transactions may still be open."""
+        """Aborts the source's open transactions, and returns the topics in which some may still be open."""
         left = await abort_open(lambda: self._quorum.image, topics, self._nodes, self._clock)
         return {
             topic: f"transactions of the source may still be open ({reason}): repeat the command"

@@ -33,7 +33,7 @@ from sprawl_protocol.errors import ApiError
 log = logging.getLogger("sprawl.links.homes.promoting_leader")
 
 HOLD_SECONDS: Final = 5.0
-"""Longest time for which producers wait."""
+"""The maximum time for which produce requests are held."""
 _PAUSE: Final = 0.5
 
 
@@ -55,7 +55,7 @@ class PromotingLeader:
         self._forwarder = forwarder
         self._raise_epochs = raise_epochs
         self._clock = clock
-        self._watches: set[asyncio.Task[None]] = set()
+        self._hold_timeouts: set[asyncio.Task[None]] = set()
 
     async def prepare(self, key: TopicIdPartition, question: PreparePartitions) -> ReadyToPromote | NotReady:
         """Waits until all in-sync replicas have the source's records. Holds producers if requested."""
@@ -90,14 +90,14 @@ class PromotingLeader:
         return ReadyToPromote(leader_epoch, end, transactional)
 
     async def close(self) -> None:
-        await cancel_all(self._watches)
+        await cancel_all(self._hold_timeouts)
 
     def hold(self, key: TopicIdPartition, partition: Partition) -> None:
         """Holds new produce requests until the next leader epoch, which comes soon."""
         self._forwarder.hold(partition)
         watch = asyncio.create_task(self._end_hold(key, partition), name=f"promotion of {partition}")
-        self._watches.add(watch)
-        watch.add_done_callback(self._watches.discard)
+        self._hold_timeouts.add(watch)
+        watch.add_done_callback(self._hold_timeouts.discard)
 
     async def _end_hold(self, key: TopicIdPartition, partition: Partition) -> None:
         """Begins a new leader epoch if the controller has not done so in time."""

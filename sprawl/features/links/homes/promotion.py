@@ -35,7 +35,7 @@ class Promotion:
         self._source = source
         self._leaders = leaders
         self.notes: dict[str, str] = {}
-        """Effects that operators should know, by topic. `problems` finds them."""
+        """The side effects of the promotion by topic, which `problems` collects for the operator."""
 
     async def problems(self, image: MetadataImage, topics: Sequence[str]) -> dict[str, str]:
         """Returns each topic with the reason why it cannot be promoted now. Raises `ApiError`, `ClientError`."""
@@ -78,9 +78,10 @@ class Promotion:
         return link_settings(image, self._order.link_name).forwards
 
     async def promote(self, image: MetadataImage, topics: Sequence[str]) -> dict[str, str]:
-        """Returns each topic with the reason why it was not promoted, or with the step that is left.
+        """Promotes the topics. Returns each with the reason for a failure, or with a remaining manual step.
 
-        Raises `ApiError`, `ClientError`."""
+        Raises `ApiError`, `ClientError`.
+        """
         retention = await self._retention(topics)
         return await self._leaders.change_all(topics, lambda topic: self._promote(image, topic, retention[topic]))
 
@@ -110,7 +111,7 @@ class Promotion:
         return f"{refusal.problem} (transactional ID {', '.join(sorted(names))})" if names else refusal.problem
 
     async def _left_behind(self, topic: str, ends: Sequence[int]) -> str:
-        """Asks the source once more, because a forgotten producer may have written meanwhile."""
+        """Describes any records that a forgotten producer has written to the source during the promotion."""
         try:
             (there,) = (await self._source.metadata([topic])).topics
             leaders = {(topic, part.partition_index): Leader(part.leader_id) for part in there.partitions}

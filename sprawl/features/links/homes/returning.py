@@ -36,7 +36,7 @@ class TopicReturn:
         return checked.problem if isinstance(checked, NotReady) else ""
 
     async def return_all(self, image: MetadataImage, topics: Sequence[str]) -> dict[str, str]:
-        """Returns each topic with the reason why it has not returned. Raises `ApiError`."""
+        """Rolls back the promotions, and returns each topic with the reason for a failure. Raises `ApiError`."""
         return await self._leaders.change_all(topics, partial(self._return, image))
 
     async def _return(self, image: MetadataImage, topic: str) -> str:

@@ -26,10 +26,10 @@ from sprawl.cluster.metadata.records import MetadataRecord
 from sprawl.features.links.changes import raise_epochs
 from sprawl_protocol.errors import ApiError, ErrorCode
 
-_AT_ONCE: Final = 8
+_MAX_CONCURRENT_TOPICS: Final = 8
 """Maximum number of topics whose producers are held concurrently."""
-_SECONDS: Final = 15.0
-"""Time after which no further topic is begun, because the caller does not wait forever."""
+_DEADLINE_SECONDS: Final = 15.0
+"""The time after which no further topic is started, so that the response precedes the caller's timeout."""
 
 
 class AskLeader(Protocol):
@@ -55,13 +55,13 @@ class TopicLeaders:
         self._ask_leader = ask_leader
         self._clock = clock
         self._returning = returning
-        self._turns = asyncio.Semaphore(_AT_ONCE)
+        self._preparation_slots = asyncio.Semaphore(_MAX_CONCURRENT_TOPICS)
         """Limits concurrent preparations, because each call occupies a connection to the leader."""
 
     async def change_all(self, topics: Sequence[str], change: Callable[[str], Awaitable[str]]) -> dict[str, str]:
         """Calls `change` for a few topics at a time. Returns each topic with the problem that `change` returns."""
-        until = self._clock.monotonic() + _SECONDS
-        turns = asyncio.Semaphore(_AT_ONCE)
+        until = self._clock.monotonic() + _DEADLINE_SECONDS
+        turns = asyncio.Semaphore(_MAX_CONCURRENT_TOPICS)
 
         async def in_turn(topic: str) -> str:
             async with turns:
@@ -76,11 +76,11 @@ class TopicLeaders:
         led: defaultdict[int, list[int]] = defaultdict(list)
         for partition in topic.partitions:
             led[partition.leader].append(partition.index)
-        until = self._clock.monotonic() + _SECONDS
+        until = self._clock.monotonic() + _DEADLINE_SECONDS
         answers: dict[int, Ready | NotReady] = {}
-        async with self._turns:
+        async with self._preparation_slots:
             if self._clock.monotonic() > until:
-                return NotReady(f"not checked within {_SECONDS:g} s: specify fewer topics")
+                return NotReady(f"not checked within {_DEADLINE_SECONDS:g} s: specify fewer topics")
             asking = [self._ask(leader, topic, indexes, ready, hold=hold) for leader, indexes in led.items()]
             for of_leader in await asyncio.gather(*asking):
                 answers |= of_leader

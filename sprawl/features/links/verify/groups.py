@@ -142,7 +142,7 @@ def _positions(compared: ComparedGroup) -> Iterator[LinkFinding]:
 
 
 def _unread(compared: ComparedGroup) -> Iterator[LinkFinding]:
-    """Finds records that the group has yet to read, and that only the source has."""
+    """Reports records that the group has not consumed yet, and that only the source has."""
     missing = {}
     for at, position in compared.at_source.items():
         if (offsets := compared.only_there.get(at)) is not None:

@@ -76,15 +76,15 @@ _OPTIONAL_SECONDS: Final = 2.8
 _BROKERS: Final = "settings of brokers"
 _ANY_TIME: Final = 0
 """ListOffsets timestamp that finds the first record."""
-_PLACES_AT_ONCE: Final = 500
+_PARTITIONS_PER_REQUEST: Final = 500
 _CATCH_UP_PAUSE: Final = 0.1
 _CATCH_UP_ATTEMPTS: Final = 15
 _IDLE_ATTEMPTS: Final = 8
-"""Attempts without any progress after which a side is not waited for any longer."""
+"""The number of attempts without progress after which the inventory stops waiting for a cluster."""
 
 
 AskNode = Callable[[int, Sequence[RecordRange]], Awaitable[NodeFindings]]
-"""Gives a node the oldest records that only the source has. Raises `ApiError`, `ClientError`."""
+"""Requests a broker's findings, given the oldest records that only the source has. Raises `ApiError`, `ClientError`."""
 
 
 class _PartitionStarts(NamedTuple):
@@ -112,8 +112,8 @@ class SourceInventory:
         self._comparison = TopicComparison(context, link, source.settings)
         self._result = LinkVerification([])
         self._offset_errors: set[str] = set()
-        self._there: dict[Place, Leader] = {}
-        self._here: dict[Place, Leader] = {}
+        self._source_leaders: dict[Place, Leader] = {}
+        self._local_leaders: dict[Place, Leader] = {}
         """Leaders of the partitions that both sides have."""
         self._states: dict[str, MirrorState] = {}
         self.bounds: dict[Place, PartitionBounds] = {}
@@ -127,19 +127,23 @@ class SourceInventory:
         `only`: the topics to compare; empty: all."""
         findings = self._result.findings
         if self._source.settings.paused:
-            findings.append(self._of_link(FindingKind.PAUSED, "is paused, and copies nothing", "use `link resume`"))
+            findings.append(
+                self._link_finding(FindingKind.PAUSED, "is paused, and copies nothing", "use `link resume`")
+            )
         try:
             async with asyncio.timeout(_FIRST_ANSWER_SECONDS):
                 answer = await all_topics(self._source)
             check_source(answer, self._image.cluster_id)  # a cluster is always equal to itself
         except (ApiError, ClientError, TimeoutError) as problem:
             text = f"nothing is compared, because the source does not respond: {str(problem) or 'timed out'}"
-            findings.append(self._of_link(FindingKind.SOURCE_UNREACHABLE, text, "remove the cause, and try again"))
+            findings.append(self._link_finding(FindingKind.SOURCE_UNREACHABLE, text, "remove the cause, and try again"))
             return self._result
         for description in self._source.wrong_addresses.values():
             text = f"{description}, so the link uses the brokers that it has already discovered"
             findings.append(
-                self._of_link(FindingKind.WRONG_ADDRESS, text, "specify the source's brokers with `link alter --from`")
+                self._link_finding(
+                    FindingKind.WRONG_ADDRESS, text, "specify the source's brokers with `link alter --from`"
+                )
             )
         topics = [topic for topic in answer.topics if not topic.is_internal and (not only or topic.name in only)]
         await self._observe_partitions(topics)
@@ -153,7 +157,9 @@ class SourceInventory:
         if not only:
             parts += [
                 self._part(
-                    LinkAspect.TOPICS, "topics that the link's user is not authorized to describe", self._hidden(answer)
+                    LinkAspect.TOPICS,
+                    "topics that the link's user is not authorized to describe",
+                    self._hidden_topics(answer),
                 ),
                 self._part(LinkAspect.GROUPS, "excluded groups", self._excluded_groups()),
                 self._part(LinkAspect.ACCESS, "clients", self._clients()),
@@ -161,7 +167,11 @@ class SourceInventory:
             ]
         for node in () if self._source.settings.paused else self._image.brokers.values():
             if not node.fenced:
-                parts.append(self._part(LinkAspect.GROUPS, f"groups of node {node.id}", self._of_node(node.id, starts)))
+                parts.append(
+                    self._part(
+                        LinkAspect.GROUPS, f"groups of node {node.id}", self._broker_group_findings(node.id, starts)
+                    )
+                )
         try:
             for part in await asyncio.gather(*parts):
                 findings += part
@@ -177,7 +187,7 @@ class SourceInventory:
             reason = str(problem) or f"no response within {_PART_SECONDS:g} s"
             return [unchecked(aspect, subject, f"not compared: {reason}")]
 
-    def _of_link(self, kind: FindingKind, text: str, remedy: str) -> LinkFinding:
+    def _link_finding(self, kind: FindingKind, text: str, remedy: str) -> LinkFinding:
         return LinkFinding.of(kind, f"link {self._link}", text, remedy)
 
     # -- topics -----------------------------------------------------------------------------------------------------
@@ -203,7 +213,7 @@ class SourceInventory:
         findings += comparison.of_excluded(sorted(_names(topics) - wanted.keys() - INTERNAL_TOPICS - {METADATA_TOPIC}))
         return findings
 
-    async def _hidden(self, answer: MetadataResponse) -> list[LinkFinding]:
+    async def _hidden_topics(self, answer: MetadataResponse) -> list[LinkFinding]:
         """Finds topics that are hidden from the link's user in the metadata, but appear in the source's log
         directories."""
         sizes = await local_sizes(self._source, [broker.node_id for broker in answer.brokers])
@@ -231,8 +241,8 @@ class SourceInventory:
             for partition in topic.partitions:
                 if partition.partition_index < len(own.partitions):
                     place = own.name, partition.partition_index
-                    self._there[place] = Leader(partition.leader_id)
-                    self._here[place] = Leader(own.partitions[partition.partition_index].leader)
+                    self._source_leaders[place] = Leader(partition.leader_id)
+                    self._local_leaders[place] = Leader(own.partitions[partition.partition_index].leader)
 
     def _state_of(self, place: Place) -> MirrorState:
         if place[0] not in self._states:
@@ -240,10 +250,10 @@ class SourceInventory:
         return self._states[place[0]]
 
     async def _starts(self) -> _PartitionStarts:
-        starts = await self._offsets(self._nodes, self._here, EARLIEST)
+        starts = await self._offsets(self._nodes, self._local_leaders, EARLIEST)
         if self._source.settings.start_ms is not None:  # a diskless mirror begins at 0 then, with an empty batch
             late = {
-                place: self._here[place]
+                place: self._local_leaders[place]
                 for place in starts
                 if not starts[place] and topic_settings(self._image, place[0]).is_diskless
             }
@@ -251,10 +261,10 @@ class SourceInventory:
             firsts = await self._offsets(self._nodes, late, _ANY_TIME)
             starts = {place: start for place, start in starts.items() if place not in late}
             starts |= {place: ends[place] if first < 0 else first for place, first in firsts.items() if place in ends}
-        return _PartitionStarts(starts, await self._offsets(self._source, self._there, EARLIEST))
+        return _PartitionStarts(starts, await self._offsets(self._source, self._source_leaders, EARLIEST))
 
     async def _bounds(self, reading_starts: Awaitable[_PartitionStarts]) -> list[LinkFinding]:
-        there, here = self._there, self._here
+        there, here = self._source_leaders, self._local_leaders
         source_ends = await self._offsets(self._source, there, LATEST)
         arriving = {place: end for place, end in source_ends.items() if self._state_of(place) is MirrorState.FOLLOWING}
         ends = await self._ends(self._nodes, here, arriving)
@@ -284,8 +294,8 @@ class SourceInventory:
         """Returns the partitions' offsets, omitting those whose leaders do not respond."""
         offsets: dict[Place, int] = {}
         places = list(leaders)
-        for first in range(0, len(places), _PLACES_AT_ONCE):
-            some = {place: leaders[place] for place in places[first : first + _PLACES_AT_ONCE]}
+        for first in range(0, len(places), _PARTITIONS_PER_REQUEST):
+            some = {place: leaders[place] for place in places[first : first + _PARTITIONS_PER_REQUEST]}
             answers = await offsets_of(cluster, some, which, unless=(ApiError, ClientError))
             offsets |= {place: answer.offset for place, answer in answers.items() if not answer.error_code}
             side = "at the source" if cluster is self._source else "here"
@@ -322,7 +332,7 @@ class SourceInventory:
 
     # -- groups -----------------------------------------------------------------------------------------------------
 
-    async def _of_node(self, node: int, starts: Awaitable[_PartitionStarts]) -> list[LinkFinding]:
+    async def _broker_group_findings(self, node: int, starts: Awaitable[_PartitionStarts]) -> list[LinkFinding]:
         only_there = (await asyncio.shield(starts)).only_there()
         answer = await self._ask_node(node, only_there)
         self._result.groups += answer.groups
@@ -436,7 +446,7 @@ class SourceInventory:
     # -- brokers ----------------------------------------------------------------------------------------------------
 
     async def _broker_settings(self, answer: MetadataResponse) -> list[LinkFinding]:
-        """Asks one broker, because the settings that concern clients are the same on all."""
+        """Compares the settings of one source broker, because those that affect clients are the same on all."""
         broker = min(broker.node_id for broker in answer.brokers)
         (request,) = settings_requests([str(broker)], BROKER_SETTINGS, ConfigKind.BROKER)
         try:

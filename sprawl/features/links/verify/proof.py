@@ -36,7 +36,7 @@ from sprawl.features.links.verify.records import RecordReading, difference_findi
 from sprawl.features.links.verify.results import RecordDifference
 from sprawl.features.links.verify.topics import PartitionBounds
 
-_SECONDS: Final = 4.0
+_REQUEST_SECONDS: Final = 4.0
 _IDLE_SECONDS: Final = 60.0
 """Time without a request after which a run counts as interrupted."""
 
@@ -50,7 +50,9 @@ class _ComparisonRun:
     asked_at: float = -math.inf
 
     def credit(self, comparisons: Iterable[RangeComparison]) -> dict[Place, int]:
-        """Returns the partitions that have advanced without a hole, with their new offsets."""
+        """Records the progress of comparisons, and returns the new offset of each partition that advanced without a
+        gap.
+        """
         advanced = {}
         for comparison in comparisons:
             place = comparison.offsets.topic, comparison.offsets.partition
@@ -72,7 +74,7 @@ class RecordProof:
         self._nodes = nodes
         self._clock = clock
         self._run: _ComparisonRun | None = None
-        self._begun: dict[RecordRange, RangeComparison] = {}
+        self._partial_comparisons: dict[RecordRange, RangeComparison] = {}
         """Comparisons that the last request has left unfinished, by the range that its response lists as unread."""
         self._equal_ends: dict[Place, int] = {}
         """Ends of ranges whose last record is known to be equal."""
@@ -89,9 +91,10 @@ class RecordProof:
         suspects: Sequence[RecordRange],
         last: Sequence[RecordRange],
     ) -> list[LinkFinding]:
-        """Compares single records: those that have differed, the `suspects`, and as many `last` ones as time allows.
+        """Compares single records: earlier differences, the `suspects`, and as many `last` ones as time allows.
 
-        Returns findings about those that were not compared. Raises `ApiError`."""
+        Returns findings about those that were not compared. Raises `ApiError`.
+        """
         image = self._controller.context().image
         again: list[RangeComparison] = []
         gone: list[RecordDifference] = []
@@ -108,7 +111,9 @@ class RecordProof:
         optional = [self._comparison(at) async for at in cooperatively(last)]
         comparisons = [*again, *needed, *optional]
         reading, findings = await self._read(source, comparisons)
-        await self._controller.commit(lambda context: self._changes(context.image, comparisons, reading, gone))
+        await self._controller.commit(
+            lambda context: self._difference_records(context.image, comparisons, reading, gone)
+        )
         if late := sorted({comparison.offsets.topic for comparison in _unfinished(needed, reading)}):
             text = (
                 "the source has records from after the promotion, and the quick check timed out before comparing them"
@@ -150,25 +155,29 @@ class RecordProof:
         has_all = outcomes.topics is outcomes.records is LinkOutcome.EQUAL
         self._run = _ComparisonRun({(at.topic, at.partition): at for at in unread}, topics, is_whole and has_all)
         if not unread:
-            await self._controller.commit(lambda context: self._credit(context.image, ()))
+            await self._controller.commit(lambda context: self._progress_records(context.image, ()))
 
     async def compare(self, source: SourceCluster, ranges: Sequence[RecordRange]) -> LinkVerification:
         """Compares records for a few seconds. The result has the rest as `unread`. Raises `ApiError`."""
         if self._run is not None:
             self._run.asked_at = self._clock.monotonic()
-        comparisons = [self._begun.pop(at) if at in self._begun else self._comparison(at) for at in ranges]
+        comparisons = [
+            self._partial_comparisons.pop(at) if at in self._partial_comparisons else self._comparison(at)
+            for at in ranges
+        ]
         before = sum(comparison.equal for comparison in comparisons)
         reading, findings = await self._read(source, comparisons)
         await self._controller.commit(
             lambda context: (
-                self._changes(context.image, comparisons, reading) + self._credit(context.image, comparisons)
+                self._difference_records(context.image, comparisons, reading)
+                + self._progress_records(context.image, comparisons)
             )
         )
         unread = {
             RecordRange(left.offsets.topic, left.offsets.partition, left.equal_until, left.offsets.end): left
             for left in _unfinished(comparisons, reading)
         }
-        self._begun = {offsets: left for offsets, left in unread.items() if left.has_unmatched}
+        self._partial_comparisons = {offsets: left for offsets, left in unread.items() if left.has_unmatched}
         image = self._controller.context().image
         findings += [difference_finding(image, difference) for difference in _differences_in(image, comparisons)]
         return LinkVerification(findings, list(unread), sum(comparison.equal for comparison in comparisons) - before)
@@ -183,7 +192,7 @@ class RecordProof:
     ) -> tuple[RecordReading, list[LinkFinding]]:
         reading = RecordReading(self._controller.context().image, source, self._nodes, self._clock)
         try:
-            await reading.run(comparisons, _SECONDS)
+            await reading.run(comparisons, _REQUEST_SECONDS)
         except ClientError as problem:
             failure = unchecked(LinkAspect.RECORDS, "records", f"not compared: {problem}")
             reading.failures = dict.fromkeys(comparisons, failure)
@@ -201,7 +210,7 @@ class RecordProof:
                 self._equal_ends[comparison.offsets.topic, comparison.offsets.partition] = comparison.offsets.end
         return reading, findings
 
-    def _changes(
+    def _difference_records(
         self,
         image: MetadataImage,
         comparisons: Sequence[RangeComparison],
@@ -222,7 +231,7 @@ class RecordProof:
                 ended.append(difference)
         return results.change_differences(image, self._link, _differences_in(image, comparisons), ended)
 
-    def _credit(self, image: MetadataImage, comparisons: Sequence[RangeComparison]) -> list[MetadataRecord]:
+    def _progress_records(self, image: MetadataImage, comparisons: Sequence[RangeComparison]) -> list[MetadataRecord]:
         """Stores the progress of the run, or its end."""
         run = self._run
         if run is None:

@@ -49,7 +49,7 @@ _ONLY: Final = {LinkSide.THERE: RecordMismatch.ONLY_THERE, LinkSide.HERE: Record
 
 
 class SilentSideError(Exception):
-    """A side sends no records, although it should have some."""
+    """A cluster returned no records at an offset at which it must have some."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,7 +66,7 @@ class _SideRecord(NamedTuple):
     record: Record
     is_control: bool
     counts: bool
-    """True if it has a key, and `read_committed` consumers get it."""
+    """True if the record has a key and is visible to `read_committed` consumers."""
 
 
 class _SideBatches:
@@ -127,12 +127,12 @@ class RangeComparison:
         self._position = offsets.start
         self._unmatched: dict[LinkSide, dict[bytes, int]] = {side: {} for side in LinkSide}
         """Offsets by the digests of their keys, in the order of the offsets."""
-        self._ahead: dict[LinkSide, int] = {}
+        self._search_offsets: dict[LinkSide, int] = {}
         """Next offsets of the sides that are searched for the unmatched keys."""
 
     @property
     def equal_until(self) -> int:
-        """Returns the offset from which a new comparison could take over."""
+        """Returns the offset below which all records are equal, and from which a new comparison could resume."""
         if self.difference is not None:
             return self.difference[0]
         return min([self._position, *(next(iter(keys.values())) for keys in self._unmatched.values() if keys)])
@@ -147,29 +147,29 @@ class RangeComparison:
 
     @property
     def is_searching(self) -> bool:
-        return bool(self._ahead)
+        return bool(self._search_offsets)
 
     def wanted(self) -> Mapping[LinkSide, int]:
         """Returns the offsets from which the sides must be read next."""
-        return dict(self._ahead) or dict.fromkeys(LinkSide, self._position)
+        return dict(self._search_offsets) or dict.fromkeys(LinkSide, self._position)
 
     def skip_to(self, offset: int) -> None:
         """Leaves out records that a side has deleted meanwhile."""
         if offset > self.equal_until:
             self._position = min(offset, self.offsets.end)
             self._unmatched = {side: {} for side in LinkSide}
-            self._ahead = {}
+            self._search_offsets = {}
 
     def take(self, answers: Mapping[LinkSide, SideAnswer]) -> None:
         """Processes the fetch responses for `wanted`. Raises `ProtocolError`, `SilentSideError`."""
         sides = {side: _SideBatches(side, answers[side], start) for side, start in self.wanted().items()}
-        if self._ahead:
+        if self._search_offsets:
             self._search(sides, answers)
         else:
             self._compare(sides)
             count = sum(map(len, self._unmatched.values()))
             if count >= _MAX_UNMATCHED or (count and self._position >= self.offsets.end):
-                self._ahead = dict.fromkeys(LinkSide, self._position)
+                self._search_offsets = dict.fromkeys(LinkSide, self._position)
 
     def _compare(self, sides: Mapping[LinkSide, _SideBatches]) -> None:
         for side, answer in sides.items():
@@ -184,12 +184,12 @@ class RangeComparison:
         skipped = {offset for offset, _, _ in alike}
         both = merge(there.records(end, skipped), here.records(end, skipped), key=_offset_of)
         for offset, at_offset in groupby(both, key=_offset_of):
-            if (mismatch := self._judge(list(at_offset))) is not None:
+            if (mismatch := self._compare_offset(list(at_offset))) is not None:
                 self.difference = offset, mismatch
                 return
         self._position = end
 
-    def _judge(self, records: Sequence[_SideRecord]) -> RecordMismatch | None:
+    def _compare_offset(self, records: Sequence[_SideRecord]) -> RecordMismatch | None:
         """Compares the records of one offset."""
         first = records[0]
         if len(records) > 1:
@@ -213,13 +213,13 @@ class RangeComparison:
             for later in answer.records(answer.reach, set()):
                 if later.counts:
                     self._match(_digest_of(later.record))
-            self._ahead[side] = answer.reach
+            self._search_offsets[side] = answer.reach
             if answer.reach >= answers[side].end:
-                del self._ahead[side]
+                del self._search_offsets[side]
         oldest = [(next(iter(keys.values())), _ONLY[side]) for side, keys in self._unmatched.items() if keys]
         if not oldest:
-            self._ahead = {}
-        elif not self._ahead:
+            self._search_offsets = {}
+        elif not self._search_offsets:
             self.difference = min(oldest)
 
     def _match(self, key: bytes) -> None:

@@ -24,12 +24,12 @@ from sprawl_protocol.message import Request, Response
 from sprawl_protocol.messages import FetchResponse
 
 R = TypeVar("R", bound=Response)
-_AT_ONCE: Final = 8
+_MAX_CONCURRENT_PARTITIONS: Final = 8
 """Partitions that are read at the same time."""
-_BYTES: Final = 1024 * 1024
+_MAX_FETCH_BYTES: Final = 1024 * 1024
 _WAIT_MS: Final = 3000
 """Fetch wait time for records in tiered storage. Other records are returned immediately."""
-_OVERTIME: Final = 7.0
+_GRACE_SECONDS: Final = 7.0
 """Extra seconds for responses that are in flight at the deadline."""
 
 
@@ -57,7 +57,7 @@ class RecordReading:
         self._leaders: dict[Place, Leader] = {}
         self._waiting: deque[RangeComparison] = deque()
         self._until = 0.0
-        self._opening = asyncio.Lock()
+        self._decompression_lock = asyncio.Lock()
         """Lets one partition at a time decompress its batches."""
         self._has_read = False
         self.failures: dict[RangeComparison, LinkFinding] = {}
@@ -77,9 +77,9 @@ class RecordReading:
             for partition in topic.partitions
         }
         self._until = self._clock.monotonic() + seconds
-        await asyncio.gather(*(self._read_on() for _ in range(_AT_ONCE)))
+        await asyncio.gather(*(self._run_worker() for _ in range(_MAX_CONCURRENT_PARTITIONS)))
 
-    async def _read_on(self) -> None:
+    async def _run_worker(self) -> None:
         while self._waiting and self._clock.monotonic() < self._until:
             comparison = self._waiting.popleft()
             try:
@@ -102,12 +102,12 @@ class RecordReading:
         Raises `ApiError`, `ClientError`, `ProtocolError`, `SilentSideError`, `TimeoutError`.
         """
         answers: dict[LinkSide, SideAnswer] = {}
-        async with asyncio.timeout(self._until + _OVERTIME - self._clock.monotonic()):
+        async with asyncio.timeout(self._until + _GRACE_SECONDS - self._clock.monotonic()):
             for side, offset in comparison.wanted().items():
                 if (answer := await self._fetch(comparison, side, offset)) is None:
                     return
                 answers[side] = answer
-        async with self._opening:
+        async with self._decompression_lock:
             await self._source.in_thread(partial(comparison.take, answers))
         self._has_read = True
         if LinkSide.THERE in answers:
@@ -124,7 +124,7 @@ class RecordReading:
         reader = _ThrottledReader(self._nodes if is_here else self._source)
         leader = Leader(topic.partitions[offsets.partition].leader) if is_here else self._leaders.get(place, Leader(-1))
         is_one_batch = offsets.end == offset + 1 and not comparison.is_searching
-        size = 1 if is_one_batch else self._rate.max_bytes(_BYTES) // 2
+        size = 1 if is_one_batch else self._rate.max_bytes(_MAX_FETCH_BYTES) // 2
         ids = {topic.name: topic.id} if is_here else None
         fetch = partial(fetch_of, reader, {place: leader}, {place: offset}, ids, partition_bytes=size)
         committed = comparison.compacted  # only such responses list the aborted transactions, which compaction drops

@@ -26,8 +26,8 @@ _PROGRESS: Final = "progress "
 _COMPLETE: Final = "all compared"
 _ACCEPTED: Final = "accepted "
 _PARTITIONS_PER_FACT: Final = 1000
-_RESUMED_MS: Final = 7 * 86_400_000
-"""Age up to which the progress of an interrupted comparison counts."""
+_MAX_RESUME_AGE_MS: Final = 7 * 86_400_000
+"""The maximum age at which the progress of an interrupted comparison is resumed."""
 
 
 class RecordDifference(msgspec.Struct, frozen=True):
@@ -52,7 +52,7 @@ def differences_of(image: MetadataImage, link: str) -> list[RecordDifference]:
 def change_differences(
     image: MetadataImage, link: str, found: Iterable[RecordDifference], gone: Iterable[RecordDifference]
 ) -> list[MetadataRecord]:
-    """Keeps the difference of a partition that was found first, until it is `gone`."""
+    """Stores the first difference that was found in each partition, and removes those that are `gone`."""
     before = read_facts(image, link, _DIFFERENCE, RecordDifference)
     ended = set(gone)
     kept = {name: difference for name, difference in before.items() if difference not in ended}
@@ -73,7 +73,7 @@ def progress_of(image: MetadataImage, link: str, now_ms: int) -> dict[TopicIdPar
     return {
         (progress.topic_id, index): offset
         for progress in read_facts(image, link, _PROGRESS, _ComparisonProgress).values()
-        if now_ms - progress.at_ms < _RESUMED_MS
+        if now_ms - progress.at_ms < _MAX_RESUME_AGE_MS
         for index, offset in progress.equal_until.items()
     }
 
@@ -88,13 +88,13 @@ def remember_progress(
     for (topic_id, part), offsets in by_fact.items():
         name = f"{_PROGRESS}{topic_id} {part}"
         earlier = read_fact(image, link, name, _ComparisonProgress)
-        kept = earlier.equal_until if earlier is not None and now_ms - earlier.at_ms < _RESUMED_MS else {}
+        kept = earlier.equal_until if earlier is not None and now_ms - earlier.at_ms < _MAX_RESUME_AGE_MS else {}
         records.append(fact_record(link, name, _ComparisonProgress(topic_id, kept | offsets, now_ms)))
     return records
 
 
 def end_comparison(image: MetadataImage, link: str, topic_ids: Iterable[UUID]) -> list[MetadataRecord]:
-    """Lets the next comparison of these topics begin with their first records."""
+    """Deletes the stored progress of these topics, so that their next comparison starts from the beginning."""
     return forget_facts(image, link, tuple(f"{_PROGRESS}{topic_id}" for topic_id in topic_ids))
 
 

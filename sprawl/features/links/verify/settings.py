@@ -26,16 +26,16 @@ from sprawl.cluster.metadata.own_settings import PROTECTION, OwnTopicSettings, t
 from sprawl.features.links.topic_settings import SourceSettings, is_allowed, is_in_force
 from sprawl_protocol.messages import MetadataResponseTopic
 
-_OF_ONE_CLUSTER: Final = LINK_MANAGED_SETTINGS | {
+_CLUSTER_LOCAL_SETTINGS: Final = LINK_MANAGED_SETTINGS | {
     "leader.replication.throttled.replicas",
     "follower.replication.throttled.replicas",
 }
-_OF_STORAGE: Final = (
+_STORAGE_PREFIXES: Final = (
     *("segment.", "internal.segment.", "index.", "flush.", "file.", "local.", "remote.", "diskless."),
     *("compression.", "min.cleanable."),
 )
 """Prefixes of settings that only decide how a cluster stores records."""
-_OF_VALIDATION: Final = tuple(
+_VALIDATION_SETTINGS: Final = tuple(
     name for name in TOPIC_DEFINITIONS if name.startswith(("confluent.", "redpanda.", "sprawl.schema."))
 )
 _REPLICAS: Final = "replicas"
@@ -76,7 +76,7 @@ class _SettingDifference(NamedTuple):
 
 
 class SettingComparison:
-    """Collects the differences of topics, and reports those that are alike together."""
+    """Collects the setting differences of topics, and groups identical ones into one finding."""
 
     def __init__(self, context: DecisionContext) -> None:
         self._context = context
@@ -108,10 +108,12 @@ class SettingComparison:
         there = TopicConfig.accepted(
             {name: value for name, value in values.items() if is_allowed(name, value)}, self._context.broker
         )
-        unvalidated = {name: text_of(there.value_of(name)) or "" for name in _OF_VALIDATION}  # Kafka has none of them
+        unvalidated = {
+            name: text_of(there.value_of(name)) or "" for name in _VALIDATION_SETTINGS
+        }  # Kafka has none of them
         for name, value in (unvalidated | values).items():
             definition = TOPIC_DEFINITIONS.get(name)
-            if name in _OF_ONE_CLUSTER or (name in RETENTION and own.follows_retention):
+            if name in _CLUSTER_LOCAL_SETTINGS or (name in RETENTION and own.follows_retention):
                 continue
             if definition is None:
                 if described[name].origin == ConfigSource.TOPIC:
@@ -119,7 +121,9 @@ class SettingComparison:
             elif not definition.inert and not is_in_force(here, name, value):
                 if name in MIRRORED_SETTINGS and own.linked.is_mirror and is_allowed(name, value):
                     weight = _SettingWeight.FOLLOWS
-                elif name.startswith(_OF_STORAGE) or (is_allowed(name, value) and _is_harmless(name, there, here)):
+                elif name.startswith(_STORAGE_PREFIXES) or (
+                    is_allowed(name, value) and _is_harmless(name, there, here)
+                ):
                     weight = _SettingWeight.HARMLESS
                 else:
                     weight = _SettingWeight.MATTERS
@@ -144,7 +148,7 @@ class SettingComparison:
 
 def _is_harmless(name: str, there: TopicConfig, here: TopicConfig) -> bool:
     """Returns True if this cluster promises at least as much as the source, although the setting differs."""
-    if name in _OF_VALIDATION:
+    if name in _VALIDATION_SETTINGS:
         return there.schema_rules == here.schema_rules
     if name in RETENTION:
         return not here.deletes or _as_limit(here.value_of(name)) > _as_limit(there.value_of(name))

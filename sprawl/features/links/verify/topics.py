@@ -80,7 +80,7 @@ class TopicComparison:
     def of_source_topic(
         self, topic: MetadataResponseTopic, described: SourceSettings | ErrorCode | None
     ) -> Iterator[LinkFinding]:
-        """Compares a topic that the link's settings include. Each state of the topic here has its case."""
+        """Yields the findings for a source topic that the link includes, according to its local state."""
         name = topic.name or ""
         linked = linked_topic(self._image, name)
         if topic.error_code:
@@ -147,7 +147,7 @@ class TopicComparison:
         elif there > here:
             remedy = "add the partitions here, and copy their records from the source with `topic consume`"
             yield _finding(FindingKind.RECORDS_ONLY_AT_SOURCE, name, counts, remedy)
-        elif there < here and self._goes_back(linked):
+        elif there < here and self._is_written_back(linked):
             yield _finding(
                 FindingKind.WAY_BACK_BROKEN, name, counts, "to allow a rollback, add the partitions at the source too"
             )
@@ -208,7 +208,7 @@ class TopicComparison:
             )
 
     def of_excluded(self, names: Sequence[str]) -> Iterator[LinkFinding]:
-        """Names the topics of the source that the link's settings leave out."""
+        """Reports the source's topics that the link's settings exclude."""
         of_service = [name for name in names if is_service_topic(name)]
         others = [name for name in names if not is_service_topic(name) and name != _SCHEMAS]
         if _SCHEMAS in names:
@@ -270,9 +270,9 @@ class TopicComparison:
             yield _finding(FindingKind.WAY_BACK_BEHIND, topic, text, "`link describe` shows the reason")
         older = count({index: bounds.start - bounds.source_start for index, bounds in partitions.items()})
         if older:
-            yield self._older(topic, older)
+            yield self._missing_old_records(topic, older)
 
-    def _older(self, topic: str, records: str) -> LinkFinding:
+    def _missing_old_records(self, topic: str, records: str) -> LinkFinding:
         """Reports old records that only the source has.
 
         Old records may be missing on purpose. `groups.py` finds the groups that still need them.
@@ -294,7 +294,7 @@ class TopicComparison:
         )
         return finding.acceptable("older", MoveStep.PROMOTE, MoveStep.DELETE)
 
-    def _goes_back(self, linked: LinkedTopic) -> bool:
+    def _is_written_back(self, linked: LinkedTopic) -> bool:
         return linked.state is MirrorState.PROMOTED and self._settings.writes == FORWARD
 
 
@@ -311,7 +311,7 @@ def hidden_topic(name: str) -> LinkFinding:
 
 
 def way_back_findings(written_back: Sequence[WrittenBackPartition]) -> list[LinkFinding]:
-    """Names the partitions that are no longer written back."""
+    """Reports the partitions that are no longer written back."""
     stopped = defaultdict[tuple[str, bool], list[WrittenBackPartition]](list)
     for partition in written_back:
         if partition.stopped:
@@ -330,7 +330,7 @@ def way_back_findings(written_back: Sequence[WrittenBackPartition]) -> list[Link
 
 
 def promoted_at(image: MetadataImage, topic: str, partition: int) -> int | None:
-    """Returns where a partition ended at its promotion; 0 for a later partition, None for a mirror."""
+    """Returns a partition's end offset at its promotion, 0 if it was added later, or None for a mirror."""
     linked = linked_topic(image, topic)
     if not linked.is_promoted:
         return None

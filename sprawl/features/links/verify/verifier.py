@@ -44,19 +44,19 @@ log = logging.getLogger("sprawl.links.verify.verifier")
 
 _EVERY: Final = 20.0
 """Seconds between periodic inventories of a link."""
-_RECENT: Final = 2.0
+_MAX_AGE_SECONDS: Final = 2.0
 """Maximum age of an inventory that `link describe` reuses."""
-_REST_FACTOR: Final = 20
-"""Both times grow to this multiple of an inventory's duration, because a source may have thousands of topics."""
-_MANY: Final = 100
-"""Number of topics and groups from which they grow. An inventory of a few is slow only if the source is."""
-_LONGEST_REST: Final = 300.0
+_BACKOFF_FACTOR: Final = 20
+"""The interval and the maximum age grow to this multiple of an inventory's duration, for sources with many topics."""
+_LARGE_INVENTORY: Final = 100
+"""The number of topics and groups from which that backoff applies. A small inventory is slow only if the source is."""
+_MAX_BACKOFF_SECONDS: Final = 300.0
 _DESCRIBE_SECONDS: Final = 3.0
 
 
 @dataclass(frozen=True, slots=True)
 class _LinkState:
-    """The facts that an operator's steps change."""
+    """The metadata of a link that an operator's steps change."""
 
     settings: LinkSettings
     mirrors: Mapping[str, str]
@@ -139,7 +139,9 @@ class LinkVerifier:
         """Returns a recent inventory, or None if none is ready in time. Raises `ApiError`."""
         state = await self._state(name)
         link = self._link(name)
-        if link.state != state or self._runtime.clock.monotonic() - link.ended_at > max(_RECENT, link.rest / 4):
+        if link.state != state or self._runtime.clock.monotonic() - link.ended_at > max(
+            _MAX_AGE_SECONDS, link.rest / 4
+        ):
             await asyncio.wait([self._begin(name)], timeout=_DESCRIBE_SECONDS)
         if link.latest is None or link.state != state:
             return None
@@ -186,8 +188,8 @@ class LinkVerifier:
             link.latest = result
             link.state = state
             link.ended_at = clock.monotonic()
-            is_large = result.topics + result.groups >= _MANY
-            link.rest = min(_REST_FACTOR * (link.ended_at - began), _LONGEST_REST) if is_large else 0.0
+            is_large = result.topics + result.groups >= _LARGE_INVENTORY
+            link.rest = min(_BACKOFF_FACTOR * (link.ended_at - began), _MAX_BACKOFF_SECONDS) if is_large else 0.0
             keys = [(finding.kind, finding.subject) for finding in result.findings]
             link.first_seen = {key: link.first_seen.get(key, link.ended_at) for key in keys}
         return result

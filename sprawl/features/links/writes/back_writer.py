@@ -57,9 +57,9 @@ _MAX_BYTES: Final = 8 * 1024 * 1024
 """Size of a round at which no further partition is added."""
 _READ_BYTES: Final = 1024 * 1024
 """Maximum bytes of one partition in a round, or in a comparison."""
-_BATCHES_AT_ONCE: Final = 200
+_BATCHES_PER_YIELD: Final = 200
 """Batches that are planned, or sent, in one iteration of the event loop."""
-_PARTITIONS_AT_ONCE: Final = 32
+_MAX_CONCURRENT_PARTITIONS: Final = 32
 """Partitions whose requests to the former source share a round trip."""
 _ACK_MS: Final = 10_000
 _ROUND_SECONDS: Final = 30.0
@@ -83,11 +83,14 @@ class WrittenPartition:
         self.problem = ""
         """Reason why the latest records are not there yet."""
         self.stopped = ""
-        """Reason why they are no longer written."""
+        """The reason why write-back has stopped, if it has."""
         self.left_behind: LeftBehind | None = None
         self.is_only_ahead = False
-        """The former source has all records that are here, and more. A forwarded batch may have reached it after the
-        promotion. Then the producer retries the batch here, and both logs are equal again."""
+        """True if the former source has all local records, and more.
+
+        A forwarded batch may have reached it after the promotion. The producer then retries that batch here, which
+        makes both logs equal again.
+        """
 
     @property
     def end(self) -> int | None:
@@ -191,14 +194,14 @@ class BackWriter:
             answer = await self._source.metadata({written.partition.topic for written in lost})
             topics = {topic.name: topic for topic in answer.topics}
             for written in lost:
-                if self._has(written):
-                    self._take_leader(written, topics.get(written.partition.topic))
+                if self._is_tracked(written):
+                    self._update_leader(written, topics.get(written.partition.topic))
 
-    def _has(self, written: WrittenPartition) -> bool:
+    def _is_tracked(self, written: WrittenPartition) -> bool:
         """Returns False for a partition that has been removed from this writer."""
         return self.partitions.get((written.partition.topic_id, written.partition.index)) is written
 
-    def _take_leader(self, written: WrittenPartition, topic: MetadataResponseTopic | None) -> None:
+    def _update_leader(self, written: WrittenPartition, topic: MetadataResponseTopic | None) -> None:
         name, index = written.place
         if topic is None or topic.error_code:
             written.problem = "the former source does not have the topic, or the link is not authorized to describe it"
@@ -215,7 +218,9 @@ class BackWriter:
                 self._due.set()
 
     async def _scan(self) -> None:
-        """Asks for the ends of the partitions that have nothing in flight, and resumes those with a new end."""
+        """Checks the end offsets of the partitions that have nothing in flight, and resumes those whose end has
+        changed.
+        """
         idle = {
             written.place: written
             for written in self.partitions.values()
@@ -255,8 +260,8 @@ class BackWriter:
             except _FAILURES as problem:
                 self._lose(written, str(problem))
 
-        for first in range(0, len(partitions), _PARTITIONS_AT_ONCE):
-            await asyncio.gather(*map(attempt, partitions[first : first + _PARTITIONS_AT_ONCE]))
+        for first in range(0, len(partitions), _MAX_CONCURRENT_PARTITIONS):
+            await asyncio.gather(*map(attempt, partitions[first : first + _MAX_CONCURRENT_PARTITIONS]))
 
     async def _continues(self, written: WrittenPartition, end: int) -> bool:
         """Returns True if the former source's last batch is the one that is here. Raises one of `_FAILURES`.
@@ -289,16 +294,16 @@ class BackWriter:
         """Returns True if both clusters have the same batch at an offset, or if one has deleted it.
 
         Raises one of `_FAILURES`."""
-        there = next(await self._batches_there(written, offset), None)
+        there = next(await self._source_batches(written, offset), None)
         if there is None or there.header.base_offset > offset:
             return True
-        here = await _batch_here(written.partition, offset)
+        here = await _local_batch(written.partition, offset)
         if here is None:
             return offset < written.partition.log.log_end_offset
         return is_copy(there, here, self._spare)
 
     async def _left_behind(self, written: WrittenPartition, end: int) -> LeftBehind:
-        """Searches the first batch that another producer wrote. Raises one of `_FAILURES`."""
+        """Finds the first batch that another producer wrote, by binary search. Raises one of `_FAILURES`."""
         low = min(written.start, end - 1)
         high = end - 1
         while low < high:
@@ -307,10 +312,10 @@ class BackWriter:
                 low = middle + 1
             else:
                 high = middle
-        theirs = await self._batches_there(written, low)
-        return left_behind(low, theirs, await _batch_here(written.partition, low), self._spare)
+        theirs = await self._source_batches(written, low)
+        return left_behind(low, theirs, await _local_batch(written.partition, low), self._spare)
 
-    async def _batches_there(self, written: WrittenPartition, offset: int) -> Iterator[LinkedBatch]:
+    async def _source_batches(self, written: WrittenPartition, offset: int) -> Iterator[LinkedBatch]:
         """Returns the batches from `offset` on, as far as one response has them; none if they were deleted.
 
         Raises one of `_FAILURES`.
@@ -321,7 +326,7 @@ class BackWriter:
         )
         if answers[place].error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
             return iter(())
-        _reject(answers[place].error_code)
+        _raise_for_error(answers[place].error_code)
         batches = linked_batches(whole_batches(memoryview(answers[place].records or b"")))
         return (batch for batch in batches if batch.header.next_offset > offset)
 
@@ -369,17 +374,19 @@ class BackWriter:
             rounds[written] = planned
             size += planned.size
             count += len(planned.batches)
-            if count >= _BATCHES_AT_ONCE:
+            if count >= _BATCHES_PER_YIELD:
                 count = 0
                 await sleep(0)
         return rounds, unplanned
 
     async def _next_round(self, written: WrittenPartition) -> WriteRound | None:
-        """Returns None also if the partition has failed or stopped."""
+        """Plans the next round. Returns None if it needs the spare producer's sequence, or the partition has failed or
+        stopped.
+        """
         end = written.end
         assert end is not None, "a partition that is due has an end"
         try:
-            committed = await _batches_here(written.partition, end, written.partition.high_watermark, _READ_BYTES)
+            committed = await _local_batches(written.partition, end, written.partition.high_watermark, _READ_BYTES)
             return written.way_back.plan(committed) if written.end == end else None
         except NoWayBackError as reason:
             self._stop(written, str(reason))
@@ -398,7 +405,7 @@ class BackWriter:
             return
         request = DescribeProducersRequest(topics=[TopicPartitionIndexes(name=name, partition_indexes=[index])])
         answer = (await self._source.ask(request, DescribeProducersResponse, written.broker)).topics[0].partitions[0]
-        _reject(answer.error_code)
+        _raise_for_error(answer.error_code)
         if not await self._source.ends_at(written.place, written.broker, end):
             raise ApiError(ErrorCode.NOT_ENOUGH_REPLICAS, "the former source has not committed its last records yet")
         if written.end == end:
@@ -418,11 +425,11 @@ class BackWriter:
             return
         for written, sent in rounds.items():
             if written.broker == broker:  # otherwise it was removed meanwhile
-                self._take(written, sent, answers[written.place], throttled=producer.is_throttled)
+                self._handle_response(written, sent, answers[written.place], throttled=producer.is_throttled)
         if pause := self._rate.spend(sum(sent.size for sent in rounds.values()), self._clock.monotonic()):
             await sleep(pause)
 
-    def _take(
+    def _handle_response(
         self, written: WrittenPartition, sent: WriteRound, answer: PartitionProduceResponse, *, throttled: bool
     ) -> None:
         error = error_code(answer.error_code)
@@ -467,13 +474,13 @@ async def _produce_rounds(
         await producer.produce_without_answer({written.place: sent.batch(index) for written, sent in longer.items()})
         index += 1
         count += len(longer) + 5  # a request takes as long as five batches
-        if count >= _BATCHES_AT_ONCE:
+        if count >= _BATCHES_PER_YIELD:
             count = 0
             await sleep(0)
     return await producer.produce({written.place: sent.batch(-1) for written, sent in rounds.items()}, _ACK_MS)
 
 
-async def _batches_here(partition: Partition, offset: int, until: int, max_bytes: int) -> Iterator[LinkedBatch]:
+async def _local_batches(partition: Partition, offset: int, until: int, max_bytes: int) -> Iterator[LinkedBatch]:
     """Returns batches from the one that contains `offset` on; none if it was deleted. Raises `ApiError`, `OSError`."""
     if not partition.log.log_start_offset <= offset < partition.log.log_end_offset:
         return iter(())
@@ -482,11 +489,11 @@ async def _batches_here(partition: Partition, offset: int, until: int, max_bytes
     return (batch for batch in batches if batch.header.next_offset > offset)
 
 
-async def _batch_here(partition: Partition, offset: int) -> LinkedBatch | None:
-    return next(await _batches_here(partition, offset, offset + 1, 1), None)
+async def _local_batch(partition: Partition, offset: int) -> LinkedBatch | None:
+    return next(await _local_batches(partition, offset, offset + 1, 1), None)
 
 
-def _reject(code: int) -> None:
+def _raise_for_error(code: int) -> None:
     """Converts an error code from the former source into an `ApiError`."""
     if code:
         error = error_code(code)

@@ -42,7 +42,7 @@ _UNCERTAIN: Final = frozenset({ErrorCode.REQUEST_TIMED_OUT, ErrorCode.NOT_ENOUGH
 _MAX_PRODUCERS: Final = 1000
 MAX_WAITING_BYTES: Final = 256 * 1024 * 1024
 """Limit for producers with acks=0, which wait for no response. The request memory limit throttles all others."""
-_BYTES_BESIDE_BATCH: Final = 1000
+_BATCH_OVERHEAD_BYTES: Final = 1000
 
 
 @dataclass(slots=True, eq=False)
@@ -80,9 +80,9 @@ class ForwardQueue(Generic[B]):
         self.waiting: deque[B] = deque()
         """Batches to send, in their order."""
         self.in_flight: deque[B] = deque()
-        self._to_repeat: list[B] = []
+        self._to_retry: list[B] = []
         """Batches that return to the front of `waiting` once `in_flight` is empty."""
-        self._flows = False
+        self._last_succeeded = False
         """True if the latest response was a success."""
         self._confirmed: set[tuple[int, int]] = set()
         """Ids and epochs of producers whose sequence numbers the source checks."""
@@ -103,10 +103,10 @@ class ForwardQueue(Generic[B]):
     @property
     def has_unanswered(self) -> bool:
         """Returns True if the source may have one of the batches."""
-        return bool(self.in_flight) or self._must_repeat()
+        return bool(self.in_flight) or self._must_retry()
 
     def batches(self) -> list[B]:
-        return list(chain(self._to_repeat, self.in_flight, self.waiting))
+        return list(chain(self._to_retry, self.in_flight, self.waiting))
 
     def knows(self, producer_id: int) -> bool:
         """Returns True if the source has confirmed a batch of the producer, or if one is in flight."""
@@ -118,7 +118,7 @@ class ForwardQueue(Generic[B]):
         if self.is_empty:
             self.progress_at = now
         batch.position = self._added_bytes
-        self._added_bytes += batch.header.size + _BYTES_BESIDE_BATCH
+        self._added_bytes += batch.header.size + _BATCH_OVERHEAD_BYTES
         self.waiting.append(batch)
 
     def may_send(self, *, held: bool) -> bool:
@@ -126,12 +126,12 @@ class ForwardQueue(Generic[B]):
 
         `held` means that the partition's home is changing, so only batches that the source may already have are sent.
         """
-        if not self.waiting or (held and not self._must_repeat()):
+        if not self.waiting or (held and not self._must_retry()):
             return False
         if not self.in_flight:
             return True
         batch = self.waiting[0]
-        return self._flows and (not batch.is_idempotent or batch.producer in self._confirmed)
+        return self._last_succeeded and (not batch.is_idempotent or batch.producer in self._confirmed)
 
     def send(self) -> B:
         batch = self.waiting.popleft()
@@ -139,7 +139,7 @@ class ForwardQueue(Generic[B]):
         self.in_flight.append(batch)
         return batch
 
-    def _must_repeat(self) -> bool:
+    def _must_retry(self) -> bool:
         return any(batch.may_be_there for batch in takewhile(attrgetter("attempts"), self.waiting))
 
     # -- the end of an attempt --------------------------------------------------------------------------------------
@@ -149,16 +149,16 @@ class ForwardQueue(Generic[B]):
         if len(self._confirmed) >= _MAX_PRODUCERS:
             self._confirmed.clear()
         self._confirmed.add(batch.producer)
-        self._flows = not self._to_repeat
+        self._last_succeeded = not self._to_retry
         self.progress_at = now
         self.problem = ""
         self._end_attempt(batch)
 
     def refused(self, batch: B, error: ErrorCode, reason: str) -> list[BatchRefusal[B]]:
         """Handles an error response from the source."""
-        self._flows = False
+        self._last_succeeded = False
         follows_gap = error is ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER and any(
-            earlier.producer == batch.producer for earlier in self._to_repeat
+            earlier.producer == batch.producer for earlier in self._to_retry
         )
         if follows_gap:
             return self._repeat(batch, self.problem)
@@ -169,7 +169,7 @@ class ForwardQueue(Generic[B]):
             return self._repeat(batch, reason)
         self._end_attempt(batch)
         if error in _UNCERTAIN:
-            return [_give_back(batch, reason)]
+            return [_unknown_outcome(batch, reason)]
         refusals = [BatchRefusal(batch, error, reason)]
         if error.retriable and batch.is_idempotent:  # later batches must not overtake the producer's next attempt
             refusals += self.reject_waiting(error, reason, lambda later: later.producer == batch.producer)
@@ -177,25 +177,25 @@ class ForwardQueue(Generic[B]):
 
     def lost(self, batch: B, reason: str, *, was_sent: bool) -> list[BatchRefusal[B]]:
         """Handles a connection that closed without a response."""
-        self._flows = False
+        self._last_succeeded = False
         if batch.is_idempotent or not was_sent:
             batch.may_be_there |= was_sent
             return self._repeat(batch, reason)
         self._end_attempt(batch)
         behind = self.reject_waiting(ErrorCode.LEADER_NOT_AVAILABLE, reason, lambda later: not later.is_idempotent)
-        return [_give_back(batch, reason), *behind]
+        return [_unknown_outcome(batch, reason), *behind]
 
     def _repeat(self, batch: B, reason: str) -> list[BatchRefusal[B]]:
         self.problem = reason
-        self._to_repeat.append(batch)
+        self._to_retry.append(batch)
         self._end_attempt(batch)
         return []
 
     def _end_attempt(self, batch: B) -> None:
         self.in_flight.remove(batch)
-        if self._to_repeat and not self.in_flight:
-            self.waiting.extendleft(sorted(self._to_repeat, key=attrgetter("position"), reverse=True))
-            self._to_repeat.clear()
+        if self._to_retry and not self.in_flight:
+            self.waiting.extendleft(sorted(self._to_retry, key=attrgetter("position"), reverse=True))
+            self._to_retry.clear()
 
     # -- giving up --------------------------------------------------------------------------------------------------
 
@@ -214,9 +214,9 @@ class ForwardQueue(Generic[B]):
 
     def close(self, code: ErrorCode, reason: str) -> list[BatchRefusal[B]]:
         """Rejects all batches. No response may be passed in afterwards."""
-        refusals = [BatchRefusal(batch, code, reason) for batch in self._to_repeat]
-        refusals += [_give_back(batch, reason) for batch in self.in_flight]
-        self._to_repeat.clear()
+        refusals = [BatchRefusal(batch, code, reason) for batch in self._to_retry]
+        refusals += [_unknown_outcome(batch, reason) for batch in self.in_flight]
+        self._to_retry.clear()
         self.in_flight.clear()
         return refusals + self.reject_waiting(code, reason)
 
@@ -228,5 +228,5 @@ class ForwardQueue(Generic[B]):
         return refusals
 
 
-def _give_back(batch: B, reason: str) -> BatchRefusal[B]:
+def _unknown_outcome(batch: B, reason: str) -> BatchRefusal[B]:
     return BatchRefusal(batch, ErrorCode.REQUEST_TIMED_OUT, f"the source may lack the records: {reason}")

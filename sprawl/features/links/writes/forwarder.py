@@ -41,16 +41,16 @@ _SILENT_SECONDS: Final = 10.0
 """Time without a response and without throttling, after which a connection counts as lost."""
 _THROTTLED_SECONDS: Final = 60.0
 """Time for which the batches of a throttled producer wait, whatever the timeout of their request."""
-_CHECK_EVERY: Final = 0.1
+_CHECK_INTERVAL_SECONDS: Final = 0.1
 _IDLE_QUEUE_SECONDS: Final = 2.0
 _IDLE_CHANNEL_SECONDS: Final = 60.0
-_FEW_IN_FLIGHT: Final = 5
+_BATCHING_THRESHOLD: Final = 5
 """In-flight requests per channel at which batches start waiting, to share a request with other partitions."""
 _MAX_IN_FLIGHT: Final = 96
 """The limit if a partition has several batches waiting, because a request takes only one batch of each partition."""
 _MAX_BYTES: Final = 8 * 1024 * 1024
 """Size of a request at which no further batch is added."""
-_SLOTS: Final = 8
+_CHANNELS_PER_CLIENT_ID: Final = 8
 """Channels for one client id, which many producers share: librdkafka's default is `rdkafka`."""
 _MAX_CHANNELS: Final = 256
 _SHARED: Final = Sender("", 0)
@@ -112,7 +112,7 @@ class WriteForwarder:
         Raises `ApiError`.
         """
         batch = ForwardedBatch(header, self._clock.monotonic() + seconds, records=records, append_here=append_here)
-        sender = Sender(context.client_id, context.connection_id % _SLOTS)
+        sender = Sender(context.client_id, context.connection_id % _CHANNELS_PER_CLIENT_ID)
         writes = self._writes_to(partition)
         self._waiting[_Stream(writes, sender, writes.add(sender, batch))] = None
         self._due.set()
@@ -166,12 +166,14 @@ class WriteForwarder:
                         await sleep(0)
                         continue
                     if self._clock.monotonic() >= next_check:
-                        next_check = self._clock.monotonic() + _CHECK_EVERY
+                        next_check = self._clock.monotonic() + _CHECK_INTERVAL_SECONDS
                         self._check_mirrors()
                         self._check_channels()
                     for channel, streams in self._ready_streams().items():
                         self._fill(channel, streams, tasks)
-                    await wait_for_event(self._due, _CHECK_EVERY if self._mirrors or self._channels else None)
+                    await wait_for_event(
+                        self._due, _CHECK_INTERVAL_SECONDS if self._mirrors or self._channels else None
+                    )
         finally:
             self._reject_all()
 
@@ -238,7 +240,7 @@ class WriteForwarder:
         if not channel.in_flight:
             channel.active_at = self._clock.monotonic()
         while streams and channel.in_flight < _MAX_IN_FLIGHT:
-            if channel.in_flight >= _FEW_IN_FLIGHT and all(len(stream.queue.waiting) == 1 for stream in streams):
+            if channel.in_flight >= _BATCHING_THRESHOLD and all(len(stream.queue.waiting) == 1 for stream in streams):
                 return
             channel.in_flight += 1
             tasks.create_task(self._send(channel, self._next_request(streams)), name="pass writes on")
@@ -264,7 +266,7 @@ class WriteForwarder:
             for stream in streams:
                 stream.queue.problem = str(problem)
                 self._follower.locate_again(stream.writes.key)
-            await sleep(_CHECK_EVERY)
+            await sleep(_CHECK_INTERVAL_SECONDS)
         finally:
             channel.is_opening = False
             self._due.set()
@@ -281,7 +283,7 @@ class WriteForwarder:
                 writes.reject(stream.queue.lost(batch, str(problem), was_sent=not problem.not_done))
         else:
             for writes, (stream, batch) in chosen.items():
-                self._take(stream, batch, answers[writes.place])
+                self._handle_response(stream, batch, answers[writes.place])
         self._waiting |= {stream: None for stream, _ in chosen.values() if stream.queue.waiting}
         channel.in_flight -= 1
         channel.active_at = self._clock.monotonic()
@@ -289,7 +291,7 @@ class WriteForwarder:
             self._due.set()
         self._observe_answers()
 
-    def _take(self, stream: _Stream, batch: ForwardedBatch, answer: PartitionProduceResponse) -> None:
+    def _handle_response(self, stream: _Stream, batch: ForwardedBatch, answer: PartitionProduceResponse) -> None:
         """Handles the source's response for one batch."""
         writes = stream.writes
         if answer.error_code:
@@ -322,7 +324,7 @@ class WriteForwarder:
             writes.answer_confirmed()
             for sender, queue in list(writes.queues.items()):
                 if not queue.is_empty:
-                    self._allow_for_channel(queue, now)
+                    self._extend_deadlines(queue, now)
                     writes.reject(queue.expire(now))
                 elif now > queue.progress_at + _IDLE_QUEUE_SECONDS:
                     del writes.queues[sender]
@@ -331,8 +333,8 @@ class WriteForwarder:
                 del self._mirrors[partition]
         self._observe_answers()
 
-    def _allow_for_channel(self, queue: ForwardQueue[ForwardedBatch], now: float) -> None:
-        """Lets batches wait for a busy or throttled channel, as they would in a connection to the source itself."""
+    def _extend_deadlines(self, queue: ForwardQueue[ForwardedBatch], now: float) -> None:
+        """Extends the wait for a busy or throttled channel, as a direct connection to the source would."""
         channel = self._latest_channels.get(queue)
         if channel is None or queue.problem:
             return

@@ -22,7 +22,7 @@ from sprawl.cluster.metadata.image import TopicIdPartition
 from sprawl.features.links.writes.forward_queue import MAX_WAITING_BYTES, BatchRefusal, ForwardQueue, QueuedBatch
 from sprawl_protocol.errors import ApiError, ErrorCode
 
-_APPENDED_AT_ONCE: Final = 64
+_APPENDS_PER_YIELD: Final = 64
 """Held batches that are appended in one iteration of the event loop."""
 
 
@@ -49,7 +49,7 @@ class ForwardedBatch(QueuedBatch):
     answer: Appended = field(default_factory=_open_answer)
 
     def append(self) -> None:
-        """Appends the batch to the log of this node, which is its home by now."""
+        """Appends the batch to the local log, after this cluster has become the partition's home."""
         try:
             appended = self.append_here()
         except ApiError as refusal:
@@ -156,7 +156,7 @@ class MirrorWrites:
             return False
         partition.replica.hold_producers(False)
         if partition.leading and not partition.config.sprawl_link:
-            for _ in range(_APPENDED_AT_ONCE):
+            for _ in range(_APPENDS_PER_YIELD):
                 queues = [queue for queue in self.queues.values() if queue.waiting]
                 if not queues:
                     break

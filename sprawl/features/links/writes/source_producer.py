@@ -26,9 +26,9 @@ from sprawl_protocol.primitives import Buffer
 
 _ACKS_ALL: Final = -1
 _ACKS_NONE: Final = 0
-_BY_NAME: Final = 12
+_LAST_VERSION_WITH_NAMES: Final = 12
 """The last version of Produce that names topics."""
-_LONGEST_SECONDS: Final = 3600.0
+_RESPONSE_TIMEOUT_SECONDS: Final = 3600.0
 """Response timeout. Callers stop waiting much earlier, unless the broker throttles them."""
 
 
@@ -40,7 +40,7 @@ class SourceProducer:
         self._client_id = client_id
         self._clock = clock
         self._client: KafkaClient | None = None
-        self._login_ends = 0.0
+        self._session_deadline = 0.0
         self.throttled_until = 0.0
 
     @property
@@ -49,8 +49,8 @@ class SourceProducer:
 
     @property
     def is_open(self) -> bool:
-        """Returns False if the connection is lost, or if its login is about to end."""
-        return self._client is not None and self._client.connected and self._clock.monotonic() < self._login_ends
+        """Returns False if the connection is lost, or if its SASL session is about to expire."""
+        return self._client is not None and self._client.connected and self._clock.monotonic() < self._session_deadline
 
     async def open(self) -> None:
         """Waits until requests may be sent. No request may be in flight. Raises `ClientError`."""
@@ -58,7 +58,7 @@ class SourceProducer:
             await sleep(self.throttled_until - self._clock.monotonic())
         if not self.is_open:
             self.close()
-            self._client, self._login_ends = await self._source.connect(self._broker, self._client_id)
+            self._client, self._session_deadline = await self._source.connect(self._broker, self._client_id)
 
     def close(self) -> None:
         """Closes the connection, which fails all in-flight requests."""
@@ -70,13 +70,15 @@ class SourceProducer:
         """Sends with acks=all, and returns a response for each batch. Raises `ClientError`."""
         client = self._connected()
         request = _request(batches, _ACKS_ALL, timeout_ms)
-        response = await client.request(request, _version(client), timeout=_LONGEST_SECONDS, expect=ProduceResponse)
+        response = await client.request(
+            request, _version(client), timeout=_RESPONSE_TIMEOUT_SECONDS, expect=ProduceResponse
+        )
         if response.throttle_time_ms > 0:
             self.throttled_until = self._clock.monotonic() + response.throttle_time_ms / 1000
         answers = {
             (topic.name, answer.index): answer for topic in response.responses for answer in topic.partition_responses
         }
-        return {place: answers.get(place) or _left_out() for place in batches}
+        return {place: answers.get(place) or _omitted_partition_error() for place in batches}
 
     async def produce_without_answer(self, batches: Mapping[Place, Buffer]) -> None:
         """Sends with acks=0. If the broker rejects a batch, it closes the connection. Raises `ClientError`."""
@@ -90,7 +92,7 @@ class SourceProducer:
 
 
 def _version(client: KafkaClient) -> int:
-    return min(client.version_for(ProduceRequest), _BY_NAME)
+    return min(client.version_for(ProduceRequest), _LAST_VERSION_WITH_NAMES)
 
 
 def _request(batches: Mapping[Place, Buffer], acks: int, timeout_ms: int) -> ProduceRequest:
@@ -102,7 +104,7 @@ def _request(batches: Mapping[Place, Buffer], acks: int, timeout_ms: int) -> Pro
     return ProduceRequest(acks=acks, timeout_ms=timeout_ms, topic_data=list(topics.values()))
 
 
-def _left_out() -> PartitionProduceResponse:
+def _omitted_partition_error() -> PartitionProduceResponse:
     return PartitionProduceResponse(
         error_code=ErrorCode.UNKNOWN_SERVER_ERROR, error_message="the source's response omits this partition"
     )

@@ -26,9 +26,9 @@ from sprawl_protocol.errors import ErrorCode
 
 _SEQUENCES: Final = 2**31
 """Sequence numbers wrap to 0 at this value."""
-_LARGEST_ROUND: Final = 1024
-_GROWTH: Final = 4
-_OF_PRODUCER: Final = frozenset(
+_MAX_ROUND_BATCHES: Final = 1024
+_ROUND_GROWTH_FACTOR: Final = 4
+_PRODUCER_STATE_ERRORS: Final = frozenset(
     {
         ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER,
         ErrorCode.DUPLICATE_SEQUENCE_NUMBER,
@@ -125,9 +125,10 @@ class WayBack:
         """Maximum batches in the next round. It is 1 after a failure, so that the former source returns its error."""
         self._refused_at = -1
         """Offset of a batch that the former source rejected under its original producer ID."""
-        self._refused_producers: set[tuple[int, int]] = set()
-        """Ids and epochs of producers whose batches are sent under the spare producer's ID, because their sequence
-        there has a gap."""
+        self._rejected_producers: set[tuple[int, int]] = set()
+        """The IDs and epochs of producers whose sequence at the former source has a gap, so that their batches use the
+        spare producer's ID.
+        """
 
     def resume(self, end: int) -> None:
         """Resumes at `end`, the former source's high watermark, below which both clusters have the same batches."""
@@ -154,13 +155,13 @@ class WayBack:
                     raise NoWayBackError(obstacle)
                 break
             producer = header.producer_id, header.producer_epoch
-            if header.producer_id >= 0 and offset != self._refused_at and producer not in self._refused_producers:
+            if header.producer_id >= 0 and offset != self._refused_at and producer not in self._rejected_producers:
                 batches.append((batch, batch.identity))
             elif sequence is None:
                 return WriteRound(batches, None) if batches else None
             else:
                 if header.producer_id >= 0:
-                    self._refused_producers.add(producer)
+                    self._rejected_producers.add(producer)
                 batches.append((batch, (self._spare, 0, sequence)))
                 sequence = next_sequence(sequence + header.last_offset_delta)
             offset = header.next_offset
@@ -173,7 +174,7 @@ class WayBack:
     def answered(self, sent: WriteRound, error: ErrorCode, base_offset: int, *, throttled: bool) -> bool:
         """Handles the response to the last batch of a round. Returns False if the end is unknown now."""
         last = sent.last
-        if error in _OF_PRODUCER and len(sent.batches) == 1:
+        if error in _PRODUCER_STATE_ERRORS and len(sent.batches) == 1:
             self._refused_at = last.base_offset
         if error or base_offset != last.base_offset:
             self.lose()
@@ -181,9 +182,9 @@ class WayBack:
         self.end = last.next_offset
         self.spare_sequence = sent.spare_sequence
         if throttled:
-            self.round_size = max(self.round_size // _GROWTH, 1)
+            self.round_size = max(self.round_size // _ROUND_GROWTH_FACTOR, 1)
         elif len(sent.batches) == self.round_size:
-            self.round_size = min(self.round_size * _GROWTH, _LARGEST_ROUND)
+            self.round_size = min(self.round_size * _ROUND_GROWTH_FACTOR, _MAX_ROUND_BATCHES)
         return True
 
 
