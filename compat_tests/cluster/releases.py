@@ -18,6 +18,7 @@ VERSIONS = {
     "48fbe8b": "0.6.0",
     "1b0a9b9": "0.7.0",
     "143da06": "0.8.0",
+    "958c971": "0.9.0",
 }
 RELEASED = ("f347bed", "ccb1db8", "aab9c99", "f82b4e6", *VERSIONS)
 

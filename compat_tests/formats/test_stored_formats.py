@@ -26,6 +26,7 @@ from tools.stored_format.archives import (
     s3_environment,
     tiered_value,
 )
+from tools.stored_format.stored_history import FIRST_TABLE_FORMAT, check_upsert_table
 from tools.stored_format.stored_safeguards import FIRST_FORMAT, admin, bucket_id, check_pin_and_pause
 from tools.stored_format.stored_state import check_login, read_committed, read_state
 
@@ -66,6 +67,8 @@ def test_data_directory_and_bucket_of_an_earlier_version_load_completely(
     with StoredNodes(tmp_path / "data", 1, expected.pop("settings"), environment) as server:
         assert ask_registry(server.http_port, "/subjects") == expected.pop("subjects", [])
         opens_whole(server, expected)
+        if int(written) >= FIRST_TABLE_FORMAT:
+            check_upsert_table(server)
 
 
 @each_format()
@@ -79,9 +82,12 @@ def test_a_cluster_is_restored_from_its_bucket(written: str, tmp_path: Path, mot
     told = {each["id"]: each for each in json.loads(done.stdout)["partitions"]}
     ends = {name: each["next_offset"] for name, each in told.items() if each["segments"] or not each["missing"]}
     saved = {"tiered-0", "diskless-0", *(["_schemas-0"] if int(written) >= 6 else [])}
-    assert ends.keys() == saved & {f"{row[0]}-0" for row in expected["records"]}
+    with_records = {f"{row[0]}-{row[1]}" for row in expected["records"]}
+    assert ends.keys() & with_records == saved & with_records
     with StoredNodes(tmp_path / "new", 1, expected["settings"], environment) as server:
         found = read(server.bootstrap)
+        if int(written) >= FIRST_TABLE_FORMAT:
+            check_upsert_table(server)
     assert found["records"] == [row for row in expected["records"] if row[2] < ends.get(f"{row[0]}-{row[1]}", 0)]
     assert found["committed"] == expected["committed"]
     assert not told.get("diskless-0", {}).get("missing")

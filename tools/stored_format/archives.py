@@ -6,7 +6,7 @@ The commit is one that changes a format on disk or in the bucket; without it, th
 `compat_tests/formats` opens every archive there. Needs MinIO (`make minio`).
 
 Each archive holds `data/` or `cluster/`, `bucket/` where segments have left the disk, and `expected.json`: settings to
-start with, every record, committed offsets, and what `stored_state.py` and `stored_safeguards.py` write.
+start with, every record, committed offsets, and what the `stored_*.py` modules write.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from tools.earlier_version import earlier_version
 from tools.harness.ports import leased_ports
 from tools.harness.sprawl_server import SPRAWL, SprawlServer
 from tools.harness.waiting import until
-from tools.stored_format import stored_safeguards, stored_state
+from tools.stored_format import stored_history, stored_safeguards, stored_state
 
 BUCKET = "stored"
 #: Records and offsets must still be there when the archive is opened years later.
@@ -268,7 +268,7 @@ def _kept(entry: tarfile.TarInfo) -> tarfile.TarInfo | None:
     return None if "tier-cache" in entry.name or entry.name.endswith("disk-reserve") else entry
 
 
-def one_node(program: Path, to: Path) -> None:
+def one_node(program: Path, to: Path, *, trims: bool) -> None:
     """Stopped cleanly, with most of a tiered topic in S3 alone."""
     from tools.minio import SECRET, USER, minio
 
@@ -285,7 +285,10 @@ def one_node(program: Path, to: Path) -> None:
                 until("segments leave the disk", lambda: len(list(log.glob("*.log"))) < 3, 120)
                 stored_safeguards.write_trash(server)
                 stored_safeguards.write_pin_and_pause(server)
+                stored_history.write_upsert_table(server)
                 stored_state.write_state(server.bootstrap)
+                if trims:
+                    stored_history.trim_coordinator_logs(server.bootstrap)
                 time.sleep(3)  # the backup in the bucket follows within a second
                 found = {**_found(server.bootstrap), "subjects": ask_registry(server.http_port, "/subjects")}
             copy_bucket(client, BUCKET, directory / "bucket")
@@ -293,7 +296,7 @@ def one_node(program: Path, to: Path) -> None:
         _archive(directory, ["data", "bucket", "expected.json"], to)
 
 
-def three_nodes(program: Path, to: Path) -> None:
+def three_nodes(program: Path, to: Path, *, trims: bool) -> None:
     """Killed, all three at once."""
     with tempfile.TemporaryDirectory() as name:
         directory = Path(name)
@@ -301,6 +304,8 @@ def three_nodes(program: Path, to: Path) -> None:
             write(server.bootstrap, 3, tiered=False)
             stored_safeguards.write_pin_and_pause(server)
             stored_state.write_state(server.bootstrap)
+            if trims:
+                stored_history.trim_coordinator_logs(server.bootstrap)
             found = _found(server.bootstrap)
             server.kill()
         (directory / "expected.json").write_text(json.dumps({"settings": KEPT, **found}))
@@ -311,10 +316,13 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("to", type=Path, help="directory for the archives")
     parser.add_argument("--commit", help="the commit whose code writes them")
+    parser.add_argument(
+        "--trim", action="store_true", help="wait until the coordinators' logs are trimmed, as 0.9.0 does"
+    )
     given = parser.parse_args()
     with tempfile.TemporaryDirectory() as code:
         program = SPRAWL
         if given.commit:
             program = earlier_version(given.commit, Path(code))
-        three_nodes(program, given.to / "cluster.tar.xz")
-        one_node(program, given.to / "node.tar.xz")
+        three_nodes(program, given.to / "cluster.tar.xz", trims=given.trim)
+        one_node(program, given.to / "node.tar.xz", trims=given.trim)
