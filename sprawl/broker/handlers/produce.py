@@ -36,7 +36,7 @@ from sprawl.broker.pending.append_queue import AppendQueue, Step, Wait, Work
 from sprawl.broker.pending.produce_answer import PendingProduce
 from sprawl.broker.pending.read_scheduler import ReadScheduler
 from sprawl.broker.pending.request_timeouts import RequestTimeouts
-from sprawl.broker.pending.transactional_produce import TransactionalProduce
+from sprawl.broker.pending.transactional_produce import TransactionalProduce, UnservedPartitions
 from sprawl.broker.routing.leader_hints import LeaderHints
 from sprawl.broker.routing.router import NotYetServed, PossiblyElected, Router, has_zero_topic_id
 from sprawl.cluster.metadata.image import INTERNAL_TOPICS
@@ -97,13 +97,14 @@ class _Producer:
 class _AppendParams:
     """The parameters that all batches of a request share."""
 
-    __slots__ = ("acks", "last_seen_ms", "timeout_ms", "transactional_id")
+    __slots__ = ("acks", "last_seen_ms", "timeout_ms", "transactional_id", "unserved")
 
-    def __init__(self, request: ProduceRequest, last_seen_ms: int) -> None:
+    def __init__(self, request: ProduceRequest, last_seen_ms: int, unserved: UnservedPartitions | None) -> None:
         self.acks = request.acks
         self.timeout_ms = request.timeout_ms
         self.transactional_id = request.transactional_id
         self.last_seen_ms = last_seen_ms
+        self.unserved = unserved
 
 
 def _producer_of(connection: ConnectionState) -> _Producer:
@@ -186,13 +187,15 @@ class ProduceHandlers(ApiHandlers):
         if request.transactional_id is not None and request.transactional_id != IMPORT:
             append = partial(self._append_request, context, request, is_routed)
             return self._transactional.produce(context, request, append)
-        return self._append_request(context, request, is_routed)
+        return self._append_request(context, request, is_routed, None)
 
-    def _append_request(self, context: RequestContext, request: ProduceRequest, is_routed: bool) -> Outcome:
+    def _append_request(
+        self, context: RequestContext, request: ProduceRequest, is_routed: bool, unserved: UnservedPartitions | None
+    ) -> Outcome:
         connection = context.connection
         producer = _producer_of(connection)
         answer = PendingProduce(context, request, self._request_timeouts, self._read_scheduler, self._hints, is_routed)
-        appending = self._append_all(context, request, producer.budget, answer, self._request_timeouts.now())
+        appending = self._append_all(context, request, producer.budget, answer, self._request_timeouts.now(), unserved)
 
         queue = producer.queue
         step = None
@@ -232,6 +235,7 @@ class ProduceHandlers(ApiHandlers):
         budget: ValidationBudget,
         answer: PendingProduce,
         started_at: float,
+        unserved: UnservedPartitions | None,
     ) -> Generator[Step, Any, None]:
         """Appends all batches, yielding thread work and anything to wait for.
 
@@ -240,7 +244,7 @@ class ProduceHandlers(ApiHandlers):
         version = context.api_version
         last_seen_ms = self._expiry_ms()
         now_ms = last_seen_ms or self._now_ms()
-        params = _AppendParams(request, last_seen_ms)
+        params = _AppendParams(request, last_seen_ms, unserved)
         is_import = params.transactional_id == IMPORT
 
         batches = 0
@@ -257,7 +261,7 @@ class ProduceHandlers(ApiHandlers):
 
                 try:
                     known = local.get(data.index)
-                    if known is not None and known.leading:
+                    if known is not None and known.leading and not unserved:
                         partition = known
                     else:
                         partition = yield from self._find(context, params, topic_data, data.index, started_at)
@@ -336,6 +340,8 @@ class ProduceHandlers(ApiHandlers):
         name = topic_data.name
         topic_id = topic_data.topic_id
         self._check_topic(context, params, self._router.name_to_authorize(name, topic_id))
+        if params.unserved and (name, topic_id, index) in params.unserved:
+            raise params.unserved[name, topic_id, index]
         try:
             return self._router.find(name, topic_id, index)
         except (NotYetServed, PossiblyElected) as error:

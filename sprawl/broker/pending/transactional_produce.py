@@ -8,7 +8,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Final
+from uuid import UUID
 
 from sprawl.base.security.access import Authorizer, Operation, topic
 from sprawl.base.security.reserved_names import check_transactional_id
@@ -23,6 +25,12 @@ from sprawl_protocol.messages import PartitionProduceData, ProduceRequest, Topic
 from sprawl_protocol.records import BatchHeader, read_header
 
 Batches = Sequence[tuple[Partition, BatchHeader]]
+UnservedPartitions = dict[tuple[str, UUID, int], ApiError]
+"""The error of each partition that this broker did not serve when the request arrived, by name, topic ID and index.
+
+The error applies even if the partition opens before the append, because the coordinator was not asked about it, and
+clients do not retry an unverified batch.
+"""
 
 _ABORTABLE_SINCE: Final = 11
 _ADDED_SINCE: Final = 12
@@ -40,10 +48,14 @@ class TransactionalProduce:
         self._newest: dict[int, asyncio.Task[Outcome]] = {}
         """The latest waiting request of each producer ID, until its batches are appended."""
 
-    def produce(self, context: RequestContext, request: ProduceRequest, append: Callable[[], Outcome]) -> Outcome:
-        """Calls `append` after the verification, or immediately if none is needed. Raises `ApiError`."""
+    def produce(
+        self, context: RequestContext, request: ProduceRequest, append_request: Callable[[UnservedPartitions], Outcome]
+    ) -> Outcome:
+        """Calls `append_request` after the verification, or immediately if none is needed. Raises `ApiError`."""
+        unserved: UnservedPartitions = {}
+        append = partial(append_request, unserved)
         try:
-            batches = self._transactional_batches(context, request)
+            batches = self._transactional_batches(context, request, unserved)
         except ApiError as error:
             if request.acks == 0:
                 raise Hangup(
@@ -69,8 +81,10 @@ class TransactionalProduce:
         waiting.add_done_callback(lambda done: self._done(producer_id, done))
         return self._answer(waiting, request.acks)
 
-    def _transactional_batches(self, context: RequestContext, request: ProduceRequest) -> Batches:
-        """Returns the batches that may be appended; `append` rejects the others. Raises `ApiError`."""
+    def _transactional_batches(
+        self, context: RequestContext, request: ProduceRequest, unserved: UnservedPartitions
+    ) -> Batches:
+        """Returns the batches that may be appended, and fills `unserved`. Raises `ApiError`."""
         name = request.transactional_id or ""
         sent = [
             (topic_data, data, header)
@@ -85,7 +99,7 @@ class TransactionalProduce:
         batches = [
             (partition, header)
             for topic_data, data, header in sent
-            if (partition := self._partition(context, topic_data, data)) is not None
+            if (partition := self._partition(context, topic_data, data.index, unserved)) is not None
         ]
 
         producers = {(header.producer_id, header.producer_epoch) for _, header in batches}
@@ -97,15 +111,16 @@ class TransactionalProduce:
         return batches
 
     def _partition(
-        self, context: RequestContext, topic_data: TopicProduceData, data: PartitionProduceData
+        self, context: RequestContext, topic_data: TopicProduceData, index: int, unserved: UnservedPartitions
     ) -> Partition | None:
         """Returns the partition, or None if this client may not write to it here."""
         name = self._router.topic_name(topic_data.name, topic_data.topic_id)
-        if not name or not self._authorizer.authorize(context, Operation.WRITE, topic(name)):
+        if name and not self._authorizer.authorize(context, Operation.WRITE, topic(name)):
             return None
         try:
-            return self._router.find(topic_data.name, topic_data.topic_id, data.index)
-        except ApiError:
+            return self._router.find(topic_data.name, topic_data.topic_id, index)
+        except ApiError as error:
+            unserved[topic_data.name, topic_data.topic_id, index] = error
             return None
 
     async def _admit(

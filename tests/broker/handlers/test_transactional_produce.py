@@ -80,6 +80,28 @@ async def test_batches_stay_in_order_during_transaction_verification(tmp_path: P
         assert await outcome(node.send(batch(sequence=3))) == (ErrorCode.NONE, 4)
 
 
+async def test_partition_that_opens_during_the_verification_of_another_gets_a_retriable_error(tmp_path: Path) -> None:
+    async with partition(tmp_path / "old") as old, partition(tmp_path / "new") as new:
+        coordinator = Coordinator()
+        coordinator.may_answer.clear()
+        node = Node(old, coordinator)
+        opened = [old]
+
+        def find(name, topic_id, index):
+            if index >= len(opened):
+                raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+            return opened[index]
+
+        node.find = find
+        answer = asyncio.ensure_future(response_of(node.send(batch(), batch())))
+        while not coordinator.asked:
+            await asyncio.sleep(0)
+        opened.append(new)
+        coordinator.may_answer.set()
+        errors = [ErrorCode(each.error_code) for each in (await answer).responses[0].partition_responses]
+        assert errors == [ErrorCode.NONE, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION]
+
+
 async def test_produce_with_acks_0_is_also_verified_with_the_coordinator(tmp_path: Path) -> None:
     async with partition(tmp_path) as led:
         coordinator = Coordinator()
