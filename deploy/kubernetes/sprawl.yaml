@@ -156,7 +156,7 @@ spec:
           value: "40000"
         - name: XDG_CONFIG_HOME
           value: /tmp
-        image: sprawl:0.9.0
+        image: sprawl:0.10.0
         imagePullPolicy: IfNotPresent
         lifecycle:
           preStop:
