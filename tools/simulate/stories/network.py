@@ -199,15 +199,25 @@ class NetworkStory(Story):
     # -- narrow links -----------------------------------------------------------------------------------------------
 
     async def _catch_up_on_narrow_link(self) -> None:
-        """Restarts a host whose backlog takes longer to fetch than a request's timeout."""
+        """Restarts a host whose backlog takes longer to fetch than a request's timeout.
+
+        Probes may queue behind the backlog for so long that the host is demoted. It must still fetch the backlog.
+        """
         await asyncio.gather(*(member.stop() for member in self._victim))
         self._probes.record_bytes = dict.fromkeys(range(len(self._cluster.members)), 200_000)
         await asyncio.sleep(6)
         self._probes.record_bytes = {}
         self._limit(self._links([*itertools.chain(*self._other_hosts)], self._victim), bytes_per_second=300_000)
+        backlog_ends = _log_ends([*itertools.chain(*self._other_hosts)])
+        self._faulty_hosts = [self._victim]
         for member in self._victim:
             member.start()
-        await self._check_healthy_at_end("no progress on a narrow link")
+
+        await asyncio.sleep(self._started_at + _FAULT_SECONDS - 1 - self._now())
+        for index, end in _log_ends(self._victim).items():
+            assert end >= backlog_ends[index], f"no progress on a narrow link: {TOPIC}-{index} ends at {end}"
+        if not self._demoted:
+            await self._check_healthy_at_end("no progress on a narrow link")
 
     async def _choke(self) -> None:
         """Limits what a host sends to 200 kbit/s, which is less than its partitions receive.
@@ -400,6 +410,18 @@ class NetworkStory(Story):
 
 def _ids(host: Host) -> list[int]:
     return [member.node_id for member in host]
+
+
+def _log_ends(members: Sequence[SimulatedMember]) -> dict[int, int]:
+    """Returns the lowest log end offset of each partition of the probes' topic that these brokers have."""
+    ends: dict[int, int] = {}
+    for member in members:
+        services = _services(member)
+        for state in services.image().topics[TOPIC].partitions:
+            if (partition := services.records.partitions.find(TOPIC, state.index)) is not None:
+                end = partition.log.log_end_offset
+                ends[state.index] = min(end, ends.get(state.index, end))
+    return ends
 
 
 def _set_blocked(links: Sequence[Link], is_blocked: bool) -> None:
