@@ -1,12 +1,22 @@
-"""A scripted fault excuses the loss of a deleted topic only if it has destroyed all complete replicas."""
+"""A fault excuses only the losses and duplicates that it can have caused."""
+
+import asyncio
+from contextlib import nullcontext, suppress
+
+import pytest
 
 from sprawl.cluster.metadata.deleted_topics import find_deleted
 from sprawl_protocol.messages import DeleteTopicsRequest, DeleteTopicsResponse, DeleteTopicState
+from sprawl_protocol.records import Record
 from tests.simulated_cluster import run_cluster
 from tools.harness.waiting import eventually
+from tools.history.ledger import HistoryError
 from tools.simulate.clients import create
+from tools.simulate.losses import NamedLosses, PlanPromise
 from tools.simulate.paces import ClientPace
+from tools.simulate.reading import read_numbers, write_one
 from tools.simulate.workload import ClientStage
+from tools.simulate.workloads import delays
 
 
 def test_lost_disk_excuses_only_the_deleted_topics_that_had_no_other_replica():
@@ -35,6 +45,36 @@ def test_lost_disk_excuses_only_the_deleted_topics_that_had_no_other_replica():
 
         stage.record_lost_logs(other)
         assert stage.may_have_lost(replicated.id)
-        assert not stage.may_have_lost((await create_and_delete("later", replicas=1)).id)
+        later = await create_and_delete("later", replicas=2)
+        assert not stage.may_have_lost(later.id)
+
+        with stage.losing_logs(holder):
+            during = await create_and_delete("during", replicas=2)
+        assert not stage.may_have_lost(during.id)
+        stage.record_lost_logs(other, directory="during-0")
+        assert stage.may_have_lost(during.id)
+        assert not stage.may_have_lost(later.id)
 
     run_cluster(scenario, 2, limit=120)
+
+
+@pytest.mark.parametrize("loses_commit", [False, True])
+def test_repair_excuses_a_duplicate_delayed_record_only_if_its_commit_may_be_lost(loses_commit):
+    async def scenario(cluster):
+        stage = ClientStage(cluster, ["n1"], ClientPace(0.1), replicas=1, min_isr=1)
+        workload = delays.SimulatedDelays(stage)
+        await workload.begin()
+        begun = cluster.world.now
+        with suppress(TimeoutError):
+            await asyncio.wait_for(workload.run(), 10)
+        (_, value), *_ = await read_numbers(stage.links(), delays.TOPIC)
+        await write_one(stage, delays.TOPIC, record=Record(0, stage.runtime.clock.wall_ms(), None, b"%d" % value))
+
+        losses = NamedLosses(cluster.world)
+        losses.add(PlanPromise(cluster.world.now, commits_until=begun if loses_commit else cluster.world.now))
+        with (
+            nullcontext() if loses_commit else pytest.raises(HistoryError, match=f"record {value} was delivered twice")
+        ):
+            await workload.check(losses)
+
+    run_cluster(scenario, 1, limit=300)

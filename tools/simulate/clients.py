@@ -213,9 +213,9 @@ class SimulatedProducer:
                 await asyncio.sleep(PAUSE)
                 return
             self._leader, self._epoch = name, epoch
-        await self._send(await self._links.to(self._leader))
+        await self._send_next(await self._links.to(self._leader))
 
-    async def _send(self, client: KafkaClient) -> None:
+    async def _send_next(self, client: KafkaClient) -> None:
         value = self.next_value
         batch = build_batch(
             [

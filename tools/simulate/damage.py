@@ -9,8 +9,9 @@ from __future__ import annotations
 import asyncio
 import random
 from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, Protocol
 
 from sprawl.storage.files.directories import STRAY
 from sprawl_protocol.records import LOG_OVERHEAD
@@ -39,8 +40,21 @@ class _Flip:
         return self.offset < len(data) and data[self.offset] == self.value
 
 
+class LosingLogs(Protocol):
+    """Declares that a broker may lose its logs, or only those in `directory`, while the context is open."""
+
+    def __call__(self, broker: int, directory: str = "") -> AbstractContextManager[None]: ...
+
+
+def excuse_nothing(broker: int, directory: str = "") -> AbstractContextManager[None]:
+    return nullcontext()
+
+
 class DiskDamage:
-    def __init__(self, cluster: SimulatedCluster, whole: Callable[[], bool]) -> None:
+    def __init__(
+        self, cluster: SimulatedCluster, whole: Callable[[], bool], losing_logs: LosingLogs = excuse_nothing
+    ) -> None:
+        self._losing_logs = losing_logs
         self._cluster = cluster
         self._is_healthy = whole
         self._flips: list[_Flip] = []
@@ -94,9 +108,10 @@ class DiskDamage:
         self._victim = member
         member.held = True
         try:
-            member.crash()
-            member.machine.disk.wipe()
-            await asyncio.sleep(rng.choice([0.1, length]))
+            with self._losing_logs(member.node_id):
+                member.crash()
+                member.machine.disk.wipe()
+                await asyncio.sleep(rng.choice([0.1, length]))
         finally:
             self._format_and_restart(member)
             member.held = False
@@ -139,8 +154,9 @@ class DiskDamage:
         self._has_recovered = False
         self._flips.clear()
         member.endings.append("its disk was emptied")
-        member.crash()
-        member.machine.disk.wipe()
+        with self._losing_logs(member.node_id):
+            member.crash()
+            member.machine.disk.wipe()
         self._format_and_restart(member)
 
     async def corrupt(self, rng: random.Random, length: float) -> bool:
@@ -157,8 +173,9 @@ class DiskDamage:
             found = [path for path in _segments(member) if len(member.machine.disk.names.get(path).data)]
             if found:
                 path = rng.choice(found)
-                for _ in range(rng.randint(1, _MAX_FLIPS)):
-                    self._flip(member, path, rng)
+                with self._losing_logs(member.node_id, path.split("/")[-2]):
+                    for _ in range(rng.randint(1, _MAX_FLIPS)):
+                        self._flip(member, path, rng)
             if down:
                 await asyncio.sleep(length / 4)
                 member.restart()

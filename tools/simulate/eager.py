@@ -8,20 +8,18 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import dataclass
-from typing import Final
+from typing import Any, Final
 
 from sprawl.base.wire.client import ClientError, KafkaClient
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
-    InitProducerIdRequest,
-    InitProducerIdResponse,
     PartitionProduceData,
     ProduceRequest,
     ProduceResponse,
     TopicProduceData,
 )
 from sprawl_protocol.records import Record, build_batch
-from tools.simulate.clients import PATIENCES_MS, PAUSE, TOPIC, ClientLinks, Seen, key_of
+from tools.simulate.clients import PAUSE, Seen, SimulatedProducer
 from tools.simulated_runtime import SimulatedRuntime
 
 _MAX_IN_FLIGHT: Final = 5
@@ -41,67 +39,16 @@ class _Batch:
     data: bytes
 
 
-class EagerProducer:
-    """Sends 0, 1, 2, ... to one partition."""
+class EagerProducer(SimulatedProducer):
+    """Sends batches of several records. If `keys` is 0, some batches have a random key."""
 
-    patiences_ms: tuple[int, ...] = PATIENCES_MS
-
-    def __init__(
-        self,
-        runtime: SimulatedRuntime,
-        names: list[str],
-        partition: int,
-        seen: Seen,
-        *,
-        topic: str = TOPIC,
-        pause: float = 0.0,
-        keys: int = 0,
-    ) -> None:
-        """Creates a producer that sends a record every `pause` seconds, with `keys` distinct keys, or
-        random ones if 0.
-        """
-        self._runtime = runtime
-        self._topic = topic
-        self._interval = pause
-        self._links = ClientLinks(runtime, names)
-        self._partition = partition
-        self._seen = seen
-        self._keys = keys
-        self._producer_id = -1
-        self._leader = ""
-        self._epoch = -1
+    def __init__(self, runtime: SimulatedRuntime, names: list[str], partition: int, seen: Seen, **options: Any) -> None:
+        super().__init__(runtime, names, partition, seen, **options)
         self._unacknowledged: list[_Batch] = []
         """The unacknowledged batches, in send order."""
-        self._next_value = 0
         self._batch_count = 0
 
-    async def run(self) -> None:
-        while True:
-            try:
-                await self._step()
-            except (ClientError, OSError):
-                self._leader = ""
-                await asyncio.sleep(PAUSE)
-            if self._interval:
-                await asyncio.sleep(self._interval * (0.5 + self._runtime.rng.random()))
-
-    async def _step(self) -> None:
-        if self._producer_id < 0:
-            client = await self._links.any()
-            init_response = await client.request(
-                InitProducerIdRequest(transactional_id=None), expect=InitProducerIdResponse
-            )
-            if init_response.error_code:
-                await asyncio.sleep(PAUSE)
-                return
-            self._producer_id = init_response.producer_id
-        if not self._leader:
-            name, epoch = (await self._links.leadership(self._topic)).get(self._partition, ("", -1))
-            if not name or epoch < self._epoch:  # like real clients, ignore metadata with an older leader epoch
-                await asyncio.sleep(PAUSE)
-                return
-            self._leader, self._epoch = name, epoch
-        client = await self._links.to(self._leader)
+    async def _send_next(self, client: KafkaClient) -> None:
         in_flight = self._batch_count - self._unacknowledged[0].number if self._unacknowledged else 0
         new = max(0, self._runtime.rng.randint(1, _MAX_IN_FLIGHT) - in_flight)
         self._unacknowledged += [self._next_batch() for _ in range(new)]
@@ -110,18 +57,18 @@ class EagerProducer:
             await asyncio.sleep(min(self._interval * new, _MAX_IDLE_SECONDS))
 
     def _next_batch(self) -> _Batch:
-        rng, first = self._runtime.rng, self._next_value
+        rng, first = self._runtime.rng, self.next_value
         count = rng.randint(1, _MAX_RECORDS)
         now = self._runtime.clock.wall_ms()
         key = rng.randbytes(rng.randrange(_MAX_KEY_BYTES)) if rng.random() < 0.2 else None
-        keys = [key_of(value, self._keys) if self._keys else key for value in range(first, first + count)]
+        keys = [self.key_of(value) if self._keys else key for value in range(first, first + count)]
         data = build_batch(
             [Record(number, now, key, b"%d" % (first + number)) for number, key in enumerate(keys)],
             producer_id=self._producer_id,
             producer_epoch=0,
             base_sequence=first,
         )
-        self._next_value += count
+        self.next_value += count
         for value in range(first, first + count):
             self._seen.journal.append(["send", self._runtime.clock.monotonic(), self._partition, value])
         self._batch_count += 1

@@ -19,7 +19,7 @@ from itertools import count, cycle, takewhile
 from typing import Final
 
 from tools.simulate.cluster import SimulatedCluster, SimulatedMember
-from tools.simulate.damage import DiskDamage
+from tools.simulate.damage import DiskDamage, LosingLogs, excuse_nothing
 from tools.simulate.firewalls import Firewalls
 from tools.simulate.machines import MachineFaults
 from tools.simulate.membership import VoterMembership
@@ -148,6 +148,7 @@ class Nemesis:
         leaders: Callable[[], list[int]],
         replicas: Callable[[], list[tuple[int, ...]]],
         fired: Counter[str],
+        losing_logs: LosingLogs = excuse_nothing,
     ) -> None:
         """Creates a nemesis that counts the injected faults in `fired`.
 
@@ -161,7 +162,8 @@ class Nemesis:
         self._fired = fired
         self._world = world
         self._cluster = cluster
-        self._damage = DiskDamage(cluster, whole)
+        self._damage = DiskDamage(cluster, whole, losing_logs)
+        self._losing_logs = losing_logs
         self._membership = VoterMembership(world, cluster)
         self._voters = VoterFaults(
             world, cluster, self._damage.wipe_one, lambda member, _, length: self._lose_power([member], length)
@@ -484,31 +486,39 @@ class Nemesis:
         return True
 
     async def _full_disk(self, rng: random.Random, length: float) -> bool:
-        disk = self._choose_victim(rng).machine.disk
+        member = self._choose_victim(rng)
+        disk = member.machine.disk
         disk.capacity = disk.used + rng.randrange(4000)
-        await asyncio.sleep(length)
+        with self._losing_logs(member.node_id):
+            await asyncio.sleep(length)
         disk.capacity = _UNLIMITED_BYTES
         return True
 
     async def _failing_sync(self, rng: random.Random, length: float) -> bool:
-        disk = self._choose_victim(rng).machine.disk
+        member = self._choose_victim(rng)
+        disk = member.machine.disk
         disk.failing_syncs = rng.randint(1, 3)
         disk.failing_suffix = rng.choice(["", ".log"])  # or the write-ahead log would take nearly all failures
-        await asyncio.sleep(length)
+        with self._losing_logs(member.node_id):
+            await asyncio.sleep(length)
         disk.failing_syncs = 0
         return True
 
     async def _failing_read(self, rng: random.Random, length: float) -> bool:
-        disk = self._choose_victim(rng).machine.disk
+        member = self._choose_victim(rng)
+        disk = member.machine.disk
         disk.failing_reads = rng.randint(1, 3)
-        await asyncio.sleep(length)
+        with self._losing_logs(member.node_id):
+            await asyncio.sleep(length)
         disk.failing_reads = 0
         return True
 
     async def _failing_append(self, rng: random.Random, length: float) -> bool:
-        disk = self._choose_victim(rng).machine.disk
+        member = self._choose_victim(rng)
+        disk = member.machine.disk
         disk.failing_appends = rng.randint(1, 3)
-        await asyncio.sleep(length)
+        with self._losing_logs(member.node_id):
+            await asyncio.sleep(length)
         disk.failing_appends = 0
         return True
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 from abc import ABC, abstractmethod
 from collections import defaultdict
-from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any, ClassVar, Final
 from uuid import UUID
@@ -46,9 +47,6 @@ class ClientStage:
     """Seconds for which a deposed leader may still respond."""
     loses_replicas: bool = False
     """True if a replica may lose records that it had."""
-    has_random_disk_faults: bool = False
-    """True if a fault may take the logs of a deleted topic from any broker at any time. Scripted faults call
-    `record_lost_logs` instead, which excuses less."""
     offsets_expire: bool = False
 
     def __post_init__(self) -> None:
@@ -59,6 +57,7 @@ class ClientStage:
         self._diskless: set[str] = set()
         self._lost_logs: defaultdict[UUID, set[int]] = defaultdict(set)
         """By topic, the brokers whose logs the story has destroyed."""
+        self._failing_disks: list[int] = []
         self.seen = [Seen() for _ in range(self.partitions)]
         """The histories of the producers of `RECORDS`."""
 
@@ -83,18 +82,30 @@ class ClientStage:
     def is_diskless(self, topic: str) -> bool:
         return topic in self._diskless
 
-    def record_lost_logs(self, broker: int, *, only_deleted: bool = False) -> None:
-        """Records that the story destroys this broker's logs of the topics that exist now, or are deleted but kept."""
+    def record_lost_logs(self, broker: int, *, only_deleted: bool = False, directory: str = "") -> None:
+        """Records that the story destroys this broker's logs of the topics that exist now, or are deleted but kept.
+
+        If `directory` names a partition's directory, only its topic is affected.
+        """
         image = self.invariants.newest_known_image()
         for topic in (*deleted_topics(image), *(() if only_deleted else image.topics.values())):
-            self._lost_logs[topic.id].add(broker)
+            if not directory or directory.startswith(f"{topic.name}-"):
+                self._lost_logs[topic.id].add(broker)
+
+    @contextmanager
+    def losing_logs(self, broker: int, directory: str = "") -> Iterator[None]:
+        """Like `record_lost_logs`, for a fault that lasts, and therefore also affects the topics created meanwhile."""
+        self._failing_disks.append(broker)
+        try:
+            yield
+        finally:
+            self._failing_disks.remove(broker)
+            self.record_lost_logs(broker, directory=directory)
 
     def may_have_lost(self, topic_id: UUID) -> bool:
         """Returns True if the story has destroyed all complete replicas of one of a deleted topic's partitions."""
-        if self.has_random_disk_faults:
-            return True
         deleted = find_deleted(self.invariants.newest_known_image(), topic_id)
-        brokers = self._lost_logs[topic_id]
+        brokers = self._lost_logs[topic_id].union(self._failing_disks)
         if deleted is None or not brokers:
             return False
         return any(brokers.issuperset(partition.complete) for partition in deleted.partitions())

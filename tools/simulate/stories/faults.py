@@ -93,13 +93,6 @@ _PROMPT_FAILOVER_FAULTS: Final = frozenset(
     }
 )
 """Faults after which a deposed leader can always learn of its successor as early as any other node."""
-_DESTROYS_RETAINED_LOGS: Final = LOSES_RECORDS | {
-    FaultKind.FULL_DISK,
-    FaultKind.FAILING_SYNC,
-    FaultKind.FAILING_READ,
-    FaultKind.FAILING_APPEND,
-}
-"""Faults after which a node may lack the logs of a deleted topic."""
 _IN_FLIGHT_SECONDS: Final = 0.3
 _IDLE_CHECK_SECONDS: Final = 2.0
 """Seconds between checks of the invariants when there has been no recent fault."""
@@ -266,6 +259,7 @@ class FaultsStory(Story):
             invariants.leaders,
             invariants.replicas,
             self.done,
+            stage.losing_logs,
         )
         self._limping = LimpingDisks(cluster, invariants, plan.limps, has_other_faults=bool(self.faults))
         return stage
@@ -298,7 +292,6 @@ class FaultsStory(Story):
             wrong_ms=CLOCKS_DIFFER_MS + MAX_CLOCK_SKEW_MS * (FaultKind.CLOCK in kinds),
             grace=plan.grace,
             loses_replicas=bool(kinds & LOSES_RECORDS),
-            has_random_disk_faults=bool(kinds & _DESTROYS_RETAINED_LOGS),
         )
 
     def workloads(self, drawn: Collection[str]) -> Collection[str]:

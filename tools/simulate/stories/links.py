@@ -16,6 +16,7 @@ from typing import Final
 from sprawl.base.wire.client import ClientError
 from tools.simulate.clients import TOPIC, ClientLinks, create
 from tools.simulate.cluster import SimulatedCluster
+from tools.simulate.damage import excuse_nothing
 from tools.simulate.faults import FaultKind, Nemesis, schedule
 from tools.simulate.link_incidents import LinkIncidents, eventually
 from tools.simulate.links import (
@@ -90,7 +91,7 @@ class _TwoClusters(Story):
         self._partitions = choices.option("partitions", rng.randint(1, 3))
         self._at_source = clients_of(self.source)
         self._at_copy = clients_of(self.copy)
-        return ClientStage(self.source, names_of(self.source), pace, choices, has_random_disk_faults=True)
+        return ClientStage(self.source, names_of(self.source), pace, choices)
 
     def clusters(self) -> Collection[SimulatedCluster]:
         return [self.source, self.copy]
@@ -122,7 +123,8 @@ class _TwoClusters(Story):
                 self.simulation.links.between(*pair).tcp_blocked = False
 
     def _nemesis(self, cluster: SimulatedCluster) -> Nemesis:
-        return Nemesis(self.simulation, cluster, lambda: False, list, list, self.done)
+        losing_logs = self.stage.losing_logs if cluster is self.source else excuse_nothing
+        return Nemesis(self.simulation, cluster, lambda: False, list, list, self.done, losing_logs)
 
     async def _inject_faults(self, nemesis: Nemesis) -> None:
         await nemesis.run(schedule(self._rng, self.choices.plan.seconds, _KINDS, self._rng.choice((2.0, 6.0))))

@@ -3,8 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
+from collections.abc import Callable
+from functools import partial
 from typing import Final
 
+from sprawl.base.config.delays import PROGRESS_GROUP
 from sprawl_protocol.primitives import Buffer
 from sprawl_protocol.records import Record
 from tools.history.ledger import HistoryError
@@ -58,13 +62,13 @@ class SimulatedDelays(Workload):
                 now_ms = self._runtime.clock.wall_ms()
                 count = sum(self._due[value] <= now_ms for value in self._seen.acknowledged)
                 values = await read_committed(self._links, 0, count=count, topic=TOPIC)
-                self._check_deliveries([int(value) for value in values], may_repeat=False)
+                self._check_deliveries([int(value) for value in values])
 
     async def check(self, losses: NamedLosses) -> None:
         expected = await self._expected_after(losses) if losses else set(self._seen.acknowledged)
         for _ in range(int(SETTLING / _POLL_SECONDS)):
             values = [value for _, value in await read_numbers(self._links, TOPIC)]
-            self._check_deliveries(values, may_repeat=bool(losses))
+            self._check_deliveries(values, partial(self._may_repeat, losses))
             if not (missing := expected.difference(values)):
                 return
             await asyncio.sleep(_POLL_SECONDS)
@@ -87,15 +91,18 @@ class SimulatedDelays(Workload):
             self._due[value] = self._runtime.clock.wall_ms() + self._runtime.rng.choice(_DELAYS_MS)
         return [("deliverAt", b"%d" % self._due[value])]
 
-    def _check_deliveries(self, values: list[int], *, may_repeat: bool) -> None:
-        """Checks that no record is early or duplicated. After a repair, the copier may repeat records, like
-        any group.
-        """
+    def _may_repeat(self, losses: NamedLosses, value: int) -> bool:
+        """Returns True if a repair may have lost or rewound the copier's commit for this record."""
+        is_rewound = bool(losses.moved_offsets(PROGRESS_GROUP + DELAY_TOPIC, DELAY_TOPIC, 0))
+        return is_rewound or not losses.keeps_commit(self._delivered[value])
+
+    def _check_deliveries(self, values: list[int], may_repeat: Callable[[int], bool] = lambda value: False) -> None:
+        """Checks that no record is early or duplicated."""
         clock = self._runtime.clock
         for value in set(values) - self._delivered.keys():
             self._delivered[value] = clock.monotonic()
             if (early_ms := self._due[value] - clock.wall_ms()) > self._stage.wrong_ms:
                 raise HistoryError(f"the delayed record {value} was {early_ms} ms early")
-        if len(set(values)) < len(values) and not may_repeat:
-            twice = next(value for value in values if values.count(value) > 1)
-            raise HistoryError(f"the delayed record {twice} was delivered twice")
+        for value, count in Counter(values).items():
+            if count > 1 and not may_repeat(value):
+                raise HistoryError(f"the delayed record {value} was delivered twice")

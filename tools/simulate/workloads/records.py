@@ -29,7 +29,7 @@ class OrderedRecords(Workload):
         super().__init__(stage)
         producer = EagerProducer if stage.choices.chance("eager", 0.5) else SimulatedProducer
         keys = _KEYS if stage.choices.chance("keyed", 0.5) else 0
-        self._producers: list[EagerProducer | SimulatedProducer] = []
+        self._producers: list[SimulatedProducer] = []
         self._readers: list[SimulatedReader] = []
         for index, seen in enumerate(stage.seen):
             seen.check_ack = partial(stage.invariants.check_acknowledged, RECORDS, index)
