@@ -30,7 +30,7 @@ _WITH_PASSWORD: Final = re.compile(
 )
 """Values such as `mongodb://ann:secret@db` and `jdbc:postgresql://db/shop?password=secret`."""
 _HIDDEN: Final = "(hidden)"
-_TURN: Final = 10
+_CONNECTORS_PER_YIELD: Final = 10
 """Connectors whose settings are scanned before yielding to the event loop."""
 
 
@@ -40,7 +40,7 @@ class ConnectorRoutes(HttpRoutes):
         """Connectors of the Kafka Connect cluster at `sprawl.connect.url`."""
         self._cluster.require(call.caller, Operation.DESCRIBE)
         found = await self._ask("GET", "/connectors?expand=status&expand=info")
-        return [_connector(name, found[name]) async for name in cooperatively(sorted(found), _TURN)]
+        return [_connector(name, found[name]) async for name in cooperatively(sorted(found), _CONNECTORS_PER_YIELD)]
 
     @route("POST", "/v1/connectors/{connector}", problems=(404, 501))
     async def control_connector(self, call: ApiCall, connector: str, body: ConnectorAction) -> None:

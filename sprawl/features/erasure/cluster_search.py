@@ -34,7 +34,7 @@ _FINAL_STEPS: Final = (KeySearchStep.BUFFERS, KeySearchStep.SEGMENT_VERSIONS, Ke
 
 
 def search_steps(topic: TopicImage, nodes: list[int]) -> Iterator[tuple[KeySearchStep, Mapping[int, list[int]]]]:
-    """Yields each step with the partitions of each node. Any node may have the files of a former replica. Pure."""
+    """Yields each step of a search, with the partitions by node. Any node may have a former replica's files."""
     numbers = [partition.index for partition in topic.partitions]
     led: dict[int, list[int]] = {}
     for partition in topic.partitions:

@@ -51,9 +51,9 @@ class ErasureFeature(OptionalFeature):
     async def search(self, user: Requester, query: StoredKeyQuery) -> KeyInFiles:
         """Searches the cluster's files for a key. Raises `ApiError`."""
         search = ClusterKeySearch(self._metadata.calls, self.services.image, self.services.runtime.clock, user, query)
-        return await search.run(self._permitted(user, query))
+        return await search.run(self._authorized_topic(user, query))
 
-    def _permitted(self, user: Requester, query: StoredKeyQuery) -> TopicImage:
+    def _authorized_topic(self, user: Requester, query: StoredKeyQuery) -> TopicImage:
         name = query.topic
         check_access(self._metadata.authorizer, user, Operation.READ, access.topic(name))
         if query.set_aside is SetAsideAction.ERASE:
@@ -69,7 +69,7 @@ class ErasureFeature(OptionalFeature):
         return topic
 
     async def _take_step(self, user: Requester, order: KeySearchOrder) -> KeyInFiles:
-        node, topic = self.services, self._permitted(user, order.query)
+        node, topic = self.services, self._authorized_topic(user, order.query)
         if topic.id != order.topic_id:
             raise ApiError(
                 ErrorCode.UNKNOWN_TOPIC_ID, f"topic ID mismatch for {topic.name}: the topic may have been re-created"
@@ -150,7 +150,7 @@ class ErasureFeature(OptionalFeature):
     async def _search_table(
         self, findings: KeyFindings, topic: TopicImage, *, is_written: bool, old_versions: bool = False
     ) -> None:
-        """A table stays after `sprawl.table.mode=off`, so each topic may have one."""
+        """Searches the topic's table. Any topic may have one, because it remains after `sprawl.table.mode=off`."""
         node = self.services
         if not can_write_tables():
             if is_written:

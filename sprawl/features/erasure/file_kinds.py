@@ -14,5 +14,5 @@ def is_kept_by_repair(file: str) -> bool:
 
 
 def listed_separately(file: str) -> str:
-    """Returns the file if it needs its own row in a result, or an empty string if any file can stand for it."""
+    """Returns the file's name if it needs its own row in a result, and an empty string otherwise."""
     return file if is_set_aside(file) or is_kept_by_repair(file) else ""

@@ -120,7 +120,7 @@ class KeyFindings:
         return (await self._scan(batches)).counts
 
     async def offsets_of_values(self, batches: Buffer) -> set[int]:
-        """Raises `ProtocolError`."""
+        """Returns the offsets of the key's values in the batches. Raises `ProtocolError`."""
         return (await self._scan(batches)).offsets
 
     async def _scan(self, batches: Buffer) -> _BatchScan:
@@ -152,7 +152,10 @@ class KeyFindings:
         return (record for record in records if record.value is not None and self._matches(record))
 
     def _must_read(self, piece: BatchPiece) -> bool:
-        """Dead letters are read whether or not they contain the key. Otherwise the warning would confirm it."""
+        """Returns True if the piece may have the key or a masked dead letter.
+
+        Dead letters are read even without the key, because the warning about them would otherwise reveal it.
+        """
         return (self._reader.mask is not None and piece.may_have_dead_letters()) or self._key.may_be_in(piece)
 
     def _matches(self, record: Record) -> bool:
@@ -174,7 +177,7 @@ class _BatchScan:
         """Stays set if a step needs a schema or a permission, so that the repeated step resumes here."""
 
     def step(self) -> bool:
-        """Returns False after the last record. Runs in `RecordReader.run`. Raises `ProtocolError`."""
+        """Scans more records; returns False at the end. Runs in `RecordReader.run`. Raises `ProtocolError`."""
         scanned_bytes = 0
         while scanned_bytes < _STEP_BYTES:
             piece = self._current = self._current or next(self._pieces, None)

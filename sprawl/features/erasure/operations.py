@@ -156,7 +156,10 @@ async def _only_certain_matches(survey: KeySurvey, reader: RecordReader, in_file
 async def _search_set_aside(
     search: FileSearch, query: StoredKeyQuery, action: SetAsideAction, notes: list[str]
 ) -> KeyInFiles:
-    """Only adds to `notes` if no broker serves the request, because tombstones also work without HTTP, and on Kafka."""
+    """Searches the set-aside copies. If no broker serves the request, it only adds to `notes`.
+
+    That is no error, because tombstones also work without HTTP, and on Kafka.
+    """
 
     async def search_if_served(part: StoredKeyQuery) -> KeyInFiles:
         reason = "this requires a release after Sprawl 0.9, and a broker with --http"

@@ -60,7 +60,7 @@ class SetAsideFiles:
         self._partition_of: dict[str, int] = {}
 
     async def run(self) -> None:
-        """Raises `OSError` if the files cannot be listed."""
+        """Searches all set-aside files. Raises `OSError` if they cannot be listed."""
         try:
             await self._findings.search_each(self._list, self._visit_or_report)
         finally:
@@ -112,7 +112,10 @@ class SetAsideFiles:
             self._findings.record_damage(searched)
 
     def _is_being_written(self, path: str) -> bool:
-        """Returns True for a draft of the storage engine. One next to its segment is from an interrupted erasure."""
+        """Returns True for a draft of the storage engine, but not for one that an interrupted erasure left behind.
+
+        The latter lies next to its segment.
+        """
         if not path.endswith(_DRAFTS) or self._files.exists(segment_path(path)):
             return False
         return self._clock.wall_ms() - self._files.modified_ms(path) < _ABANDONED_MS
@@ -133,7 +136,7 @@ class SetAsideFiles:
             await strays.move(f"{directory}/{file_name(base)}")
 
     async def _rewrite(self, path: str, intact_bytes: int) -> None:
-        """Raises `OSError`, `ProtocolError`. The file is then unchanged."""
+        """Rewrites a file without the key's values. After `OSError` or `ProtocolError`, the file is unchanged."""
         read_bytes = 0
         with closing(self._files.open(path)) as file, closing(SegmentDraft(self._files, path)) as draft:
             async for batches in intact_batches(file):

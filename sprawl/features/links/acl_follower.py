@@ -24,7 +24,7 @@ from sprawl.features.links.source import SourceCluster, keep_polling
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import DescribeAclsRequest, DescribeAclsResponse
 
-_EVERY: Final = 10.0
+_POLL_SECONDS: Final = 10.0
 _MAX_ACLS_PER_CHANGE: Final = 200
 """Maximum number of ACLs per metadata change."""
 ALL_ACLS: Final = DescribeAclsRequest(
@@ -53,7 +53,7 @@ class AclFollower:
 
     async def run(self) -> None:
         """Copies until it is cancelled."""
-        await keep_polling(self, _EVERY, f"link {self._link}: ACLs not copied")
+        await keep_polling(self, _POLL_SECONDS, f"link {self._link}: ACLs not copied")
 
     def without_login(self) -> list[str]:
         """Returns copied principals that have no SCRAM password here, because passwords cannot be copied."""

@@ -85,12 +85,12 @@ def _advice(link: LinkSituation) -> LinkAdvice:
 
 def _before_the_move(link: LinkSituation, findings: Sequence[LinkFinding]) -> LinkAdvice:
     if obstacles := stopping(findings, MoveStep.MOVE_CLIENTS):
-        return _resolve(obstacles)
+        return _advice_to_resolve(obstacles)
     compared = set(LinkAspect) - (set() if link.has_compared_records else {LinkAspect.RECORDS})
     if set(astuple(outcomes_of(findings, compared))) == {LinkOutcome.EQUAL}:
         text = "Move consumers at any time."
     elif mattering := [finding for finding in findings if finding.weight.matters]:
-        text = f"Before you move consumers, review the findings: {first_of(mattering)}."
+        text = f"Before you move consumers, review the findings: {summarize_findings(mattering)}."
     else:
         text = "The records have not been compared yet. Run `link verify` before you move consumers."
     return LinkAdvice(f"{text} {_FORWARDING_ADVICE}", LinkAction.FORWARD)
@@ -103,9 +103,9 @@ def _during_the_move(link: LinkSituation, findings: Sequence[LinkFinding]) -> Li
         blocked = concerned_topics(obstacles, quiet)
         ready = [topic for topic in quiet if topic not in blocked]
         text = "Promote the topics that no longer have producers at the source."
-        return LinkAdvice(text, LinkAction.PROMOTE, ready) if ready else _resolve(obstacles)
+        return LinkAdvice(text, LinkAction.PROMOTE, ready) if ready else _advice_to_resolve(obstacles)
     if before_move:
-        return _resolve(before_move)
+        return _advice_to_resolve(before_move)
     if written := [mirror.topic for mirror in link.mirrors if mirror.direct_per_second]:
         return LinkAdvice(f"Move the producers of {some_names(written)} to this cluster, and wait a minute.")
     return LinkAdvice("Wait until the mirrors have caught up.")
@@ -115,7 +115,7 @@ def _after_the_move(link: LinkSituation, findings: Sequence[LinkFinding]) -> Lin
     """Returns the advice once no topic is being mirrored."""
     if not link.has_problem:
         if obstacles := stopping(findings, MoveStep.MOVE_CLIENTS):
-            return _resolve(obstacles)
+            return _advice_to_resolve(obstacles)
         if not (link.has_promoted or link.mirrors):
             return LinkAdvice("Wait until the mirrors have caught up.")
         if link.groups_at_source:
@@ -125,7 +125,7 @@ def _after_the_move(link: LinkSituation, findings: Sequence[LinkFinding]) -> Lin
     if not link.has_promoted or any(mirror.topic not in link.excluded for mirror in link.mirrors):
         return LinkAdvice("Some topics have stopped mirroring. `link failover` converts them to ordinary topics.")
     if obstacles := stopping(findings, MoveStep.DELETE):
-        return _resolve(obstacles)
+        return _advice_to_resolve(obstacles)
     if link.has_problem:
         return LinkAdvice(
             "The source does not respond, so nothing is verified. If you have shut the source down, use `link delete`."
@@ -135,8 +135,8 @@ def _after_the_move(link: LinkSituation, findings: Sequence[LinkFinding]) -> Lin
     )
 
 
-def _resolve(obstacles: Sequence[LinkFinding]) -> LinkAdvice:
-    return LinkAdvice(f"Resolve this first: {first_of(obstacles)}.", LinkAction.VERIFY)
+def _advice_to_resolve(obstacles: Sequence[LinkFinding]) -> LinkAdvice:
+    return LinkAdvice(f"Resolve this first: {summarize_findings(obstacles)}.", LinkAction.VERIFY)
 
 
 def stopping(findings: Iterable[LinkFinding], step: MoveStep) -> list[LinkFinding]:
@@ -149,5 +149,5 @@ def concerned_topics(findings: Sequence[LinkFinding], topics: Collection[str]) -
     return {topic for finding in findings for topic in finding.topics}.intersection(topics)
 
 
-def first_of(findings: Sequence[LinkFinding]) -> str:
+def summarize_findings(findings: Sequence[LinkFinding]) -> str:
     return str(findings[0]).rstrip(".") + (f" (and {len(findings) - 1} more)" if len(findings) > 1 else "")

@@ -32,7 +32,7 @@ class Arrivals:
         while len(ends) > 1 and ends[1][0] < now - _WINDOW_SECONDS - 1:
             del ends[0]
 
-    def mark_passed_on(self, first: int, behind: int) -> None:
+    def mark_forwarded(self, first: int, behind: int) -> None:
         """Records that the source assigned the offsets from `first` up to `behind` (exclusive) to forwarded records."""
         passed = self._forwarded_ranges
         if passed and passed[-1][1] == first:

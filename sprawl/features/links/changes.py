@@ -61,7 +61,7 @@ from sprawl.cluster.metadata.records import (
     RemoveTopicRecord,
 )
 from sprawl.features.links.epoch_shift import EpochShift
-from sprawl.features.links.facts import remember_earlier_topics, remember_retention, taken_retention
+from sprawl.features.links.facts import inherited_retention, remember_earlier_topics, remember_retention
 from sprawl.features.links.producer_ids import RANGE, first_producer_id, has_older_ids
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.primitives import NO_ID
@@ -118,7 +118,7 @@ def promote_topic(
     mirror = linked_topic(image, topic)
     state = MirrorState.FAILED_OVER if lost else MirrorState.PROMOTED
     if not mirror.may_become(state) or len(image.topics[topic].partitions) != len(ends):
-        raise _changed_meanwhile(topic)
+        raise _concurrent_change_error(topic)
     before = context.topic(topic)
     follows = before.own.follows_retention
     taken = (
@@ -152,14 +152,14 @@ def return_topic(context: DecisionContext, topic: str, link: str, source_epochs:
     promoted = linked_topic(image, topic)
     present = image.topics[topic]
     if (promoted.state, promoted.link) != (MirrorState.PROMOTED, link) or len(present.partitions) != len(source_epochs):
-        raise _changed_meanwhile(topic)
+        raise _concurrent_change_error(topic)
     shifts = [
         EpochShift(max(partition.leader_epoch + 1, there), there)
         for partition, there in zip(present.partitions, source_epochs, strict=True)
     ]
     changes = {**LinkedTopic(MirrorState.FOLLOWING, link).settings(), EPOCHS: EpochShift.written(shifts)}
     before = context.topic(topic)
-    taken = taken_retention(image, link, present.id)
+    taken = inherited_retention(image, link, present.id)
     if before.changed(taken).own.values == before.own.values:  # no operator has changed it since the promotion
         changes |= dict.fromkeys(taken)
     return [
@@ -194,7 +194,7 @@ def refresh_topics(context: DecisionContext, checked: MetadataImage, topics: Seq
     for topic in topics:
         links = {topic_settings(version, topic).values.get(LINK) for version in (image, checked)}
         if checked.topics[topic].id not in image.topics_by_id or len(links) > 1:
-            raise _changed_meanwhile(topic)
+            raise _concurrent_change_error(topic)
         admit(context.topic(topic), None, Actor.LINK)
     return [RemoveTopicRecord(topic_id=image.topics[topic].id) for topic in topics]
 
@@ -207,7 +207,7 @@ def mirrors_of(image: MetadataImage, link: str) -> dict[str, str]:
 
 
 def promoted_topics(image: MetadataImage, link: str) -> list[str]:
-    """Returns the topics that followed through a link until they were promoted."""
+    """Returns the topics that a link mirrored until they were promoted."""
     return [topic.name for topic, own in topics_that_set(image, PROMOTED) if own.linked.link == link]
 
 
@@ -273,11 +273,11 @@ def _create_mirror(context: DecisionContext, link: str, topic: SourceTopic, now_
     wanted = WantedTopic(topic.name, partitions=len(topic.epochs), configs=settings)
     records = _with_epochs(create_topic(context, wanted, topic.id, Actor.LINK), topic)
     if context.broker.log_diskless_enable:  # no other mirror begins in the cloud tier
-        _raise_above_former(records, context.image.offset)
+        _raise_epochs_above_deleted_topic(records, context.image.offset)
     return records
 
 
-def _raise_above_former(records: Iterable[MetadataRecord], offset: int) -> None:
+def _raise_epochs_above_deleted_topic(records: Iterable[MetadataRecord], offset: int) -> None:
     """Adds the metadata's offset to the leader epochs, which puts them above those of any earlier topic.
 
     A deleted mirror may have had the same id, and `__sprawl_tier` rejects leaders with epochs below that mirror's.
@@ -336,7 +336,7 @@ def raise_epochs(image: MetadataImage, minimum: Mapping[TopicIdPartition, int]) 
     return records
 
 
-def leave_topics(
+def stop_unfollowed_mirrors(
     image: MetadataImage, link: str, settings: LinkSettings, present: Iterable[str]
 ) -> list[MetadataRecord]:
     """Stops mirrors that the link no longer includes, or whose source is gone. `present`: topics at the source."""
@@ -351,7 +351,7 @@ def leave_topics(
 
 
 def _store(image: MetadataImage, topic: str, after: LinkedTopic) -> list[MetadataRecord]:
-    """Returns the records that mark a stop, a resumption or a deleted link. No topic rule reads these markers."""
+    """Returns the records that mark a mirror as stopped, resumed or unlinked. They bypass the rules for topics."""
     before = linked_topic(image, topic)
     assert before.state is after.state or before.may_become(after.state), f"{before.state} to {after.state}"
     stored = before.settings()
@@ -359,5 +359,5 @@ def _store(image: MetadataImage, topic: str, after: LinkedTopic) -> list[Metadat
     return setting_records(ConfigKind.TOPIC, topic, changed)
 
 
-def _changed_meanwhile(topic: str) -> ApiError:
+def _concurrent_change_error(topic: str) -> ApiError:
     return ApiError(ErrorCode.POLICY_VIOLATION, f"The topic {topic!r} changed in the meantime: retry.")

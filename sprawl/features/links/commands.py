@@ -168,7 +168,7 @@ def link_describe(where: NodeTarget, name: Name, output: OutputOption = None) ->
 
 
 def _as_texts(link: LinkDetails) -> Cells:
-    """Returns a link with one line for each field but its topics, and without empty fields."""
+    """Formats a link's fields as one line each, omitting its topics and empty fields."""
     settings = sorted(link.settings.items())
     groups = {side: [group.group for group in link.groups if group.reads == side] for side in _SIDES}
     late = [topic for topic in link.written_back if topic.problem or topic.lag != 0]

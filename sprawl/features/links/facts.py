@@ -78,14 +78,14 @@ def earlier_topics(image: MetadataImage, link: str) -> set[UUID]:
 
 
 def remember_earlier_topics(image: MetadataImage, link: str, topic_ids: Sequence[UUID]) -> list[MetadataRecord]:
-    """Replaces the stored ids."""
+    """Replaces the stored IDs of the topics that predate the link's first promotion."""
     facts: dict[str, tuple[UUID, ...] | None] = dict.fromkeys(read_facts(image, link, _EARLIER, object))
     for first in range(0, len(topic_ids), _IDS_PER_FACT):
         facts[f"{_EARLIER}{first}"] = tuple(topic_ids[first : first + _IDS_PER_FACT])
     return [fact_record(link, name, ids) for name, ids in facts.items()]
 
 
-def taken_retention(image: MetadataImage, link: str, topic_id: UUID) -> dict[str, str]:
+def inherited_retention(image: MetadataImage, link: str, topic_id: UUID) -> dict[str, str]:
     """Returns the settings that a topic got from its source at the promotion."""
     return read_fact(image, link, f"{_RETENTION}{topic_id}", dict[str, str]) or {}
 

@@ -61,7 +61,7 @@ FIRST_LINK: Final = "source"
 """Name of the link that `sprawl.follow` creates."""
 _VERIFY_QUEUE_SECONDS: Final = 15.0
 """Half of the timeout of a call to the controller."""
-_PAUSE: Final = 1.0
+_BACKOFF_SECONDS: Final = 1.0
 _REQUEST_TIMEOUT_SECONDS: Final = 10.0
 
 
@@ -148,10 +148,10 @@ class LinksFeature(OptionalFeature):
         followers = FollowerServices(
             node.runtime.clock,
             self._raise_epochs,
-            partial(self._mark, link_calls.STOP_MIRROR, "mirror-stopped"),
+            partial(self._report_mirror_problem, link_calls.STOP_MIRROR, "mirror-stopped"),
             self._metadata.events.record,
-            self._follows_start,
-            partial(self._mark, link_calls.MARK_STALE, "mirror-stale"),
+            self._follows_log_start,
+            partial(self._report_mirror_problem, link_calls.MARK_STALE, "mirror-stale"),
             self._report_gap,
         )
         groups = GroupServices(
@@ -160,7 +160,7 @@ class LinksFeature(OptionalFeature):
             self._groups.service.topic,
             self._groups.share_states,
             self._groups.consumer_lag.ends,
-            self._written,
+            self._collect_written_ends,
             node.image,
             node.runtime.clock,
         )
@@ -210,7 +210,7 @@ class LinksFeature(OptionalFeature):
                     log.error("cannot mirror %s: %s", addresses, problem)
                     return
                 log.warning("cannot mirror %s yet, retrying: %s", addresses, problem)
-                await sleep(_PAUSE)
+                await sleep(_BACKOFF_SECONDS)
             else:
                 return
         if not has_link(node.image(), FIRST_LINK):
@@ -323,7 +323,7 @@ class LinksFeature(OptionalFeature):
                 refusal,
             )
 
-    async def _written(self, link: str) -> dict[tuple[str, int], int]:
+    async def _collect_written_ends(self, link: str) -> dict[tuple[str, int], int]:
         ends: dict[tuple[str, int], int] = {}
         for node in [broker.id for broker in self.services.image().brokers.values() if not broker.fenced]:
             try:
@@ -346,11 +346,13 @@ class LinksFeature(OptionalFeature):
         epochs = MinEpochs([(topic_id, index, epoch) for (topic_id, index), epoch in minimum.items()])
         await self._metadata.calls.ask_controller(link_calls.RAISE_EPOCHS, epochs)
 
-    async def _mark(self, call: NodeCall[MirrorProblem, None], event: str, partition: Partition, reason: str) -> None:
+    async def _report_mirror_problem(
+        self, call: NodeCall[MirrorProblem, None], event: str, partition: Partition, reason: str
+    ) -> None:
         await self._metadata.calls.ask_controller(call, MirrorProblem(partition.topic, reason))
         self._metadata.events.record(event, partition.topic, reason)
 
-    def _follows_start(self, topic: str) -> bool:
+    def _follows_log_start(self, topic: str) -> bool:
         return topic_settings(self.services.image(), topic).follows_retention
 
     def pass_on(

@@ -33,15 +33,15 @@ from sprawl.features.links.arrivals import Arrivals
 from sprawl.features.links.epoch_shift import EpochShift
 from sprawl.features.links.mirror_steps import (
     Append,
-    AskBounds,
     BeginAt,
+    FetchBounds,
     FillGap,
-    GiveUp,
-    KnowEpoch,
     LocateAgain,
     MirrorEnd,
+    RecordEpoch,
     SkipTo,
     Step,
+    StopMirroring,
     Truncate,
     TryLater,
     next_step,
@@ -251,7 +251,7 @@ class MirrorFetcher:
                     )
                 step = next_step(_end_of(mirror), data)
                 bounds = None
-                if isinstance(step, AskBounds):  # runs without the lock, which blocks all local metadata changes
+                if isinstance(step, FetchBounds):  # runs without the lock, which blocks all local metadata changes
                     bounds = await self._bounds(partition, mirror.source_epoch)
                     if await self._ends_in_old_format(mirror, *bounds):
                         mirror.last_epoch = -1
@@ -300,7 +300,7 @@ class MirrorFetcher:
                     mirror.current_ms = self._clock.wall_ms()
                 mirror.problem = ""
                 self._pending_log_starts[key] = data.log_start_offset
-            case KnowEpoch(epoch):
+            case RecordEpoch(epoch):
                 mirror.last_epoch = epoch
             case Truncate(offset):
                 await self._truncate(partition, offset)
@@ -319,7 +319,7 @@ class MirrorFetcher:
                 mirror.problem = f"the source returned {error.name}"
             case TryLater(error):
                 raise ApiError(error, f"the source returned {error.name}")
-            case GiveUp(reason):
+            case StopMirroring(reason):
                 self._followed.pause(key)
                 await self._events.stop(partition, reason)
 

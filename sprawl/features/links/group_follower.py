@@ -67,7 +67,7 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 
 log = logging.getLogger("sprawl.links.group_follower")
 
-_EVERY: Final = 5.0
+_POLL_SECONDS: Final = 5.0
 """Seconds between polls."""
 _ACTIVE_SECONDS: Final = 60.0
 """Time after a commit at the source for which a group without members counts as reading there."""
@@ -126,7 +126,7 @@ class _FollowedGroup:
     copied back."""
     setbacks: dict[TopicNamePartition, int] = field(default_factory=dict)
     """The group's own offsets here that the link has replaced with lower ones."""
-    sendings: int = 0
+    send_count: int = 0
     """Number of times that positions were sent to the source."""
     failure: LinkFinding | None = None
 
@@ -156,7 +156,7 @@ class GroupFollower:
 
     async def run(self) -> None:
         """Polls until it is cancelled."""
-        await keep_polling(self, _EVERY, f"link {self._link}: cannot copy group offsets")
+        await keep_polling(self, _POLL_SECONDS, f"link {self._link}: cannot copy group offsets")
 
     async def poll(self) -> None:
         """Synchronizes the groups' offsets once. Raises `ApiError`, `ClientError`."""
@@ -180,9 +180,9 @@ class GroupFollower:
                 try:
                     findings += [followed.failure] if followed.failure else []
                     if followed.failure is None or followed.failure.kind is FindingKind.WAY_BACK_BROKEN:
-                        findings += group_findings(await self._compared(followed, lacking))
+                        findings += group_findings(await self._collect_for_comparison(followed, lacking))
                 except ApiError as refusal:
-                    findings.append(_unchecked(followed.group.name, refusal.message))
+                    findings.append(_unchecked_finding(followed.group.name, refusal.message))
             return sum(followed.is_listed for followed in self._groups.values()), findings
 
     def sides(self) -> list[GroupSides]:
@@ -206,7 +206,7 @@ class GroupFollower:
         followed = self._groups.setdefault(name, _FollowedGroup(SourceGroup(name, coordinator)))
         followed.group = replace(followed.group, coordinator=coordinator)
         self._written = None
-        sendings = followed.sendings
+        send_count = followed.send_count
         is_known = bool(followed.group.kind)  # a concurrent poll may discover the group's type
         positions = await self._stable_positions(followed)
         if not is_known and (isinstance(positions, ErrorCode) or not positions):
@@ -226,7 +226,7 @@ class GroupFollower:
             if all(position.offset <= ends.get((at.topic, at.partition), -1) for at, position in positions.items()):
                 break
             await sleep(_BACKOFF_SECONDS)
-        if followed.sendings != sendings:  # a concurrent poll has sent newer positions
+        if followed.send_count != send_count:  # a concurrent poll has sent newer positions
             positions = {**positions, **followed.latest}
         self._outdated_groups.add(name)
         await self._sync_group(followed, positions, sends=False)
@@ -236,7 +236,7 @@ class GroupFollower:
             raise ApiError(ErrorCode.LEADER_NOT_AVAILABLE, "a leader in this cluster did not report its end offset")
 
     async def must_wait(self, name: str, problem: BaseException | None) -> bool:
-        """Returns True if a group may lack all its positions. Raises `ApiError`.
+        """Returns True if a joining group must wait, because its offsets may not be copied yet. Raises `ApiError`.
 
         `problem`: the error of `bring_up_to_date`; None if it timed out. A complete poll then takes its place.
         """
@@ -288,7 +288,7 @@ class GroupFollower:
                 try:
                     followed.failure = await self._sync_group(followed, positions, sends=not followed.group.has_members)
                 except ApiError as refusal:
-                    followed.failure = _not_copied(name, refusal, positions)
+                    followed.failure = _not_copied_finding(name, refusal, positions)
         self._polled_at = began
         self._waiting = {
             name: since for name, since in self._waiting.items() if began - since < 2 * _MAX_JOIN_WAIT_SECONDS
@@ -304,10 +304,10 @@ class GroupFollower:
         coordinators = {name: topic.leader_of(name) async for name in cooperatively(listed)}
         uncoordinated = [name for name, node in coordinators.items() if node is None or node < 0]
         self._unsynced_findings = [
-            _unchecked(name, "it currently has no coordinator in this cluster") for name in uncoordinated
+            _unchecked_finding(name, "it currently has no coordinator in this cluster") for name in uncoordinated
         ]
         groups = [listed[name] for name, node in coordinators.items() if node == self._services.node_id]
-        groups += await self._unlisted(listed)
+        groups += await self._unlisted_groups(listed)
         known = {name: self._groups[name] for name in self._outdated_groups if name in self._groups}
         for group in groups:
             followed = known[group.name] = self._groups.get(group.name) or _FollowedGroup(group)
@@ -316,8 +316,8 @@ class GroupFollower:
         self._groups = known
         return [known[group.name] for group in groups]
 
-    async def _unlisted(self, listed: Collection[str]) -> list[SourceGroup]:
-        """Returns groups that the source does not list, and whose positions here were copied or may be copied back.
+    async def _unlisted_groups(self, listed: Collection[str]) -> list[SourceGroup]:
+        """Returns the groups that the source does not list, but whose local offsets came from it or may be sent to it.
 
         Raises `ClientError`.
         """
@@ -334,9 +334,9 @@ class GroupFollower:
                         groups.append(replace(group, coordinator=await coordinator_of(self._source, name)))
                 except ApiError as refusal:
                     self._unsynced_findings.append(
-                        _not_sent(name, refusal.code, positions)
+                        _not_sent_finding(name, refusal.code, positions)
                         if positions and forwards
-                        else _unchecked(name, str(refusal))
+                        else _unchecked_finding(name, str(refusal))
                     )
         return groups
 
@@ -382,7 +382,7 @@ class GroupFollower:
         return None
 
     def _is_held_at_promotion(self, at: TopicNamePartition, wanted: CommittedOffset, own: SourceOffsets) -> bool:
-        """Returns True if an offset that `_as_here` has lowered would rewind a group."""
+        """Returns True if an offset that `_to_local_offsets` has capped at the promotion would rewind a group."""
         is_lowered = self._source.settings.writes != FORWARD and wanted.offset == self._promoted_at(at)
         return is_lowered and at in own and own[at].offset > wanted.offset
 
@@ -393,7 +393,7 @@ class GroupFollower:
             await self._commit_here(followed, marked)
 
     async def _follow_deletions(self, followed: _FollowedGroup, own: SourceOffsets) -> None:
-        """Deletes copied positions in mirrors that the source has deleted, unless the group has ever read here.
+        """Deletes the copied offsets that the source has deleted, unless the group has ever consumed here.
 
         Positions also vanish with their topic, or with the permission to describe it. Those are kept, because the
         mirror is kept. Raises `ApiError`, `ClientError`.
@@ -423,12 +423,12 @@ class GroupFollower:
         taken = {at: positions[at] for at, error in results.items() if not error}
         followed.at_source = {**(followed.at_source or {}), **taken}
         followed.latest = {**followed.latest, **taken}
-        followed.sendings += bool(taken)
+        followed.send_count += bool(taken)
         followed.changed_at = None if taken else followed.changed_at  # the group now consumes here
         refused = {at: error for at, error in results.items() if error and error not in _HAS_MEMBERS}
-        return _not_sent(followed.group.name, next(iter(refused.values())), refused) if refused else None
+        return _not_sent_finding(followed.group.name, next(iter(refused.values())), refused) if refused else None
 
-    async def _compared(
+    async def _collect_for_comparison(
         self, followed: _FollowedGroup, only_there: Mapping[TopicNamePartition, RecordRange]
     ) -> ComparedGroup:
         """Collects a group's state in both clusters for comparison. Raises `ApiError`."""
@@ -468,13 +468,15 @@ class GroupFollower:
                 positions[followed.group.name] = answer
                 continue
             if followed.group.kind == SHARE:
-                answer = await self._finished(followed, answer, ends, exactly=stable or not followed.group.has_members)
+                answer = await self._skip_finished_records(
+                    followed, answer, ends, exactly=stable or not followed.group.has_members
+                )
             absent = {at.topic for at in answer if at.topic not in self._services.image().topics}
             followed.awaited_topics = {topic for topic in absent if is_followed(self._source.settings, topic)}
-            positions[followed.group.name] = self._as_here(answer)
+            positions[followed.group.name] = self._to_local_offsets(answer)
         return positions
 
-    async def _finished(
+    async def _skip_finished_records(
         self, followed: _FollowedGroup, starts: SourcePositions, ends: Ends, *, exactly: bool
     ) -> SourcePositions:
         """Advances a share group's start offsets past the records that it is known to have finished."""
@@ -506,7 +508,7 @@ class GroupFollower:
                 self._reads_states = False
             return position.offset
 
-    def _as_here(self, positions: SourcePositions) -> SourceOffsets:
+    def _to_local_offsets(self, positions: SourcePositions) -> SourceOffsets:
         image = self._services.image()
         now_ms = self._services.clock.agreed_ms()
         forwards = self._source.settings.writes == FORWARD
@@ -642,13 +644,13 @@ def _offsets_only(positions: SourceOffsets) -> dict[TopicNamePartition, int]:
     return {at: position.offset for at, position in positions.items()}
 
 
-def _unchecked(group: str, reason: str) -> LinkFinding:
+def _unchecked_finding(group: str, reason: str) -> LinkFinding:
     return LinkFinding.of(FindingKind.UNCHECKED, f"group {group}", reason, "try again")
 
 
-def _not_sent(group: str, error: ErrorCode, places: Iterable[TopicNamePartition]) -> LinkFinding:
+def _not_sent_finding(group: str, error: ErrorCode, places: Iterable[TopicNamePartition]) -> LinkFinding:
     if error.retriable:
-        return _unchecked(group, f"the source returned {error.name} for its offsets")
+        return _unchecked_finding(group, f"the source returned {error.name} for its offsets")
     return LinkFinding.of(
         FindingKind.WAY_BACK_BROKEN,
         f"group {group}",
@@ -658,9 +660,9 @@ def _not_sent(group: str, error: ErrorCode, places: Iterable[TopicNamePartition]
     )
 
 
-def _not_copied(group: str, refusal: ApiError, positions: SourceOffsets) -> LinkFinding:
+def _not_copied_finding(group: str, refusal: ApiError, positions: SourceOffsets) -> LinkFinding:
     if refusal.code.retriable:
-        return _unchecked(group, refusal.message)
+        return _unchecked_finding(group, refusal.message)
     return LinkFinding.of(
         FindingKind.GROUP_NOT_COPIED,
         f"group {group}",

@@ -119,7 +119,10 @@ def setbacks(
 
 
 def offsets_seen(at_source: SourceOffsets, before: SourceOffsets | None, ends: Ends) -> SourceOffsets:
-    """Returns `before` for the next poll. A new offset stays new until its records are here."""
+    """Returns the source's offsets as the baseline for the next poll.
+
+    An offset counts as new until its records have been mirrored.
+    """
     seen = {}
     for at, committed in at_source.items():
         if not _is_new(at, at_source, before) or committed.offset <= _end_at(ends, at):
@@ -179,9 +182,10 @@ def share_start(start: int, lag: int, end: int, earlier: int | None) -> int:
 def without_setbacks(
     copied: SourceOffsets, here: SourceOffsets, moved: Container[TopicNamePartition]
 ) -> dict[TopicNamePartition, CommittedOffset]:
-    """Keeps the progress of a share group here, unless its start offset has `moved` at the source.
+    """Drops the copied offsets that would rewind a share group, unless its start offset has `moved` at the source.
 
-    The result of `share_start` also changes when the link learns more, or less, about the same start offset."""
+    The result of `share_start` also changes when the link learns more, or less, about the same start offset.
+    """
     return {
         at: wanted
         for at, wanted in copied.items()

@@ -34,7 +34,7 @@ from sprawl_protocol.messages import (
 
 log = logging.getLogger("sprawl.links.group_settings")
 
-_EVERY: Final = 5.0
+_POLL_SECONDS: Final = 5.0
 _LISTS_GROUPS: Final = 1
 """First version of ListConfigResources that lists groups, also those that have settings and do not exist yet."""
 
@@ -125,7 +125,7 @@ class GroupSettingsFollower:
 
     async def run(self) -> None:
         """Copies until it is cancelled."""
-        await keep_polling(self, _EVERY, f"link {self._link}: cannot copy group settings")
+        await keep_polling(self, _POLL_SECONDS, f"link {self._link}: cannot copy group settings")
 
     async def poll(self) -> None:
         """Copies the source's group settings to this cluster. Raises `ApiError`, `ClientError`."""

@@ -74,7 +74,7 @@ class AwsIdentity:
         return cls(options)
 
 
-def login_in(settings: Mapping[str, str]) -> Credentials | TokenGrant | AwsIdentity:
+def parse_login(settings: Mapping[str, str]) -> Credentials | TokenGrant | AwsIdentity:
     """Returns the credentials for the configured SASL mechanism. Raises `ValueError`."""
     if settings["sasl.mechanism"] == OAUTHBEARER:
         return TokenGrant.of(settings)
@@ -98,20 +98,20 @@ class LinkLogin:
         Raises `SaslError`, `ClientError`.
         """
         try:
-            login = login_in(self._settings)
+            login = parse_login(self._settings)
         except ValueError as problem:
             raise SaslError(str(problem)) from None
         if isinstance(login, TokenGrant):
-            login = await self._bearer(login)
+            login = await self._oauth_credentials(login)
         elif isinstance(login, AwsIdentity):
-            login = await self._signed(login, host)
+            login = await self._aws_credentials(login, host)
         try:
             return await prove(client, login, self._runtime.token_bytes(32))
         except SaslError:
             self._token = ""
             raise
 
-    async def _signed(self, identity: AwsIdentity, host: str) -> Credentials:
+    async def _aws_credentials(self, identity: AwsIdentity, host: str) -> Credentials:
         """Returns signed AWS_MSK_IAM credentials for a host. Raises `SaslError`."""
 
         def sign() -> str:
@@ -125,7 +125,7 @@ class LinkLogin:
         async with self._credentials_lock:
             return Credentials(AWS_MSK_IAM, "", await self._runtime.in_thread(sign))
 
-    async def _bearer(self, grant: TokenGrant) -> Credentials:
+    async def _oauth_credentials(self, grant: TokenGrant) -> Credentials:
         """Returns OAUTHBEARER credentials, and renews the token when it is due. Raises `SaslError`."""
         async with self._credentials_lock:
             if not self._token or self._runtime.clock.monotonic() >= self._renew_at:
@@ -165,7 +165,7 @@ def check_security(settings: LinkSettings) -> None:
     for_client = settings.for_client()
     try:
         if settings.uses_sasl:
-            login_in(for_client)
+            parse_login(for_client)
         if settings.encrypted:
             client_context(for_client)
     except (OSError, ValueError) as problem:

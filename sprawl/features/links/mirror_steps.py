@@ -62,7 +62,7 @@ class Truncate:
 
 
 @dataclass(frozen=True, slots=True)
-class KnowEpoch:
+class RecordEpoch:
     """Records the source's leader epoch for the last local record. No truncation is needed."""
 
     epoch: int
@@ -90,7 +90,7 @@ class FillGap:
 
 
 @dataclass(frozen=True, slots=True)
-class AskBounds:
+class FetchBounds:
     """Requests the source's start and end offsets, from which `within_bounds` chooses the next step."""
 
 
@@ -102,7 +102,7 @@ class LocateAgain:
 
 
 @dataclass(frozen=True, slots=True)
-class GiveUp:
+class StopMirroring:
     """Stops the mirror, which cannot continue without an operator."""
 
     reason: str
@@ -113,13 +113,15 @@ class TryLater:
     error: ErrorCode
 
 
-Step = Append | Truncate | KnowEpoch | BeginAt | SkipTo | FillGap | AskBounds | LocateAgain | GiveUp | TryLater
+Step = (
+    Append | Truncate | RecordEpoch | BeginAt | SkipTo | FillGap | FetchBounds | LocateAgain | StopMirroring | TryLater
+)
 
 
 def next_step(end: MirrorEnd, answer: PartitionData) -> Step:
     error = error_code(answer.error_code)
     if error is ErrorCode.OFFSET_OUT_OF_RANGE:
-        return AskBounds()
+        return FetchBounds()
     if error in _MOVED:
         return LocateAgain(error)
     if error is not ErrorCode.NONE:
@@ -128,7 +130,7 @@ def next_step(end: MirrorEnd, answer: PartitionData) -> Step:
     if diverging.epoch >= 0 or diverging.end_offset >= 0:
         kept = _common_end(end, diverging.epoch, diverging.end_offset)
         if end.shift and kept == end.offset:
-            return KnowEpoch(diverging.epoch)
+            return RecordEpoch(diverging.epoch)
         return _truncate_or_stop(end, kept)
     if not end.is_empty and answer.log_start_offset >= end.offset and len(answer.records or b"") >= HEADER_SIZE:
         first = read_header(answer.records or b"")
@@ -140,11 +142,15 @@ def next_step(end: MirrorEnd, answer: PartitionData) -> Step:
 
 
 def _truncate_or_stop(end: MirrorEnd, offset: int) -> Step:
-    return GiveUp(f"the source has lost records from offset {offset} onward") if end.is_diskless else Truncate(offset)
+    return (
+        StopMirroring(f"the source has lost records from offset {offset} onward")
+        if end.is_diskless
+        else Truncate(offset)
+    )
 
 
 def _common_end(end: MirrorEnd, epoch: int, end_offset: int) -> int:
-    """Returns where the logs diverge. `end_offset`: the end of this leader epoch at the source."""
+    """Returns the offset at which the logs diverge, given the source's `end_offset` of this leader epoch."""
     if end.shift and epoch <= end.shift.there:
         return min(end_offset, end.offset)  # until the return, both logs were equal
     wanted = end.shift.to_here(epoch) if end.shift else epoch
@@ -161,10 +167,12 @@ def within_bounds(end: MirrorEnd, first: int, last: int) -> Step:
     if end.offset > last:
         if end.is_empty and not end.is_diskless:
             return BeginAt(last)
-        return GiveUp(
+        return StopMirroring(
             f"the source ends at offset {last}, before the mirror's end at {end.offset}, and does not have the "
             "leader epoch of the mirror's last record"
         )
     if end.is_empty:
         return Append()
-    return GiveUp(f"the source does not have the leader epoch of the mirror's last record, at offset {end.offset - 1}")
+    return StopMirroring(
+        f"the source does not have the leader epoch of the mirror's last record, at offset {end.offset - 1}"
+    )

@@ -37,7 +37,7 @@ from sprawl.base.contract.links import (
 )
 from sprawl.base.runtime.durations import duration_text
 from sprawl.cluster.metadata.mirrors import LEGACY_STOP_REASONS, MirrorState
-from sprawl.features.links.advice import LinkSituation, concerned_topics, first_of, next_step, stopping
+from sprawl.features.links.advice import LinkSituation, concerned_topics, next_step, stopping, summarize_findings
 
 
 def with_progress(
@@ -53,7 +53,7 @@ def with_progress(
     not respond, so the lag of their partitions is unknown. `findings` is None if the link is not verified yet.
     """
     parts = _by_topic(nodes)
-    groups = [LinkGroup(group.group, _side(group)) for node in nodes for group in node.groups]
+    groups = [LinkGroup(group.group, _reading_side(group)) for node in nodes for group in node.groups]
     problems = (link.acl_problem, *(node.group_problem for node in nodes))
     warnings = [
         *dict.fromkeys(problem for problem in problems if problem and problem != link.problem),
@@ -144,7 +144,7 @@ def obstacles_of(verification: LinkVerification, step: MoveStep, topics: Collect
 
 
 def refusal_of(obstacles: Sequence[LinkFinding], outcome: str) -> str:
-    return f"{outcome}. {first_of(obstacles)}. `link verify` lists all findings, and --force overrides them."
+    return f"{outcome}. {summarize_findings(obstacles)}. `link verify` lists all findings, and --force overrides them."
 
 
 def with_findings(
@@ -153,13 +153,13 @@ def with_findings(
     """Adds findings to the rows of a promotion or a return: obstacles as problems, and warnings as notes.
 
     Warnings about other topics are in the field `elsewhere`, which is the same in all rows."""
-    problems = _for_rows(obstacles, rows)
+    problems = _findings_by_topic(obstacles, rows)
     warnings = [
         finding
         for finding in verification.findings
         if finding.weight.matters or finding.kind is FindingKind.GROUP_IN_TRANSACTIONS
     ]
-    notes = _for_rows([finding for finding in warnings if finding not in obstacles], rows)
+    notes = _findings_by_topic([finding for finding in warnings if finding not in obstacles], rows)
     names = {row.topic for row in rows}
     others = [finding for finding in warnings if not concerned_topics([finding], names)]
     return [
@@ -167,13 +167,13 @@ def with_findings(
             row.topic,
             problem=row.problem or "; ".join(problems[row.topic]),
             note="; ".join(filter(None, (row.note, *notes[row.topic]))),
-            elsewhere=first_of(others) if others else UNSET,
+            elsewhere=summarize_findings(others) if others else UNSET,
         )
         for row in rows
     ]
 
 
-def _for_rows(findings: Sequence[LinkFinding], rows: Sequence[TopicOutcome]) -> defaultdict[str, list[str]]:
+def _findings_by_topic(findings: Sequence[LinkFinding], rows: Sequence[TopicOutcome]) -> defaultdict[str, list[str]]:
     """Returns one text for each topic with findings."""
     by_topic = defaultdict[str, list[LinkFinding]](list)
     for finding in findings:
@@ -181,7 +181,7 @@ def _for_rows(findings: Sequence[LinkFinding], rows: Sequence[TopicOutcome]) -> 
             by_topic[topic].append(finding)
     general = [finding for finding in findings if not finding.topics]
     concerned = {row.topic: [*by_topic[row.topic], *general] for row in rows}
-    return defaultdict(list, {topic: [first_of(own)] for topic, own in concerned.items() if own})
+    return defaultdict(list, {topic: [summarize_findings(own)] for topic, own in concerned.items() if own})
 
 
 def verification_report(verification: LinkVerification, *, only_records: bool = False) -> VerificationReport:
@@ -200,7 +200,7 @@ def verification_report(verification: LinkVerification, *, only_records: bool = 
 
 
 def with_losses(rows: Sequence[TopicOutcome], nodes: Collection[LinkProgress]) -> list[TopicOutcome]:
-    """Adds the records that would be lost to the plan of a failover. `nodes`: as for `with_progress`."""
+    """Adds the records that would be lost to a failover's plan, from the progress that the `nodes` report."""
     parts = _by_topic(nodes)
     return [
         TopicOutcome(row.topic, row.problem, "; ".join(filter(None, (_describe_loss(parts[row.topic]), row.note))))
@@ -247,7 +247,7 @@ def _copy_command(source: str, partition: WrittenBackPartition, left: LeftBehind
     )
 
 
-def _side(group: GroupSides) -> ReadingSide:
+def _reading_side(group: GroupSides) -> ReadingSide:
     if group.at_source:
         return "both" if group.here else "source"
     return "here" if group.here else "none"

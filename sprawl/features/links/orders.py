@@ -46,7 +46,7 @@ from sprawl.features.links.refresh import plan_refresh
 from sprawl.features.links.secrets import LinkSecrets, without_secrets
 from sprawl.features.links.service import LinkService
 from sprawl.features.links.source import SourceCluster
-from sprawl.features.links.survey import missing_rights, survey
+from sprawl.features.links.survey import missing_permissions, survey
 from sprawl.features.links.verify.results import forget_results, mark_differing
 from sprawl_protocol.errors import ApiError, ErrorCode
 
@@ -93,7 +93,7 @@ class LinkOrders:
             excluded=[topic for topic in topics if linked[topic].state is MirrorState.EXCLUDED],
         )
         if (service := self._service()) is not None:
-            service.add_watched(known)
+            service.add_source_status(known)
         return known
 
     @asynccontextmanager
@@ -183,7 +183,7 @@ class LinkOrders:
             topics = list(filter(source.settings.follows, changes.mirrors_of(self._quorum.proposed, name)))
             answer = await source.metadata(topics, with_rights=True)
         for topic in answer.topics:
-            if not topic.error_code and (lacks := missing_rights(topic, source.settings)):
+            if not topic.error_code and (lacks := missing_permissions(topic, source.settings)):
                 step = "Grant these permissions at the source, or add the topic to topics.exclude."
                 raise ApiError(ErrorCode.POLICY_VIOLATION, f"{topic.name}: {lacks}. {step}")
 

@@ -57,12 +57,14 @@ async def low_ids(partitions: Iterable[Partition], now_ms: int) -> list[LowProdu
     return list(producers.values())
 
 
-def why_ids_meet(producers: Sequence[LowProducer], topics: Iterable[str]) -> dict[str, str]:
+def producer_id_collisions(producers: Sequence[LowProducer], topics: Iterable[str]) -> dict[str, str]:
     """Returns the mirrors in which a producer's ID collides with that of an active local producer."""
     own = {producer.id: producer for producer in producers if not producer.linked}
     mirrors = set(topics)
     return {
-        producer.topic: f"the source has a producer with the same ID as {_restart(own[producer.id])}, or use --force"
+        producer.topic: (
+            f"the source has a producer with the same ID as {_restart_advice(own[producer.id])}, or use --force"
+        )
         for producer in producers
         if producer.topic in mirrors and producer.id in own
     }
@@ -71,10 +73,10 @@ def why_ids_meet(producers: Sequence[LowProducer], topics: Iterable[str]) -> dic
 def why_not_forwarded(producers: Sequence[LowProducer]) -> str:
     """Returns the reason why writes cannot be forwarded yet. Ignores transactions, which are never forwarded."""
     own = next((producer for producer in producers if not producer.linked and not producer.transactional), None)
-    return "" if own is None else f"The source may allocate the same ID as that of {_restart(own)}."
+    return "" if own is None else f"The source may allocate the same ID as that of {_restart_advice(own)}."
 
 
-def _restart(producer: LowProducer) -> str:
+def _restart_advice(producer: LowProducer) -> str:
     advice = "give it another transactional ID" if producer.transactional else "restart it"
     return (
         f"producer {producer.id} of the topic {producer.topic} in this cluster, which got its ID before the first "

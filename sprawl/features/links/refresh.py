@@ -21,7 +21,7 @@ from sprawl.features.links.homes.failover import ends_of
 from sprawl.features.links.source import SourceCluster
 from sprawl_protocol.errors import ApiError, ErrorCode
 
-_KEEPING: Final = "`link failover` keeps the records in an ordinary topic"
+_FAILOVER_ADVICE: Final = "`link failover` keeps the records in an ordinary topic"
 
 
 async def plan_refresh(
@@ -32,19 +32,19 @@ async def plan_refresh(
     for topic in topics:
         here = linked_topic(image, topic)
         if here.is_mirror and here.link == link:
-            loss, is_avoidable = await _last_copy(image, topic, source, nodes)
-            problem = f"{loss}: {_KEEPING}, and --force deletes them" if is_avoidable and not force else ""
+            loss, is_avoidable = await _describe_unique_records(image, topic, source, nodes)
+            problem = f"{loss}: {_FAILOVER_ADVICE}, and --force deletes them" if is_avoidable and not force else ""
             note = "; ".join(filter(None, (here.stop_reason or here.stale, "" if problem else loss)))
             rows.append(TopicOutcome(topic, problem, note))
         else:
-            there = await _state_there(image, topic, source)
+            there = await _state_at_source(image, topic, source)
             ends = (await ends_of(image, [topic], nodes))[topic]
-            problem = why_it_stays(here, there, force=force)
-            rows.append(TopicOutcome(topic, problem, own_records(here, there, ends)))
+            problem = why_not_refreshable(here, there, force=force)
+            rows.append(TopicOutcome(topic, problem, describe_diverged_records(here, there, ends)))
     return rows
 
 
-async def _last_copy(
+async def _describe_unique_records(
     image: MetadataImage, topic: str, source: SourceCluster, nodes: BrokerRequests
 ) -> tuple[str, bool]:
     """Describes the records that only this mirror has, and returns whether they block a refresh.
@@ -74,7 +74,7 @@ async def _last_copy(
     return (f"only this mirror still has the oldest {older:,} records", True) if older else ("", False)
 
 
-async def _state_there(image: MetadataImage, topic: str, source: SourceCluster) -> LinkedTopic:
+async def _state_at_source(image: MetadataImage, topic: str, source: SourceCluster) -> LinkedTopic:
     """Returns a topic's link state at the source.
 
     Raises `ApiError` unless the link selects the topic and its ID is the same in both clusters. Also raises
@@ -88,7 +88,7 @@ async def _state_there(image: MetadataImage, topic: str, source: SourceCluster) 
     raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"The topic {topic!r} does not exist at the link's source.")
 
 
-def why_it_stays(here: LinkedTopic, there: LinkedTopic, *, force: bool) -> str:
+def why_not_refreshable(here: LinkedTopic, there: LinkedTopic, *, force: bool) -> str:
     """Returns the reason, if any, why a topic that is not a mirror of this link cannot be refreshed."""
     if here.is_mirror:
         return f"it belongs to the link {here.link!r}"
@@ -101,7 +101,7 @@ def why_it_stays(here: LinkedTopic, there: LinkedTopic, *, force: bool) -> str:
     )
 
 
-def own_records(here: LinkedTopic, there: LinkedTopic, ends: Sequence[int]) -> str:
+def describe_diverged_records(here: LinkedTopic, there: LinkedTopic, ends: Sequence[int]) -> str:
     """Describes the records that were written here after the clusters diverged."""
     parted = here.ends or there.ends
     if not parted:

@@ -46,7 +46,7 @@ from sprawl.features.links.homes.returning_leader import ReturningLeader
 from sprawl.features.links.producer_ids import low_ids
 from sprawl.features.links.secrets import LinkSecrets
 from sprawl.features.links.source import SourceCluster
-from sprawl.features.links.survey import Survey, until_room
+from sprawl.features.links.survey import Survey, wait_for_disk_space
 from sprawl.features.links.verify.topics import way_back_findings
 from sprawl.features.links.watcher import LinkWatcher
 from sprawl.features.links.writes.back_writer import BackWriter, WrittenPartition
@@ -100,12 +100,12 @@ class _RunningLink:
         watcher = self.watcher = LinkWatcher(self._name, self.source, controller, image, clock)
 
         async def run() -> None:
-            await until_room(self._name, self.source, image, poll, partial(setattr, watcher, "problem"))
+            await wait_for_disk_space(self._name, self.source, image, poll, partial(setattr, watcher, "problem"))
             await watcher.run()
 
         self._watching = [restarting(run, f"topics of link {self._name}")]
         if self.source.settings.acls_include:
-            self.source.forget_answers()
+            self.source.clear_response_digests()
             self.acls = AclFollower(self._name, self.source, controller, image)
             self._watching.append(restarting(self.acls.run, f"ACLs of link {self._name}"))
 
@@ -156,7 +156,7 @@ class LinkService:
         self._failing_since: dict[str, float] = {}
         self._led: dict[str, tuple[LinkFollower | BackWriter, list[TopicIdPartition]]] = {}
         """The partitions of links that this node leads, by topic, with the object that copies them."""
-        self._unready: set[str] = set()
+        self._opening_topics: set[str] = set()
         """Topics with partitions that were still opening."""
 
     async def run(self, changed: asyncio.Event) -> None:
@@ -171,14 +171,14 @@ class LinkService:
                 await self._partitions.settled(image.offset)
                 if await self._change_links(image):
                     before = None
-                for name in {*image.changed_topics(before), *self._unready}:
+                for name in {*image.changed_topics(before), *self._opening_topics}:
                     self._change_topic(image, name)
                 for link in self._links.values():
                     link.forwarder.recheck()
                 before = image
                 self._share_limits(image)
                 with suppress(TimeoutError):
-                    async with asyncio.timeout(_UNREADY_SECONDS if self._unready else None):
+                    async with asyncio.timeout(_UNREADY_SECONDS if self._opening_topics else None):
                         await changed.wait()
         finally:
             for link in self._links.values():
@@ -218,7 +218,7 @@ class LinkService:
         return changed
 
     def _change_topic(self, image: MetadataImage, name: str) -> None:
-        self._unready.discard(name)
+        self._opening_topics.discard(name)
         own = topic_settings(image, name)
         linked = own.linked
         copier = self._copier_of(linked)
@@ -232,7 +232,7 @@ class LinkService:
             ):
                 partition = self._partitions.find_by_id(topic.id, index)
                 if partition is None or not partition.leading:
-                    self._unready.add(name)
+                    self._opening_topics.add(name)
                     continue
                 key = topic.id, index
                 led.append(key)
@@ -297,7 +297,7 @@ class LinkService:
         return None if link is None or link.source.settings.writes != FORWARD else link.forwarder
 
     async def prepare_change(self, question: PreparePartitions) -> Sequence[Readiness]:
-        """Prepares partitions that this node leads for a change of their home."""
+        """Prepares the partitions that this node leads for a promotion or its rollback."""
         link = self._links.get(question.link_name)
         keys = [(question.topic_id, index) for index in question.partitions]
         if link is None:
@@ -320,7 +320,7 @@ class LinkService:
 
     # -- for operators ----------------------------------------------------------------------------------------------
 
-    def add_watched(self, known: KnownLink) -> None:
+    def add_source_status(self, known: KnownLink) -> None:
         """Adds the controller's observations of the source to a link's description."""
         link = self._links.get(known.name)
         if link is None or link.watcher is None:
@@ -370,8 +370,7 @@ class LinkService:
         return {name: link.follower.rate.total for name, link in self._links.items()}
 
     def stopped(self) -> dict[str, tuple[str, str]]:
-        """Returns topics that no longer follow or are stale, with the link and the reason, without those that an
-        operator excluded.
+        """Returns the stopped and stale mirrors with their link and reason, except those that an operator excluded.
 
         Only the controller reports them.
         """

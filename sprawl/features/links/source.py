@@ -157,28 +157,28 @@ class SourceCluster:
         return await client.request(request, version, expect=expect, timeout=timeout)
 
     async def read(self, request: Request, read: Callable[[R], T], broker: int = ANY, *, channel: str = "") -> T:
-        """Sends a request, and returns the result of `read` for the response.
+        """Sends a request, and returns its response as converted by the function `read`.
 
         Parsing and `read` run in a thread, because both are slow for thousands of topics. Raises `ClientError`.
         """
-        return await self._parsed(request, *await self._unparsed(request, broker, channel), read)
+        return await self._parse_in_thread(request, *await self._request_bytes(request, broker, channel), read)
 
     async def news(self, subject: str, request: Request, read: Callable[[R], T]) -> T | None:
         """Like `read`, but returns None if the response for this `subject` is unchanged. Raises `ClientError`."""
-        body, version = await self._unparsed(request, ANY, "")
+        body, version = await self._request_bytes(request, ANY, "")
         digest = blake2b(body, digest_size=16).digest()
         if self._response_digests.get(subject) == digest:
             return None
-        news = await self._parsed(request, body, version, read)
+        news = await self._parse_in_thread(request, body, version, read)
         self._response_digests[subject] = digest
         return news
 
-    async def _unparsed(self, request: Request, broker: int, channel: str) -> tuple[bytes, int]:
+    async def _request_bytes(self, request: Request, broker: int, channel: str) -> tuple[bytes, int]:
         client = await self._client(broker, channel)
         version = client.version_for(type(request))
         return bytes(await client.request_bytes(request, version, _REQUEST_TIMEOUT_SECONDS)), version
 
-    async def _parsed(self, request: Request, body: bytes, version: int, read: Callable[[R], T]) -> T:
+    async def _parse_in_thread(self, request: Request, body: bytes, version: int, read: Callable[[R], T]) -> T:
         def parse() -> T:
             return read(cast("R", type(request).RESPONSE.parse(memoryview(body), version)))
 
@@ -187,7 +187,7 @@ class SourceCluster:
         except ProtocolError as problem:
             raise ClientError(f"the source sent a malformed response: {problem}") from problem
 
-    def forget_answers(self) -> None:
+    def clear_response_digests(self) -> None:
         """Clears the digests, so that `news` treats every response as changed."""
         self._response_digests.clear()
 

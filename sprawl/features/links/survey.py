@@ -43,7 +43,7 @@ log = logging.getLogger("sprawl.links.survey")
 
 _ASSUMED_RATE: Final = 100_000_000
 """Bytes per second of a link without a limit: a gigabit network."""
-_EVERY: Final = 5.0
+_POLL_SECONDS: Final = 5.0
 _TIERED: Final = ("remote.storage.enable", "redpanda.remote.read")
 _ESTIMATE_SECONDS: Final = 10.0
 _SAMPLE_WAIT_MS: Final = 3000
@@ -102,12 +102,12 @@ async def all_topics(source: SourceCluster) -> MetadataResponse:
     request = MetadataRequest(
         topics=None, allow_auto_topic_creation=False, include_topic_authorized_operations=with_rights
     )
-    answer = await source.read(request, _whole)
+    answer = await source.read(request, _identity)
     source.observe_brokers(answer)
     return answer
 
 
-def _whole(answer: MetadataResponse) -> MetadataResponse:
+def _identity(answer: MetadataResponse) -> MetadataResponse:
     return answer
 
 
@@ -121,10 +121,10 @@ def why_not_copied(
     """Returns the reason why a link cannot follow a topic; empty if it can."""
     if described is None or isinstance(described, ErrorCode):
         reason = why_not_followed(image, link, source_topic(topic))
-        return reason or missing_rights(topic, settings) or why_unknown(described)
+        return reason or missing_permissions(topic, settings) or why_unknown(described)
     values = {name: setting.value for name, setting in described.items()}
     reason = why_not_followed(image, link, replace(source_topic(topic), settings=values))
-    return reason or missing_rights(topic, settings)
+    return reason or missing_permissions(topic, settings)
 
 
 def _is_tiered(described: SourceSettings | ErrorCode | None) -> bool:
@@ -169,7 +169,7 @@ def _tiered_size_note(estimates: Mapping[str, int | None]) -> str:
     return "; sizes of tiered topics are estimates" if estimates else ""
 
 
-def missing_rights(topic: MetadataResponseTopic, settings: LinkSettings) -> str:
+def missing_permissions(topic: MetadataResponseTopic, settings: LinkSettings) -> str:
     """Lists the permissions that the link's user lacks for a topic; empty if it has all, or if that is unknown."""
     needed = (Operation.READ, Operation.DESCRIBE_CONFIGS, *([Operation.WRITE] if settings.writes == FORWARD else []))
     allowed = topic.topic_authorized_operations
@@ -198,10 +198,10 @@ def why_no_room(needed: int | None, room: int | None, settings: LinkSettings) ->
     )
 
 
-async def until_room(
+async def wait_for_disk_space(
     link: str, source: SourceCluster, image: Callable[[], MetadataImage], poll: Survey, tell: Callable[[str], None]
 ) -> None:
-    """Waits until a link may create its first mirrors, and logs its plan. `tell` gets the reason for waiting."""
+    """Waits until the disks have room for a link's first mirrors, and logs its plan. `tell` receives the obstacle."""
     known = ""
     while not mirrors_of(image(), link) and not promoted_topics(image(), link):
         try:
@@ -216,7 +216,7 @@ async def until_room(
         if not known:
             log.warning("link %s is waiting: %s. To change it: sprawl-admin link alter %s", link, plan.problem, link)
         tell(known := plan.problem)
-        await sleep(_EVERY)
+        await sleep(_POLL_SECONDS)
 
 
 async def local_sizes(source: SourceCluster, brokers: list[int]) -> Mapping[str, int] | None:

@@ -21,7 +21,7 @@ from sprawl.cluster.metadata.link_settings import is_followed
 from sprawl.cluster.metadata.metadata_map import all_map_entries
 from sprawl.cluster.metadata.own_settings import OwnTopicSettings, topic_settings
 from sprawl.cluster.metadata.records import MetadataRecord
-from sprawl.features.links.changes import SourceTopic, follow_topic, leave_topics, why_not_followed
+from sprawl.features.links.changes import SourceTopic, follow_topic, stop_unfollowed_mirrors, why_not_followed
 from sprawl.features.links.facts import SourceIdentity, remember_source, source_identity
 from sprawl.features.links.group_settings import GroupSettingsFollower
 from sprawl.features.links.source import SourceCluster, keep_polling, settings_requests
@@ -33,7 +33,7 @@ from sprawl_protocol.messages import (
     MetadataResponseTopic,
 )
 
-_EVERY: Final = 5.0
+_POLL_SECONDS: Final = 5.0
 """Seconds between polls."""
 _TOPICS_PER_COMMIT: Final = 50
 
@@ -69,9 +69,9 @@ class LinkWatcher:
         self._defaults: tuple[BrokerConfig, TopicConfig] | None = None
         """The settings of this node, with what topics inherit from them."""
         self._polls = 0
-        self._done: tuple[object, ...] = ()
+        self._last_inputs: tuple[object, ...] = ()
         """Parts of the image at the end of the latest poll, if nothing was left to do."""
-        self._settled: dict[str, tuple[SourceTopic, TopicImage | None, OwnTopicSettings]] = {}
+        self._unchanged_topics: dict[str, tuple[SourceTopic, TopicImage | None, OwnTopicSettings]] = {}
         """Topics that needed no change, with their source and local state at that time."""
         self.source_id = ""
         """Cluster id of the source; empty until it has responded."""
@@ -84,10 +84,10 @@ class LinkWatcher:
 
     async def run(self) -> None:
         """Polls until it is cancelled."""
-        self._source.forget_answers()
+        self._source.clear_response_digests()
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(GroupSettingsFollower(self._name, self._source, self._controller).run())
-            await keep_polling(self, _EVERY, f"link {self._name}: the source currently cannot be mirrored")
+            await keep_polling(self, _POLL_SECONDS, f"link {self._name}: the source currently cannot be mirrored")
 
     async def poll(self) -> None:
         """Polls the source once. Unchanged topics are skipped, because there may be thousands.
@@ -106,8 +106,8 @@ class LinkWatcher:
         check_source(seen.answer, self._image().cluster_id)
         await self._remember_source(seen.answer)
         if await self._refresh_settings([topic.name for topic in seen.followed]) or news is not None:
-            self._done = ()
-        if not self._is_done(self._done):
+            self._last_inputs = ()
+        if not self._is_unchanged_since(self._last_inputs):
             await self._follow_all(seen)
         self.looked_at = self._clock.wall_ms()
 
@@ -116,7 +116,7 @@ class LinkWatcher:
         ids = {topic.name: topic.id for topic in news.followed}
         for topic in () if self._seen is None else self._seen.followed:
             if ids.get(topic.name) != topic.id and self._settings.pop(topic.name, None) is not None:
-                self._source.forget_answers()
+                self._source.clear_response_digests()
 
     async def _remember_source(self, answer: MetadataResponse) -> None:
         """Stores the source's cluster ID and broker addresses if they have changed. Raises `ApiError`."""
@@ -127,16 +127,18 @@ class LinkWatcher:
 
     async def _follow_all(self, seen: _SourceTopics) -> None:
         """Updates the mirrors to match the source's topics, in batches. Raises `ApiError`."""
-        self._done = ()
+        self._last_inputs = ()
         left_out: dict[str, str] = {}
         for first in range(0, len(seen.followed), _TOPICS_PER_COMMIT):
             left_out |= await self._follow(seen.followed[first : first + _TOPICS_PER_COMMIT])
         self.left_out = left_out
         settings = self._source.settings
         before = self._decision_inputs()
-        await self._controller.commit(lambda context: leave_topics(context.image, self._name, settings, seen.names))
-        if self._is_done(before):
-            self._done = before
+        await self._controller.commit(
+            lambda context: stop_unfollowed_mirrors(context.image, self._name, settings, seen.names)
+        )
+        if self._is_unchanged_since(before):
+            self._last_inputs = before
 
     def _decision_inputs(self) -> tuple[object, ...]:
         """Returns the parts of the image on which the decisions depend."""
@@ -144,8 +146,8 @@ class LinkWatcher:
         settings = image.revision(ConfigKind.TOPIC), image.revision(ConfigKind.BROKER)
         return image.topics, *settings, image.brokers, all_map_entries(image)
 
-    def _is_done(self, before: tuple[object, ...]) -> bool:
-        """Returns True if nothing has changed here since `before`."""
+    def _is_unchanged_since(self, before: tuple[object, ...]) -> bool:
+        """Returns True if the local metadata is unchanged since `before`."""
         return bool(before) and all(then is now for then, now in zip(before, self._decision_inputs(), strict=True))
 
     def _read_topics(self, answer: MetadataResponse) -> _SourceTopics:
@@ -176,20 +178,20 @@ class LinkWatcher:
         image = context.image
         settings = self._settings.get(topic.name)
         if settings is not None and not isinstance(settings, ErrorCode):
-            topic = replace(topic, settings=settings_to_copy(settings, self._inherited(context.broker)))
+            topic = replace(topic, settings=settings_to_copy(settings, self._default_topic_config(context.broker)))
         elif topic.name not in image.topics:
             reason = why_not_followed(image, self._name, topic) or why_unknown(settings)
             raise ApiError(ErrorCode.POLICY_VIOLATION, reason)
-        before = self._settled.get(topic.name)
+        before = self._unchanged_topics.get(topic.name)
         now = topic, image.topics.get(topic.name), topic_settings(image, topic.name)
         if before is not None and before[0] == topic and before[1] is now[1] and before[2] is now[2]:
             return []
         records = follow_topic(context, self._name, topic, self._clock.wall_ms())
         if not records:
-            self._settled[topic.name] = now
+            self._unchanged_topics[topic.name] = now
         return records
 
-    def _inherited(self, broker: BrokerConfig) -> TopicConfig:
+    def _default_topic_config(self, broker: BrokerConfig) -> TopicConfig:
         if self._defaults is None or self._defaults[0] is not broker:
             self._defaults = broker, TopicConfig.accepted({}, broker)
         return self._defaults[1]

@@ -15,8 +15,8 @@ import duckdb
 Tree = dict[str, Any]
 Paths = list[list[str]]
 
-_LATER: Final = ("COMPARE_GREATERTHAN", "COMPARE_GREATERTHANOREQUALTO")
-_EARLIER: Final = ("COMPARE_LESSTHAN", "COMPARE_LESSTHANOREQUALTO")
+_GREATER_THAN: Final = ("COMPARE_GREATERTHAN", "COMPARE_GREATERTHANOREQUALTO")
+_LESS_THAN: Final = ("COMPARE_LESSTHAN", "COMPARE_LESSTHANOREQUALTO")
 _FUNCTIONS: Final = frozenset(
     {
         *("+", "-", "now", "get_current_timestamp", "transaction_timestamp", "today", "current_date", "date_trunc"),
@@ -36,7 +36,7 @@ def time_bound(parser: duckdb.DuckDBPyConnection, select: Tree, table: Tree) -> 
     """
     paths = _paths(table, "timestamp", is_alone=True)
     times = [
-        _computed(parser, bound, "epoch_ms(COLUMNS(*)::TIMESTAMPTZ)")
+        _evaluate_constant(parser, bound, "epoch_ms(COLUMNS(*)::TIMESTAMPTZ)")
         for condition in _conditions(select.get("where_clause"))
         for bound in _earliest_times(condition, paths)
     ]
@@ -64,9 +64,9 @@ def _conditions(condition: Any) -> Iterator[Any]:
 
 def _earliest_times(condition: Any, paths: Paths) -> Iterator[Tree]:
     match condition:
-        case {"type": kind, "left": left, "right": right} if kind in _LATER and _is_column(left, paths):
+        case {"type": kind, "left": left, "right": right} if kind in _GREATER_THAN and _is_column(left, paths):
             yield right
-        case {"type": kind, "left": left, "right": right} if kind in _EARLIER and _is_column(right, paths):
+        case {"type": kind, "left": left, "right": right} if kind in _LESS_THAN and _is_column(right, paths):
             yield left
         case {"type": "COMPARE_BETWEEN", "input": value, "lower": lower} if _is_column(value, paths):
             yield lower
@@ -85,9 +85,9 @@ def _keys(parser: duckdb.DuckDBPyConnection, condition: Any, paths: Paths) -> li
             return [None]
     for column, values in comparisons:
         if _is_column(column, paths):
-            return [_computed(parser, value, "COLUMNS(*)::BLOB") for value in values]
+            return [_evaluate_constant(parser, value, "COLUMNS(*)::BLOB") for value in values]
         if _is_column(_decoded(column), paths):
-            return [_computed(parser, value, "encode(COLUMNS(*))") for value in values]
+            return [_evaluate_constant(parser, value, "encode(COLUMNS(*))") for value in values]
     return [None]
 
 
@@ -99,7 +99,10 @@ def _decoded(value: Tree) -> Tree:
 
 
 def _paths(table: Tree, field: str, *, is_alone: bool) -> Paths:
-    """Returns the names that a query has for a field of `kafka`. A table called `kafka` may have this field itself."""
+    """Returns the paths by which a query can name a field of `kafka`.
+
+    If the table itself is called `kafka`, the name may refer to one of its own columns.
+    """
     name = (table["alias"] or table["table_name"]).lower()
     if name == "kafka":
         return []
@@ -110,9 +113,9 @@ def _is_column(value: Tree, paths: Paths) -> bool:
     return [name.lower() for name in value.get("column_names", ())] in paths
 
 
-def _computed(parser: duckdb.DuckDBPyConnection, expression: Tree, form: str) -> Any:
-    """Returns the value of a constant expression in the form of a SQL text; None for any other expression."""
-    if not _is_plain(expression):
+def _evaluate_constant(parser: duckdb.DuckDBPyConnection, expression: Tree, form: str) -> Any:
+    """Evaluates a constant expression, formatted by the SQL in `form`. Returns None for other expressions."""
+    if not _is_constant(expression):
         return None
     tree = json.loads(parser.execute("SELECT json_serialize_sql('SELECT 1')").fetchall()[0][0])
     tree["statements"][0]["node"]["select_list"] = [expression]
@@ -123,14 +126,14 @@ def _computed(parser: duckdb.DuckDBPyConnection, expression: Tree, form: str) ->
         return None  # the query itself will report the error
 
 
-def _is_plain(value: Any) -> bool:
+def _is_constant(value: Any) -> bool:
     """Returns True for constants and the functions above, including nested calls."""
     if isinstance(value, list):
-        return all(map(_is_plain, value))
+        return all(map(_is_constant, value))
     if not isinstance(value, dict):
         return True
     if "class" in value and value["class"] not in _CLASSES:
         return False
     if value.get("class") == "FUNCTION" and value["function_name"].lower() not in _FUNCTIONS:
         return False
-    return all(map(_is_plain, value.values()))
+    return all(map(_is_constant, value.values()))

@@ -18,18 +18,18 @@ class SqlFeature(OptionalFeature):
         super().__init__(node)
         self._runtime, self._registry, self._tables = node.runtime, node.registry, node.feature(TablesFeature)
         self._budget = node.long_requests
-        self._made: SqlService | None = None
-        self._making = asyncio.Lock()
+        self._service: SqlService | None = None
+        self._creation_lock = asyncio.Lock()
 
     async def service(self) -> SqlService:
         """Returns the service, which is created on first use, because most brokers never get a query."""
-        async with self._making:
-            if self._made is None:
+        async with self._creation_lock:
+            if self._service is None:
                 await import_in_thread(self._runtime.in_thread, "sprawl.features.sql.service")
                 from sprawl.features.sql.service import SqlService
 
                 tables = self._tables
-                self._made = SqlService(
+                self._service = SqlService(
                     tables.cluster,
                     self._runtime,
                     self._budget,
@@ -37,8 +37,8 @@ class SqlFeature(OptionalFeature):
                     tables.begun,
                     self.services.config.data_dir,
                 )
-            return self._made
+            return self._service
 
     async def stop(self) -> None:
-        if self._made is not None:
-            await self._made.stop()
+        if self._service is not None:
+            await self._service.stop()

@@ -55,7 +55,7 @@ class LockedDatabase:
     def add(
         self, names: Sequence[TableName], files: Sequence[str], rows: pa.Table, newest: NewestRecords | None
     ) -> None:
-        """Adds a table with the rows of Parquet files, and others. `latest()` needs `newest`. Raises `duckdb.Error`."""
+        """Adds a table of Parquet files and rows in memory. `latest()` needs `newest`. Raises `duckdb.Error`."""
         sources = [self._register(rows)]
         if files:
             sources.append(f"read_parquet([{', '.join(map(quoted_text, files))}], union_by_name = true)")
@@ -67,7 +67,7 @@ class LockedDatabase:
         ]
         self._files += files
         for name in {tuple(map(str.casefold, name)): name for name in names}.values():  # DuckDB ignores case
-            self._create_place(name)
+            self._create_namespace(name)
             view = " UNION ALL BY NAME ".join(latest_rows if name[0] == LATEST else all_rows)
             self._connection.execute(f"CREATE VIEW {'.'.join(map(quoted_name, name))} AS {view}")
 
@@ -93,7 +93,7 @@ class LockedDatabase:
         self._connection.register(name, rows)
         return quoted_name(name)
 
-    def _create_place(self, name: TableName) -> None:
+    def _create_namespace(self, name: TableName) -> None:
         """Creates a name's database and schema: DuckDB reads `a.b.c` as table `c` in schema `b` of database `a`."""
         database, schema = [None, None, *name[:-1]][-2:]
         if database is not None:

@@ -49,9 +49,10 @@ class MaskedRecords:
         self._mask.judge(frozenset(may_alter))
 
     def masked(self, take: TakeRecords) -> TakeRecords:
-        """Returns the first committed records without the hidden fields, and their `end`; `take` itself if it has none.
+        """Returns the first committed records with their fields masked, and their `end`; `take` itself if it has none.
 
-        Raises `ProtocolError`, `SchemaNeeded`, `OriginNeeded`."""
+        Raises `ProtocolError`, `SchemaNeeded`, `OriginNeeded`.
+        """
         batches = take.stored(take.batches)
         if not self._mask.hides_own_fields and not _may_have_dead_letters(batches):
             return take

@@ -83,7 +83,7 @@ class FinishTopic:
 
 @dataclass(frozen=True, slots=True)
 class RowFacts:
-    """Counts the records and values of a topic that are not in its columns as they were written."""
+    """Counts a topic's records and values that its columns do not show exactly as they were written."""
 
     invalid: int = 0
     """Records that cannot be read, and have no row."""
@@ -143,7 +143,7 @@ class MaskFacts:
 
 @dataclass(frozen=True, slots=True)
 class AddFile:
-    """Gives a Parquet file from a bucket to the topic that was opened last, the newest file first."""
+    """Adds a Parquet file from a bucket to the current topic. Files must be added from newest to oldest."""
 
     content: Buffer
     spills: bool = False

@@ -124,7 +124,7 @@ class OpenedTopic:
         try:
             if len(content) + sum(file.tell() for file in self._open_files) > spill_limit(self._spill_directory):
                 return False
-            self._paths.insert(0, self._keep(TemporaryFile(dir=self._spill_directory), content))  # noqa: SIM115
+            self._paths.insert(0, self._write_temporary_file(TemporaryFile(dir=self._spill_directory), content))  # noqa: SIM115
         except OSError as problem:
             raise NoTemporarySpace(str(problem)) from None
         return True
@@ -148,7 +148,7 @@ class OpenedTopic:
         return sorted(origins)
 
     def finish(self, *, overlaps_files: bool) -> RowFacts:
-        """Ends the records. Raises `SchemaNeeded`, `NoTemporarySpace`."""
+        """Converts the remaining records, after the last one was added. Raises `SchemaNeeded`, `NoTemporarySpace`."""
         if self._facts is None:
             self._facts = self._finish_rows()
             if overlaps_files:
@@ -194,7 +194,7 @@ class OpenedTopic:
         doubts = list(self._converter.kinds.doubts(schema))
         return RowFacts(
             invalid=self._records - rows.num_rows + (0 if self._mask is None else self._mask.unreadable),
-            without_fields=self._without_fields(rows) if len(schema.columns) > 1 else 0,
+            without_fields=self._count_unstructured_values(rows) if len(schema.columns) > 1 else 0,
             has_hidden_fields=self._mask is not None and self._mask.has_hidden,
             has_unresolved_versions=self._mask is not None and len(self._mask.schemas) > 1,
             rest=dict((+rest).most_common(_FIELDS)),
@@ -253,7 +253,7 @@ class OpenedTopic:
         rest.update(changes)
         return sum(parquet.read_metadata(path).num_rows for path in waiting)
 
-    def _without_fields(self, rows: pa.Table) -> int:
+    def _count_unstructured_values(self, rows: pa.Table) -> int:
         """Counts the values that are bytes in `kafka.value`, or JSON in `rest` that is no object."""
         count = 0
         for kafka in (*rows[KAFKA].chunks, *self._columns(f"{KAFKA}.value")):
@@ -264,16 +264,16 @@ class OpenedTopic:
         return count
 
     def _columns(self, name: str) -> Iterator[pa.Array]:
-        """Yields one column of the files in parts. A field of `kafka` comes within that column."""
+        """Yields one column of the files in chunks. A field of `kafka` stays nested in that column."""
         for path in self._paths:
             with parquet.ParquetFile(path) as file:
                 for batch in file.iter_batches(columns=[name], use_threads=False):
                     yield from batch.columns
 
     def _in_memory(self, content: Buffer) -> str:
-        return self._keep(os.fdopen(os.memfd_create("table"), "wb"), content)
+        return self._write_temporary_file(os.fdopen(os.memfd_create("table"), "wb"), content)
 
-    def _keep(self, file: BinaryIO, content: Buffer) -> str:
+    def _write_temporary_file(self, file: BinaryIO, content: Buffer) -> str:
         """Fills an unnamed file, which stays open until `close`, and returns the path by which DuckDB finds it."""
         self._open_files.append(file)
         file.write(content)

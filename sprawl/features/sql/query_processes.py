@@ -28,7 +28,7 @@ class QueryProcesses:
     async def one(self) -> AsyncIterator[Conversation]:
         """Yields a process that no other query has. The caller holds an SQL slot. Raises `OSError`."""
         self._keep_idle()
-        worker = await self._next()
+        worker = await self._take_worker()
         self._busy.add(worker)
         conversation = Conversation(worker, self.memory_bytes)
         try:
@@ -40,13 +40,13 @@ class QueryProcesses:
             else:
                 self._idle.append(worker)
                 self._keep_idle()
-                self._ending = asyncio.create_task(self._end_later(), name="end of idle queries")
+                self._ending = asyncio.create_task(self._stop_idle_after_timeout(), name="end of idle queries")
 
     def _keep_idle(self) -> None:
         if self._ending is not None:
             self._ending.cancel()
 
-    async def _next(self) -> Worker:
+    async def _take_worker(self) -> Worker:
         """Returns a live process, since the system may have killed an idle one. Raises `OSError`."""
         while self._idle:
             worker = self._idle.pop()
@@ -62,12 +62,12 @@ class QueryProcesses:
             self._ending.cancel()
             await asyncio.wait([self._ending])
         self._idle += self._busy
-        await self._end_idle()
+        await self._stop_idle()
 
-    async def _end_later(self) -> None:
+    async def _stop_idle_after_timeout(self) -> None:
         await sleep(_IDLE_SECONDS)
-        await self._end_idle()
+        await self._stop_idle()
 
-    async def _end_idle(self) -> None:
+    async def _stop_idle(self) -> None:
         while self._idle:
             await self._idle.pop().stop()

@@ -43,7 +43,7 @@ class Token:
 
     @property
     def word(self) -> str:
-        """Returns a keyword, a name without quotes or a sign in lower case; an empty text for a string."""
+        """Returns a keyword, an unquoted name or an operator in lowercase, and an empty string for a literal."""
         return "" if self.is_string else self.text.lower()
 
     @property
@@ -101,7 +101,7 @@ def check_query(query: str, forbidden_functions: Collection[str]) -> None:
 
 
 def is_pivot(query: str) -> bool:
-    """Returns True for a query with PIVOT, unless its `WITH` leads to a statement that changes tables."""
+    """Returns True for a PIVOT query, unless its `WITH` clause precedes a statement that modifies tables."""
     words = [token.word for token in tokens_of(query)]
     changes = any(word == ")" and following in _CHANGES for word, following in pairwise(words))
     return not changes and not _PIVOTS.isdisjoint(words)

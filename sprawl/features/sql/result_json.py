@@ -27,7 +27,7 @@ _PLAIN: Final = frozenset(
 )
 """Types that Python has, too. DuckDB writes all others as text."""
 _EXACT: Final = 1 << 53
-_AT_ONCE: Final = 16
+_ROWS_PER_FETCH: Final = 16
 _RESULT: Final = "rows of the result"
 
 
@@ -62,11 +62,11 @@ def _read(
     max_rows: int,
     max_bytes: int,
 ) -> Result:
-    """Fetches few rows at a time, because DuckDB's limit does not count the objects of Python."""
+    """Fetches a few rows at a time, because DuckDB's memory limit does not cover Python objects."""
     rows: list[str] = []
     size = 0
     is_float = [kind.id == "float" for kind in types]
-    while fetched := connection.fetchmany(_AT_ONCE):
+    while fetched := connection.fetchmany(_ROWS_PER_FETCH):
         for row in fetched:
             cells = [
                 shortest_float(cell) if short and cell else cell for cell, short in zip(row, is_float, strict=True)
@@ -115,6 +115,6 @@ def _value(value: Any) -> Any:
 
 
 def _name(key: Any) -> str:
-    """Returns the key of a map as the name that JSON needs."""
+    """Converts a map key to the string that JSON requires."""
     value = _value(key)
     return value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)

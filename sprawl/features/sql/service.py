@@ -33,11 +33,11 @@ if TYPE_CHECKING:
     from sprawl.features.tables.node_tables import NodeTables
 
 _QUERY_SECONDS: Final = 30.0
-_GRACE: Final = 5.0
+_KILL_GRACE_SECONDS: Final = 5.0
 """Seconds after which a process that ignores its time limit is killed."""
 _ANSWER_BYTES: Final = 16 * 1024 * 1024
-_RECORDS: Final = 1_000_000
-_ANY_NUMBER: Final = 1 << 62
+_DEFAULT_MAX_RECORDS: Final = 1_000_000
+_UNLIMITED: Final = 1 << 62
 _SAMPLE_RECORDS: Final = 100_000
 """Number of recent records that are sampled to find columns which the selected records lack."""
 
@@ -131,12 +131,14 @@ async def run_query(
     settings = {topic: access.settings(topic) for topic in uses}
     reports = []
     is_bounded = False
-    for topic, together in _read_together(uses, settings):
+    for topic, together in _group_uses(uses, settings):
         first, *others = together
         names = [use.name for use in together]
         wanted = WantedRecords(names) if others else WantedRecords(names, first.since_ms, first.keys)
         is_latest = all(use.is_latest for use in together)
-        limit = sources.max_records or (_ANY_NUMBER if is_latest else _RECORDS)  # an old record may be a key's newest
+        limit = sources.max_records or (
+            _UNLIMITED if is_latest else _DEFAULT_MAX_RECORDS
+        )  # an old record may be a key's newest
         report = await TopicReading(sources, process, access, topic, settings[topic], limit).read(wanted)
         is_joined = len(uses) > 1 and not any(use.is_latest for use in uses[topic])
         report.has_old_versions = is_joined and settings[topic].compacts
@@ -148,14 +150,14 @@ async def run_query(
                 await sample.read(WantedRecords())
     try:
         run = RunQuery(_QUERY_SECONDS, max_rows, _ANSWER_BYTES)
-        return await process.ask(run, QueryRows, _QUERY_SECONDS + _GRACE), reports
+        return await process.ask(run, QueryRows, _QUERY_SECONDS + _KILL_GRACE_SECONDS), reports
     except QueryError as problem:
         if problem.is_unknown_name and is_bounded and not samples:
             return await run_query(query, sources, process, access, max_rows, samples=True)
-        raise QueryError(_explained(problem, reports, access), is_limit=problem.is_limit) from None
+        raise QueryError(_explain_error(problem, reports, access), is_limit=problem.is_limit) from None
 
 
-def _read_together(
+def _group_uses(
     uses: Mapping[str, list[TableUse]], settings: Mapping[str, TopicConfig]
 ) -> Iterator[tuple[str, list[TableUse]]]:
     """Groups the uses that need the same rows. An upsert table serves only `latest()`, because it has no history."""
@@ -166,7 +168,7 @@ def _read_together(
         yield from ((topic, group) for group in groups if group)
 
 
-def _explained(problem: QueryError, reports: Sequence[QueriedTopic], access: TopicAccess) -> str:
+def _explain_error(problem: QueryError, reports: Sequence[QueriedTopic], access: TopicAccess) -> str:
     """Extends an error, because a column may be missing only because its records were not read."""
     notes = [
         report.summary()

@@ -23,7 +23,7 @@ def list_of_topics(topics: Iterable[str]) -> str:
 
 
 def with_topics(error: str, similar: Callable[[str], str]) -> str:
-    """Returns DuckDB's error about a missing table with the most similar topic.
+    """Extends DuckDB's error about a missing table by suggesting the most similar topic.
 
     DuckDB itself would suggest its own tables.
     """

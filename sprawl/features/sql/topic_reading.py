@@ -76,9 +76,9 @@ _SAMPLE: Final = 100
 """Number of records sampled to estimate how many fit in memory."""
 _FIRST_RECORDS: Final = 100_000
 _MIN_RECORDS: Final = 100
-_MIN_PART: Final = 0.05
+_MIN_REMAINING_FRACTION: Final = 0.05
 """Minimum remaining fraction of the limit that justifies another timestamp search."""
-_SECONDS: Final = 15.0
+_READ_TIMEOUT_SECONDS: Final = 15.0
 """Time after which a query stops reading older records. The first records are read even on a busy host."""
 _FINISH_SECONDS: Final = 180.0
 """Includes the comparison of all keys for `latest()`."""
@@ -135,7 +135,7 @@ class TopicReading:
         find_in_file = None if self._masks or is_metered else cluster.find_in_file
         self._records = TopicRecords(cluster, topic, sources.clock.wall_ms(), find_in_file, sources.quota)
         self._versions = SchemaVersions(sources.schemas, topic, config.value_strategy)
-        self._telling_schemas = asyncio.Lock()
+        self._schema_lock = asyncio.Lock()
         self._report = QueriedTopic(topic)
         self._invalid_in_table = 0
         self._expired: Mapping[int, int] = {}
@@ -165,7 +165,7 @@ class TopicReading:
         if overlaps_files:
             await read_records()
             since_ms = None if records.left else since_ms
-        rows = await self._say(FinishTopic(overlaps_files), needs_schemas=False, seconds=_FINISH_SECONDS)
+        rows = await self._send(FinishTopic(overlaps_files), needs_schemas=False, seconds=_FINISH_SECONDS)
         assert isinstance(rows, RowFacts), "the process answers the end of a topic"
         report = self._report
         report.rows = replace(rows, invalid=rows.invalid + self._invalid_in_table)
@@ -189,7 +189,7 @@ class TopicReading:
         records = self._records
         if records.left:
             await records.sample(min(_SAMPLE, self._max_records), self._take)
-        deadline = self._clock.monotonic() + _SECONDS
+        deadline = self._clock.monotonic() + _READ_TIMEOUT_SECONDS
         count = self._next_count(_FIRST_RECORDS)
         while records.left and count:
             await records.older(count, self._take)
@@ -199,7 +199,7 @@ class TopicReading:
         """Reads the records with these keys. Only they count against the limits, so that old keys are found too."""
         records = self._records
         partitions = {number for key in keys for number in usual_partitions(bytes.fromhex(key), records.partitions)}
-        deadline = self._clock.monotonic() + _SECONDS
+        deadline = self._clock.monotonic() + _READ_TIMEOUT_SECONDS
         count = _FIRST_RECORDS // 10
         while records.left and self._next_count(count) and self._clock.monotonic() < deadline:
             await records.older_of(partitions, count, self._take)
@@ -308,7 +308,7 @@ class TopicReading:
             await self._process.ask(AddDeletes([data.path for data in loaded], await table.rows.read(file)), Done)
         self._expired = _expired_offsets(content, config)
         for schema in await self._versions.of_table(content.columns):
-            await self._tell(schema)
+            await self._send_to_converter(schema)
         self._report.table_rows = sum(file.rows for file in loaded)
         self._report.left_out = sum(file.rows for file in files) - self._report.table_rows
         if not self._report.left_out:
@@ -322,7 +322,7 @@ class TopicReading:
         return _offsets(content)
 
     async def _load(self, table: TopicTable, files: Sequence[DataFile], *, may_spill: bool) -> list[DataFile]:
-        """Gives the process the newest files of a bucket, as many as fit, and returns them, the oldest first."""
+        """Sends the process as many of the newest files as fit, and returns them from oldest to newest."""
         deadline = self._clock.monotonic() + _DOWNLOAD_SECONDS
         loaded = []
         size = 0
@@ -350,7 +350,7 @@ class TopicReading:
             return wanted
         fitting = (self._max_bytes - self._bytes) * read // max(self._bytes, 1)
         allowed = self._max_records - read
-        is_full = fitting < _MIN_RECORDS or allowed < self._max_records * _MIN_PART
+        is_full = fitting < _MIN_RECORDS or allowed < self._max_records * _MIN_REMAINING_FRACTION
         return 0 if is_full else min(wanted, allowed, fitting)
 
     async def _take(self, fetched: Fetched, end: int) -> int:
@@ -358,28 +358,28 @@ class TopicReading:
         request = TakeRecords(
             fetched.partition, fetched.start, fetched.aborted, end, [], self._schema, fetched.batches, fetched.file
         )
-        taken = await self._ask(request)
+        taken = await self._send_records(request)
         while taken.missing:
-            async with self._telling_schemas:
+            async with self._schema_lock:
                 for schema in await self._versions.news(taken.missing):
-                    await self._tell(schema)
-            taken = await self._ask(request)
+                    await self._send_to_converter(schema)
+            taken = await self._send_records(request)
         self._report.records += taken.rows
         return taken.next_offset
 
-    async def _ask(self, request: TakeRecords) -> TakenRecords:
-        answer = await self._tell(request)
+    async def _send_records(self, request: TakeRecords) -> TakenRecords:
+        answer = await self._send_to_converter(request)
         assert isinstance(answer, TakenRecords), "the process answers records"
         return answer
 
-    async def _tell(self, message: Message) -> Message:
-        answer = await self._say(ForTopic(b"".join(pack(message))))
+    async def _send_to_converter(self, message: Message) -> Message:
+        answer = await self._send(ForTopic(b"".join(pack(message))))
         assert isinstance(answer, TopicSize), "the process answers messages for a topic"
         self._bytes = answer.bytes
         self._max_bytes = answer.maximum
         return unpack(bytes(answer.answer))
 
-    async def _say(
+    async def _send(
         self, message: QueryMessage, *, needs_schemas: bool = True, seconds: float = MESSAGE_SECONDS
     ) -> QueryMessage:
         """Resends the message until the process has all permissions and schemas that it asks for.
@@ -406,7 +406,7 @@ def _offsets(content: TableContent) -> dict[int, int]:
 
 
 def _expired_offsets(content: TableContent, config: TopicConfig) -> Mapping[int, int]:
-    """Returns the offsets before which the log must complete the table."""
+    """Returns the offsets below which the table's rows have expired, and must be read from the log."""
     if content.expired is None:
         return _offsets(content) if config.compacts and config.sprawl_table_retention_ms != -1 else {}
     if content.expired and (content.was_erased or config.sprawl_table_erase_lag_ms >= 0):

@@ -29,13 +29,13 @@ T = TypeVar("T")
 TakeBatches = Callable[[Fetched, int], Awaitable[int]]
 """Takes the records before an offset. Returns the next offset."""
 
-_TURN_BYTES: Final = 256 * 1024
+_PARTITION_FETCH_BYTES: Final = 256 * 1024
 """Bytes per partition and fetch. The read delays the leader's producers."""
-_SECONDS: Final = 5.0
+_LEADER_TIMEOUT_SECONDS: Final = 5.0
 """Time without a record after which a leader counts as unresponsive."""
-_PAUSE: Final = 0.05
-_LONGER: Final = 4
-_STEPS: Final = 40
+_BACKOFF_SECONDS: Final = 0.05
+_SPAN_GROWTH_FACTOR: Final = 4
+_MAX_SEARCH_STEPS: Final = 40
 """Maximum steps of the binary search for a timestamp."""
 
 
@@ -56,7 +56,7 @@ class TopicRecords:
         self._groups: list[_Group] = []
         """Partitions by their leader."""
         self._starts: dict[int, int] = {}
-        self._begins: dict[int, int] = {}
+        self._read_from: dict[int, int] = {}
         """Offsets from which on the records were read, or are being read."""
         self._since_ms = now_ms
         self._is_aligned = True
@@ -100,7 +100,9 @@ class TopicRecords:
             return [partition for partition, position in own.items() if position.offset > ends[partition]]
 
         await self._find_leaders()
-        results = await asyncio.gather(*(self._asked(group, partial(check, group)) for group in self._groups))
+        results = await asyncio.gather(
+            *(self._request_or_mark_missing(group, partial(check, group)) for group in self._groups)
+        )
         gone = (partition for partition in positions if partition >= self.partitions)
         return sorted({*gone, *(partition for result in results for partition in result or ())})
 
@@ -116,7 +118,7 @@ class TopicRecords:
         self._groups = [_Group(self._reader(some), some) for some in by_node.values()]
 
     def _reader(self, partitions: Iterable[int]) -> TopicReader:
-        room = _TURN_BYTES if self._quota is None else self._quota.max_bytes(_TURN_BYTES)
+        room = _PARTITION_FETCH_BYTES if self._quota is None else self._quota.max_bytes(_PARTITION_FETCH_BYTES)
         return TopicReader(_SomePartitions(self._cluster, partitions), self._topic, room, self._find_in_file)
 
     async def _open(self, group: _Group, known: Mapping[int, int], since_ms: int | None) -> None:
@@ -126,13 +128,13 @@ class TopicRecords:
             written = await group.reader.high_watermarks()
             return await group.reader.starts({}), await group.reader.ends(), times, written
 
-        offsets = await self._asked(group, find)
+        offsets = await self._request_or_mark_missing(group, find)
         if offsets is not None:
             starts, ends, times, written = offsets
             for partition, end in ends.items():
                 later = end if times.get(partition, 0) < 0 else times.get(partition, 0)
                 self._starts[partition] = min(max(starts[partition].offset, known.get(partition, 0), later), end)
-                self._begins[partition] = end
+                self._read_from[partition] = end
                 self._covered[partition] = range(max(starts[partition].offset, later), self._starts[partition])
                 self.missed_offsets += max(starts[partition].offset - known.get(partition, end), 0)
                 self.skipped_offsets += 0 if partition in known else starts[partition].offset
@@ -140,17 +142,17 @@ class TopicRecords:
                 self.held_back += max(written[partition] - end, 0)
 
     def continue_before(self, ends: Mapping[int, int]) -> None:
-        """Abandons the unread records, and turns to the skipped ones that precede `ends`."""
+        """Abandons the unread records, and continues with the skipped ones before `ends`."""
         self._since_ms = self._now_ms
-        for partition in self._begins:
+        for partition in self._read_from:
             covered = self._covered[partition]
-            self._begins[partition] = min(ends.get(partition, 0), covered.stop)
-            self._starts[partition] = min(covered.start, self._begins[partition])
+            self._read_from[partition] = min(ends.get(partition, 0), covered.stop)
+            self._starts[partition] = min(covered.start, self._read_from[partition])
 
     @property
     def left(self) -> int:
         """Returns the number of older records. Offsets without a record count, too."""
-        return sum(begin - self._starts[partition] for partition, begin in self._begins.items())
+        return sum(begin - self._starts[partition] for partition, begin in self._read_from.items())
 
     @property
     def since_ms(self) -> int | None:
@@ -159,45 +161,45 @@ class TopicRecords:
 
     async def sample(self, count: int, take: TakeBatches) -> None:
         """Reads some of the newest records of each partition, to estimate their size."""
-        await self._read_back_to(self._by_share(count), take)
+        await self._read_back_to(self._proportional_offsets(count), take)
         self._is_aligned = False
 
     async def older(self, count: int, take: TakeBatches) -> None:
         """Reads about `count` older records."""
-        await self._read_back_to(await self._back(count), take)
+        await self._read_back_to(await self._offsets_before(count), take)
 
     async def older_of(self, partitions: Collection[int], count: int, take: TakeBatches) -> None:
         """Reads about `count` older records of these partitions. Continues with the others once these have no more."""
-        unread = [partition for partition, begin in self._begins.items() if begin > self._starts[partition]]
+        unread = [partition for partition, begin in self._read_from.items() if begin > self._starts[partition]]
         chosen = [partition for partition in unread if partition in partitions] or unread
         share = ceil(count / max(len(chosen), 1))
-        earlier = {partition: max(self._begins[partition] - share, self._starts[partition]) for partition in chosen}
-        await self._read_back_to({**self._begins, **earlier}, take)
+        earlier = {partition: max(self._read_from[partition] - share, self._starts[partition]) for partition in chosen}
+        await self._read_back_to({**self._read_from, **earlier}, take)
         self._is_aligned = False
 
     async def _read_back_to(self, begins: dict[int, int], take: TakeBatches) -> None:
-        ends, self._begins = dict(self._begins), begins
+        ends, self._read_from = dict(self._read_from), begins
         reads = (self._read(group, ends, take) for group in self._groups)
         for outcome in await asyncio.gather(*reads, return_exceptions=True):  # none may outlive the query
             if outcome is not None:
                 raise outcome
 
-    async def _back(self, count: int) -> dict[int, int]:
+    async def _offsets_before(self, count: int) -> dict[int, int]:
         """Returns the offsets at which `count` older records begin."""
         if self.left <= count:
             return dict(self._starts)
         many, few = self._since_ms, self._since_ms
-        begins, span = self._begins, 1000
+        begins, span = self._read_from, 1000
         while few == many and many > 0:
-            many, span = max(many - span, 0), span * _LONGER
-            at = await self._at(many)
+            many, span = max(many - span, 0), span * _SPAN_GROWTH_FACTOR
+            at = await self._offsets_for_time(many)
             if self._count(at) <= count:
                 begins, few = at, many
-        for _ in range(_STEPS):
+        for _ in range(_MAX_SEARCH_STEPS):
             if self._count(begins) >= count // 2 or few - many <= 1:
                 break
             middle = (many + few) // 2
-            at = await self._at(middle)
+            at = await self._offsets_for_time(middle)
             if self._count(at) <= count:
                 begins, few = at, middle
             else:
@@ -206,19 +208,22 @@ class TopicRecords:
         if self._is_aligned:
             self._since_ms = few
             return begins
-        return self._by_share(count)  # too many records share a timestamp
+        return self._proportional_offsets(count)  # too many records share a timestamp
 
-    def _by_share(self, count: int) -> dict[int, int]:
+    def _proportional_offsets(self, count: int) -> dict[int, int]:
         """Returns offsets that divide `count` records among the partitions, whatever their times are."""
         share = min(count / max(self.left, 1), 1)
-        begins = self._begins.items()
+        begins = self._read_from.items()
         return {partition: begin - ceil((begin - self._starts[partition]) * share) for partition, begin in begins}
 
-    async def _at(self, time_ms: int) -> dict[int, int]:
+    async def _offsets_for_time(self, time_ms: int) -> dict[int, int]:
         """Returns the first offsets at or after a timestamp, capped at the current ones."""
-        offsets = dict(self._begins)
+        offsets = dict(self._read_from)
         answers = await asyncio.gather(
-            *(self._asked(group, lambda group=group: group.reader.since(time_ms)) for group in self._groups)  # type: ignore[misc]
+            *(
+                self._request_or_mark_missing(group, lambda group=group: group.reader.since(time_ms))
+                for group in self._groups
+            )  # type: ignore[misc]
         )
         for partition, offset in (pair for some in answers if some is not None for pair in some.items()):
             if offset >= 0 and partition in offsets:
@@ -226,11 +231,11 @@ class TopicRecords:
         return offsets
 
     def _count(self, begins: Mapping[int, int]) -> int:
-        return sum(before - begins.get(partition, before) for partition, before in self._begins.items())
+        return sum(before - begins.get(partition, before) for partition, before in self._read_from.items())
 
     async def _read(self, group: _Group, ends: Mapping[int, int], take: TakeBatches) -> None:
-        partitions = [partition for partition in group.partitions if partition in self._begins]
-        positions = {partition: Position(self._begins[partition], -1) for partition in partitions}
+        partitions = [partition for partition in group.partitions if partition in self._read_from]
+        positions = {partition: Position(self._read_from[partition], -1) for partition in partitions}
         while positions := {partition: at for partition, at in positions.items() if at.offset < ends[partition]}:
             fetched = await self._fetch(group, positions)
             for records in fetched or ():
@@ -246,22 +251,22 @@ class TopicRecords:
     async def _fetch(self, group: _Group, positions: Positions) -> list[Fetched] | None:
         """Fetches records, and charges them to the quota. Raises `QuotaUsedUp`."""
         async with nullcontext() if self._quota is None else self._quota.turn():
-            fetched = await self._asked(group, partial(group.fetch, positions))
+            fetched = await self._request_or_mark_missing(group, partial(group.fetch, positions))
             if self._quota is not None:
                 self._quota.charge_fetch(sum(len(records.batches) for records in fetched or ()))
         return fetched
 
-    async def _asked(self, group: _Group, ask: Callable[[], Awaitable[T]]) -> T | None:
+    async def _request_or_mark_missing(self, group: _Group, ask: Callable[[], Awaitable[T]]) -> T | None:
         """Runs a request. If the leader does not respond, it marks the partitions as missing and returns None."""
         if not group.partitions:
             return None
         try:
-            async with asyncio.timeout(_SECONDS):
+            async with asyncio.timeout(_LEADER_TIMEOUT_SECONDS):
                 return await ask()
         except (TimeoutError, ApiError, ClientError, LostRecords):
             self.missing |= group.partitions
             for partition in group.partitions:
-                self._begins.pop(partition, None)
+                self._read_from.pop(partition, None)
             group.partitions = set()
             return None
 
@@ -276,12 +281,12 @@ class _Group:
     async def fetch(self, positions: Positions) -> list[Fetched]:
         """Fetches records, and waits during a leader change or a read from the cloud tier."""
         while not (fetched := await self.reader.fetch(positions, 0)):
-            await sleep(_PAUSE)
+            await sleep(_BACKOFF_SECONDS)
         return fetched
 
 
 class _SomePartitions:
-    """The cluster as if a topic had only these partitions."""
+    """A view of the cluster in which a topic has only these partitions."""
 
     def __init__(self, cluster: GroupRequests, partitions: Iterable[int]) -> None:
         self._cluster = cluster

@@ -73,21 +73,21 @@ class QueriedTopic:
 
     def summary(self) -> str:
         advice = f" {_CONNECT_ADVICE}" if self.rows.has_connect_types else ""
-        return f"{self.name}: {'; '.join([self._extent(), *self.warnings()])}.{advice}"
+        return f"{self.name}: {'; '.join([self._describe_coverage(), *self.warnings()])}.{advice}"
 
     def warnings(self) -> list[str]:
         """Returns the reasons why the result may not cover all records."""
         return [*self._missing_records(), *self._changed_values()]
 
-    def _extent(self) -> str:
+    def _describe_coverage(self) -> str:
         if self.table_rows is not None:
-            extent = f"{_counted(self.table_rows, 'row')} of its table and {_counted(self.records, 'newer record')}"
+            extent = f"{_count_of(self.table_rows, 'row')} of its table and {_count_of(self.records, 'newer record')}"
         elif self.left_out:
-            extent = f"the newest {_counted(self.records, 'record')}"
+            extent = f"the newest {_count_of(self.records, 'record')}"
         elif self.missing_partitions or self.unread_table or self.held_back:
-            extent = f"only {_counted(self.records, 'record')}"
+            extent = f"only {_count_of(self.records, 'record')}"
         else:
-            extent = f"all {_counted(self.records, 'record')}"
+            extent = f"all {_count_of(self.records, 'record')}"
         if self.is_by_key:
             extent += " with the key"
         if self.since_ms is not None:
@@ -99,19 +99,19 @@ class QueriedTopic:
             partitions = ", ".join(map(str, self.missing_partitions))
             yield f"partitions {partitions} are missing, because their leaders do not respond"
         if self.left_out:
-            yield f"{_counted(self.left_out, 'older one')} {'was' if self.left_out == 1 else 'were'} left out"
+            yield f"{_count_of(self.left_out, 'older one')} {'was' if self.left_out == 1 else 'were'} left out"
         if self.missed_changes:
             yield (
-                f"up to {_counted(self.missed_changes, 'change')} left the topic before reaching its table: "
+                f"up to {_count_of(self.missed_changes, 'change')} left the topic before reaching its table: "
                 f"{SNAPSHOT_ADVICE}"
             )
         if self.skipped_records:
             yield (
-                f"up to {_counted(self.skipped_records, 'record')} left the topic before it got its table, so keys "
+                f"up to {_count_of(self.skipped_records, 'record')} left the topic before it got its table, so keys "
                 f"without a later change are missing{f': {SNAPSHOT_ADVICE}' if self.is_upsert else ''}"
             )
         if self.held_back:
-            yield f"up to {_counted(self.held_back, 'newer record')} after an open transaction cannot be read yet"
+            yield f"up to {_count_of(self.held_back, 'newer record')} after an open transaction cannot be read yet"
         if self.has_key_schema:
             yield (
                 "keys with a schema are stored as encoded bytes, which never equal a string: use `topic get` to find "
@@ -120,7 +120,7 @@ class QueriedTopic:
         if self.unread_table:
             yield f"rows that exist only in its table are omitted, because {self.unread_table}"
         if self.rows.invalid:
-            yield f"skipped as unreadable: {_counted(self.rows.invalid, 'record')}"
+            yield f"skipped as unreadable: {_count_of(self.rows.invalid, 'record')}"
         if self.may_be_outdated:
             yield (
                 "latest() shows an older value for a key whose newest record is unreadable: `topic get` finds the "
@@ -135,11 +135,11 @@ class QueriedTopic:
         rows = self.rows
         if rows.without_fields:
             yield (
-                f"all columns are NULL for {_counted(rows.without_fields, 'record')} with neither a JSON object nor a "
+                f"all columns are NULL for {_count_of(rows.without_fields, 'record')} with neither a JSON object nor a "
                 "known schema (see kafka.value)"
             )
         if rows.without_key:
-            yield f"latest() keeps all {_counted(rows.without_key, 'record')} without a key"
+            yield f"latest() keeps all {_count_of(rows.without_key, 'record')} without a key"
         if rows.key_problem:
             yield f"latest() may count one key as several: {rows.key_problem}"
         for problem in rows.source_problems:
@@ -168,8 +168,10 @@ class QueriedTopic:
 def _by_field(counts: Mapping[str, int]) -> str:
     names = sorted(counts, key=counts.__getitem__, reverse=True)
     named = ", ".join(f"{name} ({counts[name]:,})" for name in names[:_NAMED_FIELDS])
-    return named if len(names) <= _NAMED_FIELDS else f"{named} and {_counted(len(names) - _NAMED_FIELDS, 'more field')}"
+    return (
+        named if len(names) <= _NAMED_FIELDS else f"{named} and {_count_of(len(names) - _NAMED_FIELDS, 'more field')}"
+    )
 
 
-def _counted(number: int, what: str) -> str:
+def _count_of(number: int, what: str) -> str:
     return f"{number:,} {what}{'' if number == 1 else 's'}"

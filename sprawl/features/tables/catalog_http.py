@@ -110,7 +110,10 @@ class TablesHttp:
 
 
 def _may_read(services: Services, caller: Requester, name: str, *, quiet: bool = False) -> bool:
-    """Returns False for a topic without a table. `quiet`: the caller has not named the topic."""
+    """Returns True if the topic has a table that the user may read.
+
+    `quiet` means that the caller has not named the topic.
+    """
     image = services.image()
     wanted = name in image.topics and topic_settings(image, name).has_table
     return wanted and services.metadata.authorizer.authorize(caller, Operation.READ, topic(name), quiet=quiet)

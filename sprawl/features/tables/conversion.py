@@ -139,7 +139,7 @@ class TakeRecords:
     """Place of the batches if `batches` is empty."""
 
     def stored(self, batches: Buffer, largest: int = LARGEST_RECORD) -> StoredBatches:
-        """Returns the wanted part of `self.batches`, or of those in the file."""
+        """Returns the requested range of the batches, from `self.batches` or from the segment file."""
         aborted = [AbortedTransaction(producer_id=producer, first_offset=first) for first, producer in self.aborted]
         return StoredBatches(batches, self.start, INT64_MAX if self.end is None else self.end, aborted, largest)
 
@@ -179,7 +179,7 @@ class TakenRecords:
 
 @dataclass(frozen=True, slots=True)
 class FinishFiles:
-    """Asks for the files with all records that were taken."""
+    """Requests the Parquet files for all records that were converted so far."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -211,7 +211,10 @@ class TombstoneCounts:
 
 @dataclass(frozen=True, slots=True)
 class MarkOlderRows:
-    """Finds the rows that marked tombstones of other partitions erase. A file without their keys `is_current`."""
+    """Finds the rows that the marked tombstones of other partitions erase.
+
+    The response has `is_current` set if the file has none of their keys.
+    """
 
     content: Buffer
 
@@ -223,7 +226,7 @@ class ForgetTombstones:
 
 @dataclass(frozen=True, slots=True)
 class EraseRows:
-    """If marked tombstones erase rows of a file, adds its other rows to the one that `FinishMerge` returns."""
+    """Adds a file's surviving rows to the merged file, if the marked tombstones erase any of its rows."""
 
     columns: Sequence[Column]
     last_id: int
@@ -232,7 +235,7 @@ class EraseRows:
 
 @dataclass(frozen=True, slots=True)
 class RowKeys:
-    """The result of `converter/row_keys.py`."""
+    """The keys of a Parquet file's rows, as `converter/row_keys.py` reads them."""
 
     batches: dict[int, bytearray]
     """By partition: a record with an empty value for each row that is no tombstone."""
@@ -269,7 +272,7 @@ class LearnRest:
 
 @dataclass(frozen=True, slots=True)
 class RenewFile:
-    """Adds the rows of a file to the one that `FinishMerge` returns, unless it has the present columns."""
+    """Rewrites a file's rows into the merged file, unless the file already has the current columns."""
 
     content: Buffer
     with_rest: bool

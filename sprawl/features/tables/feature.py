@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("sprawl.node.tables_feature")
 
-_SECONDS: Final = 10.0
+_WAIT_SECONDS: Final = 10.0
 _LISTING_SECONDS: Final = 300.0
 
 
@@ -74,7 +74,7 @@ class TablesFeature(OptionalFeature):
         node = self.services
         may_have_some = True
         while may_have_some:
-            await sleep(_LISTING_SECONDS if self.former else _SECONDS)
+            await sleep(_LISTING_SECONDS if self.former else _WAIT_SECONDS)
             self.former = self.former if node.quorum.leading else {}
             if node.quorum.leading:
                 try:
@@ -132,7 +132,7 @@ class TablesFeature(OptionalFeature):
         await self.service.run(self._changed)
 
     async def begun(self) -> NodeTables | None:
-        """Returns `service` once the first table of the cluster has begun, which takes a moment."""
+        """Returns `service`, after waiting briefly for the writer of the cluster's first table to start."""
         node = self.services
         if (
             not self._begun.is_set()
@@ -140,7 +140,7 @@ class TablesFeature(OptionalFeature):
             and any(own.has_table for _, own in topics_that_set(node.image(), TABLE_MODE))
             and can_write_tables()
         ):
-            await wait_for_event(self._begun, _SECONDS)
+            await wait_for_event(self._begun, _WAIT_SECONDS)
         return self.service
 
     async def _catch_up(self, requester: Requester, query: OneTopic) -> None:
@@ -148,5 +148,5 @@ class TablesFeature(OptionalFeature):
         tables = await self.begun()
         if tables is not None:
             with suppress(TimeoutError):
-                async with asyncio.timeout(_SECONDS):
+                async with asyncio.timeout(_WAIT_SECONDS):
                     await tables.catch_up_here(query.topic)

@@ -19,9 +19,10 @@ _ROOT: Final = "topics/"
 async def former_tables(
     store: TableStore, url: str, runtime: Runtime, topic_ids: Container[str], recovered_ms: int
 ) -> dict[str, str]:
-    """Returns the location of each such table by its name. `topic_ids`: of the topics that have a table now.
+    """Returns the locations of the tables that belong to none of the current `topic_ids`, by name.
 
-    Raises `StoreError`."""
+    Raises `StoreError`.
+    """
     lake = Lake(store, location(url), runtime, confirm=without_history)
     locations = {}
     async for name in table_names(store):
@@ -35,7 +36,7 @@ async def former_tables(
 
 
 async def table_names(store: TableStore) -> AsyncIterator[str]:
-    """Lists one object of each table. Raises `StoreError`."""
+    """Returns the names of the stored tables, by listing one object of each. Raises `StoreError`."""
     after = None
     while True:
         page = await store.list(_ROOT, after=after, limit=1)

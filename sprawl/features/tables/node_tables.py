@@ -49,12 +49,12 @@ _POLL_SECONDS: Final = 1.0
 """Minimum interval between checks of changed metadata."""
 _CATCH_UP_SECONDS: Final = 10.0
 """Longest time that a query waits for the newest records."""
-_TURN_BYTES: Final = 512 * 1024
+_BYTES_PER_READ: Final = 512 * 1024
 """Bytes of a partition that are read in one iteration of the event loop. Producers wait for it: 0.1 ms, or 3 ms if each
 batch has one small record. Smaller reads cost more time in total."""
-_AGAIN_AFTER: Final = 600.0
+_RETRY_SECONDS: Final = 600.0
 """Seconds before retrying a table that cannot continue by itself."""
-_HOW_TO_GO_ON: Final = (
+_LOST_RECORDS_ADVICE: Final = (
     ". The table is no longer updated, because it contains rows for the lost records. To delete the rows and "
     "continue, set unclean.leader.election.enable=true on the topic"
 )
@@ -92,7 +92,7 @@ class NodeTables:
         self._open_store = open_store
         self._opening = asyncio.Lock()
         self._converter = ConverterProcess(runtime)
-        self._apart = ConverterProcess(runtime)
+        self._isolated_converter = ConverterProcess(runtime)
         """A separate converter for topics whose records may crash it."""
         self._lake: Lake | None = None
         self._writing: dict[_WantedTable, asyncio.Task[None]] = {}
@@ -113,7 +113,7 @@ class NodeTables:
         return url_of_tables(self._config(), self._runtime)
 
     def lags(self) -> dict[str, tuple[float, float]]:
-        """Returns the seconds for which records wait, and the target, by topic."""
+        """Returns each table's lag and target lag in seconds, by topic."""
         now = self._runtime.clock.monotonic()
         return {
             topic: (0.0 if each.waiting_since is None else now - each.waiting_since, each.target_seconds)
@@ -144,7 +144,7 @@ class NodeTables:
             await self._follow(frozenset())
             await self._deletions.stop()
             await self._converter.stop()
-            await self._apart.stop()
+            await self._isolated_converter.stop()
             if self._lake is not None:
                 await self._lake.store.close()
 
@@ -161,15 +161,15 @@ class NodeTables:
         await cancel_all(gone.values())
         for each in gone:
             await self._converter.forget(each.topic)
-            await self._apart.forget(each.topic)
+            await self._isolated_converter.forget(each.topic)
         for each in wanted - self._writing.keys():
             self._writing[each] = asyncio.create_task(self._write(each), name=f"table of {each.topic}")
 
     async def _delete(self, topic: str, number: UUID) -> None:
         """Deletes a topic's table. Raises `StoreError`."""
-        await (await self._opened()).delete(topic, number)
+        await (await self._open_lake()).delete(topic, number)
 
-    async def _opened(self) -> Lake:
+    async def _open_lake(self) -> Lake:
         """Returns the lake, and opens its store on first use. Raises `StoreError`."""
         async with self._opening:
             if self._lake is None:
@@ -183,11 +183,11 @@ class NodeTables:
         found = self._cluster.image.topics.get(topic)
         if found is None:
             return None
-        return await (await self._opened()).open(topic, found.id)
+        return await (await self._open_lake()).open(topic, found.id)
 
     async def reader_settings(self) -> Mapping[str, str]:
         """Returns what other programs need to find the tables' files. Raises `StoreError`."""
-        return await reader_settings((await self._opened()).store)
+        return await reader_settings((await self._open_lake()).store)
 
     async def catch_up(self, topic: str) -> None:
         """Returns once the topic's table has the records that are committed now, or after a few seconds."""
@@ -205,8 +205,10 @@ class NodeTables:
             )
 
     async def catch_up_here(self, topic: str) -> None:
-        """Returns once the table that this node writes has the present records. The caller limits the time, because
-        the writer begins only after this node has heard that it leads the topic. Raises `ApiError`, `ClientError`."""
+        """Waits until a table that this broker writes has the current records. Raises `ApiError`, `ClientError`.
+
+        The caller must set a timeout, because the writer starts only once the broker's metadata shows it as leader.
+        """
         while topic not in self.writers and topic not in self._paused:
             begun = self._begun
             self._wanted.set()
@@ -217,8 +219,8 @@ class NodeTables:
     async def _write(self, wanted: _WantedTable) -> None:
         while True:
             try:
-                lake = await self._opened()
-                reader = TopicReader(self._cluster, wanted.topic, _TURN_BYTES, self._cluster.find_in_file)
+                lake = await self._open_lake()
+                reader = TopicReader(self._cluster, wanted.topic, _BYTES_PER_READ, self._cluster.find_in_file)
                 writer = TableWriter(
                     reader,
                     lake,
@@ -228,18 +230,18 @@ class NodeTables:
                     self._schemas(),
                     self.progress,
                     self._record_event,
-                    self._apart,
+                    self._isolated_converter,
                 )
                 self.writers[wanted.topic] = writer
                 self._mark_begun()
                 await writer.run()
             except (LostRecords, LayoutConflict, StoreError) as problem:
-                reason = f"{problem}{_HOW_TO_GO_ON if isinstance(problem, LostRecords) else ''}"
-                log.error("table of %s: %s; retrying in %d s", wanted.topic, reason, _AGAIN_AFTER)
+                reason = f"{problem}{_LOST_RECORDS_ADVICE if isinstance(problem, LostRecords) else ''}"
+                log.error("table of %s: %s; retrying in %d s", wanted.topic, reason, _RETRY_SECONDS)
                 self._record_event("table", wanted.topic, reason)
                 await self._pause(wanted.topic)
             except Exception:
-                log.exception("table of %s: failed, retrying in %d s", wanted.topic, _AGAIN_AFTER)
+                log.exception("table of %s: failed, retrying in %d s", wanted.topic, _RETRY_SECONDS)
                 await self._pause(wanted.topic)
             finally:
                 self.writers.pop(wanted.topic, None)
@@ -248,7 +250,7 @@ class NodeTables:
         self._paused.add(topic)
         self._mark_begun()
         try:
-            await sleep(_AGAIN_AFTER)
+            await sleep(_RETRY_SECONDS)
         finally:
             self._paused.remove(topic)
 

@@ -16,16 +16,16 @@ from sprawl.features.tables.iceberg.table_metadata import TableVersion, until
 from sprawl.features.tables.iceberg.topic_table import TopicTable
 
 NAMESPACES: Final = ("topics", "invalid")
-_READS: Final = (
+_READ_ENDPOINTS: Final = (
     "GET /v1/{prefix}/namespaces",
     "GET /v1/{prefix}/namespaces/{namespace}",
     "GET /v1/{prefix}/namespaces/{namespace}/tables",
     "GET /v1/{prefix}/namespaces/{namespace}/tables/{table}",
 )
 
-_LEVELS: Final = "\x1f"
+_NAMESPACE_SEPARATOR: Final = "\x1f"
 """Separates the levels of a namespace in a path."""
-_BEFORE_MS: Final = 1000
+_MAX_REQUEST_DELAY_MS: Final = 1000
 """Longest time between the beginning of a query and its request."""
 
 
@@ -73,19 +73,21 @@ class RestCatalog:
             )
         match [unquote(part) for part in path.strip("/").split("/")]:
             case ["config"]:
-                return {"defaults": await self._reader_settings(), "overrides": {}, "endpoints": list(_READS)}
+                return {"defaults": await self._reader_settings(), "overrides": {}, "endpoints": list(_READ_ENDPOINTS)}
             case ["namespaces"]:
                 [parent] = parse_qs(query).get("parent", [""])[:1]
                 # Engines walk the tree of namespaces. These have none below them.
-                return {"namespaces": [] if parent and _known(parent) else [[part] for part in NAMESPACES]}
+                return {"namespaces": [] if parent and _checked_namespace(parent) else [[part] for part in NAMESPACES]}
             case ["namespaces", name]:
-                return {"namespace": [_known(name)], "properties": {}}
+                return {"namespace": [_checked_namespace(name)], "properties": {}}
             case ["namespaces", name, "tables"]:
-                _known(name)
+                _checked_namespace(name)
                 topics = sorted([part async for part in cooperatively(self._topics)])
                 return {"identifiers": [{"namespace": [name], "name": part} for part in topics]}
             case ["namespaces", name, "tables", topic]:
-                name, *parts = name.split(_LEVELS)  # clients take the dots of a topic's name for levels of namespaces
+                name, *parts = name.split(
+                    _NAMESPACE_SEPARATOR
+                )  # clients take the dots of a topic's name for levels of namespaces
                 topic = ".".join([*parts, topic])
                 return await self._table(name, topic, only_newest="refs" in parse_qs(query).get("snapshots", ()))
         raise CatalogError(404, "NoSuchEndpointException", f"there is no {path}")
@@ -106,7 +108,7 @@ class RestCatalog:
                 content = version.content if not only_newest else {**version.content, "snapshots": _newest(version)}
                 return {
                     "metadata-location": f"{table.location}/metadata/v{version.number}.metadata.json",
-                    "metadata": _as_of(content, asked_ms - _BEFORE_MS),
+                    "metadata": _as_of(content, asked_ms - _MAX_REQUEST_DELAY_MS),
                     "config": {},
                 }
         raise CatalogError(
@@ -128,7 +130,7 @@ def _as_of(content: Mapping[str, Any], latest_ms: int) -> Mapping[str, Any]:
     return {**content, **{part: until(latest_ms, content[part]) for part in ("snapshots", "snapshot-log")}}
 
 
-def _known(namespace: str) -> str:
+def _checked_namespace(namespace: str) -> str:
     if namespace not in NAMESPACES:
         raise CatalogError(
             404,

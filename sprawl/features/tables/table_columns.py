@@ -66,8 +66,10 @@ NO_KEY: Final = "it has no key, which an upsert table requires: add a primary ke
 
 
 def readers_of(columns: Sequence[Column]) -> dict[str, str]:
-    """Returns the schemas of the rows, each with the version that has read them. The description of `kafka.schema`
-    has them, so that they change together with the columns."""
+    """Returns the writer schemas of the rows, each with the version that they were resolved to.
+
+    They are stored in the description of `kafka.schema`, so that they change atomically with the columns.
+    """
     column = _schema_column(columns)
     return {} if column is None else dict(json.loads(column["doc"].removeprefix(_READERS)))
 

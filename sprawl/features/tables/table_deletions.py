@@ -25,8 +25,8 @@ from sprawl.cluster.metadata.recoveries import last_recovery_id
 
 log = logging.getLogger("sprawl.lake.table_deletions")
 
-_AGAIN_AFTER: Final = 600.0
-_LATER: Final = 60.0
+_RETRY_SECONDS: Final = 600.0
+_MAX_TAKEOVER_DELAY_SECONDS: Final = 60.0
 """Maximum delay before a broker checks for the table of a deleted topic that another, possibly offline,
 broker wrote."""
 
@@ -51,7 +51,7 @@ class TableDeletions:
         self._writing = asyncio.Lock()
 
     async def open(self) -> None:
-        """Reads the list of the last run."""
+        """Loads the list of tables that the previous process stored."""
         files = self._runtime.files
         try:
             if files.exists(self._path):
@@ -80,7 +80,9 @@ class TableDeletions:
         }
         for number, topic in gone.items():
             if number not in self._running:
-                pause = 0.0 if number in written_here else self._runtime.rng.uniform(0.1, 1.0) * _LATER
+                pause = (
+                    0.0 if number in written_here else self._runtime.rng.uniform(0.1, 1.0) * _MAX_TAKEOVER_DELAY_SECONDS
+                )
                 task = restarting(partial(self._run, number, topic, pause), f"deletion of the table of {topic}")
                 self._running[number] = task
         await self._store({**tables, **gone}, image.offset)
@@ -98,7 +100,7 @@ class TableDeletions:
                 await self._delete(topic, number)
                 break
             except StoreError as problem:
-                pause = _AGAIN_AFTER
+                pause = _RETRY_SECONDS
                 log.warning("table of %s: cannot delete it with its topic: %s; retrying", topic, problem)
         await self._store({each: name for each, name in self._known.items() if each != number}, self._offset)
         del self._running[number]

@@ -10,12 +10,12 @@ from sprawl.features.links.arrivals import Arrivals
 def test_only_records_that_did_not_come_through_the_link_count() -> None:
     arrivals = Arrivals()
     arrivals.record_end(100, now=0)
-    arrivals.mark_passed_on(100, 110)
-    arrivals.mark_passed_on(115, 120)
+    arrivals.mark_forwarded(100, 110)
+    arrivals.mark_forwarded(115, 120)
     arrivals.record_end(120, now=10)
     assert arrivals.direct(60, 120, now=70) == 0, "they came before"
     assert arrivals.direct(60, 120, now=60) == 5
-    arrivals.mark_passed_on(110, 115)  # its first answer was lost
+    arrivals.mark_forwarded(110, 115)  # its first answer was lost
     assert arrivals.direct(60, 120, now=60) == 0
 
 
@@ -23,7 +23,7 @@ def test_a_repeated_answer_counts_once() -> None:
     arrivals = Arrivals()
     arrivals.record_end(0, now=0)
     for first, behind in ((0, 5), (10, 15), (0, 5), (10, 15)):
-        arrivals.mark_passed_on(first, behind)
+        arrivals.mark_forwarded(first, behind)
     assert arrivals.direct(1, 15, now=1) == 5
 
 
@@ -50,5 +50,5 @@ def test_the_rate_leaves_out_records_whose_answers_may_be_on_their_way() -> None
     for second in range(21):
         arrivals.record_end(10 * second, second)
     assert arrivals.rate(20) == 10
-    arrivals.mark_passed_on(0, 190)
+    arrivals.mark_forwarded(0, 190)
     assert arrivals.rate(20) == 0

@@ -97,18 +97,18 @@ def test_a_recreated_topic_stops_its_mirror(cluster: Cluster) -> None:
 def test_a_topic_that_is_not_seen_for_a_while_goes_on_later(cluster: Cluster) -> None:
     cluster.follow(ORDERS)
     everything = LinkSettings.of(SETTINGS)
-    cluster.change(lambda context: changes.leave_topics(context.image, "old", everything, []))
+    cluster.change(lambda context: changes.stop_unfollowed_mirrors(context.image, "old", everything, []))
     assert "deleted at the source" in cluster.settings()[STOPPED]
     cluster.follow(ORDERS)
     assert STOPPED not in cluster.settings()
-    cluster.change(lambda context: changes.leave_topics(context.image, "old", everything, ["orders"]))
+    cluster.change(lambda context: changes.stop_unfollowed_mirrors(context.image, "old", everything, ["orders"]))
     assert STOPPED not in cluster.settings()
 
 
 def test_a_topic_that_is_excluded_later_stops_until_it_is_included_again(cluster: Cluster) -> None:
     cluster.follow(ORDERS)
     others = LinkSettings.of({**SETTINGS, "topics.exclude": "orders"})
-    cluster.change(lambda context: changes.leave_topics(context.image, "old", others, ["orders"]))
+    cluster.change(lambda context: changes.stop_unfollowed_mirrors(context.image, "old", others, ["orders"]))
     assert changes.linked_topic(cluster.image, "orders").state is MirrorState.EXCLUDED
     cluster.follow(ORDERS)
     assert STOPPED not in cluster.settings()

@@ -12,7 +12,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from sprawl.base.config.named_files import read_file
 from sprawl.cluster.metadata.link_settings import LinkSettings
 from sprawl.features.links.client_file import link_settings_of
-from sprawl.features.links.login import AwsIdentity, TokenGrant, check_security, login_in
+from sprawl.features.links.login import AwsIdentity, TokenGrant, check_security, parse_login
 from tests.base.security.sample_certificates import CA, MINE
 
 
@@ -55,7 +55,7 @@ def test_a_list_of_brokers_may_have_spaces_and_a_last_comma() -> None:
 def test_a_login_by_token_keeps_its_extensions(login: str) -> None:
     settings = taken(f"security.protocol=SASL_SSL\nsasl.mechanism=OAUTHBEARER\n{login}")
     extensions = {"logicalCluster": "lkc-1", "identityPoolId": "pool-1"}
-    assert login_in(settings.for_client()) == TokenGrant("https://127.0.0.1/token", "a", "b", "", extensions)
+    assert parse_login(settings.for_client()) == TokenGrant("https://127.0.0.1/token", "a", "b", "", extensions)
 
 
 @pytest.mark.parametrize("handler", ["sasl.login.callback.handler.class", "sasl.client.callback.handler.class"])
@@ -65,7 +65,7 @@ def test_amazons_file_for_oauthbearer_logs_in_by_iam(handler: str) -> None:
         'sasl.jaas.config=org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required awsRegion="x";\n'
         f"{handler}=software.amazon.msk.auth.iam.IAMOAuthBearerLoginCallbackHandler"
     )
-    assert login_in(settings.for_client()) == AwsIdentity({"awsRegion": "x"})
+    assert parse_login(settings.for_client()) == AwsIdentity({"awsRegion": "x"})
 
 
 def test_authorities_may_be_in_a_folder(tmp_path: Path) -> None:

@@ -7,15 +7,15 @@ import pytest
 from sprawl.features.links.epoch_shift import EpochShift
 from sprawl.features.links.mirror_steps import (
     Append,
-    AskBounds,
     BeginAt,
+    FetchBounds,
     FillGap,
-    GiveUp,
-    KnowEpoch,
     LocateAgain,
     MirrorEnd,
+    RecordEpoch,
     SkipTo,
     Step,
+    StopMirroring,
     Truncate,
     TryLater,
     next_step,
@@ -52,7 +52,7 @@ def test_records_that_the_source_lost_are_truncated(epoch: int, end_offset: int,
 @pytest.mark.parametrize(
     ("error", "step"),
     [
-        (ErrorCode.OFFSET_OUT_OF_RANGE, AskBounds()),
+        (ErrorCode.OFFSET_OUT_OF_RANGE, FetchBounds()),
         (ErrorCode.NOT_LEADER_OR_FOLLOWER, LocateAgain(ErrorCode.NOT_LEADER_OR_FOLLOWER)),
         (ErrorCode.UNKNOWN_TOPIC_ID, LocateAgain(ErrorCode.UNKNOWN_TOPIC_ID)),
         (ErrorCode.TOPIC_AUTHORIZATION_FAILED, TryLater(ErrorCode.TOPIC_AUTHORIZATION_FAILED)),
@@ -73,8 +73,8 @@ def test_an_empty_mirror_begins_where_its_source_does() -> None:
 
 
 def test_a_mirror_stops_if_the_source_does_not_know_its_last_record() -> None:
-    assert isinstance(within_bounds(END, 0, 90), GiveUp)
-    assert isinstance(within_bounds(END, 0, 200), GiveUp)
+    assert isinstance(within_bounds(END, 0, 90), StopMirroring)
+    assert isinstance(within_bounds(END, 0, 200), StopMirroring)
 
 
 def test_a_diskless_mirror_neither_begins_anew_nor_loses_records() -> None:
@@ -83,7 +83,7 @@ def test_a_diskless_mirror_neither_begins_anew_nor_loses_records() -> None:
     assert within_bounds(new, 70, 200) == SkipTo(70)
     assert within_bounds(new, 70, 70) == FillGap(70)
     end = MirrorEnd(100, False, END.epoch_end, is_diskless=True)
-    assert next_step(end, diverging(7, 90)) == GiveUp("the source has lost records from offset 90 onward")
+    assert next_step(end, diverging(7, 90)) == StopMirroring("the source has lost records from offset 90 onward")
 
 
 RETURNED = LeaderEpochs([(5, 0), (20, 10), (22, 18)])
@@ -97,7 +97,7 @@ SHIFTED = MirrorEnd(20, False, lambda epoch: RETURNED.end_offset_for(epoch, 20),
         (6, 15, Truncate(15)),  # the source has lost records of its epoch 6, which is 22 here
         (4, 8, Truncate(8)),  # also some from before the return
         (3, 8, Truncate(8)),
-        (3, 20, KnowEpoch(3)),  # nothing is lost, but the source does not know its epoch 4 any more
+        (3, 20, RecordEpoch(3)),  # nothing is lost, but the source does not know its epoch 4 any more
     ],
 )
 def test_a_returned_mirror_finds_where_its_source_has_lost_records(epoch: int, end_offset: int, step: Step) -> None:

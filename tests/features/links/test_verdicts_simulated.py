@@ -114,7 +114,7 @@ def test_positions_stay_here_if_their_topic_is_deleted_at_the_source() -> None:
         await followed(pair)
         await asyncio.sleep(LOOKS)
         with planted(
-            Mutant("", "sprawl.features.links.changes:leave_topics", "elif name not in known", "elif False")
+            Mutant("", "sprawl.features.links.changes:stop_unfollowed_mirrors", "elif name not in known", "elif False")
         ):  # the watcher is late
             await delete_topic(pair.at_source)
             await asyncio.sleep(LOOKS)

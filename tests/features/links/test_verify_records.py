@@ -8,7 +8,13 @@ from typing import Any
 import pytest
 
 from sprawl.base.contract.link_findings import RecordRange
-from sprawl.features.links.verify.ranges import LinkSide, RangeComparison, RecordMismatch, SideAnswer, SilentSideError
+from sprawl.features.links.verify.ranges import (
+    LinkSide,
+    MissingRecordsError,
+    RangeComparison,
+    RecordMismatch,
+    SideAnswer,
+)
 from sprawl_protocol.batches import empty_batch, read_header
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.records import Record, build_batch
@@ -53,7 +59,7 @@ def test_only_a_compacted_topic_may_lack_records() -> None:
 
 
 def test_no_records_are_not_the_same_records() -> None:
-    with pytest.raises(SilentSideError, match="the source sends no records"):
+    with pytest.raises(MissingRecordsError, match="the source sends no records"):
         once(b"", batch(0, b"a"), 1)
 
 

@@ -79,7 +79,7 @@ async def test_a_look_without_news_proposes_nothing(monkeypatch: pytest.MonkeyPa
         return done
 
     monkeypatch.setattr(source, "_client", client)
-    monkeypatch.setattr("sprawl.features.links.watcher._EVERY", 0.001)
+    monkeypatch.setattr("sprawl.features.links.watcher._POLL_SECONDS", 0.001)
     controller: Any = SimpleNamespace(commit=commit, context=lambda: None)
     watcher = LinkWatcher("old", source, controller, lambda: cluster.image, RealRuntime().clock)
     running = asyncio.create_task(watcher.run())

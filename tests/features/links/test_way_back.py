@@ -7,9 +7,9 @@ import pytest
 from sprawl.base.contract.link_calls import LeftBehind
 from sprawl.features.links.writes.way_back import (
     LinkedBatch,
-    NoWayBackError,
-    WayBack,
-    WayBackLag,
+    WriteBackImpossibleError,
+    WriteBackLag,
+    WriteBackPlanner,
     is_copy,
     left_behind,
     linked_batches,
@@ -48,7 +48,7 @@ class Script:
             batch(offset, b"x", producer_id=producer, sequence=producers[:offset].count(producer))
             for offset, producer in enumerate(producers)
         ]
-        self.way = WayBack(SPARE)
+        self.way = WriteBackPlanner(SPARE)
         self.way.resume(0)
 
     def plan(self) -> list[tuple[int, int]] | None:
@@ -120,18 +120,18 @@ def test_the_way_back_ends_at_a_transaction_after_all_records_before_it() -> Non
     for sequence in range(2):
         assert script.plan() == [(5, sequence)]
         script.answer()
-    with pytest.raises(NoWayBackError, match="offset 2 belongs to a transaction"):
+    with pytest.raises(WriteBackImpossibleError, match="offset 2 belongs to a transaction"):
         script.plan()
 
 
 @pytest.mark.parametrize("committed", [[], [batch(7, b"a", producer_id=5, sequence=0)]])
 def test_the_way_back_ends_at_deleted_records(committed: list[LinkedBatch]) -> None:
-    with pytest.raises(NoWayBackError, match="from offset 0 onward were deleted"):
+    with pytest.raises(WriteBackImpossibleError, match="from offset 0 onward were deleted"):
         Script().way.plan(committed)
 
 
 def test_the_lag_is_the_age_of_the_oldest_missing_record_also_if_the_former_source_makes_progress() -> None:
-    lag = WayBackLag(100)
+    lag = WriteBackLag(100)
     assert (lag.records, lag.seconds(0)) == (0, 0)
     for second in range(1, 61):
         lag.mark_committed(100 + 10 * second, second)

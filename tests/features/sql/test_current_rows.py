@@ -61,7 +61,7 @@ async def test_erasure_does_not_revive_rows_after_the_key_was_widened(tmp_path, 
 
 @pytest.mark.parametrize("erase_lag", [None, 60])
 async def test_rows_that_expired_from_the_table_are_read_from_the_log(tmp_path, monkeypatch, erase_lag):
-    monkeypatch.setattr(table_writer, "_CLEAN_EVERY", 0)
+    monkeypatch.setattr(table_writer, "_CLEANUP_INTERVAL_SECONDS", 0)
     topic = TimedTopic([], [])
     settings = WriterSettings(retention_ms=60_000, erase_lag_seconds=erase_lag)
     for number, timestamp in ((0, FUTURE_MS), (2, 1000), (4, FUTURE_MS)):
@@ -78,7 +78,7 @@ async def test_rows_that_expired_from_the_table_are_read_from_the_log(tmp_path, 
 
 
 async def test_rows_that_an_earlier_release_expired_are_still_read_after_the_next_expiry(tmp_path, monkeypatch):
-    monkeypatch.setattr(table_writer, "_CLEAN_EVERY", 0)
+    monkeypatch.setattr(table_writer, "_CLEANUP_INTERVAL_SECONDS", 0)
     topic = TimedTopic([], [])
     settings = WriterSettings(retention_ms=60_000)
     with monkeypatch.context() as earlier_release:

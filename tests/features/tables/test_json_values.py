@@ -115,13 +115,13 @@ def test_values_cannot_shift_other_rows() -> None:
 def test_few_unusual_values_are_found_among_usual_ones(monkeypatch: pytest.MonkeyPatch) -> None:
     usual, odd = b'{"a":1}', {700: b'{"a":"x"}', 701: b"no JSON", 1999: b'{"a":1.5}'}
     values = [odd.get(at, usual) for at in range(2000)]
-    columns, one_by_one, read = ValueColumns(TableMode.AUTO, has_registry=False), ValueColumns._one_by_one, []
+    columns, one_by_one, read = ValueColumns(TableMode.AUTO, has_registry=False), ValueColumns._convert_each, []
 
     def recorded(self: ValueColumns, records: RecordColumns, schema: TableSchema) -> Any:
         read.append(len(records))
         return one_by_one(self, records, schema)
 
-    monkeypatch.setattr(ValueColumns, "_one_by_one", recorded)
+    monkeypatch.setattr(ValueColumns, "_convert_each", recorded)
     first = columns.convert(RecordColumns(values=values), NEW_TABLE)
     again = columns.convert(RecordColumns(values=values), first.schema)
     assert read[0] == 2000 and sum(read[1:]) < 500

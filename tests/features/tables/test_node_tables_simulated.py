@@ -259,7 +259,7 @@ def test_table_writer_reads_old_records_from_segment_files(damaged: bool, monkey
     async def opened(url: str, runtime: Runtime) -> ObjectStore:
         return ObjectStore(InMemory(bucket, runtime), runtime)
 
-    monkeypatch.setattr(node_requests, "_BYTES_IN_FILE", 4000)
+    monkeypatch.setattr(node_requests, "_MAX_FILE_READ_BYTES", 4000)
     monkeypatch.setattr(NodeRequests, "find_in_file", find_noted)
     monkeypatch.setattr(batches_in_file, "read_part", read_part)
 

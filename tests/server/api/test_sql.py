@@ -131,7 +131,7 @@ async def test_dead_letters_in_a_table_hide_what_their_origin_hides(tmp_path: Pa
 
 
 async def test_latest_has_keys_beyond_the_usual_limit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("sprawl.features.sql.service._RECORDS", 200)
+    monkeypatch.setattr("sprawl.features.sql.service._DEFAULT_MAX_RECORDS", 200)
     async with asked(tmp_path) as api:
         await api.world.create("customers")
         await keyed(api, "customers", ("old", {"n": 1}), *[("busy", {"n": 2})] * 900)

@@ -106,7 +106,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "producers-unknown-after-the-way-back",
-        "sprawl.features.links.writes.way_back:WayBack.plan",
+        "sprawl.features.links.writes.way_back:WriteBackPlanner.plan",
         "header.producer_id >= 0 and offset != self._refused_at",
         "False",
         story="move",

@@ -105,7 +105,7 @@ def _small_limits() -> Iterator[None]:
     with (
         LowLimits(last_epoch=32_766, snapshot_bytes=1000).applied(),
         patch.multiple(condensing, MIN_RECORDS=20, _RECORDS_PER_ENTRY=1),
-        patch.multiple(table_metadata, _FEWEST_SNAPSHOTS=5),
+        patch.multiple(table_metadata, _MIN_SNAPSHOTS=5),
         patch.object(metadata_log, "_MAX_ACKNOWLEDGED_BYTES", 1000),
         patch.object(last_contact, "_MAX_BYTES", 200),
         patch.object(lake_table, "_KEPT_VERSIONS", 3),

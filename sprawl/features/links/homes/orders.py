@@ -25,7 +25,7 @@ from sprawl.features.links.homes.open_transactions import abort_open
 from sprawl.features.links.homes.promotion import Promotion
 from sprawl.features.links.homes.returning import TopicReturn
 from sprawl.features.links.homes.topic_leaders import AskLeader, TopicLeaders
-from sprawl.features.links.producer_ids import has_older_ids, why_ids_meet
+from sprawl.features.links.producer_ids import has_older_ids, producer_id_collisions
 from sprawl.features.links.source import SourceCluster
 from sprawl_protocol.errors import ApiError, ErrorCode
 
@@ -44,13 +44,15 @@ class HomeOrders:
 
     async def promote(self, order: HomeOrder, source: SourceCluster) -> list[TopicOutcome]:
         image = self._quorum.proposed
-        topics, done = self._chosen(order, mirrors_of(image, order.link_name), promoted_topics(image, order.link_name))
+        topics, done = self._select_topics(
+            order, mirrors_of(image, order.link_name), promoted_topics(image, order.link_name)
+        )
         if not order.topics:
             topics = [topic for topic in topics if linked_topic(image, topic).state is not MirrorState.EXCLUDED]
         promotion = Promotion(order, source, self._leaders(order, returning=False))
         problems = await promotion.problems(image, topics)
         if not order.force:
-            problems |= why_ids_meet(await self.low_ids(), topics)
+            problems |= producer_id_collisions(await self.low_ids(), topics)
         if not order.plan:
             reject_any(problems, "promoted")
             problems = await promotion.promote(self._quorum.proposed, topics)
@@ -61,7 +63,9 @@ class HomeOrders:
 
     async def fail_over(self, order: HomeOrder) -> list[TopicOutcome]:
         image = self._quorum.proposed
-        topics, done = self._chosen(order, mirrors_of(image, order.link_name), promoted_topics(image, order.link_name))
+        topics, done = self._select_topics(
+            order, mirrors_of(image, order.link_name), promoted_topics(image, order.link_name)
+        )
         if order.plan:
             return _rows(
                 dict.fromkeys(topics, ""), await plan_failover(self._controller.context(), topics, self._nodes)
@@ -71,7 +75,9 @@ class HomeOrders:
 
     async def return_topics(self, order: HomeOrder) -> list[TopicOutcome]:
         image = self._quorum.proposed
-        topics, _ = self._chosen(order, promoted_topics(image, order.link_name), mirrors_of(image, order.link_name))
+        topics, _ = self._select_topics(
+            order, promoted_topics(image, order.link_name), mirrors_of(image, order.link_name)
+        )
         returning = TopicReturn(order.link_name, self._leaders(order, returning=True))
         problems = await returning.problems(image, topics)
         if not order.plan:
@@ -93,10 +99,13 @@ class HomeOrders:
             ) from None
         return [producer for answer in answers for producer in answer]
 
-    def _chosen(self, order: HomeOrder, waiting: Collection[str], done: Collection[str]) -> tuple[list[str], list[str]]:
-        """Returns the order's topics that are `waiting` for the change, and those that an earlier request has `done`.
+    def _select_topics(
+        self, order: HomeOrder, waiting: Collection[str], done: Collection[str]
+    ) -> tuple[list[str], list[str]]:
+        """Splits the order's topics into those that are `waiting` for the change, and those that are already `done`.
 
-        Raises `ApiError` for other topics, and if there is no such link."""
+        Raises `ApiError` for other topics, and if there is no such link.
+        """
         of_link = {*waiting, *done}
         if not of_link:
             link_settings(self._quorum.proposed, order.link_name)

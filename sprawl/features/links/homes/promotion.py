@@ -96,7 +96,7 @@ class Promotion:
         )
         if refusal:
             return f"not promoted: {refusal}"
-        return "" if self._forwards(image) else await self._left_behind(topic, ends)
+        return "" if self._forwards(image) else await self._describe_late_writes(topic, ends)
 
     async def _explain(self, refusal: NotReady) -> str:
         """Returns the problem, with the ids of the open transactions as far as the source reports them."""
@@ -110,7 +110,7 @@ class Promotion:
             return refusal.problem
         return f"{refusal.problem} (transactional ID {', '.join(sorted(names))})" if names else refusal.problem
 
-    async def _left_behind(self, topic: str, ends: Sequence[int]) -> str:
+    async def _describe_late_writes(self, topic: str, ends: Sequence[int]) -> str:
         """Describes any records that a forgotten producer has written to the source during the promotion."""
         try:
             (there,) = (await self._source.metadata([topic])).topics

@@ -38,7 +38,7 @@ class ReturningLeader:
             if not hold:
                 return WayBackOpen(partition.leader_epoch)
             self._hold(key, partition)
-            held_in = partition.leader_epoch
+            hold_epoch = partition.leader_epoch
             async with asyncio.timeout(HOLD_SECONDS):
                 await self._writer.until_written(written, partition.log.log_end_offset)
                 source_epoch = await self._writer.leader_epoch_there(written)
@@ -46,7 +46,7 @@ class ReturningLeader:
             return NotReady(f"the former source does not respond: {problem}")
         except TimeoutError:
             return NotReady(_missing(written))
-        return NotReady(written.stopped) if written.stopped else ReadyToReturn(held_in, source_epoch)
+        return NotReady(written.stopped) if written.stopped else ReadyToReturn(hold_epoch, source_epoch)
 
 
 def _missing(written: WrittenPartition) -> str:

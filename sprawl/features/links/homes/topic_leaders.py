@@ -63,13 +63,13 @@ class TopicLeaders:
         until = self._clock.monotonic() + _DEADLINE_SECONDS
         turns = asyncio.Semaphore(_MAX_CONCURRENT_TOPICS)
 
-        async def in_turn(topic: str) -> str:
+        async def change_with_limit(topic: str) -> str:
             async with turns:
                 if self._clock.monotonic() > until:
                     return "not done yet: repeat the command"
                 return await change(topic)
 
-        return dict(zip(topics, await asyncio.gather(*map(in_turn, topics)), strict=True))
+        return dict(zip(topics, await asyncio.gather(*map(change_with_limit, topics)), strict=True))
 
     async def prepare(self, topic: TopicImage, ready: type[Ready], *, hold: bool) -> PreparedTopic[Ready] | NotReady:
         """Asks the leaders of all partitions. With `hold`, the caller must `commit` or `release` the topic."""

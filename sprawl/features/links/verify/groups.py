@@ -45,15 +45,15 @@ def refusal_finding(group: str, error: ErrorCode) -> LinkFinding:
 
 
 def group_findings(compared: ComparedGroup) -> Iterator[LinkFinding]:
-    yield from _sides(compared)
-    yield from _transactions(compared)
+    yield from _membership_findings(compared)
+    yield from _transaction_findings(compared)
     if not compared.members_here:
-        yield from _positions(compared)
-        yield from _unread(compared)
-        yield from _deleted(compared)
+        yield from _position_findings(compared)
+        yield from _unread_record_findings(compared)
+        yield from _deleted_offset_findings(compared)
 
 
-def _sides(compared: ComparedGroup) -> Iterator[LinkFinding]:
+def _membership_findings(compared: ComparedGroup) -> Iterator[LinkFinding]:
     group = compared.group
     if group.has_members and compared.members_here:
         text = "has members in both clusters, which process the same records twice"
@@ -70,7 +70,7 @@ def _sides(compared: ComparedGroup) -> Iterator[LinkFinding]:
         yield _finding(FindingKind.GROUP_AT_SOURCE, compared, reading, text, "move its consumers to this cluster")
 
 
-def _transactions(compared: ComparedGroup) -> Iterator[LinkFinding]:
+def _transaction_findings(compared: ComparedGroup) -> Iterator[LinkFinding]:
     if not commits_in_transactions(compared.here):
         return
     skipping = [
@@ -97,7 +97,7 @@ def _transactions(compared: ComparedGroup) -> Iterator[LinkFinding]:
         yield _finding(FindingKind.GROUP_IN_TRANSACTIONS, compared, list(compared.here), text, remedy)
 
 
-def _positions(compared: ComparedGroup) -> Iterator[LinkFinding]:
+def _position_findings(compared: ComparedGroup) -> Iterator[LinkFinding]:
     missing, behind, ahead, skipping, unknown = (list[TopicNamePartition]() for _ in range(5))
     for at, position in compared.at_source.items():
         own = compared.here.get(at)
@@ -141,7 +141,7 @@ def _positions(compared: ComparedGroup) -> Iterator[LinkFinding]:
         )
 
 
-def _unread(compared: ComparedGroup) -> Iterator[LinkFinding]:
+def _unread_record_findings(compared: ComparedGroup) -> Iterator[LinkFinding]:
     """Reports records that the group has not consumed yet, and that only the source has."""
     missing = {}
     for at, position in compared.at_source.items():
@@ -162,7 +162,7 @@ def _unread(compared: ComparedGroup) -> Iterator[LinkFinding]:
         yield finding.acceptable(",".join(finding.topics), MoveStep.MOVE_CLIENTS, MoveStep.PROMOTE, MoveStep.DELETE)
 
 
-def _deleted(compared: ComparedGroup) -> Iterator[LinkFinding]:
+def _deleted_offset_findings(compared: ComparedGroup) -> Iterator[LinkFinding]:
     if gone := deleted_at_source(compared.at_source, compared.here):
         text = f"still has offsets in {_partitions(gone)} here that were deleted at the source"
         finding = _finding(

@@ -122,9 +122,10 @@ class SourceInventory:
         decide that."""
 
     async def take(self, only: Collection[str] = ()) -> LinkVerification:
-        """Compares everything but the content of records, which the result has as `unread`.
+        """Compares everything except the records' content, whose ranges the result lists as `unread`.
 
-        `only`: the topics to compare; empty: all."""
+        `only`: the topics to compare; empty: all.
+        """
         findings = self._result.findings
         if self._source.settings.paused:
             findings.append(
@@ -149,26 +150,26 @@ class SourceInventory:
         await self._observe_partitions(topics)
         starts = asyncio.create_task(self._starts(), name=f"first offsets of link {self._link}")
         parts = [
-            self._part(LinkAspect.TOPICS, "topics", self._topics(topics, answer, only)),
-            self._part(LinkAspect.RECORDS, "records", self._bounds(starts)),
-            self._part(LinkAspect.GROUPS, "settings of groups", self._group_settings()),
-            self._part(LinkAspect.ACCESS, "ACLs", self._acls()),
+            self._compare_aspect(LinkAspect.TOPICS, "topics", self._topics(topics, answer, only)),
+            self._compare_aspect(LinkAspect.RECORDS, "records", self._bounds(starts)),
+            self._compare_aspect(LinkAspect.GROUPS, "settings of groups", self._group_settings()),
+            self._compare_aspect(LinkAspect.ACCESS, "ACLs", self._acls()),
         ]
         if not only:
             parts += [
-                self._part(
+                self._compare_aspect(
                     LinkAspect.TOPICS,
                     "topics that the link's user is not authorized to describe",
                     self._hidden_topics(answer),
                 ),
-                self._part(LinkAspect.GROUPS, "excluded groups", self._excluded_groups()),
-                self._part(LinkAspect.ACCESS, "clients", self._clients()),
-                self._part(LinkAspect.SETTINGS, _BROKERS, self._broker_settings(answer)),
+                self._compare_aspect(LinkAspect.GROUPS, "excluded groups", self._excluded_groups()),
+                self._compare_aspect(LinkAspect.ACCESS, "clients", self._clients()),
+                self._compare_aspect(LinkAspect.SETTINGS, _BROKERS, self._broker_settings(answer)),
             ]
         for node in () if self._source.settings.paused else self._image.brokers.values():
             if not node.fenced:
                 parts.append(
-                    self._part(
+                    self._compare_aspect(
                         LinkAspect.GROUPS, f"groups of node {node.id}", self._broker_group_findings(node.id, starts)
                     )
                 )
@@ -179,7 +180,9 @@ class SourceInventory:
             await cancel_all([starts])
         return self._result
 
-    async def _part(self, aspect: LinkAspect, subject: str, work: Awaitable[list[LinkFinding]]) -> list[LinkFinding]:
+    async def _compare_aspect(
+        self, aspect: LinkAspect, subject: str, work: Awaitable[list[LinkFinding]]
+    ) -> list[LinkFinding]:
         try:
             async with asyncio.timeout(_PART_SECONDS):
                 return await work

@@ -91,7 +91,7 @@ class RecordProof:
         suspects: Sequence[RecordRange],
         last: Sequence[RecordRange],
     ) -> list[LinkFinding]:
-        """Compares single records: earlier differences, the `suspects`, and as many `last` ones as time allows.
+        """Compares single records: earlier differences, the `suspects`, and as many of the `last` as time allows.
 
         Returns findings about those that were not compared. Raises `ApiError`.
         """

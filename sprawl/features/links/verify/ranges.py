@@ -48,7 +48,7 @@ class RecordMismatch(StrEnum):
 _ONLY: Final = {LinkSide.THERE: RecordMismatch.ONLY_THERE, LinkSide.HERE: RecordMismatch.ONLY_HERE}
 
 
-class SilentSideError(Exception):
+class MissingRecordsError(Exception):
     """A cluster returned no records at an offset at which it must have some."""
 
 
@@ -161,7 +161,7 @@ class RangeComparison:
             self._search_offsets = {}
 
     def take(self, answers: Mapping[LinkSide, SideAnswer]) -> None:
-        """Processes the fetch responses for `wanted`. Raises `ProtocolError`, `SilentSideError`."""
+        """Processes the fetch responses for `wanted`. Raises `ProtocolError`, `MissingRecordsError`."""
         sides = {side: _SideBatches(side, answers[side], start) for side, start in self.wanted().items()}
         if self._search_offsets:
             self._search(sides, answers)
@@ -174,7 +174,7 @@ class RangeComparison:
     def _compare(self, sides: Mapping[LinkSide, _SideBatches]) -> None:
         for side, answer in sides.items():
             if answer.reach <= self._position or not (answer.batches or self.compacted):
-                raise SilentSideError(f"{side.value} sends no records")
+                raise MissingRecordsError(f"{side.value} sends no records")
         there, here = sides[LinkSide.THERE], sides[LinkSide.HERE]
         end = min(self.offsets.end, there.reach, here.reach)
         theirs, ours = there.fingerprints(end), here.fingerprints(end)

@@ -16,7 +16,13 @@ from sprawl.base.wire.client import ClientError
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.features.links.rate import LinkRate
 from sprawl.features.links.source import SourceCluster
-from sprawl.features.links.verify.ranges import LinkSide, RangeComparison, RecordMismatch, SideAnswer, SilentSideError
+from sprawl.features.links.verify.ranges import (
+    LinkSide,
+    MissingRecordsError,
+    RangeComparison,
+    RecordMismatch,
+    SideAnswer,
+)
 from sprawl.features.links.verify.results import RecordDifference
 from sprawl.features.links.verify.topics import promoted_at
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
@@ -88,7 +94,7 @@ class RecordReading:
             except TimeoutError:
                 if not (self._has_read or self.is_throttled):  # otherwise the next request resumes it
                     self._fail(comparison, "no response in time")
-            except (ApiError, ClientError, ProtocolError, SilentSideError) as problem:
+            except (ApiError, ClientError, ProtocolError, MissingRecordsError) as problem:
                 self._fail(comparison, str(problem))
 
     def _fail(self, comparison: RangeComparison, reason: str) -> None:
@@ -99,7 +105,7 @@ class RecordReading:
     async def _advance(self, comparison: RangeComparison) -> None:
         """Fetches and compares the next records, within the rate limit.
 
-        Raises `ApiError`, `ClientError`, `ProtocolError`, `SilentSideError`, `TimeoutError`.
+        Raises `ApiError`, `ClientError`, `ProtocolError`, `MissingRecordsError`, `TimeoutError`.
         """
         answers: dict[LinkSide, SideAnswer] = {}
         async with asyncio.timeout(self._until + _GRACE_SECONDS - self._clock.monotonic()):

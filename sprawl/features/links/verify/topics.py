@@ -19,7 +19,7 @@ from sprawl.cluster.metadata.mirrors import LinkedTopic, MirrorState
 from sprawl.cluster.metadata.own_settings import topic_settings
 from sprawl.features.links.changes import linked_topic
 from sprawl.features.links.facts import earlier_topics, gaps_of
-from sprawl.features.links.survey import missing_rights, why_not_copied
+from sprawl.features.links.survey import missing_permissions, why_not_copied
 from sprawl.features.links.topic_settings import SourceSettings, why_unknown
 from sprawl.features.links.verify.settings import SettingComparison
 from sprawl_protocol.errors import ErrorCode
@@ -87,7 +87,7 @@ class TopicComparison:
             text = f"the source returned {error_code(topic.error_code).name}"
             yield unchecked(LinkAspect.TOPICS, f"topic {name}", text, [name])
         elif self.is_linked(topic):
-            yield from self._of_linked(topic, described)
+            yield from self._linked_topic_findings(topic, described)
         elif linked.link != self._link:
             yield self._not_copied(topic, described)
         elif linked.is_promoted:
@@ -121,7 +121,7 @@ class TopicComparison:
             remedy = f"to copy it, delete the topic here, with its records (`topic delete {name}`); or {_EXCLUDE}"
         return _finding(FindingKind.TOPIC_NOT_COPIED, name, f"is not copied: {reason}", remedy)
 
-    def _of_linked(
+    def _linked_topic_findings(
         self, topic: MetadataResponseTopic, described: SourceSettings | ErrorCode | None
     ) -> Iterator[LinkFinding]:
         name = topic.name or ""
@@ -133,7 +133,7 @@ class TopicComparison:
                 FindingKind.UNCHECKED, f"topic {name}", text, "stop its clients at the source", (name,)
             )
             yield finding.acceptable(str(topic.topic_id), MoveStep.DELETE)
-        elif lacks := missing_rights(topic, self._settings):
+        elif lacks := missing_permissions(topic, self._settings):
             yield _finding(FindingKind.RIGHT_MISSING, name, lacks, "grant that permission at the source")
         elif described is None or isinstance(described, ErrorCode):
             yield unchecked(LinkAspect.SETTINGS, f"topic {name}", why_unknown(described), [name])
@@ -173,9 +173,9 @@ class TopicComparison:
             text = f"new records of {some_names(promoted)} do not reach the source, so a rollback is not possible"
             yield LinkFinding.of(FindingKind.NOTE, f"link {self._link}", text, "set writes=forward", tuple(promoted))
         elif promoted:
-            yield from self._only_here(at_source)
+            yield from self._local_only_findings(at_source)
 
-    def _only_here(self, at_source: Collection[str]) -> Iterator[LinkFinding]:
+    def _local_only_findings(self, at_source: Collection[str]) -> Iterator[LinkFinding]:
         """Reports topics that exist only here.
 
         One that predates the first promotion is not part of the migration, and gets only a note.

@@ -42,7 +42,7 @@ from sprawl_protocol.errors import ApiError
 
 log = logging.getLogger("sprawl.links.verify.verifier")
 
-_EVERY: Final = 20.0
+_POLL_SECONDS: Final = 20.0
 """Seconds between periodic inventories of a link."""
 _MAX_AGE_SECONDS: Final = 2.0
 """Maximum age of an inventory that `link describe` reuses."""
@@ -56,7 +56,7 @@ _DESCRIBE_SECONDS: Final = 3.0
 
 @dataclass(frozen=True, slots=True)
 class _LinkState:
-    """The metadata of a link that an operator's steps change."""
+    """The parts of a link's metadata that an operator's commands change."""
 
     settings: LinkSettings
     mirrors: Mapping[str, str]
@@ -107,7 +107,7 @@ class LinkVerifier:
         """Repeats the inventories until it is cancelled."""
         try:
             while True:
-                await sleep(_EVERY)
+                await sleep(_POLL_SECONDS)
                 names = (
                     set(self._quorum.image.configured(ConfigKind.LINK)) if self._quorum.is_active_controller else set()
                 )
@@ -115,7 +115,7 @@ class LinkVerifier:
                 for name in sorted(names):
                     link = self._link(name)
                     if self._runtime.clock.monotonic() >= link.ended_at + link.rest:
-                        self._begin(name)
+                        self._start_inventory(name)
         finally:
             await self._forget(list(self._links))
 
@@ -142,19 +142,19 @@ class LinkVerifier:
         if link.state != state or self._runtime.clock.monotonic() - link.ended_at > max(
             _MAX_AGE_SECONDS, link.rest / 4
         ):
-            await asyncio.wait([self._begin(name)], timeout=_DESCRIBE_SECONDS)
+            await asyncio.wait([self._start_inventory(name)], timeout=_DESCRIBE_SECONDS)
         if link.latest is None or link.state != state:
             return None
         findings = by_weight([*link.latest.findings, *link.records.differences()])
         return LinkVerification(findings, all_compared_ms=all_compared_ms(self._quorum.proposed, name))
 
-    def _begin(self, name: str) -> asyncio.Task[None]:
+    def _start_inventory(self, name: str) -> asyncio.Task[None]:
         link = self._link(name)
         if link.task is None or link.task.done():
-            link.task = asyncio.create_task(self._repeat(name), name=f"verify link {name}")
+            link.task = asyncio.create_task(self._verify_in_background(name), name=f"verify link {name}")
         return link.task
 
-    async def _repeat(self, name: str) -> None:
+    async def _verify_in_background(self, name: str) -> None:
         try:
             await self.verify(name, by_operator=False)
         except ApiError as problem:

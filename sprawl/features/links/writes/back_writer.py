@@ -29,9 +29,9 @@ from sprawl.features.links.source import SourceCluster
 from sprawl.features.links.writes.source_producer import SourceProducer
 from sprawl.features.links.writes.way_back import (
     LinkedBatch,
-    NoWayBackError,
-    WayBack,
-    WayBackLag,
+    WriteBackImpossibleError,
+    WriteBackLag,
+    WriteBackPlanner,
     WriteRound,
     is_copy,
     left_behind,
@@ -50,9 +50,9 @@ from sprawl_protocol.messages import (
 
 log = logging.getLogger("sprawl.links.back_writer")
 
-_EVERY: Final = 5.0
+_POLL_SECONDS: Final = 5.0
 """Seconds between checks of all partitions' end offsets."""
-_PAUSE: Final = 0.2
+_BACKOFF_SECONDS: Final = 0.2
 _MAX_BYTES: Final = 8 * 1024 * 1024
 """Size of a round at which no further partition is added."""
 _READ_BYTES: Final = 1024 * 1024
@@ -76,8 +76,8 @@ class WrittenPartition:
         self.start = start
         """Offset at which it was promoted."""
         self.watcher = WatchCallback(lambda: wake(self))
-        self.way_back = WayBack(spare)
-        self.lag = WayBackLag(start)
+        self.way_back = WriteBackPlanner(spare)
+        self.lag = WriteBackLag(start)
         self.broker = -1
         """Leader at the former source; -1: unknown."""
         self.problem = ""
@@ -104,7 +104,7 @@ class WrittenPartition:
 
     @property
     def is_watched(self) -> bool:
-        """Returns True if checking the former source can change something."""
+        """Returns True if the partition's end offset at the former source needs to be polled."""
         if self.is_only_ahead and self.left_behind is not None:
             return self.partition.high_watermark > self.left_behind.first
         return not self.stopped
@@ -161,8 +161,8 @@ class BackWriter:
                             written.problem = str(problem)
                     self._due.set()
                 await self._scan()
-                await sleep(_PAUSE)
-                await wait_for_event(self._due, _EVERY)
+                await sleep(_BACKOFF_SECONDS)
+                await wait_for_event(self._due, _POLL_SECONDS)
         finally:
             await cancel_all(list(self._sending.values()))
 
@@ -239,17 +239,17 @@ class BackWriter:
             if not is_unchanged(written):
                 return
             if end.error_code:
-                self._lose(
+                self._retry_later(
                     written,
                     f"its leader at the former source did not report the end offset: {error_code(end.error_code).name}",
                 )
-            elif await self._continues(written, end.offset) and is_unchanged(written):
+            elif await self._last_batch_matches(written, end.offset) and is_unchanged(written):
                 self._resume(written, end.offset)
 
         changed = [written for place, written in idle.items() if latest[place].offset != written.end or written.stopped]
-        await self._for_all(changed, check)
+        await self._for_each_partition(changed, check)
 
-    async def _for_all(
+    async def _for_each_partition(
         self, partitions: Sequence[WrittenPartition], ask: Callable[[WrittenPartition], Awaitable[None]]
     ) -> None:
         """Calls `ask` for some partitions at a time. A partition for which it fails is located again."""
@@ -258,15 +258,16 @@ class BackWriter:
             try:
                 await ask(written)
             except _FAILURES as problem:
-                self._lose(written, str(problem))
+                self._retry_later(written, str(problem))
 
         for first in range(0, len(partitions), _MAX_CONCURRENT_PARTITIONS):
             await asyncio.gather(*map(attempt, partitions[first : first + _MAX_CONCURRENT_PARTITIONS]))
 
-    async def _continues(self, written: WrittenPartition, end: int) -> bool:
-        """Returns True if the former source's last batch is the one that is here. Raises one of `_FAILURES`.
+    async def _last_batch_matches(self, written: WrittenPartition, end: int) -> bool:
+        """Returns True if the former source's last batch equals the local one. Raises one of `_FAILURES`.
 
-        Stops the partition if another producer has written there."""
+        Stops the partition if another producer has written there.
+        """
         if not end or await self._has_copy(written, end - 1):
             return True
         here = written.partition.log.log_end_offset
@@ -350,7 +351,7 @@ class BackWriter:
                 rounds, unplanned = await self._plan(broker)
                 if rounds:
                     await self._send(broker, rounds)
-                await self._for_all(unplanned, self._ask_spare_sequence)
+                await self._for_each_partition(unplanned, self._ask_spare_sequence)
         finally:
             del self._sending[broker]
 
@@ -388,10 +389,10 @@ class BackWriter:
         try:
             committed = await _local_batches(written.partition, end, written.partition.high_watermark, _READ_BYTES)
             return written.way_back.plan(committed) if written.end == end else None
-        except NoWayBackError as reason:
+        except WriteBackImpossibleError as reason:
             self._stop(written, str(reason))
         except _FAILURES as problem:
-            self._lose(written, str(problem))
+            self._retry_later(written, str(problem))
         return None
 
     async def _ask_spare_sequence(self, written: WrittenPartition) -> None:
@@ -421,7 +422,9 @@ class BackWriter:
         except (ClientError, TimeoutError) as problem:
             producer.close()
             for written in rounds:
-                self._lose(written, str(problem) or f"the former source has not responded within {_ROUND_SECONDS:g} s")
+                self._retry_later(
+                    written, str(problem) or f"the former source has not responded within {_ROUND_SECONDS:g} s"
+                )
             return
         for written, sent in rounds.items():
             if written.broker == broker:  # otherwise it was removed meanwhile
@@ -438,11 +441,11 @@ class BackWriter:
             written.lag.mark_written(sent.last.next_offset)
             self._observe_progress()
         elif error:
-            self._lose(
+            self._retry_later(
                 written, f"the former source returned {error.name}: {answer.error_message or 'without a reason'}"
             )
         else:
-            self._lose(
+            self._retry_later(
                 written,
                 f"the batch at offset {sent.last.base_offset} was appended at offset {answer.base_offset} in the "
                 "former source",
@@ -452,7 +455,7 @@ class BackWriter:
         progress, self._progress = self._progress, asyncio.Event()
         progress.set()
 
-    def _lose(self, written: WrittenPartition, problem: str) -> None:
+    def _retry_later(self, written: WrittenPartition, problem: str) -> None:
         log.debug("%s: write-back failed, retrying: %s", written.partition, problem)
         written.lose(problem)
         self._due.set()

@@ -53,7 +53,7 @@ class QueuedBatch:
     position: int = 0
     """Bytes of all earlier batches of its queue."""
     attempts: int = 0
-    may_be_there: bool = False
+    may_be_appended: bool = False
     """True if the source may have appended an earlier attempt."""
 
     @property
@@ -140,7 +140,7 @@ class ForwardQueue(Generic[B]):
         return batch
 
     def _must_retry(self) -> bool:
-        return any(batch.may_be_there for batch in takewhile(attrgetter("attempts"), self.waiting))
+        return any(batch.may_be_appended for batch in takewhile(attrgetter("attempts"), self.waiting))
 
     # -- the end of an attempt --------------------------------------------------------------------------------------
 
@@ -161,12 +161,12 @@ class ForwardQueue(Generic[B]):
             earlier.producer == batch.producer for earlier in self._to_retry
         )
         if follows_gap:
-            return self._repeat(batch, self.problem)
+            return self._retry(batch, self.problem)
         if error in NOT_TAKEN:
-            return self._repeat(batch, reason)
+            return self._retry(batch, reason)
         if error in _UNCERTAIN and batch.is_idempotent:
-            batch.may_be_there = True
-            return self._repeat(batch, reason)
+            batch.may_be_appended = True
+            return self._retry(batch, reason)
         self._end_attempt(batch)
         if error in _UNCERTAIN:
             return [_unknown_outcome(batch, reason)]
@@ -179,13 +179,13 @@ class ForwardQueue(Generic[B]):
         """Handles a connection that closed without a response."""
         self._last_succeeded = False
         if batch.is_idempotent or not was_sent:
-            batch.may_be_there |= was_sent
-            return self._repeat(batch, reason)
+            batch.may_be_appended |= was_sent
+            return self._retry(batch, reason)
         self._end_attempt(batch)
         behind = self.reject_waiting(ErrorCode.LEADER_NOT_AVAILABLE, reason, lambda later: not later.is_idempotent)
         return [_unknown_outcome(batch, reason), *behind]
 
-    def _repeat(self, batch: B, reason: str) -> list[BatchRefusal[B]]:
+    def _retry(self, batch: B, reason: str) -> list[BatchRefusal[B]]:
         self.problem = reason
         self._to_retry.append(batch)
         self._end_attempt(batch)

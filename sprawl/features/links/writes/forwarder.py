@@ -74,7 +74,7 @@ class _Stream(NamedTuple):
     queue: ForwardQueue[ForwardedBatch]
 
     def may_send(self) -> bool:
-        return self.queue.may_send(held=self.writes.held_in is not None)
+        return self.queue.may_send(held=self.writes.hold_epoch is not None)
 
 
 class WriteForwarder:
@@ -129,12 +129,12 @@ class WriteForwarder:
     def hold(self, partition: Partition) -> None:
         """Holds new batches until the next leader epoch here."""
         writes = self._writes_to(partition)
-        if writes.held_in is None:
+        if writes.hold_epoch is None:
             self._held.append(writes)
         writes.hold()
 
     def holds(self, partition: Partition) -> bool:
-        return partition in self._mirrors and self._mirrors[partition].held_in is not None
+        return partition in self._mirrors and self._mirrors[partition].hold_epoch is not None
 
     async def answered(self, partition: Partition) -> None:
         """Waits until the source has responded to all batches of a held partition that were sent to it."""
@@ -178,7 +178,7 @@ class WriteForwarder:
             self._reject_all()
 
     def close(self) -> None:
-        """Releases all holds. Once the link's settings have changed, the controller no longer changes any home."""
+        """Releases all holds, because the controller rejects a promotion or rollback after a change of settings."""
         self._reject_all()
         for writes in self._held:
             writes.partition.replica.hold_producers(False)
@@ -197,7 +197,7 @@ class WriteForwarder:
     def _end_holds(self) -> bool:
         """Returns True if more held batches are to be appended."""
         more = [writes.end_hold_if_due() for writes in self._held]
-        self._held = [writes for writes in self._held if writes.held_in is not None]
+        self._held = [writes for writes in self._held if writes.hold_epoch is not None]
         return any(more)
 
     def _ready_streams(self) -> Mapping[_ProducerChannel, list[_Stream]]:
@@ -307,7 +307,7 @@ class WriteForwarder:
         batch.answer.log_start_offset = answer.log_start_offset
         mirror = self._follower.mirrors.get(writes.key)
         if mirror is not None:
-            mirror.arrivals.mark_passed_on(answer.base_offset, answer.base_offset + batch.header.last_offset_delta + 1)
+            mirror.arrivals.mark_forwarded(answer.base_offset, answer.base_offset + batch.header.last_offset_delta + 1)
         writes.confirmed.append(batch)
         writes.answer_confirmed()
 

@@ -33,7 +33,7 @@ class Sender(NamedTuple):
     slot: int
 
 
-def _open_answer() -> Appended:
+def _pending_response() -> Appended:
     answer = Appended(-1, -1, -1, -1)
     answer.by_replicas = True
     return answer
@@ -46,7 +46,7 @@ class ForwardedBatch(QueuedBatch):
     """Appends the batch to the log of this node. Only for the time after a promotion."""
     leader_epoch: int = -1
     """Leader epoch here in which the batch was sent last."""
-    answer: Appended = field(default_factory=_open_answer)
+    answer: Appended = field(default_factory=_pending_response)
 
     def append(self) -> None:
         """Appends the batch to the local log, after this cluster has become the partition's home."""
@@ -72,14 +72,14 @@ class MirrorWrites:
         self.key: TopicIdPartition = (partition.topic_id, partition.index)
         self.place = partition.topic, partition.index
         self.queues: dict[Sender, ForwardQueue[ForwardedBatch]] = {}
-        self.held_in: int | None = None
+        self.hold_epoch: int | None = None
         """Leader epoch here in which new batches are held; None: they are not held."""
         self.confirmed: deque[ForwardedBatch] = deque()
         """Batches that the source has. They wait here while another node might lead the partition."""
 
     @property
     def is_idle(self) -> bool:
-        return self.held_in is None and not self.queues and not self.confirmed
+        return self.hold_epoch is None and not self.queues and not self.confirmed
 
     @property
     def has_unanswered(self) -> bool:
@@ -105,7 +105,7 @@ class MirrorWrites:
             rejected = self.partition.rejected
             find = (
                 rejected.earlier_batch_error
-                if self._knows(batch.header.producer_id)
+                if self._has_producer(batch.header.producer_id)
                 else rejected.error_for_first_batch
             )
             if (reason := find(batch.header, now)) is not None and reason.code.retriable:
@@ -116,7 +116,7 @@ class MirrorWrites:
         queue.add(batch, now)
         return queue
 
-    def _knows(self, producer_id: int) -> bool:
+    def _has_producer(self, producer_id: int) -> bool:
         return producer_id in self.partition.log.producers or any(
             queue.knows(producer_id) for queue in self.queues.values()
         )
@@ -144,15 +144,16 @@ class MirrorWrites:
                 return
 
     def hold(self) -> None:
-        self.held_in = self.partition.leader_epoch
+        self.hold_epoch = self.partition.leader_epoch
         self.partition.replica.hold_producers(True)
 
     def end_hold_if_due(self) -> bool:
-        """Ends the hold in a new leader epoch. Appends the held batches if the home is here now.
+        """Ends the hold once the leader epoch changes, and appends the held batches if the topic was promoted.
 
-        Returns True if more batches are to be appended."""
+        Returns True if more batches are to be appended.
+        """
         partition = self.partition
-        if partition.leading and partition.replica.leader_epoch == self.held_in:
+        if partition.leading and partition.replica.leader_epoch == self.hold_epoch:
             return False
         partition.replica.hold_producers(False)
         if partition.leading and not partition.config.sprawl_link:
@@ -164,7 +165,7 @@ class MirrorWrites:
             else:
                 partition.replica.hold_producers(True)  # new batches must not overtake those that still wait
                 return True
-        self.held_in = None
+        self.hold_epoch = None
         return False
 
     def reject_all(self, reason: str) -> None:

@@ -39,12 +39,12 @@ _PRODUCER_STATE_ERRORS: Final = frozenset(
 """Errors with which the former source rejects a batch under its original producer ID."""
 
 
-class NoWayBackError(Exception):
+class WriteBackImpossibleError(Exception):
     """The former source cannot get the following records at their offsets."""
 
 
 def spare_producer(cluster_id: str) -> int:
-    """Returns the last of this cluster's producer ids, which no producer gets."""
+    """Returns the last ID in this cluster's range of producer IDs, which is reserved for write-back."""
     return first_producer_id(cluster_id) + RANGE - 1
 
 
@@ -52,14 +52,14 @@ def next_sequence(last: int) -> int:
     return (last + 1) % _SEQUENCES
 
 
-def _obstacle(header: BatchHeader, due: int) -> str:
+def _why_not_writable(header: BatchHeader, due: int) -> str:
     """Returns the reason why no producer can write this batch at offset `due`; empty if a producer can."""
     if header.is_transactional or header.is_control:
         return f"offset {header.base_offset} belongs to a transaction, and transaction markers cannot be written back"
-    return _deleted(due) if header.base_offset != due or _is_compacted(header) else ""
+    return _deleted_reason(due) if header.base_offset != due or _is_compacted(header) else ""
 
 
-def _deleted(offset: int) -> str:
+def _deleted_reason(offset: int) -> str:
     return f"records from offset {offset} onward were deleted here before they were written back"
 
 
@@ -112,7 +112,7 @@ class WriteRound:
         return as_produced(batch.header, batch.content, *identity)
 
 
-class WayBack:
+class WriteBackPlanner:
     """Tracks where one partition ends at the former source, and plans the next round."""
 
     def __init__(self, spare: int) -> None:
@@ -143,16 +143,16 @@ class WayBack:
     def plan(self, committed: Iterable[LinkedBatch]) -> WriteRound | None:
         """Returns the next round, or None if the first batch needs `spare_sequence`.
 
-        `committed`: batches from the one that contains `end` on. Raises `NoWayBackError`."""
+        `committed`: batches from the one that contains `end` on. Raises `WriteBackImpossibleError`."""
         assert self.end is not None, "only a partition with a known end is written back"
         offset = self.end
         sequence = self.spare_sequence
         batches: list[tuple[LinkedBatch, tuple[int, int, int]]] = []
         for batch in committed:
             header = batch.header
-            if obstacle := _obstacle(header, offset):
+            if obstacle := _why_not_writable(header, offset):
                 if not batches:
-                    raise NoWayBackError(obstacle)
+                    raise WriteBackImpossibleError(obstacle)
                 break
             producer = header.producer_id, header.producer_epoch
             if header.producer_id >= 0 and offset != self._refused_at and producer not in self._rejected_producers:
@@ -168,7 +168,7 @@ class WayBack:
             if len(batches) == self.round_size:
                 break
         if not batches:
-            raise NoWayBackError(_deleted(offset))
+            raise WriteBackImpossibleError(_deleted_reason(offset))
         return WriteRound(batches, sequence)
 
     def answered(self, sent: WriteRound, error: ErrorCode, base_offset: int, *, throttled: bool) -> bool:
@@ -188,7 +188,7 @@ class WayBack:
         return True
 
 
-class WayBackLag:
+class WriteBackLag:
     """Measures the write-back lag of one partition, even while the former source does not respond."""
 
     def __init__(self, start: int) -> None:
@@ -243,10 +243,11 @@ def _is_same(theirs: LinkedBatch, ours: LinkedBatch, spare: int) -> bool:
 
 
 def left_behind(first: int, theirs: Iterable[LinkedBatch], ours: LinkedBatch | None, spare: int) -> LeftBehind:
-    """Returns what another producer wrote to the former source from offset `first` on.
+    """Describes the records that another producer wrote to the former source from offset `first` onward.
 
     `theirs`: the batches there. `ours`: the batch here at that offset, if there is one. If it was written back, too,
-    the other producer's records end where it begins."""
+    the other producer's records end where it begins.
+    """
     if ours is not None:
         for batch in theirs:
             if batch.header.base_offset > first and batch.header.producer_id >= 0 and _is_same(batch, ours, spare):

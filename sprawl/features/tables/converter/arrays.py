@@ -37,7 +37,7 @@ def as_mask(condition: pa.Array) -> RowMask:
 
 
 def projected(array: pa.Array, kind: pa.DataType) -> pa.Array:
-    """Returns the array as `kind`: fields are found by name, missing ones are null, others are left out.
+    """Casts the array to `kind`, matching fields by name. Missing fields become null, and extra ones are dropped.
 
     Raises `ArrowInvalid` if a value does not fit.
     """
@@ -77,7 +77,7 @@ def projected(array: pa.Array, kind: pa.DataType) -> pa.Array:
 
 
 def _has_no_fields(kind: pa.DataType) -> bool:
-    """Returns True for objects whose fields were null each time."""
+    """Returns True for a struct whose fields have only ever been null."""
     return pa.types.is_struct(kind) and all(pa.types.is_null(each.type) or _has_no_fields(each.type) for each in kind)
 
 

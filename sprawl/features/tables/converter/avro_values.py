@@ -54,9 +54,9 @@ _PRIMITIVES: Final = {
     "string": pa.string(),
     "bytes": pa.binary(),
 }
-_MOMENTS: Final = {"timestamp": pa.timestamp("us", "UTC"), "local-timestamp": pa.timestamp("us")}
+_TIMESTAMP_TYPES: Final = {"timestamp": pa.timestamp("us", "UTC"), "local-timestamp": pa.timestamp("us")}
 _MAX_DIGITS: Final = 38
-_MAX_DIGITS_BEHIND_POINT: Final = 18
+_MAX_SCALE: Final = 18
 """Maximum scale for schemas with more digits than a column has, such as Kafka Connect's 64, which values rarely use."""
 _EXACT_DECIMAL: Final = "sprawl-exact-decimal"
 """fastavro rounds decimals that have more digits than the schema says. Its readers serve the whole process, which may
@@ -85,22 +85,24 @@ class AvroValues:
         root = types.type_of(json.loads(text), "")
         self._is_record = isinstance(root, RecordType) and not isinstance(json.loads(text), list)
         self._type = root if self._is_record else record_type([RecordField(WHOLE, root)])
-        self._fast: Any = None
+        self._fastavro_schema: Any = None
         if types.is_plain and self._is_record:
             named: dict[str, Any] = {}
             for reference in references:
                 fastavro.parse_schema(json.loads(reference, object_hook=_with_exact_decimal), named_schemas=named)
-            self._fast = fastavro.parse_schema(json.loads(text, object_hook=_with_exact_decimal), named_schemas=named)
+            self._fastavro_schema = fastavro.parse_schema(
+                json.loads(text, object_hook=_with_exact_decimal), named_schemas=named
+            )
 
     def type_of(self, message: str) -> ValueType | None:
         return self._type
 
     def read(self, framed: Framed) -> tuple[dict[str, Any], str]:
         """Returns the value, and an empty message name. Raises `SchemaError`."""
-        if self._fast is not None:
+        if self._fastavro_schema is not None:
             source = io.BytesIO(framed.data)
             try:
-                record: Any = fastavro.schemaless_reader(source, self._fast, None)
+                record: Any = fastavro.schemaless_reader(source, self._fastavro_schema, None)
                 if source.tell() == len(framed.data):
                     return record, ""
             except (ValueError, OverflowError, EOFError, IndexError, TypeError, ArithmeticError):
@@ -178,7 +180,7 @@ _PROMOTIONS: Final[Mapping[tuple[str, str], tuple[Convert, Convert]]] = {
 
 
 def _resolve_enums(writer: ValueType, reader: ValueType) -> Resolution:
-    """A symbol that the reader lacks becomes its default. Without a default, the symbol stays."""
+    """Resolves two enums. A symbol that the reader lacks becomes the reader's default, if it has one."""
     default = reader.details.get("default")
     removed = frozenset(writer.details["symbols"]) - frozenset(reader.details["symbols"])
     if default is None or not removed:
@@ -191,7 +193,7 @@ def _is_logical(kind: ValueType) -> bool:
 
 
 def _resolve_logical(writer: ValueType, reader: ValueType) -> Resolution | None:
-    """A time or a decimal keeps its meaning, whatever unit or scale the reader has."""
+    """Resolves times and decimals so that they keep their value in the reader's unit or scale."""
     effect = (reader.details["type"], reader.details.get("logicalType"), reader.details.get("scale"))
     source = text_for(writer.details["type"], writer.details)
     target = text_for(reader.details["type"], reader.details)
@@ -221,10 +223,10 @@ class _AvroTypes:
         """False if only Sprawl's own codec can read the values."""
         self._codec = codec
         self._named: dict[str, ValueType | None] = {}
-        self._open: set[str] = set()
+        self._enclosing_names: set[str] = set()
 
     def type_of(self, schema: Any, space: str) -> ValueType | None:
-        """Returns None for a type without a column."""
+        """Converts an Avro type, or returns None if no column can hold it."""
         match schema:
             case str():
                 return self._by_name(schema, space)
@@ -240,7 +242,7 @@ class _AvroTypes:
             case {"type": "record" | "error" | "enum" | "fixed"}:
                 return self._define(schema, space)
             case {"logicalType": str()} if schema["type"] in _PRIMITIVES:
-                return ValueType(self._logical(schema), schema["type"], details=schema)
+                return ValueType(self._logical_column(schema), schema["type"], details=schema)
         return self.type_of(schema["type"], space)
 
     def _by_name(self, name: str, space: str) -> ValueType | None:
@@ -249,8 +251,8 @@ class _AvroTypes:
         if name in _PRIMITIVES:
             return ValueType(_PRIMITIVES[name], name, details={"type": name})
         full = full_name(name, space)
-        full = full if full in self._named or full in self._open else name
-        if full in self._open:  # the type contains itself
+        full = full if full in self._named or full in self._enclosing_names else name
+        if full in self._enclosing_names:  # the type contains itself
             self.is_plain = False
             return ValueType(pa.string(), full)
         return self._named[full]
@@ -261,13 +263,13 @@ class _AvroTypes:
         if schema["type"] == "enum":
             self._named[full] = ValueType(pa.string(), full, aliases, schema)
         elif schema["type"] == "fixed" or schema.get("logicalType") == VARIABLE_DECIMAL:
-            self._named[full] = ValueType(self._logical(schema), full, aliases, schema)
+            self._named[full] = ValueType(self._logical_column(schema), full, aliases, schema)
         else:
-            self._open.add(full)
+            self._enclosing_names.add(full)
             record = record_type(
                 [self._field(field, full.rpartition(".")[0]) for field in schema["fields"]], full, aliases
             )
-            self._open.remove(full)
+            self._enclosing_names.remove(full)
             self._named[full] = record if len(record.column) else None
         return self._named[full]
 
@@ -284,11 +286,11 @@ class _AvroTypes:
         if len(others) == 1:
             return self.type_of(others[0], space)
         self.is_plain = False
-        branches = {_branch(schema, space): kind for schema in others if (kind := self.type_of(schema, space))}
+        branches = {_branch_name(schema, space): kind for schema in others if (kind := self.type_of(schema, space))}
         column = pa.struct([(name, kind.column) for name, kind in branches.items()])
         return UnionType(column, branches=branches) if others else None
 
-    def _logical(self, schema: Mapping[str, Any]) -> pa.DataType:
+    def _logical_column(self, schema: Mapping[str, Any]) -> pa.DataType:
         logical = schema.get("logicalType", "")
         if logical == "duration" or logical.endswith("-nanos") or (logical == "decimal" and not _is_decimal(schema)):
             self.is_plain = False
@@ -307,23 +309,23 @@ def _scalar_column(schema: Mapping[str, Any]) -> pa.DataType:
         digits, scale = int(schema.get("precision", 0)), int(schema.get("scale", 0))
         if _is_decimal(schema) and digits <= _MAX_DIGITS:
             return pa.decimal128(digits, scale)
-        return pa.decimal128(_MAX_DIGITS, min(max(scale, 0), _MAX_DIGITS_BEHIND_POINT))
+        return pa.decimal128(_MAX_DIGITS, min(max(scale, 0), _MAX_SCALE))
     if logical == VARIABLE_DECIMAL:
-        return pa.decimal128(_MAX_DIGITS, _MAX_DIGITS_BEHIND_POINT)
+        return pa.decimal128(_MAX_DIGITS, _MAX_SCALE)
     if logical == ZONED_TIMESTAMP:
-        return _MOMENTS["timestamp"]
+        return _TIMESTAMP_TYPES["timestamp"]
     if logical == "uuid" and (kind == "string" or schema.get("size") == 16):
         return pa.uuid()
     if logical == "date" and kind == "int":
         return pa.date32()
-    if kind in ("int", "long") and name in ("time", *_MOMENTS) and unit in ("millis", "micros", "nanos"):
-        return pa.string() if name == "time" or unit == "nanos" else _MOMENTS[name]
+    if kind in ("int", "long") and name in ("time", *_TIMESTAMP_TYPES) and unit in ("millis", "micros", "nanos"):
+        return pa.string() if name == "time" or unit == "nanos" else _TIMESTAMP_TYPES[name]
     if kind == "fixed":
         return pa.string() if logical == "duration" else pa.binary(schema["size"])
     return _PRIMITIVES[kind]
 
 
-def _branch(schema: Any, space: str) -> str:
+def _branch_name(schema: Any, space: str) -> str:
     """Returns a type's name as `sprawl.base.schemas.avro_types` shows it."""
     if isinstance(schema, str):
         return schema if schema in _PRIMITIVES else full_name(schema, space)

@@ -29,8 +29,8 @@ from sprawl.features.tables.converter.schema import (
 )
 from sprawl.features.tables.table_columns import REST, TableSchema
 
-_ADVANTAGE: Final = 2
-_RAREST_SHARE: Final = 100
+_EXISTING_COLUMN_FACTOR: Final = 2
+_MAX_RARITY_RATIO: Final = 100
 
 
 class _ColumnClaim(NamedTuple):
@@ -45,7 +45,10 @@ class _ColumnClaim(NamedTuple):
 def with_commonest_fields(
     schema: TableSchema, root: FieldCounts, chosen: Mapping[str, pa.DataType], fixed: Collection[str]
 ) -> TableSchema:
-    """Returns the schema with renewed columns, or the same one. `fixed` are the columns of schemas, which stay."""
+    """Gives the columns to the most common fields, and returns the same schema if nothing changes.
+
+    The `fixed` columns come from registered schemas, and are always kept.
+    """
     present = {path for claim in _claims(pa.struct(arrow_schema(schema)), None, None) for path in claim.paths}
     if len(present) < MAX_COLUMNS - DEEPEST:  # a field needs room for the objects around it, too
         return schema
@@ -54,12 +57,12 @@ def with_commonest_fields(
     columns = pa.struct([column for column in value_type(schema) if column.name not in staying])
     wanted = _with_new_fields(columns, counts, staying)
     claims = list(_claims(wanted, columns, counts))
-    minimum = max((part.total for part in root.fields.values()), default=0) / _RAREST_SHARE
+    minimum = max((part.total for part in root.fields.values()), default=0) / _MAX_RARITY_RATIO
 
     def priority(claim: _ColumnClaim) -> tuple[float, bool]:
         if claim.has_column and chosen_type(chosen, claim.paths[-1]):
             return inf, True
-        return claim.values * (_ADVANTAGE if claim.has_column else 1), not claim.has_column
+        return claim.values * (_EXISTING_COLUMN_FACTOR if claim.has_column else 1), not claim.has_column
 
     others = present - {path for claim in claims for path in claim.paths}
     kept = {name_in_queries(path): path for path in (*others, REST)}
@@ -72,7 +75,7 @@ def with_commonest_fields(
     if paths <= present | {REST}:
         return schema
     changed = {claim.paths[0] for claim in claims if claim.has_column != (claim.paths[-1] in paths)}
-    renewed = pa.struct([column for column in _only(wanted, paths, "") if column.name in changed])
+    renewed = pa.struct([column for column in _restricted_to(wanted, paths, "") if column.name in changed])
     return in_order_of(extended(without_columns(schema, changed), renewed, siblings=False, types=chosen), schema)
 
 
@@ -118,10 +121,10 @@ def _claims(
                 yield from _claims(part.type, columns.get(part.name), inner, (*paths, path), f"{path}.", values)
 
 
-def _only(kind: pa.DataType, paths: Collection[str], prefix: str) -> pa.DataType:
+def _restricted_to(kind: pa.DataType, paths: Collection[str], prefix: str) -> pa.DataType:
     if pa.types.is_list(kind):
-        return pa.list_(_only(kind.value_type, paths, f"{prefix}{ELEMENT}."))
+        return pa.list_(_restricted_to(kind.value_type, paths, f"{prefix}{ELEMENT}."))
     if not pa.types.is_struct(kind):
         return kind
     parts = [part for part in kind if prefix + part.name in paths]
-    return pa.struct([part.with_type(_only(part.type, paths, f"{prefix}{part.name}.")) for part in parts])
+    return pa.struct([part.with_type(_restricted_to(part.type, paths, f"{prefix}{part.name}.")) for part in parts])

@@ -81,7 +81,7 @@ from sprawl_protocol.compression import MAX_DECOMPRESSED
 from sprawl_protocol.transaction_markers import ReadCommitted
 
 _KAFKA_TYPE: Final = arrow_schema(INVALID_RECORDS).field(KAFKA).type
-_FIRST_RECORDS: Final = 200
+_SCHEMA_SAMPLE_RECORDS: Final = 200
 _WAITING_BYTES: Final = 16 * 1024 * 1024
 _FULL_BYTES: Final = 128 * 1024 * 1024
 """Size of a topic's records, or of all topics' rows in memory, at which files are written. With 180 MB of rows, the
@@ -90,14 +90,14 @@ _UPSERT_ROWS: Final = 500_000
 _UPSERT_BYTES: Final = 64 * 1024 * 1024
 """Limits on the rows of an upsert. Their records may be much larger, and each commit costs a scan of all keys."""
 _MICROSECONDS: Final = 1000
-_LATEST_MS: Final = (1 << 63) // _MICROSECONDS
+_MAX_TIMESTAMP_MS: Final = (1 << 63) // _MICROSECONDS
 """The latest timestamp that a table can store."""
-_TAKEN_BYTES: Final = 64 * 1024 * 1024
+_MAX_BYTES_PER_MESSAGE: Final = 64 * 1024 * 1024
 """Limit on decompressed bytes per message. The writer resends the rest, after requesting files if memory is full."""
 
 
 class Converters:
-    """Has a converter for each topic. The first line of a message names the topic."""
+    """Routes each message to the converter of its topic, which the message's first line names."""
 
     def __init__(self) -> None:
         self._topics: dict[bytes, Converter] = {}
@@ -120,7 +120,7 @@ class Converters:
         return b"".join(pack(answer))
 
     def _is_full(self, converter: Converter) -> bool:
-        """Returns True if the topic has enough records, or more than its share of a full memory."""
+        """Returns True if the topic's buffer is full, or exceeds its share while the process is short of memory."""
         held = [size for other in self._topics.values() if (size := other.held)]
         is_crowded = sum(held) >= _FULL_BYTES and converter.held * len(held) >= sum(held)
         return converter.is_full or is_crowded
@@ -140,7 +140,7 @@ class Converter:
         are skipped. Records larger than `largest` bytes are invalid.
         """
         self._keys = keys
-        self._largest = largest
+        self._max_record_bytes = largest
         types = {column_name(name): parse_type(kind) for name, kind in begin.types.items()}
         begun = TableSchema(tuple(begin.columns), begin.last_id)
         self._upserts = begin.mode == TableMode.UPSERT
@@ -200,7 +200,7 @@ class Converter:
         if isinstance(request, ReadFile):
             written = self._finished[request.number]
             content, written.content = written.content, b""  # an idle topic needs no memory
-            return FileContent(_stored_or_given(content, request.path))
+            return FileContent(_store_or_return(content, request.path))
         self._finished = []
         match request:
             case BeginTable():
@@ -232,7 +232,7 @@ class Converter:
                 return self.renew(request)
             case FinishMerge():
                 merged = self._merged.finish(self._merge_schema)
-                return self._described(self._merge_schema, merged, [], self._merged_rest)
+                return self._describe_files(self._merge_schema, merged, [], self._merged_rest)
             case CompactFile():
                 return self._compact(request)
             case FinishDeletes():
@@ -251,7 +251,7 @@ class Converter:
         """Converts all buffered records to rows, and returns their schema."""
         self._convert_waiting()
         self._follow_newest_schemas()
-        self._settle_kinds()
+        self._infer_column_types()
         return self._schema
 
     def refitter(self, before: TableSchema, kinds: str) -> Refitter:
@@ -263,7 +263,7 @@ class Converter:
             self._has_new_schemas = False
             self._change_schema(self._values.schemas.settled(self._schema))
 
-    def _settle_kinds(self) -> None:
+    def _infer_column_types(self) -> None:
         units = TimeUnits(self._schema, self.kinds).units()
         self._change_schema(self._values.settled(self._schema), units)
         self._settled_rows = self._table_rows
@@ -271,10 +271,10 @@ class Converter:
     def take(self, take: TakeRecords) -> TakenRecords:
         """Converts records, and stops early if it runs out of memory or lacks a schema. Raises `ProtocolError`."""
         committed = ReadCommitted(take.stored(b"").aborted)
-        budget = ReadBudget(min(_TAKEN_BYTES, self._largest))
+        budget = ReadBudget(min(_MAX_BYTES_PER_MESSAGE, self._max_record_bytes))
         taken = TakenRecords(take.start, -1, 0)
         for content in [take.batches] if take.file is None else BatchesInFile(*take.file).read():
-            batches = replace(take, start=taken.next_offset).stored(content, self._largest)
+            batches = replace(take, start=taken.next_offset).stored(content, self._max_record_bytes)
             more = self._take_batches(take, batches, committed, budget)
             if more.missing:
                 if taken.next_offset == take.start:
@@ -336,9 +336,11 @@ class Converter:
     def _convert(self, partition: int, records: RecordColumns) -> None:
         if not len(records):
             return
-        if not self._has_begun and len(records) > _FIRST_RECORDS:
+        if not self._has_begun and len(records) > _SCHEMA_SAMPLE_RECORDS:
             self._has_begun = True
-            first, records = records.split(_FIRST_RECORDS)  # the others are read together, once there are columns
+            first, records = records.split(
+                _SCHEMA_SAMPLE_RECORDS
+            )  # the others are read together, once there are columns
             self._convert(partition, first)
         self._follow_newest_schemas()
         try:
@@ -352,8 +354,10 @@ class Converter:
                 raise  # another process, without the other topics, may have enough
             converted = self._invalid_value(f"it cannot be converted: {problem!r}")
         self._add(partition, records, converted)
-        if self._table_rows >= 2 * self._settled_rows + _FIRST_RECORDS:  # a wrong column is slow to fill and to change
-            self._settle_kinds()
+        if (
+            self._table_rows >= 2 * self._settled_rows + _SCHEMA_SAMPLE_RECORDS
+        ):  # a wrong column is slow to fill and to change
+            self._infer_column_types()
 
     def _invalid_value(self, reason: str) -> ConvertedValues:
         return ConvertedValues(self._schema, pa.nulls(1, value_type(self._schema)), invalid={0: reason})
@@ -369,7 +373,7 @@ class Converter:
         )
         columns = dict(zip(converted.rows.type.names, converted.rows.flatten(), strict=True))
         changes = _with_events(kafka, converted.events) if self._upserts else kafka
-        valid = _with_columns(_with_writers(changes, converted.writers), columns)
+        valid = _with_columns(_with_writer_schemas(changes, converted.writers), columns)
         if converted.invalid:
             wrong = sorted(converted.invalid)
             reasons = pa.array([converted.invalid[at] for at in wrong], pa.string())
@@ -379,7 +383,7 @@ class Converter:
             self._rows.add(valid, self._schema)
 
     def _change_schema(self, schema: TableSchema, units: Mapping[Path, int] | None = None) -> None:
-        """Applies a schema to all rows since the last `FinishFiles`. Their times have the `units`, if these differ."""
+        """Migrates the rows since the last `FinishFiles` to a schema. `units` are the former units of their times."""
         if has_renewed(self._schema, schema):
             schema = self._with_decimals(schema, self._rows.held())
             refitter = Refitter(schema, self._values, self._schema, units or {})
@@ -434,7 +438,7 @@ class Converter:
         self.size = 0
         self._finished_rows = self._table_rows
         invalid = self._invalid.finish(INVALID_RECORDS)
-        return self._described(schema, self._files.finish(schema), invalid, self._rest)
+        return self._describe_files(schema, self._files.finish(schema), invalid, self._rest)
 
     def _merge(self, merged: MergeFile) -> TakenRecords:
         """Adds a file's rows to the merged file. Older files lack the columns that were added later."""
@@ -472,7 +476,7 @@ class Converter:
                 self._merged.add(rows, self._merge_schema)
         return SeenFile(is_current=False)
 
-    def _described(
+    def _describe_files(
         self, schema: TableSchema, rows: list[WrittenFile], invalid: list[WrittenFile], rest: Counter[str]
     ) -> Files:
         self._finished = [*rows, *invalid]
@@ -488,8 +492,8 @@ class Converter:
         )
 
 
-def _stored_or_given(content: bytes, path: str) -> bytes:
-    """Stores a file, or returns its content on failure. The broker then gets the same error, and reports it."""
+def _store_or_return(content: bytes, path: str) -> bytes:
+    """Writes a file to `path`, or returns its content if that fails, so that the broker retries and reports it."""
     if path:
         with suppress(OSError):
             write_atomic(path, content)
@@ -499,7 +503,7 @@ def _stored_or_given(content: bytes, path: str) -> bytes:
 
 def _kafka_column(partition: int, records: RecordColumns, values: dict[int, bytes | None]) -> pa.StructArray:
     count = len(records)
-    times = [item * _MICROSECONDS if 0 <= item < _LATEST_MS else None for item in records.timestamps]
+    times = [item * _MICROSECONDS if 0 <= item < _MAX_TIMESTAMP_MS else None for item in records.timestamps]
     plain: list[bytes | None] = [None] * count
     for at, value in values.items():
         plain[at] = value
@@ -517,7 +521,10 @@ def _kafka_column(partition: int, records: RecordColumns, values: dict[int, byte
 
 
 def _with_events(kafka: pa.StructArray, events: Mapping[int, ChangeEvent]) -> pa.StructArray:
-    """Adds capture times and source tables. A delete becomes a tombstone, and a truncate event one without a key."""
+    """Adds the capture times and source tables of change events.
+
+    A delete event becomes a tombstone, and a truncate event becomes a tombstone without a key.
+    """
     times: list[int | None] = [None] * len(kafka)
     sources: list[str | None] = [None] * len(kafka)
     deletes = np.zeros(len(kafka), np.bool_)
@@ -535,7 +542,7 @@ def _with_events(kafka: pa.StructArray, events: Mapping[int, ChangeEvent]) -> pa
     return pa.StructArray.from_arrays([*columns.values(), *added.values()], fields=fields)
 
 
-def _with_writers(kafka: pa.StructArray, writers: Mapping[int, str]) -> pa.StructArray:
+def _with_writer_schemas(kafka: pa.StructArray, writers: Mapping[int, str]) -> pa.StructArray:
     if not writers:
         return kafka
     names = pa.array(map(writers.get, range(len(kafka))), pa.string())

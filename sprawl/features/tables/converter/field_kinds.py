@@ -39,14 +39,14 @@ DEEPEST: Final = 4
 """Levels of objects that have columns. Deeper ones are text."""
 UNITS: Final = (1, 1000, 1_000_000, 1_000_000_000)
 """Timestamp units, in ticks per second."""
-_UNIT_ENDS: Final = tuple(7_258_118_400 * unit for unit in UNITS[:-1])
+_UNIT_LIMITS: Final = tuple(7_258_118_400 * unit for unit in UNITS[:-1])
 """The year 2200 in each unit."""
 _MAX_FIELDS: Final = 2 * MAX_COLUMNS
 """Fields whose counts are stored."""
 _MAX_COUNTED: Final = 100_000
 """Fields whose counts are in memory, until `forget_rare_fields` is called."""
-_MISTAKES: Final = 10
-_VALUES_PER_MISTAKE: Final = 100
+_MIN_TOLERATED_OUTLIERS: Final = 10
+_VALUES_PER_OUTLIER: Final = 100
 _LARGE_TABLE: Final = 1_000_000
 """With this many values, a text column becomes numeric only at half the usual mismatch rate, because the change
 rewrites all files."""
@@ -101,8 +101,8 @@ class FieldCounts(msgspec.Struct, omit_defaults=True):
             return JsonKind.TEXT
         if commonest in (JsonKind.OBJECT, JsonKind.LIST):
             return commonest
-        allowed = total // _VALUES_PER_MISTAKE // (2 if is_text and total > _LARGE_TABLE else 1)
-        return commonest if others <= max(_MISTAKES, allowed) else JsonKind.TEXT
+        allowed = total // _VALUES_PER_OUTLIER // (2 if is_text and total > _LARGE_TABLE else 1)
+        return commonest if others <= max(_MIN_TOLERATED_OUTLIERS, allowed) else JsonKind.TEXT
 
     @property
     def total(self) -> int:
@@ -141,7 +141,7 @@ class FieldKinds:
         self._size = _size(self.root)
 
     def add_uncounted(self, schema: TableSchema, rows: int, rest: Mapping[str, int]) -> None:
-        """Estimates the counts of columns that a version without counts has written."""
+        """Estimates the counts of columns that were written by a release that kept no counts."""
         for column in value_type(schema):
             if name := source_name(column.name):
                 self._estimate(self._field(self.root, name), column, name, rows, rest)
@@ -154,7 +154,7 @@ class FieldKinds:
         for column in value_type(schema):
             counts = self.root.fields.get(source_name(column.name) or "")
             if counts is not None and column.name not in fixed:
-                decided = _decided(column, counts, column.name, chosen)
+                decided = _with_inferred_type(column, counts, column.name, chosen)
                 has_other_unit = _change_units(column.type, counts)
                 if decided.type != column.type or has_other_unit:
                     columns.append(decided)
@@ -166,11 +166,13 @@ class FieldKinds:
         return _with_null_fields(columns, nulls)
 
     def doubts(self, schema: TableSchema) -> Iterator[tuple[str, pa.DataType, int]]:
-        """Yields the fields whose numbers are text in their column, or look like times of another unit, with the
-        column's type and the count of these numbers."""
+        """Yields the fields whose numbers may be misrepresented, with the column's type and the count of these numbers.
+
+        Such numbers are stored as text, or look like times in another unit.
+        """
         for column in value_type(schema):
             if counts := self.root.fields.get(source_name(column.name) or ""):
-                yield from _doubts(column.name, column.type, counts)
+                yield from _doubtful_numbers(column.name, column.type, counts)
 
     def _field(self, parent: FieldCounts, name: str) -> FieldCounts:
         """Returns a field's counts. The number of counted fields is limited, because field names can be data."""
@@ -225,7 +227,7 @@ class FieldKinds:
             sizes = np.abs(array.drop_null().cast(pa.float64(), safe=False).to_numpy())
             is_long = pa.types.is_integer(array.type) and sizes.max() > EXACT_FLOAT
             counts.digits |= int(Kind.LONG if is_long else _digits_of(array.type))
-            by_unit = np.bincount(np.searchsorted(np.array(_UNIT_ENDS, float), sizes[sizes > 0], side="right"))
+            by_unit = np.bincount(np.searchsorted(np.array(_UNIT_LIMITS, float), sizes[sizes > 0], side="right"))
             for unit, number in zip(UNITS, by_unit.tolist(), strict=False):
                 if number:
                     counts.by_unit[unit] = counts.by_unit.get(unit, 0) + number
@@ -249,7 +251,7 @@ class FieldKinds:
 
 def unit_of(number: float) -> int:
     """Returns the coarsest unit in which a time since 1970 is before the year 2200."""
-    return UNITS[bisect_right(_UNIT_ENDS, abs(number))]
+    return UNITS[bisect_right(_UNIT_LIMITS, abs(number))]
 
 
 def _size(counts: FieldCounts | None) -> int:
@@ -259,8 +261,10 @@ def _size(counts: FieldCounts | None) -> int:
 def _without_column(
     counts: FieldCounts, column: pa.DataType | None, maximum: float
 ) -> Iterator[tuple[float, FieldCounts, str]]:
-    """Yields the number of values, the parent and the name of each field without a column, each after its own fields.
-    No field counts more than its parent, or than `maximum`."""
+    """Yields the value count, parent and name of each field that has no column, children first.
+
+    A field's count is capped at that of its parent, and at `maximum`.
+    """
     if counts.items is not None:
         items = column.value_type if column is not None and pa.types.is_list(column) else None
         yield from _without_column(counts.items, items, maximum)
@@ -289,7 +293,7 @@ def _digits_of(column: pa.DataType) -> Kind:
     return Kind.FRACTION if pa.types.is_floating(column) else Kind.WHOLE
 
 
-def _decided(column: pa.Field, counts: FieldCounts | None, path: str, chosen: Collection[str]) -> pa.Field:
+def _with_inferred_type(column: pa.Field, counts: FieldCounts | None, path: str, chosen: Collection[str]) -> pa.Field:
     """Returns the column with the type that the counts demand."""
     present = _kind_of(column.type)
     is_chosen = path in chosen or path.replace(".element.", ".") in chosen
@@ -298,16 +302,21 @@ def _decided(column: pa.Field, counts: FieldCounts | None, path: str, chosen: Co
     if counts.kind(is_text=present is JsonKind.TEXT) is not present:
         return column.with_type(type_for(counts) or column.type)
     if present is JsonKind.OBJECT:
-        parts = [_decided(part, counts.fields.get(part.name), f"{path}.{part.name}", chosen) for part in column.type]
+        parts = [
+            _with_inferred_type(part, counts.fields.get(part.name), f"{path}.{part.name}", chosen)
+            for part in column.type
+        ]
         return column.with_type(pa.struct(parts))
     if present is JsonKind.LIST:
-        return column.with_type(pa.list_(_decided(column.type.value_field, counts.items, f"{path}.element", chosen)))
+        return column.with_type(
+            pa.list_(_with_inferred_type(column.type.value_field, counts.items, f"{path}.element", chosen))
+        )
     wanted = type_for(counts)
     return column.with_type(wanted) if wanted in _WIDER.get(column.type, ()) else column
 
 
 def type_for(counts: FieldCounts | None) -> pa.DataType | None:
-    """Returns None for a field without content."""
+    """Returns the column type that fits a field's values, or None if the field has no content."""
     if counts is None:
         return None
     match counts.kind():
@@ -350,7 +359,7 @@ def _change_units(column: pa.DataType, counts: FieldCounts) -> bool:
     return True
 
 
-def _doubts(path: str, column: pa.DataType, counts: FieldCounts) -> Iterator[tuple[str, pa.DataType, int]]:
+def _doubtful_numbers(path: str, column: pa.DataType, counts: FieldCounts) -> Iterator[tuple[str, pa.DataType, int]]:
     doubtful = 0
     if pa.types.is_string(column):
         doubtful = counts.values.get(JsonKind.NUMBER, 0)
@@ -359,7 +368,7 @@ def _doubts(path: str, column: pa.DataType, counts: FieldCounts) -> Iterator[tup
     if doubtful:
         yield path, column, doubtful
     for step, part, part_counts in _parts(column, counts):
-        yield from _doubts(path + step, part, part_counts)
+        yield from _doubtful_numbers(path + step, part, part_counts)
 
 
 def _with_null_fields(column: pa.DataType, counts: FieldCounts | None) -> pa.DataType:

@@ -50,12 +50,12 @@ def fitter(schema: TableSchema) -> Fitter:
 
 
 def typed_fitter(schema: TableSchema, shape: pa.StructType, places: Mapping[str, str]) -> Fitter:
-    """Returns the fitter for values of this shape, which has its places in the table's schema."""
+    """Returns the fitter for values of this shape. `places` maps their fields to the table's columns."""
     return _typed_struct(value_type(schema), shape, places, "")
 
 
 def has_content(value: Any) -> bool:
-    """Returns False for null and for lists and objects with nothing else."""
+    """Returns False for null, and for lists and objects that contain only such values."""
     if isinstance(value, dict):
         return any(map(has_content, value.values()))
     return any(map(has_content, value)) if isinstance(value, list) else value is not None
@@ -81,11 +81,11 @@ def paths_of(left: Any, path: str = "") -> Iterator[str]:
 
 def as_text(value: Any) -> str:
     """Returns the value as JSON."""
-    text = write_json(value, COMPACT, default=_plain)
-    return text if is_unicode(text) else write_json(value, COMPACT, ensure_ascii=True, default=_plain)
+    text = write_json(value, COMPACT, default=_to_json_value)
+    return text if is_unicode(text) else write_json(value, COMPACT, ensure_ascii=True, default=_to_json_value)
 
 
-def _plain(value: Any) -> Any:
+def _to_json_value(value: Any) -> Any:
     """Returns text for the types that Avro and Protobuf have beyond JSON."""
     if isinstance(value, Narrowed):
         return value.written
@@ -102,7 +102,7 @@ def _typed_struct(columns: pa.StructType, shape: pa.StructType, places: Mapping[
         name = places.get(path + field.name if path else column_name(field.name))
         if name is not None:
             kind = columns.field(name).type
-            parts[field.name] = (name, _typed(kind, field.type, places, f"{path}{name}."))
+            parts[field.name] = (name, _typed_column_fitter(kind, field.type, places, f"{path}{name}."))
     return _struct(parts)
 
 
@@ -127,7 +127,7 @@ def value_of_row(row: Any, shape: pa.DataType, places: Mapping[str, str], path: 
     return row
 
 
-def _typed(column: pa.DataType, shape: pa.DataType, places: Mapping[str, str], path: str) -> Fitter:
+def _typed_column_fitter(column: pa.DataType, shape: pa.DataType, places: Mapping[str, str], path: str) -> Fitter:
     fit_value = _typed_value(column, shape, places, path)
 
     def fit(value: Any) -> tuple[Any, Any]:
@@ -142,8 +142,8 @@ def _typed_value(column: pa.DataType, shape: pa.DataType, places: Mapping[str, s
     if pa.types.is_struct(shape):
         return _typed_struct(column, shape, places, path)
     if pa.types.is_map(shape):
-        return _map(_typed(column.item_type, shape.item_type, places, f"{path}value."))
-    return _list(_typed(column.value_type, shape.value_type, places, f"{path}element."))
+        return _map(_typed_column_fitter(column.item_type, shape.item_type, places, f"{path}value."))
+    return _list(_typed_column_fitter(column.value_type, shape.value_type, places, f"{path}element."))
 
 
 def _column_fitter(column: pa.Field) -> Fitter:
@@ -171,7 +171,7 @@ def _fitter(kind: pa.DataType) -> Fitter:
         return _map(_fitter(kind.item_type))
     if pa.types.is_list(kind):
         return _list(_fitter(kind.value_type))
-    read = _reader(kind)
+    read = _scalar_parser(kind)
     rounds = pa.types.is_floating(kind) or pa.types.is_decimal(kind)
     unquotes = pa.types.is_boolean(kind) or pa.types.is_integer(kind) or pa.types.is_floating(kind)
 
@@ -183,7 +183,7 @@ def _fitter(kind: pa.DataType) -> Fitter:
             plain = _unquoted(value) if unquotes else value
             cell = read(plain)
         except (ValueError, OverflowError, InvalidOperation):
-            return None, _handed_back(value)
+            return None, _as_remainder(value)
         if not rounds or not _is_rounded(cell, plain):
             return cell, NOTHING
         return cell, value if type(plain) is int else Narrowed(cell, value)
@@ -217,7 +217,7 @@ def _map(item: Fitter) -> Fitter:
         if not isinstance(value, dict):
             return None, NOTHING if value is None else value
         pairs = [(name, item(entry)) for name, entry in value.items()]
-        return _whole([(name, entry) for name, (entry, _) in pairs], [left for _, (_, left) in pairs], value)
+        return _fit_collection([(name, entry) for name, (entry, _) in pairs], [left for _, (_, left) in pairs], value)
 
     return fit
 
@@ -226,14 +226,14 @@ def _list(element: Fitter) -> Fitter:
     def fit(value: Any) -> tuple[Any, Any]:
         items = _unquoted(value)
         if not isinstance(items, list):
-            return None, NOTHING if value is None else _handed_back(value)
+            return None, NOTHING if value is None else _as_remainder(value)
         pairs = list(map(element, items))
-        return _whole([item for item, _ in pairs], [left for _, left in pairs], value)
+        return _fit_collection([item for item, _ in pairs], [left for _, left in pairs], value)
 
     return fit
 
 
-def _whole(items: list[Any], rests: list[Any], value: Any) -> tuple[Any, Any]:
+def _fit_collection(items: list[Any], rests: list[Any], value: Any) -> tuple[Any, Any]:
     """Fits a list or map as a whole: its column gets all of the items' content, or none of it."""
     if all(rest is NOTHING for rest in rests):
         return items, NOTHING
@@ -249,8 +249,8 @@ def _is_only_narrowed(left: Any) -> bool:
     return left is None or isinstance(left, Narrowed)
 
 
-def _reader(kind: pa.DataType) -> Callable[[Any], Any]:
-    """Returns a function that raises `ValueError`, `OverflowError` or `InvalidOperation` if a value does not fit."""
+def _scalar_parser(kind: pa.DataType) -> Callable[[Any], Any]:
+    """Returns the parser for a scalar type, which raises `ValueError`, `OverflowError` or `InvalidOperation`."""
     if pa.types.is_boolean(kind):
         return _boolean
     if pa.types.is_integer(kind):
@@ -263,7 +263,7 @@ def _reader(kind: pa.DataType) -> Callable[[Any], Any]:
     if pa.types.is_date(kind):
         return _date
     if pa.types.is_timestamp(kind):
-        return lambda value: _moment(value, in_utc=kind.tz is not None)
+        return lambda value: _timestamp(value, in_utc=kind.tz is not None)
     if kind == pa.uuid():
         return lambda value: (value if isinstance(value, UUID) else UUID(_text(value))).bytes
     return as_string if pa.types.is_string(kind) else as_bytes
@@ -285,7 +285,7 @@ def _number(value: Any) -> int | float | Decimal:
 
 def _is_rounded(cell: float | Decimal, value: Any) -> bool:
     if isinstance(cell, Decimal):
-        return cell != _exact(value)
+        return cell != _exact_decimal(value)
     if isinstance(value, (SpelledNumber, Decimal)):
         return double_rounds(str(value))
     return type(value) is int and cell != value
@@ -307,18 +307,18 @@ def _integer(value: Any, allowed: range) -> int:
 
 
 def _decimal(value: Any, kind: pa.DataType) -> Decimal:
-    number = _exact(value).quantize(Decimal(1).scaleb(-kind.scale), context=_MANY_DIGITS)
+    number = _exact_decimal(value).quantize(Decimal(1).scaleb(-kind.scale), context=_MANY_DIGITS)
     if number.is_nan() or (number and number.adjusted() >= kind.precision - kind.scale):
         raise ValueError("not a number of this size")
     return number
 
 
-def _exact(value: Any) -> Decimal:
+def _exact_decimal(value: Any) -> Decimal:
     return Decimal(value if isinstance(value, (str, Decimal)) else str(_number(value)))
 
 
 def _date(value: Any) -> date:
-    """A whole number counts days since 1970, as in Avro, Kafka Connect and Debezium."""
+    """Parses a date. An integer counts days since 1970, as in Avro, Kafka Connect and Debezium."""
     if isinstance(value, int) and not isinstance(value, bool):
         return date.fromordinal(_integer(_EPOCH_DAY + value, range(1, date.max.toordinal() + 1)))
     return value if isinstance(value, date) else date.fromisoformat(_text(value))
@@ -328,21 +328,21 @@ def as_bytes(value: Any) -> bytes:
     return value if isinstance(value, bytes) else bytes_of_json(value)
 
 
-def _moment(value: Any, *, in_utc: bool) -> datetime:
+def _timestamp(value: Any, *, in_utc: bool) -> datetime:
     """Parses an ISO 8601 timestamp. `time_units.py` has turned numbers into times before."""
     time = value if isinstance(value, datetime) else datetime.fromisoformat(_FRACTION.sub(r"\1", _text(value)))
     time = time.replace(tzinfo=UTC) if time.tzinfo is None else time.astimezone(UTC)
     return time if in_utc else time.replace(tzinfo=None)
 
 
-def _handed_back(value: Any) -> Any:
+def _as_remainder(value: Any) -> Any:
     """Returns a value as the remainder. An empty object or list is not content, even if it comes from a text column."""
     plain = _unquoted(value)
     return value if has_content(plain) else plain
 
 
 def _unquoted(value: Any) -> Any:
-    """Returns the number, boolean, object or list that a text spells. Other values stay."""
+    """Parses a string that contains a JSON number, boolean, object or list. Other values are unchanged."""
     if isinstance(value, str) and value.startswith(_JSON_STARTS):
         with suppress(ValueError, RecursionError):
             return json.loads(value, parse_float=exact_number)
@@ -359,4 +359,4 @@ def as_string(value: Any) -> str:
     """Converts any value for a text column. Values other than strings are serialized as JSON."""
     if isinstance(value, (dict, list, int, float)):
         return as_text(value)
-    return _text(value if isinstance(value, str) else _plain(value))
+    return _text(value if isinstance(value, str) else _to_json_value(value))

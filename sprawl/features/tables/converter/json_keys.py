@@ -34,7 +34,7 @@ _PAYLOAD: Final = b',"payload":'
 
 
 def json_shapes(keys: pa.Array, *, only_envelopes: bool) -> Iterator[tuple[KeyShape, RowMask | int]]:
-    """Yields shapes, which may repeat, each with the rows or the single row that has it."""
+    """Yields the shapes of JSON keys, each with the row or rows that have it. A shape may occur repeatedly."""
     pending = as_mask(compute.starts_with(keys, "{"))
     if only_envelopes and pending.any():
         pending &= as_mask(compute.match_substring(keys, '"schema"'))
@@ -71,7 +71,7 @@ def _shaped_like(sample: bytes, keys: pa.Array, *, has_schema: bool) -> RowMask:
 
 
 def _pattern(key: str, fields: list[re.Match[str]], values: list[str]) -> str:
-    """Returns a regular expression for a key with other values in its fields."""
+    """Returns a regular expression that matches keys with the same fields and any values."""
     pattern = "^"
     end = 0
     for field, value in zip(fields, values, strict=True):

@@ -29,7 +29,7 @@ _FORMATS: Final = {"date": pa.date32(), "date-time": pa.timestamp("us", "UTC"), 
 
 
 def _number(text: str) -> float:
-    """JSON Schema takes 5.0 for the integer 5, and so do Kafka's converters."""
+    """Parses a number. Like JSON Schema and Kafka's converters, it treats 5.0 as the integer 5."""
     number = exact_number(text)
     return int(number) if number.is_integer() and Decimal(text) == number else number
 
@@ -37,8 +37,8 @@ def _number(text: str) -> float:
 class JsonSchemaValues:
     def __init__(self, text: str, references: Mapping[str, str]) -> None:
         root = json.loads(text)
-        self._others = {name: json.loads(reference) for name, reference in references.items()}
-        self._left = iter(range(MAX_MESSAGES))
+        self._referenced_schemas = {name: json.loads(reference) for name, reference in references.items()}
+        self._type_budget = iter(range(MAX_MESSAGES))
         column = self._kind(root, root, ())
         self._is_object = pa.types.is_struct(column)
         self._type = _type_of(column if self._is_object else pa.struct([(WHOLE, column)]))
@@ -48,7 +48,7 @@ class JsonSchemaValues:
 
     @staticmethod
     def resolve_scalars(writer: ValueType, reader: ValueType) -> Resolution | None:
-        """A column of text takes any value, and a column of numbers takes integers."""
+        """Resolves two scalar types. A text column accepts any value, and a number column accepts integers."""
         if writer.column == reader.column:
             return Resolution(reader.column)
         if reader.column == pa.string() or (writer.column, reader.column) == (pa.int64(), pa.float64()):
@@ -72,8 +72,8 @@ class JsonSchemaValues:
 
         `root` is the document that `#/...` refers to.
         """
-        parts = list(parts_of(schema, root, self._others))
-        if any(id(part) in around for part, _ in parts) or next(self._left, None) is None:
+        parts = list(parts_of(schema, root, self._referenced_schemas))
+        if any(id(part) in around for part, _ in parts) or next(self._type_budget, None) is None:
             return pa.string()
         kinds = [self._own_kind(part, document, (*around, id(part))) for part, document in parts]
         fields = {part.name: part for kind in kinds if pa.types.is_struct(kind) for part in kind}

@@ -41,7 +41,7 @@ _UNKNOWN: Final = pa.null()
 _LONG_NUMBER: Final = 17
 """Characters of the shortest fraction that a double may round."""
 _FRACTION: Final = r"^-?[0-9]+\.[0-9]+([eE][+-]?[0-9]{1,3})?$"
-_AS_ZEROS: Final = bytes.maketrans(b"123456789.eE+-", b"0" * 14)
+_DIGITS_TO_ZEROS: Final = bytes.maketrans(b"123456789.eE+-", b"0" * 14)
 
 
 class JsonColumns:
@@ -54,7 +54,7 @@ class JsonColumns:
         """Fields that have always been empty so far, and therefore have no column type yet."""
 
     def read(self, values: Sequence[bytes], schema: TableSchema) -> pa.StructArray | None:
-        """Returns a row for each value; None if one of them is unusual.
+        """Parses the values into one row each, or returns None if any of them is irregular.
 
         Each value becomes `{"v": value}`. A value that ends early, or contains two documents, therefore causes an error
         or a wrong row count.
@@ -62,7 +62,7 @@ class JsonColumns:
         fields = [
             column.with_name(source_name(column.name)) for column in arrow_schema(schema) if source_name(column.name)
         ]
-        expected = _with_empty(pa.struct([_readable(column) for column in fields]), self._empty)
+        expected = _with_empty(pa.struct([_reader_field(column) for column in fields]), self._empty)
         if not len(expected):
             return None
         data = b"".join((b'{"v":', b'}\n{"v":'.join(values), b"}"))
@@ -87,18 +87,18 @@ class JsonColumns:
 
         `unusual` are the parts of the objects that have no column yet.
         """
-        grown = self._learned(unusual, schema)
-        return self._learned(objects, schema) if has_renewed(schema, grown) else grown
+        grown = self._with_columns_for(unusual, schema)
+        return self._with_columns_for(objects, schema) if has_renewed(schema, grown) else grown
 
-    def _learned(self, objects: Iterable[dict[str, Any]], schema: TableSchema) -> TableSchema:
+    def _with_columns_for(self, objects: Iterable[dict[str, Any]], schema: TableSchema) -> TableSchema:
         shape: dict[str, Shape] = {}
         for document in objects:
-            _joined(shape, _shape(document, DEEPEST))
-        _joined(self._empty, _unsettled(shape))
+            _merge_shapes(shape, _shape(document, DEEPEST))
+        _merge_shapes(self._empty, _empty_parts(shape))
         if _size(self._empty) > MAX_COLUMNS:
             self._empty = {}  # Arrow is slow with this many fields
         schema = self._extended(schema, shape)
-        return self._extended(schema, _numbers(shape))  # other values of a field must not hide its numbers
+        return self._extended(schema, _prefer_numbers(shape))  # other values of a field must not hide its numbers
 
     def _extended(self, schema: TableSchema, shape: dict[str, Shape]) -> TableSchema:
         fields = [column.with_name(column_name(column.name)) for column in _fields(shape)]
@@ -106,7 +106,7 @@ class JsonColumns:
 
 
 def _shape(value: Any, levels: int) -> Shape:
-    """Returns the type of a value. What is still empty in it has the type null."""
+    """Returns the shape of a value, in which empty parts have the null type."""
     match value:
         case None:
             return _UNKNOWN
@@ -120,24 +120,24 @@ def _shape(value: Any, levels: int) -> Shape:
             kind: Shape = _UNKNOWN
             for part in value:
                 other = _shape(part, levels)
-                kind = _joined(kind, other)
+                kind = _merge_shapes(kind, other)
                 if not _covers(kind, other):
                     return pa.string()
             return [kind]
     return pa.string()
 
 
-def _joined(first: Shape, other: Shape) -> Shape:
-    """Returns a shape for the values of both; the first one if there is none. Objects grow in place."""
+def _merge_shapes(first: Shape, other: Shape) -> Shape:
+    """Merges two shapes, or returns the first if they are incompatible. Objects are extended in place."""
     if first == _UNKNOWN:
         return other
     if isinstance(first, Simple) and (isinstance(other, Simple) or other == pa.string()):
         return first.joined(other if isinstance(other, Simple) else TEXT)
     if isinstance(first, dict) and isinstance(other, dict):
         for name, part in other.items():
-            first[name] = _joined(first.get(name, _UNKNOWN), part)
+            first[name] = _merge_shapes(first.get(name, _UNKNOWN), part)
     elif isinstance(first, list) and isinstance(other, list):
-        return [_joined(first[0], other[0])]
+        return [_merge_shapes(first[0], other[0])]
     elif not _has_content(first) and _has_content(other):
         return other  # PHP writes an empty object as a list
     return first
@@ -156,12 +156,12 @@ def _covers(kind: Shape, part: Shape) -> bool:
     return kind == part
 
 
-def _numbers(shape: Any) -> Any:
-    """Returns a shape without the texts and booleans of fields that have numbers, too."""
+def _prefer_numbers(shape: Any) -> Any:
+    """Returns the shape with only the numeric type for fields that have numbers as well as other scalars."""
     if isinstance(shape, dict):
-        return {name: _numbers(part) for name, part in shape.items()}
+        return {name: _prefer_numbers(part) for name, part in shape.items()}
     if isinstance(shape, list):
-        return [_numbers(shape[0])]
+        return [_prefer_numbers(shape[0])]
     return shape.only_numbers if isinstance(shape, Simple) else shape
 
 
@@ -174,28 +174,28 @@ def _has_content(shape: Shape) -> bool:
 def _fields(shape: dict[str, Shape]) -> list[pa.Field]:
     """Returns the columns for an object's fields. A field that was null each time has none."""
     return [
-        pa.field(name, _settled(part), metadata=None if _has_content(part) else NO_CONTENT)
+        pa.field(name, _column_type(part), metadata=None if _has_content(part) else NO_CONTENT)
         for name, part in shape.items()
         if part != _UNKNOWN
     ]
 
 
-def _settled(shape: Shape) -> pa.DataType:
+def _column_type(shape: Shape) -> pa.DataType:
     """Returns a shape's column type. Empty lists default to lists of strings, and empty objects to strings."""
     if isinstance(shape, list):
-        return pa.list_(_settled(shape[0]))
+        return pa.list_(_column_type(shape[0]))
     if isinstance(shape, dict):
         return pa.struct(_fields(shape)) if _has_content(shape) else pa.string()
     return shape.column if isinstance(shape, Simple) else pa.string() if shape == _UNKNOWN else shape
 
 
-def _unsettled(shape: dict[str, Shape]) -> dict[str, Shape]:
-    """Returns the parts of an object that are empty, with those around them."""
+def _empty_parts(shape: dict[str, Shape]) -> dict[str, Shape]:
+    """Returns the empty parts of an object, nested in their parents."""
     empty: dict[str, Shape] = {}
     for name, part in shape.items():
         if not _has_content(part):
             empty[name] = part
-        elif isinstance(part, dict) and (inner := _unsettled(part)):
+        elif isinstance(part, dict) and (inner := _empty_parts(part)):
             empty[name] = inner
     return empty
 
@@ -227,21 +227,21 @@ def _with_empty(kind: pa.DataType, empty: Shape) -> pa.DataType:
     return pa.struct(list(fields.items()))
 
 
-def _readable(field: pa.Field) -> pa.Field:
+def _reader_field(field: pa.Field) -> pa.Field:
     """Returns the type that Arrow's reader takes for a column, which `projected` casts.
 
     The reader knows no dates, and does not notice numbers that are too large for a decimal.
     """
     if has_no_content(field):
         return pa.field(field.name, pa.list_(pa.null()) if pa.types.is_list(field.type) else pa.struct([]))
-    return pa.field(field.name, _readable_type(field.type))
+    return pa.field(field.name, _reader_type(field.type))
 
 
-def _readable_type(kind: pa.DataType) -> pa.DataType:
+def _reader_type(kind: pa.DataType) -> pa.DataType:
     if pa.types.is_struct(kind):
-        return pa.struct([_readable(column) for column in kind])
+        return pa.struct([_reader_field(column) for column in kind])
     if pa.types.is_list(kind):
-        return pa.list_(_readable_type(kind.value_type))
+        return pa.list_(_reader_type(kind.value_type))
     if pa.types.is_date(kind):
         return pa.string()
     return pa.decimal256(76, kind.scale) if pa.types.is_decimal(kind) else kind
@@ -254,7 +254,7 @@ def _has_rounded_fraction(data: bytes, kind: pa.DataType) -> bool:
     """
     if not any(pa.types.is_floating(leaf.type) for _, leaf in leaves(kind)):
         return False
-    zeros = data.translate(_AS_ZEROS)
+    zeros = data.translate(_DIGITS_TO_ZEROS)
     if b"0" * _LONG_NUMBER not in zeros:
         return False
     in_number = np.frombuffer(zeros, np.uint8) == ord("0")
@@ -268,7 +268,7 @@ def _has_rounded_fraction(data: bytes, kind: pa.DataType) -> bool:
 
 
 def _is_exact(array: pa.Array) -> bool:
-    """Returns False if whole numbers may have lost digits, because columns with fractions have them, too."""
+    """Returns False if integers may have lost digits because they share a column with fractions."""
     if pa.types.is_struct(array.type):
         return all(map(_is_exact, array.flatten()))
     if pa.types.is_list(array.type):

@@ -101,7 +101,7 @@ class ColumnIdentities:
     """
 
     def __init__(self, settings: KeySettings = DEFAULT_KEY_SETTINGS, *, are_primary_keys: bool = False) -> None:
-        """With `are_primary_keys`, JSON keys without a schema are expected to have the same fields, too."""
+        """Starts without keys. With `are_primary_keys`, schemaless JSON keys must also have the same fields."""
         self._evidence = KeyEvidence(settings)
         self._reads_json = settings.format is not KeyFormat.BYTES
         self.reports_changes: Final = self._reads_json and settings.format is not KeyFormat.JSON
@@ -196,7 +196,7 @@ class ColumnIdentities:
 
 
 def _schema_of(reference: bytes) -> SchemaId:
-    """Returns -1 for a malformed header."""
+    """Returns the schema ID in a header, or -1 if the header is malformed."""
     try:
         return framed_key(b"", reference).schema
     except NotFramed:

@@ -83,7 +83,7 @@ class FileWriter:
         yield from self._waiting
 
     def rewrite(self, fit: Callable[[pa.StructArray], pa.StructArray], schema: TableSchema) -> None:
-        """Gives all rows renewed columns."""
+        """Migrates all buffered and written rows to the new columns."""
         self._close()
         done, self._done, waiting, self._waiting, self._waiting_bytes = self._done, [], self._waiting, [], 0
         for each in done:

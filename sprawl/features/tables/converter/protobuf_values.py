@@ -155,7 +155,7 @@ def _message(kind: Descriptor, around: tuple[str, ...], left: Iterator[int]) -> 
     """
     name = kind.full_name
     if name == "google.protobuf.Timestamp":
-        return ValueType(pa.timestamp("us", "UTC")), _moment
+        return ValueType(pa.timestamp("us", "UTC")), _timestamp
     if name == "google.type.Date":
         return ValueType(pa.date32()), _date
     if name == "confluent.type.Decimal":
@@ -186,15 +186,17 @@ def _field(field: FieldDescriptor, around: tuple[str, ...], left: Iterator[int])
     message = field.message_type
     if message is not None and message.GetOptions().map_entry:
         key = message.fields_by_name["key"]
-        kind, reader = _single(message.fields_by_name["value"], around, left)
+        kind, reader = _singular_field(message.fields_by_name["value"], around, left)
         return kind and map_type(kind), lambda entries: {_key(name, key): reader(entries[name]) for name in entries}
-    kind, reader = _single(field, around, left)
+    kind, reader = _singular_field(field, around, left)
     if field.is_repeated and kind is not None:
         return list_type(kind), lambda items: list(map(reader, items))
     return kind, reader
 
 
-def _single(field: FieldDescriptor, around: tuple[str, ...], left: Iterator[int]) -> tuple[ValueType | None, Reader]:
+def _singular_field(
+    field: FieldDescriptor, around: tuple[str, ...], left: Iterator[int]
+) -> tuple[ValueType | None, Reader]:
     if field.message_type is not None:
         return _message(field.message_type, around, left)
     if field.enum_type is not None:
@@ -205,11 +207,11 @@ def _single(field: FieldDescriptor, around: tuple[str, ...], left: Iterator[int]
 
 
 def _key(name: Any, field: FieldDescriptor) -> str:
-    """Keys of maps are text, as in JSON."""
+    """Converts a map key to text, as in JSON."""
     return str(name).lower() if field.type == FieldDescriptor.TYPE_BOOL else str(name)
 
 
-def _moment(value: Any) -> Any:
+def _timestamp(value: Any) -> Any:
     try:
         return value.ToDatetime(tzinfo=UTC)
     except (ValueError, OverflowError):
@@ -217,7 +219,7 @@ def _moment(value: Any) -> Any:
 
 
 def _date(value: Any) -> Any:
-    """A date may lack its year, its day, or both day and month. Then it is text, which does not fit the column."""
+    """Converts a `google.type.Date`. A partial date becomes text, which does not fit a date column."""
     try:
         return date(value.year, value.month, value.day)
     except ValueError:

@@ -19,10 +19,10 @@ from sprawl_protocol.records import read_record_headers
 from sprawl_protocol.transaction_markers import ReadCommitted
 
 RecordHeaders = list[tuple[str, bytes | None]]
-_AT_ONCE: Final = 10_000
+_CHUNK_RECORDS: Final = 10_000
 """Records that are converted together. More need more memory, and are no faster."""
-_BYTES_AT_ONCE: Final = 8 * 1024 * 1024
-_FEW: Final = 20
+_CHUNK_BYTES: Final = 8 * 1024 * 1024
+_SMALL_BATCH_RECORDS: Final = 20
 """For batches this small, a loop is faster than columnar decoding."""
 
 
@@ -62,7 +62,7 @@ class RecordColumns:
 
     @property
     def is_full(self) -> bool:
-        return len(self) >= _AT_ONCE or self.size >= _BYTES_AT_ONCE
+        return len(self) >= _CHUNK_RECORDS or self.size >= _CHUNK_BYTES
 
     def split(self, middle: int) -> tuple[RecordColumns, RecordColumns]:
         first = {at: record_headers for at, record_headers in self.headers.items() if at < middle}
@@ -105,7 +105,7 @@ class RecordColumns:
 def committed_records(
     batches: StoredBatches, committed: ReadCommitted, keys: Collection[bytes] = ()
 ) -> Iterator[RecordColumns]:
-    """Yields the records, some thousand at a time. With `keys`, only those with these keys, in any JSON spelling.
+    """Yields the committed records in chunks. `keys` selects those with these keys, in any JSON encoding.
 
     Raises `ProtocolError` for broken headers.
     """
@@ -132,12 +132,12 @@ def committed_records(
                 yield records
                 records = RecordColumns()
             following = left_out.next_offset
-            yield _unreadable(batches.batches, left_out)
+            yield _unreadable_record(batches.batches, left_out)
     if len(records):
         yield records
 
 
-def _unreadable(batches: Buffer, record: LeftOut) -> RecordColumns:
+def _unreadable_record(batches: Buffer, record: LeftOut) -> RecordColumns:
     at, header = next((at, header) for at, header in headers(batches) if header.next_offset > record.offset)
     data = bytes(batches[at : at + header.size])
     key = None if record.beginning is None else _bytes(record.beginning.key)
@@ -158,7 +158,7 @@ def _columns(piece: BatchPiece, start: int, end: int) -> Iterator[RecordColumns]
 
 def _all_columns(piece: BatchPiece) -> Iterator[RecordColumns]:
     """Decodes records as columns. If that fails, the slower loop starts again from the first record."""
-    if piece.count > _FEW:
+    if piece.count > _SMALL_BATCH_RECORDS:
         content = bytes(piece.content)
         place, left = 0, piece.count
         try:

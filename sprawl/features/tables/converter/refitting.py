@@ -33,14 +33,14 @@ from sprawl.features.tables.converter.time_units import Path, TimeUnits, with_nu
 from sprawl.features.tables.converter.values import ValueColumns
 from sprawl.features.tables.table_columns import KAFKA, REST, SCHEMA, TableSchema
 
-_ROWS: Final = 100_000
+_ROWS_PER_READ: Final = 100_000
 """Rows that are read at once from a file."""
-_OBJECTS: Final = 5000
+_MAX_OBJECTS_IN_MEMORY: Final = 5000
 """Rows that are in memory at once as objects."""
 
 
 def rows_of_file(content: Any) -> Iterator[pa.StructArray]:
-    for batch in parquet.ParquetFile(pa.BufferReader(content)).iter_batches(_ROWS):
+    for batch in parquet.ParquetFile(pa.BufferReader(content)).iter_batches(_ROWS_PER_READ):
         yield batch.to_struct_array()
 
 
@@ -63,7 +63,7 @@ def _ids(fields: Any) -> Iterator[int]:
 
 
 def decimals_needed(array: pa.Array, kind: pa.DataType) -> pa.DataType | None:
-    """Returns the parts of a type that have whole numbers which a double cannot hold, where `kind` has doubles."""
+    """Returns the double columns of `kind` that need a decimal type, because a double would round their integers."""
     if pa.types.is_struct(array.type) and pa.types.is_struct(kind):
         parts = dict(zip((item.name for item in array.type), array.flatten(), strict=True))
         needed = [(item.name, decimals_needed(parts[item.name], item.type)) for item in kind if item.name in parts]
@@ -89,7 +89,7 @@ class Refitter:
     def __init__(
         self, schema: TableSchema, values: ValueColumns, before: TableSchema, units_before: Mapping[Path, int]
     ) -> None:
-        """The rows were written with the columns `before`, whose times had these units."""
+        """Prepares to migrate rows that were written with the columns `before`, and with these units of time."""
         self._schema = schema
         self._kind = pa.struct(list(arrow_schema(schema)))
         self._fit: Fitter = fitter(schema)
@@ -124,7 +124,7 @@ class Refitter:
     def fitted(self, rows: pa.StructArray) -> pa.StructArray:
         values = pa.struct([column for column in rows.type if column.name != KAFKA])
         if self._former_units or not _is_cast(values, self._kind):
-            return self._one_by_one(rows)
+            return self._refit_each_row(rows)
         is_usual = pa.repeat(True, len(rows))
         if rows.type.get_field_index(REST) >= 0:
             is_usual = rows.field(REST).is_null()
@@ -133,21 +133,23 @@ class Refitter:
             is_usual = compute.and_not(is_usual, is_moved)
         count = compute.sum(is_usual).as_py() or 0
         if count == len(rows):
-            return self._together(rows)
+            return self._refit_in_bulk(rows)
         order = compute.sort_indices(is_usual.cast(pa.int8()))  # unusual rows first
         sorted_rows = rows.take(order)
-        unusual = self._one_by_one(sorted_rows.slice(0, len(rows) - count))
-        usual = self._together(sorted_rows.slice(len(rows) - count))
+        unusual = self._refit_each_row(sorted_rows.slice(0, len(rows) - count))
+        usual = self._refit_in_bulk(sorted_rows.slice(len(rows) - count))
         return pa.concat_arrays([unusual, usual]).take(compute.sort_indices(order))
 
-    def _together(self, rows: pa.StructArray) -> pa.StructArray:
+    def _refit_in_bulk(self, rows: pa.StructArray) -> pa.StructArray:
         try:
             return projected(rows, self._kind)
         except (pa.ArrowInvalid, pa.ArrowNotImplementedError):
-            return self._one_by_one(rows)
+            return self._refit_each_row(rows)
 
-    def _one_by_one(self, rows: pa.StructArray) -> pa.StructArray:
-        parts = [self._objects(rows.slice(at, _OBJECTS)) for at in range(0, len(rows), _OBJECTS)]
+    def _refit_each_row(self, rows: pa.StructArray) -> pa.StructArray:
+        parts = [
+            self._objects(rows.slice(at, _MAX_OBJECTS_IN_MEMORY)) for at in range(0, len(rows), _MAX_OBJECTS_IN_MEMORY)
+        ]
         return pa.concat_arrays(parts) if parts else pa.array([], self._kind)
 
     def _objects(self, rows: pa.StructArray) -> pa.StructArray:
@@ -217,7 +219,7 @@ def _is_number(kind: pa.DataType) -> bool:
 
 
 def _as_json(cell: Any) -> Any:
-    """Returns a cell as the record most likely had it: without fields that are null, or trailing zeros."""
+    """Reconstructs a cell's most likely JSON, which has neither null fields nor trailing zeros."""
     if isinstance(cell, dict):
         return {name: _as_json(part) for name, part in cell.items() if part is not None}
     if isinstance(cell, list):
@@ -228,7 +230,7 @@ def _as_json(cell: Any) -> Any:
 
 
 def _joined(row: dict[str, Any], rest: dict[str, Any]) -> dict[str, Any]:
-    """Returns an object with its columns and its rest."""
+    """Merges a row's columns and its `rest` into one object."""
     for name, left in rest.items():
         inner = row.get(name)
         row[name] = _joined(inner, left) if isinstance(inner, dict) and isinstance(left, dict) else left

@@ -42,7 +42,7 @@ class MapType(ValueType):
 
 @dataclass(frozen=True, slots=True, eq=False, kw_only=True)
 class UnionType(ValueType):
-    """Has several types besides null. A value names its branch: `{"string": "x"}`."""
+    """A type with several branches besides null. A value names its branch: `{"string": "x"}`."""
 
     branches: Mapping[str, ValueType]
 
@@ -78,13 +78,13 @@ def record_type(fields: Sequence[RecordField], name: str = "", aliases: Sequence
 
 @dataclass(frozen=True, slots=True)
 class Narrowed:
-    """A value of which the reader sees less than was written. The row keeps the written one in `rest`."""
+    """A value that loses information in the reader's schema. The row keeps the written value in `rest`."""
 
     value: Any
     written: Any
 
 
-def _same(value: Any) -> Any:
+def _identity(value: Any) -> Any:
     return value
 
 
@@ -93,9 +93,9 @@ class Resolution:
     column: pa.DataType
     effect: Hashable = None
     """Equal for resolutions that give a writer's values the same rows. None: the values stay as they are."""
-    forward: Convert = _same
+    forward: Convert = _identity
     """Turns the writer's value into the reader's."""
-    backward: Convert = _same
+    backward: Convert = _identity
     """Undoes `forward` for a stored row, so that a later version can read the row."""
 
 
@@ -115,7 +115,7 @@ class Resolver:
         """A named type may occur in millions of places."""
 
     def resolve(self, writer: ValueType, reader: ValueType) -> Resolution | None:
-        """Returns None if the reader cannot read the writer's values."""
+        """Resolves a writer's type against a reader's, or returns None if they are incompatible."""
         if writer is reader:
             return Resolution(reader.column)
         if (writer, reader) not in self._resolved:
@@ -129,15 +129,15 @@ class Resolver:
             return self._records(writer, reader) if has_name(writer, reader) else None
         if isinstance(writer, ListType) and isinstance(reader, ListType):
             item = self.resolve(writer.item, reader.item)
-            return item and _around(item, pa.list_(item.column), _for_items)
+            return item and _wrap_resolution(item, pa.list_(item.column), _for_items)
         if isinstance(writer, MapType) and isinstance(reader, MapType):
             item = self.resolve(writer.item, reader.item)
-            return item and _around(item, pa.map_(pa.string(), item.column), _for_entries)
+            return item and _wrap_resolution(item, pa.map_(pa.string(), item.column), _for_entries)
         scalars = self._scalars(writer, reader)
         return scalars if scalars is None or scalars.effect is None else _lossless(scalars)
 
     def _records(self, writer: RecordType, reader: RecordType) -> Resolution:
-        pairs = _paired(writer.fields, reader.fields)
+        pairs = _match_fields(writer.fields, reader.fields)
         columns: dict[str, pa.DataType] = {}
         changes: list[tuple[str, str, Resolution]] = []
         defaults: dict[str, Any] = {}
@@ -197,12 +197,14 @@ class Resolver:
             if item is None:
                 return None
             column = pa.list_(item.column)
-            return Resolution(column, ("repeated", item.effect), _as_list(item.forward), _last(item.backward))
+            return Resolution(column, ("repeated", item.effect), _as_list(item.forward), _for_last_item(item.backward))
         if isinstance(writer, ListType) and not isinstance(reader, ListType):
             item = self.resolve(writer.item, reader)
             if item is None:
                 return None
-            return Resolution(item.column, ("single", item.effect), _last(item.forward), _as_list(item.backward))
+            return Resolution(
+                item.column, ("single", item.effect), _for_last_item(item.forward), _as_list(item.backward)
+            )
         return self.resolve(writer, reader)
 
     def _unions(self, writer: ValueType, reader: ValueType) -> Resolution | None:
@@ -227,7 +229,7 @@ class Resolver:
         backward = {target: (source, resolution.backward) for source, (target, resolution) in routes.items()}
         if len(backward) < len(forward):  # several branches have become one, which the row must keep as it is
             backward = {
-                target: (target if target in sources else source, _same) for target, (source, _) in backward.items()
+                target: (target if target in sources else source, _identity) for target, (source, _) in backward.items()
             }
         return Resolution(column, hash(effects), _for_branches(forward), _for_branches(backward))
 
@@ -239,7 +241,7 @@ class Resolver:
         return None
 
 
-def _paired(sources: Sequence[RecordField], targets: Sequence[RecordField]) -> dict[str, RecordField]:
+def _match_fields(sources: Sequence[RecordField], targets: Sequence[RecordField]) -> dict[str, RecordField]:
     """Returns the writer's field for each field of the reader that has one. Names take precedence over aliases."""
     unpaired = {source.number or source.name: source for source in sources}
     pairs = {}
@@ -253,14 +255,14 @@ def _paired(sources: Sequence[RecordField], targets: Sequence[RecordField]) -> d
     return pairs
 
 
-def _around(inner: Resolution, column: pa.DataType, wrap: Callable[[Convert], Convert]) -> Resolution:
+def _wrap_resolution(inner: Resolution, column: pa.DataType, wrap: Callable[[Convert], Convert]) -> Resolution:
     if inner.effect is None:
         return Resolution(column)
     return Resolution(column, inner.effect, wrap(inner.forward), wrap(inner.backward))
 
 
 def _lossless(scalars: Resolution) -> Resolution:
-    """Keeps what a conversion would lose. A value that cannot be converted stays, and then fits no column."""
+    """Wraps a conversion so that it loses nothing. A value that cannot be converted is kept, and fits no column."""
 
     def forward(written: Any) -> Any:
         value = written
@@ -290,7 +292,7 @@ def _as_list(convert: Convert) -> Convert:
     return lambda value: value if isinstance(value, list) else [convert(value)]
 
 
-def _last(convert: Convert) -> Convert:
+def _for_last_item(convert: Convert) -> Convert:
     def last(items: Sequence[Any]) -> Any:
         item = convert(items[-1])
         return item if len(items) == 1 else Narrowed(item, items)
@@ -301,7 +303,7 @@ def _last(convert: Convert) -> Convert:
 def _for_fields(
     changes: Sequence[tuple[str, str, Convert]], *, added: Mapping[str, Any], removed: Mapping[str, Any]
 ) -> Convert:
-    """Each change has a field's name before and afterwards."""
+    """Returns a converter for records. Each change has a field's old and new name."""
     replaced = {before for before, _, _ in changes} | removed.keys()
 
     def converted(value: Any) -> Any:

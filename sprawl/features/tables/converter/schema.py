@@ -47,7 +47,7 @@ _MAX_NAMES: Final = 10
 """Names that are tried for a field whose type has changed."""
 _WHOLE: Final = ("int", "long")
 _NUMBERS: Final = (*_WHOLE, "float", "double")
-_COMMON: Final = {
+_COMMON_NUMBER_TYPES: Final = {
     frozenset(("int", "float")): "double",
     frozenset(("int", "double")): "double",
     frozenset(("long", "float")): "double",
@@ -55,7 +55,7 @@ _COMMON: Final = {
 }
 """The type of one column for the numbers of two schemas."""
 _WHOLE_AS_DECIMAL: Final = {"int": "decimal(10, 0)", "long": "decimal(19, 0)"}
-_GROWS: Final = {("int", "long"), ("float", "double")}
+_PROMOTIONS: Final = {("int", "long"), ("float", "double")}
 _TURKISH_I: Final = {ord(each): "i" for each in "İı"}
 """Letters that Java, and so Spark, treats as "i" when it ignores case. Spark cannot read a table with both forms."""
 _DECIMAL: Final = re.compile(r"decimal\((\d+), ?(\d+)\)")
@@ -63,7 +63,7 @@ _FIXED: Final = re.compile(r"fixed\[(\d+)\]")
 
 
 def arrow_schema(schema: TableSchema) -> pa.Schema:
-    """Returns the same as an Arrow schema, whose fields have their ids for Parquet."""
+    """Converts a table's schema to an Arrow schema with Parquet field IDs."""
     return pa.schema([_arrow_field(column) for column in schema.columns])
 
 
@@ -75,7 +75,7 @@ def value_type(schema: TableSchema) -> pa.StructType:
 def extended(
     schema: TableSchema, wanted: pa.StructType, *, siblings: bool, types: Mapping[str, pa.DataType] = NO_TYPES
 ) -> TableSchema:
-    """Adds what `wanted` has and the table lacks.
+    """Returns the schema with columns for the fields of `wanted` that the table lacks.
 
     A column is renewed for numbers that do not fit it. A field of another type gets a column `name_type` with
     `siblings`, and otherwise none. `types` are chosen, by the paths of fields.
@@ -97,7 +97,7 @@ def placed(
 
 
 def with_types(schema: TableSchema, types: Mapping[str, pa.DataType]) -> TableSchema:
-    """Gives columns the types that were chosen. Those that are missing are added, except parts of others."""
+    """Applies the configured types. Missing columns are added, unless they are nested in other columns."""
     present = value_type(schema)
     new = [pa.field(name, kind) for name, kind in types.items() if "." not in name and name not in present.names]
     return extended(schema, pa.struct([*present, *new]), siblings=False, types=types)
@@ -116,7 +116,7 @@ def with_rest(schema: TableSchema) -> TableSchema:
 
 
 def in_order_of(schema: TableSchema, before: TableSchema) -> TableSchema:
-    """Puts renewed columns back into their places."""
+    """Restores the original order of columns that were replaced."""
     places = {column["name"]: at for at, column in enumerate(before.columns)}
     columns = sorted(schema.columns, key=lambda column: places.get(column["name"], len(places)))
     return TableSchema(tuple(columns), schema.last_id)
@@ -135,26 +135,26 @@ def with_joined_numbers(schema: TableSchema, shape: pa.StructType) -> TableSchem
 
 
 def _is_joined(first: str, second: str) -> bool:
-    """Whole numbers and decimals with a scale keep the two columns that they have."""
+    """Returns True if a field's numeric columns can be merged. Integers and decimals with a scale stay apart."""
     is_mixed = (first in _WHOLE) != (second in _WHOLE) and any(map(_DECIMAL.fullmatch, (first, second)))
     return _common_number(first, second) is not None and (not is_mixed or "decimal(20, 0)" in (first, second))
 
 
 def split_fields(columns: pa.DataType, path: str = "") -> Iterator[tuple[str, str]]:
-    """Yields pairs of columns that have values of one field, because its schemas have types without a common one."""
+    """Yields the pairs of columns that share one field, because its schemas have incompatible types."""
     if pa.types.is_list(columns):
         yield from split_fields(columns.value_type, path)
     elif pa.types.is_struct(columns):
         names = {column.name for column in columns}
         for column in columns:
-            field = column.name.rstrip("_").removesuffix(f"_{_word(column.type)}")
+            field = column.name.rstrip("_").removesuffix(f"_{_type_suffix(column.type)}")
             if field != column.name.rstrip("_") and field in names:
                 yield path + field, path + column.name
             yield from split_fields(column.type, f"{path}{column.name}.")
 
 
 def leaves(kind: pa.DataType, path: tuple[str, ...] = ()) -> Iterator[tuple[tuple[str, ...], pa.Field]]:
-    """Yields the parts of a nested type that have no parts themselves, or no content so far."""
+    """Yields the leaves of a nested type, including the parts that have had no content yet."""
     for part in _parts(kind):
         if pa.types.is_nested(part.type) and not has_no_content(part):
             yield from leaves(part.type, (*path, part.name))
@@ -208,7 +208,7 @@ def source_name(column: str) -> str | None:
 def names_for(name: str, kind: pa.DataType) -> Iterator[str]:
     """Yields the names that a field's column may have: its own first, then others with the type."""
     yield name
-    other = f"{name}_{_word(kind)}"
+    other = f"{name}_{_type_suffix(kind)}"
     for _ in range(_MAX_NAMES):
         yield other
         other += "_"
@@ -230,9 +230,9 @@ def grown(column: Any, wanted: pa.DataType) -> Any:
     if isinstance(column, dict) or pa.types.is_nested(wanted):
         return None
     name = type_name(wanted)
-    if column == name or (name, column) in _GROWS:
+    if column == name or (name, column) in _PROMOTIONS:
         return column
-    if (column, name) in _GROWS:
+    if (column, name) in _PROMOTIONS:
         return name
     old, new = _DECIMAL.fullmatch(column), _DECIMAL.fullmatch(name)
     if old and new and old[2] == new[2]:
@@ -253,7 +253,7 @@ def _common_number(first: str, second: str) -> str | None:
     names = [_WHOLE_AS_DECIMAL.get(name, name) for name in (first, second)]
     decimals = [(int(match[1]), int(match[2])) for name in names if (match := _DECIMAL.fullmatch(name))]
     if len(decimals) < 2 or {first, second} <= set(_WHOLE):
-        return _COMMON.get(frozenset((first, second)))
+        return _COMMON_NUMBER_TYPES.get(frozenset((first, second)))
     scale = max(scale for _, scale in decimals)
     digits = scale + max(precision - own_scale for precision, own_scale in decimals)
     return f"decimal({digits}, {scale})" if digits <= WHOLE_DECIMAL.precision else None
@@ -264,8 +264,8 @@ def _is_split_number(columns: Sequence[Column], at: int, field: pa.Field) -> boo
     kind = columns[at]["type"]
     if isinstance(kind, dict) or pa.types.is_nested(field.type) or columns[at]["name"] != field.name:
         return False
-    words = {kind.partition("(")[0], _word(field.type)}
-    has_sibling = any(column["name"] == f"{field.name}_{_word(field.type)}" for column in columns)
+    words = {kind.partition("(")[0], _type_suffix(field.type)}
+    has_sibling = any(column["name"] == f"{field.name}_{_type_suffix(field.type)}" for column in columns)
     return has_sibling and "decimal" in words and not words.isdisjoint(_WHOLE)
 
 
@@ -281,7 +281,7 @@ def _is_outgrown(column: Any, wanted: pa.DataType) -> bool:
 
 
 class _Extension:
-    """Numbers the columns that one extension adds."""
+    """One extension of a schema, which assigns IDs to the columns that it adds."""
 
     def __init__(self, schema: TableSchema, types: Mapping[str, pa.DataType], *, siblings: bool) -> None:
         self.last_id = schema.last_id
@@ -303,7 +303,7 @@ class _Extension:
                         break
                 elif self._siblings and _is_split_number(result, at, field):
                     continue
-                elif at not in taken and (column := self._changed(result[at], field, f"{path}{name}")):
+                elif at not in taken and (column := self._widened_column(result[at], field, f"{path}{name}")):
                     result[at] = column
                     taken.add(at)
                     self.places[path + field.name] = name
@@ -328,15 +328,15 @@ class _Extension:
         return True
 
     def _column(self, field: pa.Field, path: str) -> Column | None:
-        """Returns None if no part of the type can be a column."""
-        number, chosen = self._next(), chosen_type(self._types, path)
-        kind = self._numbered(chosen or field.type, f"{path}.")
+        """Creates a field's column, or returns None if no part of its type can be a column."""
+        number, chosen = self._next_id(), chosen_type(self._types, path)
+        kind = self._new_type(chosen or field.type, f"{path}.")
         column = {"id": number, "name": field.name, "required": not field.nullable, "type": kind}
         if chosen is None and has_no_content(field):
             column["doc"] = field.metadata[_DOC].decode()
         return column if kind else None
 
-    def _changed(self, column: Column, field: pa.Field, path: str) -> Column | None:
+    def _widened_column(self, column: Column, field: pa.Field, path: str) -> Column | None:
         """Returns the column, widened to hold the field too, or None if that is impossible."""
         chosen = chosen_type(self._types, path)
         if chosen is not None:
@@ -345,7 +345,7 @@ class _Extension:
             return column
         had_content = "doc" not in column
         column = {name: value for name, value in column.items() if name != "doc"}
-        if kind := self._joined(column["type"], field.type, f"{path}."):
+        if kind := self._common_type(column["type"], field.type, f"{path}."):
             return {**column, "type": kind}
         if self._siblings:
             return self._for_numbers(column, field, path)
@@ -362,27 +362,27 @@ class _Extension:
             return None
         return column if common == column["type"] else self._column(field.with_type(parse_type(common)), path)
 
-    def _joined(self, column: Any, wanted: pa.DataType, path: str) -> Any:
-        """Returns the type for both, or None."""
+    def _common_type(self, column: Any, wanted: pa.DataType, path: str) -> Any:
+        """Returns a type that holds both the column's values and `wanted`, or None if there is none."""
         kind = column["type"] if isinstance(column, dict) else ""
         if kind == "struct" and pa.types.is_struct(wanted):
             return {**column, "fields": self.fields(column["fields"], wanted, path)}
         if kind == "list" and pa.types.is_list(wanted):
-            element = self._joined(column["element"], wanted.value_type, f"{path}element.")
+            element = self._common_type(column["element"], wanted.value_type, f"{path}element.")
             return element and {**column, "element": element}
         if kind == "map" and pa.types.is_map(wanted):
-            value = self._joined(column["value"], wanted.item_type, f"{path}value.")
+            value = self._common_type(column["value"], wanted.item_type, f"{path}value.")
             return value and column["key"] == type_name(wanted.key_type) and {**column, "value": value}
         return grown(column, wanted)
 
-    def _numbered(self, kind: pa.DataType, path: str) -> Any:
-        """Returns Iceberg's JSON of a type whose parts are new, too; None if no part can be a column."""
+    def _new_type(self, kind: pa.DataType, path: str) -> Any:
+        """Returns Iceberg's JSON for a new type, with new field IDs, or None if no part can be a column."""
         if pa.types.is_struct(kind):
             fields = self.fields((), kind, path)
             return {"type": "struct", "fields": fields} if fields else None
         if pa.types.is_map(kind):
-            key, number = self._next(), self._next()
-            value = self._numbered(kind.item_type, f"{path}value.")
+            key, number = self._next_id(), self._next_id()
+            value = self._new_type(kind.item_type, f"{path}value.")
             return value and {
                 "type": "map",
                 "key-id": key,
@@ -392,12 +392,12 @@ class _Extension:
                 "value": value,
             }
         if pa.types.is_list(kind):
-            number = self._next()
-            element = self._numbered(kind.value_type, f"{path}element.")
+            number = self._next_id()
+            element = self._new_type(kind.value_type, f"{path}element.")
             return element and {"type": "list", "element-id": number, "element-required": False, "element": element}
         return type_name(kind)
 
-    def _next(self) -> int:
+    def _next_id(self) -> int:
         self.last_id += 1
         return self.last_id
 
@@ -444,7 +444,7 @@ def _inner_paths(kind: Any, path: str) -> Iterator[str]:
                 yield from _inner_paths(kind[part], f"{path}{part}.")
 
 
-def _word(kind: pa.DataType) -> str:
+def _type_suffix(kind: pa.DataType) -> str:
     """Returns a type's name as a part of a column's name."""
     if pa.types.is_nested(kind):
         return "map" if pa.types.is_map(kind) else "list" if pa.types.is_list(kind) else "struct"

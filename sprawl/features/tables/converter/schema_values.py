@@ -107,7 +107,7 @@ class SchemaValues:
         return set(map(str, {value.schema for value in framed if value is not None} - self._readers.keys()))
 
     def may_be_number(self, framed: Framed) -> bool:
-        """Returns True for a value of 64 bits that begins like the ID of another topic's schema."""
+        """Returns True if a value may be a 64-bit number that only looks as if it began with a schema ID."""
         is_long = framed.header is None and isinstance(framed.schema, int) and len(framed.data) == _LONG_CONTENT_BYTES
         return is_long and framed.schema in self._foreign
 
@@ -154,13 +154,13 @@ class SchemaValues:
         return self._views[writer, reader]
 
     def views(self, schema: TableSchema) -> Iterator[SchemaView]:
-        """Yields the views in which the table has its rows."""
+        """Yields the views with which the table's rows were written."""
         for writer, reader in readers_of(schema.columns).items():
             if writer != EMBEDDED and (view := self.view(writer, reader)):
                 yield view
 
     def settled(self, schema: TableSchema) -> TableSchema:
-        """Returns the table's schema for the newest versions. It has renewed columns if rows must change."""
+        """Returns the table's schema for the newest schema versions, with new columns if rows must be rewritten."""
         recorded = readers_of(schema.columns)
         newest = dict(recorded)
         outdated = set(self._misplaced_columns(schema))
@@ -202,7 +202,7 @@ class SchemaValues:
         return placed(schema, _with_column_names(view.shape), siblings=True, types=self._types)[1]
 
     def _misplaced_columns(self, schema: TableSchema) -> Iterator[str]:
-        """Yields the columns in which earlier releases have decimals as text, or values beside their chosen column."""
+        """Yields the columns in which earlier releases stored decimals as text, or bypassed a configured column."""
         columns = value_type(schema)
         shapes = [_with_column_names(view.shape) for view in self.views(schema)]
 

@@ -61,7 +61,7 @@ class Simple(NamedTuple):
 
     @property
     def only_numbers(self) -> Simple:
-        """Returns the same without other values, if there are numbers."""
+        """Returns only the numeric kinds, if there are any."""
         return Simple(self.kinds & _NUMBERS, self.numbers) if self.numbers else self
 
     @property

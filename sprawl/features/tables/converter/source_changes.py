@@ -26,10 +26,13 @@ def source_tables(kafka: pa.StructArray) -> set[str]:
 
 
 class SourceChangeScan:
-    """Call `add_truncations` with all new rows, then `scan` with all rows, and then `result`."""
+    """Finds truncated rows and key changes in an upsert table.
+
+    Call `add_truncations` with all new rows, then `scan` with all rows, and then `result`.
+    """
 
     def __init__(self, stored: SourceChanges, keys: ColumnIdentities, sources: Set[str]) -> None:
-        """`sources` names the source tables of all rows by the time of the first `scan`."""
+        """Starts a scan. By the first call of `scan`, `sources` must name the source tables of all rows."""
         self._stored = stored
         self._keys = keys
         self._sources = sources
@@ -124,5 +127,8 @@ def _capture_times(kafka: pa.StructArray) -> pa.Array:
 
 
 def _sources(kafka: pa.StructArray) -> pa.Array:
-    """Files of release 0.9.0 lack the column, and so do those without any event that names its table."""
+    """Returns each row's source table.
+
+    The column is missing in files of release 0.9.0, and in files in which no event names its table.
+    """
     return kafka.field(SOURCE) if SOURCE in kafka.type.names else pa.nulls(len(kafka), pa.string())

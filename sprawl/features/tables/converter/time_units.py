@@ -35,7 +35,7 @@ class TimeUnits:
 
     def units(self) -> dict[Path, int]:
         """Returns the unit of each column whose rows have read numbers as times."""
-        return {path: unit for path in self._paths if (unit := self._counts(path).unit)}
+        return {path: unit for path in self._paths if (unit := self._counts_at(path).unit)}
 
     def with_times(self, documents: Sequence[dict[str, Any]]) -> Sequence[dict[str, Any]]:
         """Returns copies that have times in place of numbers. A number beyond the calendar stays."""
@@ -43,14 +43,14 @@ class TimeUnits:
             numbers = [number for document in documents for number in _numbers(document, path)]
             if not numbers:
                 continue
-            counts = self._counts(path)
+            counts = self._counts_at(path)
             if not counts.unit and any(numbers):
                 votes = Counter(counts.by_unit) + Counter(unit_of(number) for number in numbers if number)
                 counts.unit = FieldCounts(by_unit=votes).commonest_unit()
-            documents = [_changed(document, path, 0, counts.unit or 1) for document in documents]
+            documents = [_convert_at_path(document, path, 0, counts.unit or 1) for document in documents]
         return documents
 
-    def _counts(self, path: Path) -> FieldCounts:
+    def _counts_at(self, path: Path) -> FieldCounts:
         counts = self._kinds.root
         for step in path:
             if step is None:
@@ -62,9 +62,9 @@ class TimeUnits:
 
 
 def with_numbers(row: dict[str, Any], units: Mapping[Path, int]) -> dict[str, Any]:
-    """Returns a row with the numbers that its times were made of."""
+    """Converts a row's times back to the numbers from which they were parsed."""
     for path, unit in units.items():
-        row = _changed(row, path, unit, 0)
+        row = _convert_at_path(row, path, unit, 0)
     return row
 
 
@@ -93,12 +93,12 @@ def _numbers(value: Any, path: Path) -> Iterator[float]:
         yield from _numbers(value.get(path[0]), path[1:])
 
 
-def _changed(value: Any, path: Path, numbers_in: int, times_in: int) -> Any:
-    """Turns the times at a path into numbers of the unit `numbers_in`, or the numbers of `times_in` into times."""
+def _convert_at_path(value: Any, path: Path, numbers_in: int, times_in: int) -> Any:
+    """Converts the times at a path to numbers in the unit `numbers_in`, or its numbers in `times_in` to times."""
     if path and path[0] is None and isinstance(value, list):
-        return [_changed(item, path[1:], numbers_in, times_in) for item in value]
+        return [_convert_at_path(item, path[1:], numbers_in, times_in) for item in value]
     if path and isinstance(value, dict) and path[0] in value:
-        return {**value, path[0]: _changed(value[path[0]], path[1:], numbers_in, times_in)}
+        return {**value, path[0]: _convert_at_path(value[path[0]], path[1:], numbers_in, times_in)}
     if not path and numbers_in and isinstance(value, datetime):
         parts = (value.replace(tzinfo=UTC) - _EPOCH) // _MICROSECOND * numbers_in
         return parts / _MICROSECONDS if parts % _MICROSECONDS else parts // _MICROSECONDS

@@ -40,7 +40,7 @@ class MarkedTombstones:
         """Marks the tombstones of a Parquet file that lie before the `ends` of their partitions."""
         recorded = later = 0
         for kafka in key_columns(content):
-            for rank, key, offset in self._ranked(kafka.filter(kafka.field("tombstone"))):
+            for rank, key, offset in self._key_ranks(kafka.filter(kafka.field("tombstone"))):
                 if key is None:
                     continue
                 if rank.partition >= len(ends) or offset >= ends[rank.partition]:
@@ -57,7 +57,7 @@ class MarkedTombstones:
         has_keys = False
         for kafka in key_columns(content):
             is_marked = pa.array([key in self._ranks for key in self._keys.of_rows(kafka).to_pylist()], pa.bool_())
-            for rank, key, offset in self._ranked(kafka.filter(is_marked)):
+            for rank, key, offset in self._key_ranks(kafka.filter(is_marked)):
                 has_keys = True
                 if rank.partition != self._ranks[key].partition and rank < self._ranks[key]:
                     self._erase_up_to(rank.partition, key, offset)
@@ -68,19 +68,19 @@ class MarkedTombstones:
 
     def erase_rows_of(self, content: Buffer) -> bool:
         """Returns True if a Parquet file has rows that must be erased."""
-        return not all(all(self._stay(kafka)) for kafka in key_columns(content))
+        return not all(all(self._surviving_rows(kafka)) for kafka in key_columns(content))
 
     def kept(self, rows: pa.StructArray) -> pa.StructArray:
-        return rows.filter(pa.array(self._stay(rows.field(KAFKA)), pa.bool_()))
+        return rows.filter(pa.array(self._surviving_rows(rows.field(KAFKA)), pa.bool_()))
 
-    def _stay(self, kafka: pa.StructArray) -> list[bool]:
-        return [offset > self._offsets.get((partition, key), -1) for partition, key, offset in self._places(kafka)]
+    def _surviving_rows(self, kafka: pa.StructArray) -> list[bool]:
+        return [offset > self._offsets.get((partition, key), -1) for partition, key, offset in self._key_offsets(kafka)]
 
-    def _places(self, kafka: pa.StructArray) -> Iterator[tuple[int, bytes | None, int]]:
+    def _key_offsets(self, kafka: pa.StructArray) -> Iterator[tuple[int, bytes | None, int]]:
         columns = (kafka.field("partition"), self._keys.of_rows(kafka), kafka.field("offset"))
         return zip(*(column.to_pylist() for column in columns), strict=True)
 
-    def _ranked(self, kafka: pa.StructArray) -> Iterator[tuple[KeyRank, bytes | None, int]]:
+    def _key_ranks(self, kafka: pa.StructArray) -> Iterator[tuple[KeyRank, bytes | None, int]]:
         times = kafka.field("timestamp").cast(pa.int64()).fill_null(-1).to_pylist()
-        for time, (partition, key, offset) in zip(times, self._places(kafka), strict=True):
+        for time, (partition, key, offset) in zip(times, self._key_offsets(kafka), strict=True):
             yield KeyRank(time, partition), key, offset

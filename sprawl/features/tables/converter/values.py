@@ -39,7 +39,7 @@ FEW_VALUES: Final = 50
 """This many values are faster to parse one by one, because each Arrow call has 0.7 ms of overhead."""
 _RARE_FIELDS: Final = 10_000
 """Further fields that are counted within one call, before the rarest are forgotten."""
-_SEARCHED: Final = 500
+_MIN_BISECTED_RECORDS: Final = 500
 """Below this count, all values are parsed one by one if any of them is irregular."""
 _INFERRING_MODES: Final = (TableMode.AUTO, TableMode.UPSERT)
 
@@ -105,7 +105,7 @@ class ValueColumns:
         self.schemas = SchemaValues(types, connect_types=connect_types or self._upserts, value_format=self._format)
         self._mode = mode
         self._json = JsonColumns(types)
-        self._few_are_unusual = False
+        self._should_bisect = False
         """True if the last records had few unusual values, so that it pays to look for them."""
 
     def learn(self, objects: Sequence[dict[str, Any]], schema: TableSchema) -> TableSchema:
@@ -113,7 +113,7 @@ class ValueColumns:
         return self._json.learn(objects, objects, schema)
 
     def settled(self, schema: TableSchema) -> TableSchema:
-        """Returns the schema with the types that all values of JSON demand."""
+        """Returns the schema with the column types that fit all JSON values so far."""
         fixed = {column_name(field.name) for view in self.schemas.views(schema) for field in view.shape}
         schema = with_commonest_fields(schema, self.kinds.root, self._types, fixed)
         columns = self.kinds.outdated(schema, self._types, fixed)
@@ -125,12 +125,12 @@ class ValueColumns:
         return in_order_of(settled, schema) if has_room else schema
 
     def convert(self, records: RecordColumns, schema: TableSchema) -> ConvertedValues:
-        converted = self._together(records, schema)
-        if converted is None and self._few_are_unusual:
-            converted = self._in_halves(records, schema)
+        converted = self._convert_in_bulk(records, schema)
+        if converted is None and self._should_bisect:
+            converted = self._convert_by_bisection(records, schema)
         if converted is None:
-            converted = self._one_by_one(records, schema)
-        self._few_are_unusual = converted.unusual * _SEARCHED <= len(records)
+            converted = self._convert_each(records, schema)
+        self._should_bisect = converted.unusual * _MIN_BISECTED_RECORDS <= len(records)
         for document in converted.documents:
             if isinstance(document, dict):
                 self.kinds.add(document)
@@ -140,21 +140,21 @@ class ValueColumns:
         self.kinds.forget_rare_fields(converted.schema)
         return converted
 
-    def _in_halves(self, records: RecordColumns, schema: TableSchema) -> ConvertedValues | None:
+    def _convert_by_bisection(self, records: RecordColumns, schema: TableSchema) -> ConvertedValues | None:
         """Reads unusual values one by one, and the others together. Returns None if the schema needs a new column,
         because its type depends on all values."""
-        if len(records) < _SEARCHED:
-            few = self._one_by_one(records, schema)
+        if len(records) < _MIN_BISECTED_RECORDS:
+            few = self._convert_each(records, schema)
             return few if few.schema is schema else None
         halves = []
         for half in records.split(len(records) // 2):
-            converted = self._together(half, schema) or self._in_halves(half, schema)
+            converted = self._convert_in_bulk(half, schema) or self._convert_by_bisection(half, schema)
             if converted is None:
                 return None
             halves.append(converted)
         return halves[0].followed_by(halves[1])
 
-    def _together(self, records: RecordColumns, schema: TableSchema) -> ConvertedValues | None:
+    def _convert_in_bulk(self, records: RecordColumns, schema: TableSchema) -> ConvertedValues | None:
         """Parses all values in bulk, or returns None if any of them is irregular."""
         values = records.values
         names = {column["name"] for column in schema.columns}
@@ -170,7 +170,7 @@ class ValueColumns:
                 return ConvertedValues(schema, rows, documents=[rows])
         return None
 
-    def _one_by_one(self, records: RecordColumns, schema: TableSchema) -> ConvertedValues:
+    def _convert_each(self, records: RecordColumns, schema: TableSchema) -> ConvertedValues:
         rows: list[dict[str, Any]] = [{} for _ in records.values]
         objects: dict[int, dict[str, Any]] = {}
         typed: dict[int, tuple[dict[str, Any], SchemaView]] = {}

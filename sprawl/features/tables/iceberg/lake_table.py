@@ -62,12 +62,12 @@ _DIRECTORIES: Final = ("data", "metadata", _DELETED)
 _MAX_MANIFESTS: Final = 100
 """Above this count, manifests are merged, because each commit reads and writes their list."""
 _FILES_PER_MANIFEST: Final = 1000
-_YOUNG_MS: Final = 86_400_000
+_ORPHAN_GRACE_MS: Final = 86_400_000
 """Grace period for unreferenced files, because rewriting all files for a renewed column can take hours."""
 _KEPT_VERSIONS: Final = 20
-_READERS_MS: Final = 3_600_000
+_MANIFEST_GRACE_MS: Final = 3_600_000
 """Minimum age of a manifest that is deleted."""
-_READ_AT_ONCE: Final = 16
+_MAX_CONCURRENT_READS: Final = 16
 _ATTEMPT_SECONDS: Final = 300.0
 """Maximum time between reading the latest version and committing the next. Recent objects are kept much longer, so that
 the next version never references deleted ones."""
@@ -141,7 +141,7 @@ class LakeTable:
         self._known = {} if known is None else known
         self.snapshot_age_ms = SNAPSHOT_AGE_MS
         """Age at which snapshots expire."""
-        self._texts: dict[tuple[int, int, str], str] = {}
+        self._snapshot_json: dict[tuple[int, int, str], str] = {}
         """JSON of the snapshots of the last version, by id, time and offsets."""
 
     async def newest(self) -> TableVersion | None:
@@ -203,7 +203,7 @@ class LakeTable:
     async def files(self, version: TableVersion) -> list[ManifestEntry]:
         """Returns the data files in the order of their rows. Raises `StoreError`."""
         manifests = await self._manifests(version)
-        entries = await _each(self._entries, manifests)
+        entries = await _read_concurrently(self._entries, manifests)
         self._known.clear()
         self._known.update(zip((manifest["manifest_path"] for manifest in manifests), entries, strict=True))
         return sorted((entry for some in entries for entry in some), key=lambda entry: entry.sequence)
@@ -217,11 +217,11 @@ class LakeTable:
         used = await self._used_names(version)
         now_ms = self._runtime.clock.expiry_ms()
         oldest_ms = min((snapshot["timestamp-ms"] for snapshot in version.content["snapshots"]), default=0)
-        files_before_ms = now_ms - _YOUNG_MS
-        manifests_before_ms = max(files_before_ms, min(oldest_ms, now_ms) - _READERS_MS)
-        await self._raise_hint(version.number)  # its writer may have died before
+        files_before_ms = now_ms - _ORPHAN_GRACE_MS
+        manifests_before_ms = max(files_before_ms, min(oldest_ms, now_ms) - _MANIFEST_GRACE_MS)
+        await self._advance_hint(version.number)  # its writer may have died before
 
-        def is_needless(stored: ListedObject) -> bool:
+        def is_obsolete(stored: ListedObject) -> bool:
             if number := _VERSION.fullmatch(stored.key):
                 return int(number[1]) <= version.number - _KEPT_VERSIONS
             before_ms = manifests_before_ms if stored.key.endswith(".avro") else files_before_ms
@@ -230,8 +230,8 @@ class LakeTable:
         gone = [
             stored.key
             for directory in _DIRECTORIES
-            async for stored in self._listed(f"{directory}/")
-            if is_needless(stored)
+            async for stored in self._list_objects(f"{directory}/")
+            if is_obsolete(stored)
         ]
         await self.delete_files(gone)
         return len(gone)
@@ -239,9 +239,15 @@ class LakeTable:
     async def _used_names(self, version: TableVersion) -> set[str]:
         lists = [snapshot["manifest-list"] for snapshot in version.content["snapshots"]]
         manifests = {
-            manifest["manifest_path"]: manifest for some in await _each(self._listed_in, lists) for manifest in some
+            manifest["manifest_path"]: manifest
+            for some in await _read_concurrently(self._read_manifest_list, lists)
+            for manifest in some
         }
-        files = {entry.file.path for some in await _each(self._entries, list(manifests.values())) for entry in some}
+        files = {
+            entry.file.path
+            for some in await _read_concurrently(self._entries, list(manifests.values()))
+            for entry in some
+        }
         return {path.rsplit("/", 1)[1] for path in (*lists, *manifests, *files)} | {_HINT}
 
     @property
@@ -250,12 +256,12 @@ class LakeTable:
 
     async def stored_files(self) -> list[str]:
         """Returns the keys of all data files, whether a snapshot names them or not. Raises `StoreError`."""
-        return [stored.key async for stored in self._listed("data/")]
+        return [stored.key async for stored in self._list_objects("data/")]
 
     async def unused_files(self, version: TableVersion) -> list[str]:
         """Returns the keys of data files that no snapshot references, including recent ones. Raises `StoreError`."""
         used = await self._used_names(version)
-        return [stored.key async for stored in self._listed("data/") if stored.key.rsplit("/", 1)[1] not in used]
+        return [stored.key async for stored in self._list_objects("data/") if stored.key.rsplit("/", 1)[1] not in used]
 
     async def announce_sweep(self, base: TableVersion) -> bool:
         """Adds the version after `base`. Returns False if another writer committed first. Raises `StoreError`."""
@@ -268,15 +274,15 @@ class LakeTable:
     async def delete(self) -> None:
         """Deletes the table with all its objects. Raises `StoreError`."""
         for directory in (_DELETED, "data", "metadata"):  # while there is metadata, the next attempt finds the table
-            await self.delete_files([stored.key async for stored in self._listed(f"{directory}/")])
+            await self.delete_files([stored.key async for stored in self._list_objects(f"{directory}/")])
 
     async def add(self, base: TableVersion, change: TableChange) -> TableVersion | None:
         """Commits and returns the version after `base`; None if another writer committed first. Raises `StoreError`."""
-        version = await self._changed(base, change)
+        version = await self._version_with(base, change)
         in_time = self._runtime.clock.monotonic() - self._checked_at < _ATTEMPT_SECONDS
         return version if in_time and await self._add(version) else None
 
-    async def _changed(self, base: TableVersion, change: TableChange) -> TableVersion:
+    async def _version_with(self, base: TableVersion, change: TableChange) -> TableVersion:
         assert change.deletes is not None or base.live_rows == base.rows, "deleted rows must not return"
         base = base.with_schema(change.schema)
         snapshot_id, sequence = int.from_bytes(self._runtime.token_bytes(8)) >> 2, base.sequence + 1
@@ -350,12 +356,14 @@ class LakeTable:
 
     async def _manifests(self, version: TableVersion, content: int = DATA) -> list[dict[str, Any]]:
         """Returns the manifests that have live files."""
-        manifests = [] if version.snapshot is None else await self._listed_in(version.snapshot["manifest-list"])
+        manifests = (
+            [] if version.snapshot is None else await self._read_manifest_list(version.snapshot["manifest-list"])
+        )
         return [
             manifest for manifest in manifests if manifest["content"] == content and not manifest["deleted_files_count"]
         ]
 
-    async def _listed_in(self, path: str) -> list[dict[str, Any]]:
+    async def _read_manifest_list(self, path: str) -> list[dict[str, Any]]:
         return read_manifest_list(await self._get(path))
 
     async def _entries(self, manifest: Mapping[str, Any]) -> list[ManifestEntry]:
@@ -370,7 +378,7 @@ class LakeTable:
         except PreconditionFailed:
             return False
         await self._verify_store()
-        if await self._raise_hint(version.number) >= version.number + _KEPT_VERSIONS:
+        if await self._advance_hint(version.number) >= version.number + _KEPT_VERSIONS:
             return False  # the number may have been free because its version was deleted
         self._newest = version
         if version.number > _KEPT_VERSIONS:
@@ -381,16 +389,18 @@ class LakeTable:
         return True
 
     def _encoded(self, version: TableVersion) -> bytes:
-        """Encodes only the new snapshots: with a commit each second, there are thousands of the last hour."""
+        """Encodes a version, and reuses the JSON of known snapshots, of which there can be thousands."""
         snapshots = {
             (snapshot["snapshot-id"], snapshot["timestamp-ms"], snapshot["summary"][OFFSETS]): snapshot
             for snapshot in version.content["snapshots"]
         }
-        self._texts = {known: self._texts.get(known) or json.dumps(snapshot) for known, snapshot in snapshots.items()}
+        self._snapshot_json = {
+            known: self._snapshot_json.get(known) or json.dumps(snapshot) for known, snapshot in snapshots.items()
+        }
         others = {name: value for name, value in version.content.items() if name != "snapshots"}
-        return joined(others, list(self._texts.values())).encode()
+        return joined(others, list(self._snapshot_json.values())).encode()
 
-    async def _raise_hint(self, number: int) -> int:
+    async def _advance_hint(self, number: int) -> int:
         """Advances the version hint for readers, and returns it. Another writer may have stored a higher number."""
         key = f"{self._place}/metadata/{_HINT}"
         while True:
@@ -413,10 +423,10 @@ class LakeTable:
             return 0
 
     async def _highest_listed(self) -> int:
-        matches = [_VERSION.fullmatch(stored.key) async for stored in self._listed("metadata/")]
+        matches = [_VERSION.fullmatch(stored.key) async for stored in self._list_objects("metadata/")]
         return max((int(match[1]) for match in matches if match), default=0)
 
-    async def _listed(self, directory: str) -> AsyncIterator[ListedObject]:
+    async def _list_objects(self, directory: str) -> AsyncIterator[ListedObject]:
         after = None
         while True:
             page = await self._store.list(f"{self._place}/{directory}", after=after)
@@ -469,9 +479,9 @@ def _operation(change: TableChange) -> str:
     return "replace" if change.files else "delete"
 
 
-async def _each(read: Callable[[T], Awaitable[R]], items: Sequence[T]) -> list[R]:
-    """Reads several objects concurrently: a table with a commit each second has thousands, and its writer waits."""
+async def _read_concurrently(read: Callable[[T], Awaitable[R]], items: Sequence[T]) -> list[R]:
+    """Reads objects concurrently, because a table with a commit each second has thousands, and its writer waits."""
     results: list[R] = []
-    for at in range(0, len(items), _READ_AT_ONCE):
-        results += await asyncio.gather(*map(read, items[at : at + _READ_AT_ONCE]))
+    for at in range(0, len(items), _MAX_CONCURRENT_READS):
+        results += await asyncio.gather(*map(read, items[at : at + _MAX_CONCURRENT_READS]))
     return results

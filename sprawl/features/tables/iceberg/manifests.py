@@ -24,7 +24,7 @@ DELETED: Final = 2
 DATA: Final = 0
 POSITION_DELETES: Final = 1
 """The content of a file, and of its manifest."""
-_TURN: Final = 32
+_FILES_PER_YIELD: Final = 32
 """Files per iteration of the event loop. A manifest with 1,000 takes 10 ms to read and 23 ms to write."""
 
 
@@ -120,7 +120,7 @@ async def write_manifest(
     deleted: bool = False,
     content: int = DATA,
 ) -> bytes:
-    """Returns a manifest of the snapshot that adds it. `deleted`: the snapshot removes these files."""
+    """Encodes a manifest of the files that a snapshot adds, or that it removes if `deleted` is set."""
     records: Iterable[dict[str, Any]] = (
         {
             "status": DELETED if deleted else ADDED if entry.snapshot_id == snapshot_id else EXISTING,
@@ -149,14 +149,14 @@ async def write_manifest(
         "format-version": "2",
         "content": "data" if content == DATA else "deletes",
     }
-    return await _written(_ENTRY, records, described)
+    return await _encode_avro(_ENTRY, records, described)
 
 
 async def read_manifest(data: bytes) -> list[ManifestEntry]:
     """Returns the files in a manifest that Sprawl wrote."""
     found = []
     each: Any
-    async for each in cooperatively(fastavro.reader(io.BytesIO(data)), _TURN):
+    async for each in cooperatively(fastavro.reader(io.BytesIO(data)), _FILES_PER_YIELD):
         file = each["data_file"]
         described = DataFile(
             file["record_count"],
@@ -204,7 +204,7 @@ def listed(
 
 async def write_manifest_list(manifests: Sequence[Mapping[str, Any]], snapshot_id: int, sequence: int) -> bytes:
     described = {"snapshot-id": str(snapshot_id), "sequence-number": str(sequence), "format-version": "2"}
-    return await _written(_LISTED, manifests, described)
+    return await _encode_avro(_LISTED, manifests, described)
 
 
 def read_manifest_list(data: bytes) -> list[dict[str, Any]]:
@@ -212,10 +212,10 @@ def read_manifest_list(data: bytes) -> list[dict[str, Any]]:
     return list(found)
 
 
-async def _written(schema: Any, records: Iterable[Any], described: Mapping[str, str]) -> bytes:
+async def _encode_avro(schema: Any, records: Iterable[Any], described: Mapping[str, str]) -> bytes:
     out = io.BytesIO()
     writer = fastavro.write.Writer(out, schema, metadata=dict(described), codec="deflate")
-    async for record in cooperatively(records, _TURN):
+    async for record in cooperatively(records, _FILES_PER_YIELD):
         writer.write(record)
     writer.flush()
     return out.getvalue()

@@ -46,7 +46,7 @@ _COUNTED_FIELDS: Final = 100
 SNAPSHOT_AGE: Final = "history.expire.max-snapshot-age-ms"
 """Iceberg's property for the age at which snapshots expire."""
 SNAPSHOT_AGE_MS: Final = 432_000_000
-_FEWEST_SNAPSHOTS: Final = 100
+_MIN_SNAPSHOTS: Final = 100
 _MAX_SNAPSHOTS: Final = 3000
 """Two days with a commit each minute. Each commit writes all of them, and each query reads them: 400 bytes each."""
 
@@ -175,7 +175,7 @@ class TableVersion:
 
     @property
     def layout(self) -> TableLayout | None:
-        """Returns None until the first commit."""
+        """Returns the table's layout, or None before the first commit."""
         return None if self.snapshot is None else TableLayout(self.content["properties"].get(LAYOUT, "records"))
 
     @property
@@ -216,7 +216,7 @@ class TableVersion:
 
     @property
     def fitted(self) -> int:
-        """Returns the sequence number up to which files have renewed columns."""
+        """Returns the sequence number up to which all files have been migrated to the current columns."""
         return int(self.content["properties"].get(FITTED, 0))
 
     @property
@@ -264,9 +264,9 @@ class TableVersion:
         }
         if snapshots:
             added["parent-snapshot-id"] = snapshots[-1]["snapshot-id"]
-            snapshots[-1] = _outdated(snapshots[-1], snapshot.positions)
+            snapshots[-1] = _without_outdated_positions(snapshots[-1], snapshot.positions)
         snapshots.append(added)
-        newest = len(snapshots) - _FEWEST_SNAPSHOTS
+        newest = len(snapshots) - _MIN_SNAPSHOTS
         kept = [
             each
             for at, each in enumerate(snapshots[-_MAX_SNAPSHOTS:], max(0, len(snapshots) - _MAX_SNAPSHOTS))
@@ -298,7 +298,7 @@ class TableVersion:
         )
 
     def _counts(self, rest: Mapping[str, int]) -> dict[str, str]:
-        """Returns the new properties. They have the fields with most values only, because names can be data."""
+        """Returns the properties with the new counts, for the most common fields only, because names can be data."""
         found = {FITTED: str(self.sequence + 1)}
         if rest:
             counts = Counter(self.rest)
@@ -331,7 +331,7 @@ class TableVersion:
 
 
 def until(latest_ms: int, snapshots: Iterable[Mapping[str, Any]]) -> list[Mapping[str, Any]]:
-    """Returns snapshots, or entries of their log, with no time later than this."""
+    """Returns snapshots, or snapshot log entries, with their timestamps capped at `latest_ms`."""
     return [
         snapshot if snapshot["timestamp-ms"] <= latest_ms else {**snapshot, "timestamp-ms": latest_ms}
         for snapshot in snapshots
@@ -342,7 +342,7 @@ def _positions(summary: Mapping[str, str]) -> dict[int, Position]:
     return {int(partition): Position(*each) for partition, each in json.loads(summary.get(OFFSETS, "{}")).items()}
 
 
-def _outdated(snapshot: Mapping[str, Any], newer: Positions) -> Mapping[str, Any]:
+def _without_outdated_positions(snapshot: Mapping[str, Any], newer: Positions) -> Mapping[str, Any]:
     """Returns a snapshot without the positions for which `common_position` has a newer one.
 
     Each commit writes all snapshots, and each query reads them. Those of 1,000 partitions have 20 KB.

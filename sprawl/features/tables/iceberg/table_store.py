@@ -28,9 +28,9 @@ from sprawl.base.runtime import Buffer, Runtime
 
 R = TypeVar("R")
 OpenStore = Callable[[str, Runtime], Awaitable[ObjectStore]]
-_OF_AWS: Final = re.compile(r".*\.amazonaws\.com(\.cn)?")
+_AWS_HOST: Final = re.compile(r".*\.amazonaws\.com(\.cn)?")
 _LOCK: Final = ".lock"
-_LOCK_PAUSE: Final = 0.01
+_LOCK_RETRY_SECONDS: Final = 0.01
 
 
 async def open_table_store(url: str, runtime: Runtime, opened: OpenStore = open_store) -> TableStore:
@@ -75,7 +75,7 @@ async def reader_settings(store: TableStore) -> dict[str, str]:
         return {}
     endpoint, region = place
     found = {"s3.region": region, "client.region": region} if region else {}
-    if _OF_AWS.fullmatch(urlsplit(endpoint).hostname or ""):
+    if _AWS_HOST.fullmatch(urlsplit(endpoint).hostname or ""):
         return found  # readers find it by the region
     return {**found, "s3.endpoint": endpoint, "s3.path-style-access": "true"}
 
@@ -169,7 +169,7 @@ class TableDirectory:
         return None
 
     def _info(self, key: str, data: Buffer | None = None) -> ObjectInfo:
-        """Reads the file unless its content is given: only small ones are asked for."""
+        """Returns an object's metadata. It reads the file unless the content is given, so it suits only small files."""
         path = f"{self._root}/{key}"
         data = self._files.read_bytes(path) if data is None else data
         return ObjectInfo(key, len(data), f"{checksum(data):08x}", self._files.modified_ms(path))
@@ -179,7 +179,7 @@ class TableDirectory:
             try:
                 release = await self._runtime.in_thread(lambda: self._files.lock(f"{self._root}/{_LOCK}"))
             except BlockingIOError:
-                await sleep(_LOCK_PAUSE * (0.5 + self._runtime.rng.random()))
+                await sleep(_LOCK_RETRY_SECONDS * (0.5 + self._runtime.rng.random()))
                 continue
             try:
                 return await self._runtime.in_thread(change)

@@ -28,7 +28,7 @@ _NAMES: Final = "topic-ids/"
 """Prefix of the objects that have the name of a topic's table, by topic ID."""
 _TOPIC_NAME: Final = re.compile(r"[A-Za-z0-9._-]+")
 _ID_DIGITS: Final = 8
-_REMEMBERED: Final = 64
+_CACHED_LOCATIONS: Final = 64
 """Number of table locations whose manifests are cached, four per topic. Each query reopens its tables."""
 
 
@@ -54,12 +54,14 @@ class TopicTable:
 
         Raises `StoreError`.
         """
-        return await _created(self.invalid, INVALID_RECORDS, {})
+        return await _open_or_create(self.invalid, INVALID_RECORDS, {})
 
     async def change(self, change: TableChange) -> TableVersion | None:
-        """Returns the new version; None if another writer has changed the rows in question, or may have deleted the
-        new files. Raises `StoreError`."""
-        while change.applies_to(base := await self.settled()) and await self._has(base, change.removed):
+        """Commits a change, and returns the new version. Raises `StoreError`.
+
+        Returns None if another writer has changed the same rows, or may have deleted the new files.
+        """
+        while change.applies_to(base := await self.settled()) and await self._has_files(base, change.removed):
             if base.sweeps != self._sweeps:
                 return None
             if (version := await self.rows.add(base, change)) is not None:
@@ -89,8 +91,8 @@ class TopicTable:
         await self.invalid.delete()
         await self.rows.delete()
 
-    async def _has(self, version: TableVersion, files: Sequence[ManifestEntry]) -> bool:
-        """Returns False if another writer has merged some of the files."""
+    async def _has_files(self, version: TableVersion, files: Sequence[ManifestEntry]) -> bool:
+        """Returns True if the version still has all these files, which another writer may have merged."""
         return not files or {file.file.path for file in files} <= {
             each.file.path for each in await self.rows.files(version)
         }
@@ -127,7 +129,7 @@ class Lake:
         self._verify = verify
         self._location = location
         self._runtime = runtime
-        self._known: Callable[[str], KnownManifests] = lru_cache(_REMEMBERED)(lambda _: {})
+        self._known: Callable[[str], KnownManifests] = lru_cache(_CACHED_LOCATIONS)(lambda _: {})
 
     async def open(self, topic: str, topic_id: UUID | None) -> TopicTable:
         """Opens the table of a topic, or creates it. A later topic of the same name gets a table of its own.
@@ -137,8 +139,8 @@ class Lake:
         if (existing := await self.find(topic, topic_id)) is not None:
             return existing  # an earlier location may have become free
         known = str(topic_id or "")
-        for table in self._places(topic, known):
-            if _is_of(await _created(table.rows, NEW_TABLE, {TOPIC_ID: known}), known):
+        for table in self._candidate_tables(topic, known):
+            if _belongs_to_topic(await _open_or_create(table.rows, NEW_TABLE, {TOPIC_ID: known}), known):
                 break
         return table
 
@@ -166,8 +168,8 @@ class Lake:
             return None
 
     async def _find_named(self, name: str, topic_id: str) -> TopicTable | None:
-        for table in self._places(name, topic_id) if _TOPIC_NAME.fullmatch(name) else ():
-            if _is_of(await table.rows.newest(), topic_id):
+        for table in self._candidate_tables(name, topic_id) if _TOPIC_NAME.fullmatch(name) else ():
+            if _belongs_to_topic(await table.rows.newest(), topic_id):
                 return table
         return None
 
@@ -175,8 +177,8 @@ class Lake:
         """Deletes the table of a deleted topic, if it is still there. Raises `StoreError`."""
         former = await self._former_name(str(topic_id))
         for name in dict.fromkeys((topic, former or topic)):
-            for table in self._places(name, str(topic_id)) if _TOPIC_NAME.fullmatch(name) else ():
-                if _is_of(await table.rows.newest(), str(topic_id)):
+            for table in self._candidate_tables(name, str(topic_id)) if _TOPIC_NAME.fullmatch(name) else ():
+                if _belongs_to_topic(await table.rows.newest(), str(topic_id)):
                     await table.delete()
         if former is not None:
             await delete_objects(self.store, [f"{_NAMES}{topic_id}"], self._confirm)
@@ -192,17 +194,17 @@ class Lake:
             verify=self._verify,
         )
 
-    def _places(self, topic: str, topic_id: str) -> list[TopicTable]:
+    def _candidate_tables(self, topic: str, topic_id: str) -> list[TopicTable]:
         """Returns the places where the table of a topic may be."""
         names = (topic, f"{topic}-{topic_id[:_ID_DIGITS]}")
         return [TopicTable(self.table(f"topics/{name}"), self.table(f"invalid/{name}")) for name in names]
 
 
-async def _created(table: LakeTable, schema: TableSchema, properties: dict[str, str]) -> TableVersion:
+async def _open_or_create(table: LakeTable, schema: TableSchema, properties: dict[str, str]) -> TableVersion:
     return await table.newest() or await table.create(schema, properties)
 
 
-def _is_of(version: TableVersion | None, topic_id: str) -> bool:
+def _belongs_to_topic(version: TableVersion | None, topic_id: str) -> bool:
     return version is not None and version.content["properties"].get(TOPIC_ID) == topic_id
 
 

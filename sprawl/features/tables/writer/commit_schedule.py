@@ -18,11 +18,11 @@ Q = TypeVar("Q")
 Ends = Mapping[int, int]
 """Exclusive end offsets, by partition."""
 
-_BETWEEN_QUERIES: Final = 5.0
+_MIN_QUERY_COMMIT_INTERVAL: Final = 5.0
 """Shortest time in seconds between two commits for queries."""
 _IDLE_SHARE: Final = 0.1
 """Part of the target lag that may pass between two polls."""
-_NOWHERE: Final = Position(0, -1)
+_PARTITION_START: Final = Position(0, -1)
 """The beginning of a partition."""
 
 
@@ -47,7 +47,7 @@ class UnwrittenBatch:
         self.start = self.positions
 
     @property
-    def has_news(self) -> bool:
+    def has_changes(self) -> bool:
         """Returns True if there is anything to commit."""
         return bool(self.rows or self.gaps)
 
@@ -58,12 +58,14 @@ class UnwrittenBatch:
             file, batches = self.taking.file, self.taking.batches
             last = max((each.next_offset for _, each in headers(batches)), default=0) if file is None else file.end
             ends[self.taking.partition] = last if self.taking.end is None else min(last, self.taking.end)
-        found = {partition: range(self.start.get(partition, _NOWHERE).offset, end) for partition, end in ends.items()}
+        found = {
+            partition: range(self.start.get(partition, _PARTITION_START).offset, end) for partition, end in ends.items()
+        }
         return {partition: each for partition, each in found.items() if each}
 
 
 class CommitSchedule(Generic[Q]):
-    """`Q` is whatever waits for records, such as a future."""
+    """Decides when a table's writer commits. `Q` is the handle of a waiting query, such as a future."""
 
     def __init__(self, lag_seconds: float) -> None:
         self._lag_seconds = lag_seconds
@@ -80,13 +82,13 @@ class CommitSchedule(Generic[Q]):
         self._queries.append((ends, query))
 
     def is_due(self, batch: UnwrittenBatch, now: float) -> bool:
-        if not batch.has_news:
+        if not batch.has_changes:
             return False
         is_late = now >= batch.began + self._lag_seconds - self._lead_seconds
-        return is_late or batch.is_full or batch.is_suspect or self._is_wanted(batch.positions, now)
+        return is_late or batch.is_full or batch.is_suspect or self._is_due_for_query(batch.positions, now)
 
     def record_commit(self, batch: UnwrittenBatch, now: float) -> None:
-        if self._is_wanted(batch.positions, now):
+        if self._is_due_for_query(batch.positions, now):
             self._last_for_query = now
 
     def expect_duration(self, seconds: float) -> None:
@@ -99,9 +101,9 @@ class CommitSchedule(Generic[Q]):
         self._queries = [query for query in self._queries if not has_reached(committed, query[0])]
         return found
 
-    def _is_wanted(self, positions: Positions, now: float) -> bool:
-        """Returns True if all records of a query were read."""
-        is_late = now >= self._last_for_query + _BETWEEN_QUERIES
+    def _is_due_for_query(self, positions: Positions, now: float) -> bool:
+        """Returns True if a waiting query's records have all been read, and a commit for queries is allowed."""
+        is_late = now >= self._last_for_query + _MIN_QUERY_COMMIT_INTERVAL
         return is_late and any(has_reached(positions, ends) for ends, _ in self._queries)
 
 

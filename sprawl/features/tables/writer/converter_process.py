@@ -10,7 +10,7 @@ from sprawl.base.runtime import Buffer, Runtime, Worker
 from sprawl.features.tables.writer.fatal_records import ConverterEndedError
 
 _FUNCTION: Final = "sprawl.features.tables.converter.converter:Converters"
-_BYTES: Final = 1024 * 1024 * 1024
+_MEMORY_LIMIT_BYTES: Final = 1024 * 1024 * 1024
 """Memory limit of the process. Typical records need a quarter of it."""
 
 
@@ -18,7 +18,7 @@ class ConverterProcess:
     def __init__(self, runtime: Runtime) -> None:
         self._runtime = runtime
         self._worker: Worker | None = None
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
         self._topics: set[str] = set()
 
     async def ask(self, topic: str, *message: Buffer) -> bytes:
@@ -28,9 +28,9 @@ class ConverterProcess:
         All topics must then begin their tables again.
         """
         self._topics.add(topic)
-        async with self._turn:
+        async with self._lock:
             if self._worker is None:
-                self._worker = await self._runtime.start_worker(_FUNCTION, _BYTES)
+                self._worker = await self._runtime.start_worker(_FUNCTION, _MEMORY_LIMIT_BYTES)
             worker = self._worker
             try:
                 worker.check()

@@ -147,7 +147,7 @@ class TableErasure:
         return await topic.invalid.add(invalid, change) is not None
 
     async def _with_marked_keys(self, table: LakeTable, base: TableVersion) -> set[str]:
-        """Shows all files to the converter before it erases a row. Returns the paths of those with marked keys."""
+        """Returns the paths of the files with marked keys. The converter must see all files before it erases a row."""
         return {
             entry.file.path
             for entry in await table.files(base)

@@ -32,7 +32,10 @@ _TRAILER_BYTES: Final = 8
 
 
 class KeyScanner:
-    """All methods raise `StoreError`, and `OSError` if the converter's process ended."""
+    """Reads the keys of a table's files through the converter.
+
+    All methods raise `StoreError`, and `OSError` if the converter's process has exited.
+    """
 
     def __init__(self, ask: AskConverter, topic: str, schemas: CompiledSchemas | None) -> None:
         self._ask = ask
@@ -42,7 +45,7 @@ class KeyScanner:
         """Paths of the files whose key schemas the converter has, by table."""
 
     def reset(self) -> None:
-        """Must follow each `BeginTable`."""
+        """Discards the state that a `BeginTable` invalidates. Call it after each one."""
         self._observed.clear()
 
     async def prepare(self, table: LakeTable, files: Iterable[DataFile]) -> None:

@@ -90,7 +90,7 @@ class SchemaVersions:
         return _Version(name, await self._schemas.newest(name), schema.guid)
 
     async def _with_moved_types(self, versions: dict[SchemaId, _Version]) -> dict[SchemaId, _Version]:
-        """Gives a record type that has moved to another subject the version that was registered last."""
+        """Resolves a record type that has moved to another subject to its most recently registered version."""
         if len(set(versions.values())) < 2:
             return versions
         types = {schema: next(iter(await self._record_names(schema)), "") for schema in versions}

@@ -23,9 +23,9 @@ if TYPE_CHECKING:
 GROUP: Final = "sprawl-table-"
 """Prefix of the groups that show the progress of tables."""
 _CHANNEL: Final = "tables"
-_SECONDS: Final = 30.0
+_REQUEST_TIMEOUT_SECONDS: Final = 30.0
 """Timeout of a request to another broker."""
-_BYTES_IN_FILE: Final = 32 * 1024 * 1024
+_MAX_FILE_READ_BYTES: Final = 32 * 1024 * 1024
 """A read of this size takes two event loop iterations, and half a second of the shared converter process."""
 
 
@@ -35,7 +35,7 @@ class NodeRequests(NodeChannel):
     def __init__(
         self, dependencies: TopicDependencies, groups: CoordinatorTopic[Any], partitions: PartitionManager
     ) -> None:
-        super().__init__(dependencies, _CHANNEL, _SECONDS)
+        super().__init__(dependencies, _CHANNEL, _REQUEST_TIMEOUT_SECONDS)
         self._partitions = partitions
         self._groups = groups
 
@@ -51,7 +51,7 @@ class NodeRequests(NodeChannel):
         if found is None or not found.replica.in_isr or found.leader_epoch != leader.epoch:
             return None
         log = found.log
-        place = log.reader.batches_in_file(offset, _BYTES_IN_FILE, found.readable_until(READ_COMMITTED))
+        place = log.reader.batches_in_file(offset, _MAX_FILE_READ_BYTES, found.readable_until(READ_COMMITTED))
         if place is None:
             return None
         found.count_fetch(place.size)

@@ -97,7 +97,7 @@ class TableFiles:
                 )
 
     async def _learn_rest(self, table: LakeTable, base: TableVersion) -> Collection[str]:
-        """Returns files by earlier versions of this program, which left numbers in `rest`."""
+        """Adds columns for the numbers that earlier releases left in `rest`, and returns the affected files."""
         if base.fitted == base.sequence or all(entry["name"] != REST for entry in base.schema["fields"]):
             return ()
         entries = [entry for entry in await table.files(base) if entry.sequence > base.fitted]
@@ -113,7 +113,10 @@ class TableFiles:
     async def _renewed(
         self, table: LakeTable, base: TableVersion, files: Sequence[ManifestEntry], unfitted: Collection[str]
     ) -> tuple[list[ManifestEntry], list[DataFile], Mapping[str, int]] | None:
-        """Returns files to remove, files to add, and the change of `rest`; None if the columns have changed again."""
+        """Rewrites files with the current columns, or returns None if these have changed again.
+
+        The result has the files to remove, the files to add, and the change of the `rest` counts.
+        """
         removed, added, rest = [], [], Counter[str]()
         before = base.table_schema
         for entry in files:
@@ -166,7 +169,7 @@ class TableFiles:
     async def _merged(
         self, table: LakeTable, schema: TableSchema, files: Sequence[ManifestEntry], ends: Mapping[int, int] = _NO_ENDS
     ) -> list[DataFile]:
-        """Stores the rows of some files in one, without those from the offsets `ends` on."""
+        """Merges files into one, and drops the rows from the offsets `ends` onward."""
         for entry in files:
             content = await table.read(entry.file)
             await self._ask(MergeFile(schema.columns, schema.last_id, list(ends.items()), content), TakenRecords)
@@ -191,7 +194,7 @@ def files_to_merge(files: Sequence[ManifestEntry], at_once: int = FILES_AT_ONCE)
 
 
 def _newest_up_to(files: Sequence[ManifestEntry], rows: int) -> Sequence[ManifestEntry]:
-    """Returns the newest files that have fewer rows each, and fit into one file."""
+    """Returns the newest files that are each below the row limit, and together fit into one file."""
     size = 0
     for at, entry in enumerate(reversed(files)):
         size += entry.file.size

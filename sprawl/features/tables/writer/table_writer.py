@@ -69,14 +69,14 @@ _POLL_SECONDS: Final = 1.0
 _IDLE_POLL_SECONDS: Final = 5.0
 """Maximum interval between polls for records, if no query is waiting."""
 _REGISTRY_PAUSE: Final = 2.0
-_NO_COORDINATOR_YET: Final = frozenset(
+_COORDINATOR_ERRORS: Final = frozenset(
     {ErrorCode.COORDINATOR_NOT_AVAILABLE, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.NOT_COORDINATOR}
 )
-_COORDINATOR_PAUSES: Final = (0.1, 0.4, 1.6)
+_COORDINATOR_BACKOFFS: Final = (0.1, 0.4, 1.6)
 """Seconds to wait for a coordinator. The first group of a cluster creates its topic."""
-_LONG_PAUSE: Final = 2.0
+_REPORTED_BACKOFF_SECONDS: Final = 2.0
 """Backoff from which errors are worth reporting. New partitions and leader changes cause brief errors."""
-_CLEAN_EVERY: Final = 3600.0
+_CLEANUP_INTERVAL_SECONDS: Final = 3600.0
 _HOUR_MS: Final = 3_600_000
 _RECHECK_SECONDS: Final = 30.0
 """Seconds between checks for new partitions."""
@@ -137,7 +137,7 @@ class WriterSettings:
 
 @dataclass(slots=True)
 class WriterProgress:
-    """Counts since the start."""
+    """A writer's counters since it started."""
 
     rows: int = 0
     invalid: int = 0
@@ -169,11 +169,11 @@ class TableWriter:
         self._reader = reader
         self._lake = lake
         self._converter = converter
-        self._apart = apart or converter
+        self._isolated_converter = apart or converter
         self._runtime = runtime
         self._clock = runtime.clock
         self._settings = settings
-        self._clean_at = runtime.clock.monotonic() + _CLEAN_EVERY
+        self._clean_at = runtime.clock.monotonic() + _CLEANUP_INTERVAL_SECONDS
         self._backoff = Backoff(first=0.5, longest=30.0, healthy=60.0)
         self._files = TableFiles(self._ask)
         self._keys = KeyScanner(self._ask, reader.topic, schemas)
@@ -191,7 +191,7 @@ class TableWriter:
         """Set until the table has no rows of these records."""
         self._fatal = FatalRecords()
         self._batch = UnwrittenBatch({}, 0.0)
-        self._hurry = asyncio.Event()
+        self._query_waiting = asyncio.Event()
         self._next_check = -math.inf
         """Time of the next check for new partitions."""
         self._registry_problem = ""
@@ -215,20 +215,20 @@ class TableWriter:
 
     async def catch_up(self) -> None:
         """Returns once the table has the records that are committed now. Raises `ClientError`, `ApiError`."""
-        done, _ = await self._want_present_records()
+        done, _ = await self._request_commit()
         await done
 
-    async def _want_present_records(
+    async def _request_commit(
         self, *, with_open_transactions: bool = False
     ) -> tuple[asyncio.Future[None], dict[int, int]]:
-        """Returns a future for the commit of the records that the topic has now, and their ends."""
+        """Requests a commit of the topic's current records. Returns a future for it, and their end offsets."""
         await self._reader.refresh()
         ends = await (self._reader.high_watermarks() if with_open_transactions else self._reader.ends())
         if ends.keys() - self._batch.positions.keys():
             self._next_check = -math.inf
         done = asyncio.get_running_loop().create_future()
         self._schedule.add_query(done, ends)
-        self._hurry.set()
+        self._query_waiting.set()
         return done, ends
 
     async def run(self, *, once: bool = False) -> None:
@@ -250,13 +250,15 @@ class TableWriter:
                     self._fatal.record_death(await self._runtime.in_thread(self._batch.offsets))
                 self._mark_waiting()
                 pause = self._backoff.after(self._clock.monotonic() - began)
-                is_usual = isinstance(problem, ApiError) and problem.code.retriable and pause < _LONG_PAUSE
+                is_usual = (
+                    isinstance(problem, ApiError) and problem.code.retriable and pause < _REPORTED_BACKOFF_SECONDS
+                )
                 level = logging.INFO if is_usual else logging.WARNING
                 log.log(level, "table of %s: %s; retrying in %.1f s", self._reader.topic, problem, pause)
                 await sleep(pause)
 
     async def _write(self, *, once: bool) -> bool:
-        """Returns False if it must begin again, because another writer has changed the table, for example."""
+        """Commits the topic's records to its table. Returns False if the caller must restart, as after a conflict."""
         await self._reader.open()
         topic = await self._lake.open(self._reader.topic, self._reader.id)
         if self._settings.follows_renames:
@@ -270,7 +272,7 @@ class TableWriter:
         while True:
             batch, now = self._batch, self._clock.monotonic()
             all_read = once and has_reached(batch.positions, ends)
-            if self._schedule.is_due(batch, now) or (all_read and batch.has_news):
+            if self._schedule.is_due(batch, now) or (all_read and batch.has_changes):
                 committed = await self._commit(topic, base, batch)
                 if committed is None:
                     log.info("table of %s: another writer committed first", self._reader.topic)
@@ -287,17 +289,17 @@ class TableWriter:
                 return False
             if now >= self._clean_at and self._erase_ends is None:
                 base = await self._clean(topic, base)
-                self._clean_at = now + _CLEAN_EVERY
-            self._answer(base.positions if batch.has_news else batch.positions)
+                self._clean_at = now + _CLEANUP_INTERVAL_SECONDS
+            self._release_queries(base.positions if batch.has_changes else batch.positions)
             if all_read:
                 return True
             if now >= self._next_check:
                 await self._reader.refresh()
                 batch.positions = await self._with_new_partitions(batch.positions)
                 if not batch.rows:
-                    await self._show(batch.positions)
+                    await self._commit_group_offsets(batch.positions)
                 self._next_check = now + _RECHECK_SECONDS
-                if self._versions is not None and await self._tell_schemas(await self._versions.news()):
+                if self._versions is not None and await self._send_schemas(await self._versions.news()):
                     base = await self._renew(topic, base)
                     if base is None:
                         return False
@@ -341,7 +343,7 @@ class TableWriter:
         self._keys.reset()
         if self._schemas is not None:
             self._versions = SchemaVersions(self._schemas, self._reader.topic, self._settings.strategy)
-            await self._tell_schemas(await self._versions.of_table(schema.columns))
+            await self._send_schemas(await self._versions.of_table(schema.columns))
         change = await self._files.without_lost(topic.invalid, invalid, base.positions)
         if change is not None and await topic.invalid.add(invalid, change) is None:
             return None
@@ -379,13 +381,13 @@ class TableWriter:
         change = await self._upserts.compaction(topic.rows, base)
         return None if change is None else await topic.change(change)
 
-    async def _tell_schemas(self, schemas: Sequence[KnownSchema]) -> bool:
+    async def _send_schemas(self, schemas: Sequence[KnownSchema]) -> bool:
         """Sends new schemas to the converter, and returns True if there were any."""
         for schema in schemas:
             await self._ask(schema, TakenRecords)
         return bool(schemas)
 
-    def _answer(self, committed: Mapping[int, Position]) -> None:
+    def _release_queries(self, committed: Mapping[int, Position]) -> None:
         """Releases the queries whose records are in the table."""
         for done in self._schedule.answered(committed):
             if not done.done():
@@ -396,20 +398,20 @@ class TableWriter:
         if self._fatal.is_searching:
             self._fatal.mark_committed({at: position.offset for at, position in self._batch.positions.items()})
             if not self._fatal.is_searching:
-                await self._apart.forget(self._reader.topic)
+                await self._isolated_converter.forget(self._reader.topic)
                 return True
         return False
 
     async def _read(self, batch: UnwrittenBatch) -> None:
         """Gives new records to the converter. Returns after a while if there are none."""
-        self._hurry.clear()
+        self._query_waiting.clear()
         try:
             fetched = await self._reader.fetch(batch.positions, self._settings.wait_ms)
             schema = None
             if fetched and self._settings.mode is TableMode.VALUE_SCHEMA_LATEST and self._schemas is not None:
                 schema = await self._schemas.newest(self._subject, at_present=True)
             for records in fetched:
-                await self._take(batch, records, schema)
+                await self._convert_fetched(batch, records, schema)
                 if batch.is_suspect:
                     break
             self._registry_problem = ""
@@ -417,7 +419,7 @@ class TableWriter:
                 self.waiting_since = None
             if not fetched and not self._settings.wait_ms:
                 idle = min(max(_POLL_SECONDS, self._settings.lag_seconds / 10), _IDLE_POLL_SECONDS)
-                await wait_for_event(self._hurry, _POLL_SECONDS if self._schedule.has_queries else idle)
+                await wait_for_event(self._query_waiting, _POLL_SECONDS if self._schedule.has_queries else idle)
         except RegistryError as problem:
             self._mark_waiting()
             if str(problem) != self._registry_problem:
@@ -426,7 +428,7 @@ class TableWriter:
             batch.began = -math.inf  # the records before it need not wait
             await sleep(_REGISTRY_PAUSE)
 
-    async def _take(self, batch: UnwrittenBatch, fetched: Fetched, schema: int | None) -> None:
+    async def _convert_fetched(self, batch: UnwrittenBatch, fetched: Fetched, schema: int | None) -> None:
         partition, before = fetched.partition, batch.positions[fetched.partition]
         if fetched.start > before.offset:
             gap = Gap(partition, before.offset, fetched.start - 1)
@@ -449,7 +451,7 @@ class TableWriter:
             return
         if taken.missing:
             assert self._versions is not None, "the converter was told that there is a registry"
-            await self._tell_schemas(await self._versions.news(taken.missing))
+            await self._send_schemas(await self._versions.news(taken.missing))
             taken = await self._ask(records, TakenRecords)
         epoch = before.epoch if taken.epoch < 0 else taken.epoch
         others = {at: position for at, position in batch.positions.items() if at != partition}
@@ -500,7 +502,7 @@ class TableWriter:
             self._record_rest(version.rest)
             self._record_source_changes(version.source_changes)
             log.info("table of %s: %d more records, version %d", self._reader.topic, batch.rows, version.number)
-            await self._show(batch.positions)
+            await self._commit_group_offsets(batch.positions)
         return version
 
     def _record_source_changes(self, changes: SourceChanges) -> None:
@@ -555,15 +557,15 @@ class TableWriter:
         return change
 
     async def _erase(self, topic: TopicTable, base: TableVersion, now: float, *, is_last: bool) -> TableVersion | None:
-        """Erases rows if that is due, and before retention removes tombstones. Returns None as `_commit`."""
+        """Erases rows when that is due, before retention removes their tombstones. Returns None after a conflict."""
         precedes_retention = self._settings.retention_ms >= 0 and now >= self._clean_at
         if self._erasure is None or not (now >= self._erasure.due_at or is_last or precedes_retention):
             return base
-        committed = base.positions if self._batch.has_news else self._batch.positions
+        committed = base.positions if self._batch.has_changes else self._batch.positions
         if is_last:
             self._erase_ends = {partition: position.offset for partition, position in committed.items()}
         elif self._erase_ends is None:
-            _, self._erase_ends = await self._want_present_records(with_open_transactions=True)
+            _, self._erase_ends = await self._request_commit(with_open_transactions=True)
         if not has_reached(committed, self._erase_ends):  # a row of another partition could outlive its tombstone
             return base
         ends = [end for _, end in sorted(self._erase_ends.items())]
@@ -581,22 +583,22 @@ class TableWriter:
                 await table.clean(newest)
         return base
 
-    async def _show(self, positions: Mapping[int, Position]) -> None:
-        """Tells the cluster how far the table is. Nothing depends on it but what people see."""
+    async def _commit_group_offsets(self, positions: Mapping[int, Position]) -> None:
+        """Commits the table's positions as group offsets. They serve only to display its lag."""
         if not self._settings.group:
             return
-        for pause in (*_COORDINATOR_PAUSES, None):
+        for pause in (*_COORDINATOR_BACKOFFS, None):
             try:
                 await self._reader.commit(self._settings.group, positions)
                 return
             except (ApiError, ClientError) as problem:
-                if pause is None or not isinstance(problem, ApiError) or problem.code not in _NO_COORDINATOR_YET:
+                if pause is None or not isinstance(problem, ApiError) or problem.code not in _COORDINATOR_ERRORS:
                     log.warning("table of %s: its lag cannot be shown: %s", self._reader.topic, problem)
                     return
             await sleep(pause)
 
     async def _ask(self, message: Message, answer: type[M]) -> M:
-        converter = self._apart if self._fatal.is_searching else self._converter
+        converter = self._isolated_converter if self._fatal.is_searching else self._converter
         reply = unpack(await converter.ask(self._reader.topic, *pack(message)))
         assert isinstance(reply, answer), "the converter answers each message in its own way"
         return reply

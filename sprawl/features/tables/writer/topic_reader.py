@@ -105,7 +105,7 @@ class TopicReader:
 
     @property
     def id(self) -> UUID | None:
-        """None for clusters without topic ids."""
+        """Returns the topic ID, or None for a cluster without topic IDs."""
         return self._client.id
 
     async def open(self) -> None:
@@ -160,8 +160,10 @@ class TopicReader:
         return found
 
     def _in_files(self, positions: Positions) -> tuple[list[Fetched], list[int]]:
-        """Returns the records of some partitions, and the partitions whose leaders must be asked. The others come first
-        in the next fetch."""
+        """Finds records in local segment files. Returns them, and the partitions that must be fetched from leaders.
+
+        The remaining partitions come first in the next fetch.
+        """
         if self._find_in_file is None or self.id is None:
             return [], list(positions)
         found: list[Fetched] = []
@@ -178,7 +180,7 @@ class TopicReader:
         return found, others
 
     def record_damage(self, partition: int) -> None:
-        """Lets the leader read this partition from now on, because a leader tells damage from gaps, and repairs it."""
+        """Reads this partition through its leader from now on, which distinguishes damage from gaps, and repairs it."""
         self._damaged.add(partition)
 
     async def check(self, positions: Positions) -> None:

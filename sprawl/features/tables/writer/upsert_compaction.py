@@ -21,7 +21,7 @@ _SMALL_FILES: Final = 8
 
 
 class SettledTombstones:
-    """Tracks the tombstones that no older row can follow from another partition.
+    """Tracks which tombstones can be dropped, because no other partition can still deliver an older row.
 
     A committed tombstone is settled once the table has reached the log ends that were observed after its commit.
     """
