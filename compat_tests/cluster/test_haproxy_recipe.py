@@ -5,7 +5,8 @@ from __future__ import annotations
 import json
 import socket
 import subprocess
-from contextlib import ExitStack, suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
@@ -17,7 +18,7 @@ from sprawl_protocol.messages import ApiVersionsRequest
 from tools.fuzz.targets.proxy_headers import proxy_header
 from tools.harness.certificates import Authority, trusting
 from tools.harness.ports import leased_ports
-from tools.harness.sprawl_server import SPRAWL, SprawlServer
+from tools.harness.cluster import SPRAWL_ADMIN, RealCluster, RealNode
 from tools.harness.waiting import until
 
 ROOT = Path(__file__).parents[2]
@@ -25,19 +26,21 @@ HOST, BALANCER, BANNED = "127.0.0.1", "127.0.0.9", "127.0.0.7"
 pytestmark = pytest.mark.needs("haproxy")
 
 
-class Recipe(ExitStack):
-    def __init__(self, directory: Path, *, encrypts: bool) -> None:
-        super().__init__()
-        self.directory = directory
+class Recipe(RealCluster):
+    def __init__(self, directory: Path, *changes: str, nodes: int = 1, encrypts: bool = False) -> None:
+        super().__init__(directory, dict(change.split("=") for change in changes), nodes=0)
         self.port = leased_ports(10)
         self.authority = Authority() if encrypts else None
-        (directory / "secret").touch(0o600)
-        (directory / "secret").write_text("s" * 44)
+        self._count = nodes
+
+    def start(self) -> None:
+        for number in range(1, self._count + 1):
+            self.join(str(number)).wait_ready()
 
     def port_of(self, node: int, documented: int) -> int:
         return self.port + node + 3 * (9092, 9192, 9644).index(documented)
 
-    def start_node(self, node: int, *changes: str) -> SprawlServer:
+    def _new_node(self, directory: Path, node: int, brokers: int) -> RealNode:
         text = (ROOT / "docs/how-to/load-balancer.md").read_text().partition("```properties")[2].partition("```")[0]
         text = text.replace("kafka.example.com:9192", f"{HOST}:{self.port}").replace("10.0.0.9", BALANCER)
         for port in (9092, 9192, 9644):
@@ -45,25 +48,26 @@ class Recipe(ExitStack):
         if self.authority is not None:
             text = text.replace("OUTSIDE:PLAINTEXT", "OUTSIDE:SSL")
             text += f"ssl.keystore.location={self.authority.sign('node', HOST).pem(self.directory / f'{node}.pem')}"
-        settings = [*text.split(), f"node.id={node}", f"max.connections.per.ip.overrides={BANNED}:0", *changes]
-        server = SprawlServer(self.directory / str(node), settings=dict(line.split("=") for line in settings))
+        settings = [*text.split(), f"node.id={node}", f"max.connections.per.ip.overrides={BANNED}:0"]
+        server = RealNode(directory, node)
+        server.settings = dict(line.split("=") for line in settings)
+        server.port = self.port_of(node, 9092)
         server.http_port = self.port_of(node, 9644)
-        server.options = [f"--secret-file={self.directory}/secret"]
-        if node > 1:
-            server.options.append(f"--seeds={HOST}:{self.port_of(1, 9092)}")
-        self.callback(server.kill)
-        server.start()
         return server
 
-    def start_haproxy(self, header: str) -> None:
+    @contextmanager
+    def haproxy(self, header: str) -> Iterator[None]:
         text = (ROOT / "deploy/haproxy/haproxy.cfg").read_text().replace("bind :9192", f"bind {HOST}:{self.port}")
         for node in (1, 2, 3):
             address = f"{HOST}:{self.port_of(node, 9192)} port {self.port_of(node, 9644)} source {BALANCER}"
             text = text.replace(f"10.0.0.{node}:9192 port 9644", address)
         (self.directory / "haproxy.cfg").write_text(text.replace("send-proxy-v2", header))
-        haproxy = self.enter_context(subprocess.Popen(["haproxy", "-db", "-f", "haproxy.cfg"], cwd=self.directory))
-        self.callback(haproxy.kill)
-        until("an answer through HAProxy", lambda: self.answers(self.port, HOST), 60)
+        with subprocess.Popen(["haproxy", "-db", "-f", "haproxy.cfg"], cwd=self.directory) as haproxy:
+            try:
+                until("an answer through HAProxy", lambda: self.answers(self.port, HOST), 60)
+                yield
+            finally:
+                haproxy.kill()
 
     def answers(self, port: int, source: str, header: bytes = b"") -> bool:
         with suppress(OSError), socket.create_connection((HOST, port), 30, (source, 0)) as plain:
@@ -74,12 +78,10 @@ class Recipe(ExitStack):
                 return bool(connection.recv(4))
         return False
 
-    def admin(self, *words: str) -> Any:
-        command = [f"{SPRAWL}-admin", *words, "-b", f"{HOST}:{self.port_of(1, 9092)}", "-o", "json"]
-        return json.loads(subprocess.run(command, stdout=subprocess.PIPE, timeout=100, check=False).stdout)
-
     def blind_rules(self) -> list[str]:
-        return [row["message"] for row in self.admin("cluster", "doctor") if row["kind"] == "host-rules-blind"]
+        command = [SPRAWL_ADMIN, "cluster", "doctor", "-b", self.node(1).bootstrap, "-o", "json"]
+        rows = json.loads(subprocess.run(command, stdout=subprocess.PIPE, timeout=100, check=False).stdout)
+        return [row["message"] for row in rows if row["kind"] == "host-rules-blind"]
 
 
 def test_clients_use_only_the_load_balancer_and_survive_a_node_failure(tmp_path: Path) -> None:
@@ -90,24 +92,21 @@ def test_clients_use_only_the_load_balancer_and_survive_a_node_failure(tmp_path:
         producer.flush(90)
         assert errors == [None] * 3
 
-    with Recipe(tmp_path, encrypts=False) as recipe:
-        nodes = [recipe.start_node(node) for node in (1, 2, 3)]
-        recipe.start_haproxy("send-proxy-v2")
+    with Recipe(tmp_path, nodes=3) as recipe, recipe.haproxy("send-proxy-v2"):
         recipe.admin("topic", "create", "orders", "--partitions=3", "--replicas=3")
         producer = Producer({"bootstrap.servers": f"{HOST}:{recipe.port}", "enable.idempotence": True})
         assert {broker.port for broker in producer.list_topics(timeout=60).brokers.values()} == {recipe.port}
         write()
         assert recipe.blind_rules() == []
-        nodes[2].kill()
+        recipe.node(3).kill()
         write()
         assert all(recipe.answers(recipe.port, HOST) for _ in range(6))
 
 
 @pytest.mark.parametrize(("encrypts", "header"), [(False, "send-proxy"), (True, "send-proxy-v2")])
 def test_proxy_header_is_accepted_only_from_the_load_balancer(tmp_path: Path, encrypts: bool, header: str) -> None:
-    with Recipe(tmp_path, encrypts=encrypts) as recipe:
-        node = recipe.start_node(1)
-        recipe.start_haproxy(header)
+    with Recipe(tmp_path, encrypts=encrypts) as recipe, recipe.haproxy(header):
+        node = recipe.node(1)
         assert not recipe.answers(recipe.port, BANNED)
         node.until_said(f"client {BANNED}:")
         own_port = recipe.port_of(1, 9192)
@@ -119,9 +118,8 @@ def test_proxy_header_is_accepted_only_from_the_load_balancer(tmp_path: Path, en
 
 
 def test_doctor_reports_ip_based_rules_that_need_the_proxy_header(tmp_path: Path) -> None:
-    with Recipe(tmp_path, encrypts=False) as recipe:
-        access = "authorizer.class.name=StandardAuthorizer", "super.users=User:ANONYMOUS"
-        recipe.start_node(1, "listener.name.outside.sprawl.trusted.proxies=", *access)
+    access = "authorizer.class.name=StandardAuthorizer", "super.users=User:ANONYMOUS"
+    with Recipe(tmp_path, "listener.name.outside.sprawl.trusted.proxies=", *access) as recipe:
         recipe.admin("acl", "create", "User:app", "read", "--topic=orders", "--deny", "--host=192.0.2.1")
         [cause] = recipe.blind_rules()
         assert all(words in cause for words in ("OUTSIDE", "max.connections.per.ip.overrides", "from 192.0.2.1"))

@@ -8,7 +8,6 @@ import json
 import os
 import re
 import subprocess
-from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -17,7 +16,7 @@ from confluent_kafka import KafkaError, Producer
 from tools.harness.certificates import Authority
 from tools.harness.load import VerifiedLoad
 from tools.harness.ports import leased_port
-from tools.harness.sprawl_server import SPRAWL, SprawlServer
+from tools.harness.cluster import SPRAWL_ADMIN, RealCluster, RealNode, bootstrap_of
 from tools.harness.waiting import until
 
 pytestmark = pytest.mark.long
@@ -30,17 +29,16 @@ def blocks_of(page):
     return re.findall(r"```sh\n(.*?)```", (Path(__file__).parents[2] / "docs/how-to" / page).read_text(), re.DOTALL)
 
 
-class SecuredNode(SprawlServer):
-    def __init__(self, directory, seeds):
+class SecuredNode(RealNode):
+    def __init__(self, directory, number):
+        super().__init__(directory, number)
         directory.mkdir()
         OLD.file(directory / "ca.crt")
         NEW.file(directory / "new-ca.crt")
         NEW.sign("node", "127.0.0.1").pem(directory / "new-node.pem")
         (directory / "cluster.secret").write_text(f"{SECRET}\n")
         (directory / "users").write_text("admin:first\nbilling:first\nintern:first\n")
-        settings = {
-            "sprawl.host": directory.name,
-            "sprawl.seeds": ",".join(seed.bootstrap for seed in seeds),
+        self.settings = {
             "sprawl.cluster.secret.file": directory / "cluster.secret",
             "sprawl.initial.users.file": directory / "users",
             "ssl.keystore.location": OLD.sign("node", "127.0.0.1").pem(directory / "node.pem"),
@@ -51,25 +49,31 @@ class SecuredNode(SprawlServer):
             "super.users": "User:admin;User:billing;User:intern",
             "min.insync.replicas": "2",
         }
-        super().__init__(directory, settings=settings)
 
     def address_options(self):
         return ["--listeners", f"SASL_SSL://{self.bootstrap}", "--http", f"127.0.0.1:{self.http_port}"]
 
 
-class SecuredCluster:
-    def __init__(self, directory, ending):
-        self.directory = directory
-        self.nodes = []
-        for name in "abc":
-            self.nodes.append(SecuredNode(directory / name, self.nodes[:1]))
-            ending.callback(self.nodes[-1].kill)
-            self.nodes[-1].start()
+class SecuredCluster(RealCluster):
+    @property
+    def bootstrap(self):
+        """Includes the ports to which a test moves the nodes."""
+        return ",".join([super().bootstrap, *(f"127.0.0.1:{port}" for port in self.later_ports)])
+
+    def start(self):
+        """Starts unformatted nodes, each with its own copy of the secret, so that it can be rotated node by node."""
+        for number, name in enumerate("abc", 1):
+            seeds = bootstrap_of(self.nodes[:1])
+            node = self._add(name, number)
+            node.seeds = seeds
+            node.start()
         self.later_ports = [leased_port() for _ in self.nodes]
-        self.bootstrap = ",".join(f"127.0.0.1:{port}" for port in [n.port for n in self.nodes] + self.later_ports)
-        (directory / "both.crt").write_text(OLD.pem + NEW.pem)
-        (directory / "admin.properties").write_text("".join(f"{k}={v}\n" for k, v in self.login("admin").items()))
+        (self.directory / "both.crt").write_text(OLD.pem + NEW.pem)
+        (self.directory / "admin.properties").write_text("".join(f"{k}={v}\n" for k, v in self.login("admin").items()))
         self.run("sprawl-admin topic create orders --partitions 3 --replicas 3")
+
+    def _new_node(self, directory, number, brokers):
+        return SecuredNode(directory, number)
 
     def login(self, user, password="first"):
         return {
@@ -82,7 +86,7 @@ class SecuredCluster:
 
     def run(self, commands, node=None, exit_codes=(0,)):
         environment = os.environ | {"SPRAWL_BOOTSTRAP": self.nodes[0].bootstrap, "COLUMNS": "500"}
-        tool = f"{SPRAWL}-admin --command-config {self.directory}/admin.properties"
+        tool = f"{SPRAWL_ADMIN} --command-config {self.directory}/admin.properties"
         script = commands.replace("sprawl-admin", tool)
         place = (node or self).directory
         done = subprocess.run(["sh", "-ec", script], cwd=place, env=environment, capture_output=True, text=True)
@@ -92,8 +96,8 @@ class SecuredCluster:
 
 @pytest.fixture(scope="module")
 def secured(tmp_path_factory):
-    with ExitStack() as ending:
-        yield SecuredCluster(tmp_path_factory.mktemp("rotations"), ending)
+    with SecuredCluster(tmp_path_factory.mktemp("rotations"), nodes=0, separate_hosts=True) as cluster:
+        yield cluster
 
 
 @pytest.fixture(autouse=True)
