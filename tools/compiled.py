@@ -28,7 +28,7 @@ from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from tools.built_once import built_once, place_of
+from tools.harness.built_once import built_once, place_of
 
 if TYPE_CHECKING:
     from setuptools import Extension

@@ -9,8 +9,8 @@ from compat_tests.cluster.journeys import create_topic
 from compat_tests.cluster.nodes import Cluster
 from sprawl.admin.operations.cluster.quorum import describe_quorum
 from sprawl.admin.session import Target, run
-from tools.earlier_version import earlier_version
 from tools.harness.cluster import in_sync
+from tools.harness.earlier_version import earlier_version
 from tools.harness.load import VerifiedLoad
 from tools.harness.sprawl_server import SPRAWL
 from tools.harness.waiting import until

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tools.earlier_version import earlier_version
+from tools.harness.earlier_version import earlier_version
 
 pytestmark = pytest.mark.needs("history")
 

@@ -12,8 +12,8 @@ from compat_tests.cluster.releases import PAUSE, RELEASED, VERSIONS, from_each_r
 from sprawl import __version__
 from sprawl.admin.operations.listings import list_broker_versions
 from sprawl.admin.session import Target, run
-from tools.earlier_version import earlier_version
 from tools.harness.coordinator_history import check_history, write_history
+from tools.harness.earlier_version import earlier_version
 from tools.harness.load import VerifiedLoad, Witness
 from tools.harness.sprawl_server import SPRAWL
 

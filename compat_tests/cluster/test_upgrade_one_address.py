@@ -13,7 +13,7 @@ from compat_tests.cluster.proxy import Proxy
 from compat_tests.cluster.releases import from_each_release
 from sprawl.admin.operations.layout import layout
 from sprawl.admin.session import Target, run
-from tools.earlier_version import earlier_version
+from tools.harness.earlier_version import earlier_version
 from tools.harness.load import VerifiedLoad, Witness
 from tools.harness.sprawl_server import SPRAWL
 from tools.harness.waiting import until

@@ -14,8 +14,8 @@ from sprawl.broker.groups.member_starts import MemberStartsRecord
 from sprawl.broker.groups.records import TOPIC as OFFSETS_TOPIC
 from sprawl.broker.groups.records import decode
 from sprawl.broker.groups.saved_offsets import SavedOffsetRecord
-from tools.earlier_version import earlier_version
 from tools.harness.cluster import in_sync
+from tools.harness.earlier_version import earlier_version
 from tools.harness.sprawl_server import SPRAWL
 from tools.harness.waiting import until
 

@@ -12,8 +12,8 @@ from compat_tests.cluster.journeys import create_topic
 from compat_tests.cluster.nodes import Cluster
 from compat_tests.cluster.releases import PAUSE, until_in_sync
 from compat_tests.tiers.tiered_topics import admin
-from tools.earlier_version import earlier_version
 from tools.harness.cluster import RealNode
+from tools.harness.earlier_version import earlier_version
 from tools.harness.load import VerifiedLoad
 from tools.harness.sprawl_server import SPRAWL
 from tools.harness.waiting import until

@@ -7,7 +7,7 @@ import pytest
 from compat_tests.cluster.nodes import Cluster
 from compat_tests.cluster.releases import RELEASED
 from sprawl.storage.log.write_ahead import GUARD_FILE
-from tools.earlier_version import earlier_version
+from tools.harness.earlier_version import earlier_version
 from tools.harness.sprawl_server import SPRAWL
 from tools.harness.waiting import until
 

@@ -14,8 +14,8 @@ import pytest
 
 from compat_tests.java_tools.jvm import shared
 from tools.bench.kafka_dist import KafkaDist, copy_dependencies, obtain
-from tools.built_once import built_once
 from tools.emulators import QUICK_GO_BUILD
+from tools.harness.built_once import built_once
 
 Program = Callable[[Sequence[str], int], subprocess.CompletedProcess[str]]
 

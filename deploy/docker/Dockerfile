@@ -15,7 +15,7 @@ COPY docs/alerts.md docs/operations.md ./docs/
 COPY docs/how-to/consumer-behind.md ./docs/how-to/
 COPY sprawl ./sprawl
 COPY deploy ./deploy
-COPY tools/__init__.py tools/built_once.py tools/compiled.py tools/earlier_version.py tools/wheel_hook.py ./tools/
+COPY tools/__init__.py tools/compiled.py tools/wheel_hook.py ./tools/
 COPY tools/bench ./tools/bench
 COPY tools/harness ./tools/harness
 # The training runs nodes, which need Sprawl's libraries. A failed compilation leaves a wheel for any platform, which runs slower.

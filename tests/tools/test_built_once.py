@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tools.built_once import built_once
+from tools.harness.built_once import built_once
 
 
 def test_sources_are_built_again_only_when_they_change(tmp_path: Path) -> None:

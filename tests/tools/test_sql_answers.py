@@ -9,8 +9,8 @@ from contextlib import closing
 import pytest
 
 from tools.harness.sprawl_server import SprawlServer
-from tools.schema_evolution import FORMATS, is_same
-from tools.sql_answers import ComparedKind, ComparedNode, kinds
+from tools.sql_answers.comparison import ComparedKind, ComparedNode, kinds
+from tools.sql_answers.schema_evolution import FORMATS, is_same
 
 pytestmark = pytest.mark.long
 

@@ -26,7 +26,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from tools.built_once import built_once
+from tools.harness.built_once import built_once
 from tools.harness.ports import leased_port
 from tools.harness.server import Server, UnavailableError
 

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from tools.bench.kafka_dist import CACHE, copy_dependencies, obtain
-from tools.built_once import built_once
+from tools.harness.built_once import built_once
 from tools.harness.ports import leased_port
 from tools.harness.server import Server, UnavailableError, call
 from tools.harness.waiting import until

@@ -11,7 +11,7 @@ from typing import Annotated, Final
 
 import typer
 
-from tools.earlier_version import NoHistoryError
+from tools.harness.earlier_version import NoHistoryError
 from tools.kubernetes.host import RigError, missing_requirements, run_isolated
 from tools.kubernetes.rig import KubernetesRig
 from tools.kubernetes.trials import TRIALS

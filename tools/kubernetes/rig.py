@@ -11,7 +11,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-from tools.earlier_version import earlier_version
+from tools.harness.earlier_version import earlier_version
 from tools.kubernetes.containers import build_image
 from tools.kubernetes.control_plane import CORE, NAMESPACE, ControlPlane, Manifest
 from tools.kubernetes.host import RigError, RigThreads, execute, report

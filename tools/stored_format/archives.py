@@ -26,7 +26,7 @@ import boto3
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic, ResourceType
 
-from tools.earlier_version import earlier_version
+from tools.harness.earlier_version import earlier_version
 from tools.harness.ports import leased_ports
 from tools.harness.sprawl_server import SPRAWL, SprawlServer
 from tools.harness.waiting import until

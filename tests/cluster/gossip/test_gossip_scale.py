@@ -6,7 +6,7 @@ from xml.etree import ElementTree
 
 import pytest
 
-from tools.gossip_scale import Detection, charts, detection, mistakes, together
+from tools.gossip_scale.measurements import Detection, charts, detection, mistakes, together
 
 
 def _nothing(_: float) -> None:

@@ -27,7 +27,7 @@ import pytest
 from sprawl.cluster.gossip.lifeguard import SwimSettings
 from sprawl.cluster.gossip.members import MemberChange, Rumour, State
 from sprawl.cluster.gossip.packets import GossipMessage, GossipSnapshot, MemberDigest, MessageKind
-from tools.gossip_world import GossipWorld
+from tools.gossip_scale.world import GossipWorld
 
 STORIES = sorted((Path(__file__).parent / "swim").glob("*.txt"))
 

@@ -27,7 +27,7 @@ from sprawl.cluster.gossip.roster import Roster
 from sprawl.cluster.gossip.rumours import GossipQueue
 from sprawl.cluster.gossip.swim import MESSAGE_BYTES, Swim
 from sprawl_protocol.errors import ProtocolError
-from tools.gossip_world import GossipWorld, member
+from tools.gossip_scale.world import GossipWorld, member
 
 
 def rumour(state: int, life: int, incarnation: int, by: int) -> Rumour:

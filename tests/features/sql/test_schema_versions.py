@@ -15,7 +15,7 @@ from tests.features.sql.topics import TimedTopic
 from tests.features.tables.readers import by_pyiceberg
 from tests.features.tables.rows import framed
 from tests.features.tables.writing import written
-from tools.schema_evolution import FORMATS, is_same
+from tools.sql_answers.schema_evolution import FORMATS, is_same
 
 SEEDS = range(3)
 

@@ -24,7 +24,7 @@ from tools.bench.lockstep.kinds import KindSamples, print_kinds, sample
 from tools.bench.lockstep.nodes import CountedFunction, MeteredNodes
 from tools.bench.lockstep.traffic import PARTITIONS, SHAPES, LockstepTraffic
 from tools.compiled import compiled_build, obstacle
-from tools.earlier_version import earlier_version
+from tools.harness.earlier_version import earlier_version
 
 _REPOSITORY: Final = Path(__file__).resolve().parents[3]
 _BATCHES_OF_A_TURN: Final = 720

@@ -16,7 +16,7 @@ import psutil
 
 from tools.bench.production.clusters import PASSWORD, USER, BenchmarkCluster
 from tools.bench.versus_kafka.jvm import CompilerWatch
-from tools.built_once import built_once
+from tools.harness.built_once import built_once
 from tools.harness.server import cpu_seconds, family
 
 _SOURCES: Final = Path(__file__).with_name("go")

@@ -37,7 +37,7 @@ from google.protobuf import descriptor_pool, message_factory
 from google.protobuf.descriptor_pb2 import FieldDescriptorProto, FileDescriptorProto
 
 from tools.harness.sprawl_server import SprawlServer
-from tools.schema_evolution import FORMATS, EvolvingSchema, is_same
+from tools.sql_answers.schema_evolution import FORMATS, EvolvingSchema, is_same
 
 _ADMIN: Final = str(Path(sys.executable).with_name("sprawl-admin"))
 _WORDS: Final = ("tea", "Zürich", "naïve", "東京", "", "a b", "O'Neil", "line\nbreak", 'say "hi"', "x" * 300)
@@ -410,7 +410,3 @@ def main(
             print(f"{name:28} {differences or 'as computed'}", flush=True)
         node.close()
     raise SystemExit(min(wrong, 1))
-
-
-if __name__ == "__main__":
-    typer.run(main)

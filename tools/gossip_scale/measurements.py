@@ -1,6 +1,6 @@
 """Measures gossip: time to detect a death, false alarms, and traffic: `python -m tools.gossip_scale --nodes 1000`.
 
-Runs the state machines of all nodes with their real settings on a simulated network (tools/gossip_world.py), in one
+Runs the state machines of all nodes with their real settings on a simulated network (`world.py`), in one
 process without sockets. The same seed gives the same figures. `--charts docs` draws them.
 """
 
@@ -26,7 +26,7 @@ from sprawl.cluster.gossip.lifeguard import SwimSettings
 from sprawl.cluster.gossip.members import MemberChange
 from sprawl.node.membership import DIGEST_SECONDS, SETTINGS
 from tools.bench.chart import line_chart
-from tools.gossip_world import GossipWorld
+from tools.gossip_scale.world import GossipWorld
 
 SIZES: Final = (3, 10, 30, 100, 300, 1000)
 LOSSES: Final = (0.0, 0.05, 0.1)
@@ -380,7 +380,3 @@ def main(
         for name, text in charts(found, wrong).items():
             (charts_in / name).write_text(text, encoding="utf-8")
             console.print(f"{charts_in / name}")
-
-
-if __name__ == "__main__":
-    typer.run(main)

@@ -14,7 +14,7 @@ import tomllib
 from pathlib import Path
 from typing import Final
 
-_REPOSITORY: Final = Path(__file__).resolve().parents[1]
+_REPOSITORY: Final = Path(__file__).resolve().parents[2]
 
 
 class NoHistoryError(Exception):

@@ -1,0 +1,1 @@
+"""Measures gossip in large simulated clusters. Read `measurements.py` first."""
