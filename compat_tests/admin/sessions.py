@@ -10,7 +10,7 @@ from click.testing import CliRunner
 from sprawl.admin import cli
 
 
-def ask(bootstrap: str, *words: str) -> Any:
+def admin_output(bootstrap: str, *words: str) -> Any:
     done = CliRunner().invoke(cli.app, [*words, "--bootstrap-server", bootstrap, "--timeout", "30"])
     assert done.exit_code == 0, done.output
     return json.loads(done.stdout) if done.stdout[:1] in ("[", "{") else done.stdout

@@ -10,7 +10,7 @@ import pytest
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from compat_tests.admin.sessions import ask
+from compat_tests.admin.sessions import admin_output
 from compat_tests.cluster.nodes import Cluster
 from tools.harness.waiting import until
 
@@ -52,12 +52,12 @@ def test_balancer_moves_leaders_off_an_overloaded_broker_and_undo_reverts_it(tmp
 
         assert set(leaders()) == {1}
         until("another node leads, too", busy, 300, pause=0.1)
-        ask(cluster.bootstrap, "balancer", "pause")
-        first, *_ = ask(cluster.bootstrap, "balancer", "history")
+        admin_output(cluster.bootstrap, "balancer", "pause")
+        first, *_ = admin_output(cluster.bootstrap, "balancer", "history")
         assert (first["what"], first["from"], first["topic"], first["goal"]) == ("leader", 1, "orders", "network")
         assert first["reason"].startswith("broker 1 ")
 
-        undone = ask(cluster.bootstrap, "balancer", "undo", "--yes")
+        undone = admin_output(cluster.bootstrap, "balancer", "undo", "--yes")
         assert {(each["topic"], each["to"]) for each in undone} == {("orders", 1)}
         until("they are led as before", lambda: {leaders()[each["partition"]] for each in undone} == {1}, 60)
-        assert ask(cluster.bootstrap, "balancer", "status")["paused"]
+        assert admin_output(cluster.bootstrap, "balancer", "status")["paused"]

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from compat_tests.admin.sessions import ask
+from compat_tests.admin.sessions import admin_output
 from compat_tests.cluster.nodes import Cluster
 from tools.harness.waiting import until
 
@@ -54,17 +54,17 @@ def test_autoscaler_adds_a_node_and_drains_it_before_removal(tmp_path: Path) -> 
 
     def nodes() -> dict[int, int]:
         """Returns the number of replicas of each registered node."""
-        return {each["id"]: each["replicas"] for each in ask(cluster.bootstrap, "broker", "list")}
+        return {each["id"]: each["replicas"] for each in admin_output(cluster.bootstrap, "broker", "list")}
 
     with scaled(tmp_path) as cluster:
-        ask(cluster.bootstrap, "topic", "create", "orders", "--partitions", "12", "--replicas", "2")
-        ask(cluster.bootstrap, "config", "alter", "broker", "", "--set", "sprawl.autoscale.nodes.min=3")
+        admin_output(cluster.bootstrap, "topic", "create", "orders", "--partitions", "12", "--replicas", "2")
+        admin_output(cluster.bootstrap, "config", "alter", "broker", "", "--set", "sprawl.autoscale.nodes.min=3")
         until("the third node has its share", lambda: nodes().get(3, 0) >= 6, SECONDS)
         assert calls() == [(3, None)]
 
-        ask(cluster.bootstrap, "config", "alter", "broker", "", "--set", "sprawl.autoscale.nodes.min=2")
+        admin_output(cluster.bootstrap, "config", "alter", "broker", "", "--set", "sprawl.autoscale.nodes.min=2")
         until("the third node was forgotten", lambda: 3 not in nodes(), SECONDS)
         assert calls() == [(3, None), (2, 3)]
-        assert "drained" in [each["kind"] for each in ask(cluster.bootstrap, "event", "list")]
-        partitions = ask(cluster.bootstrap, "partition", "list", "orders")
+        assert "drained" in [each["kind"] for each in admin_output(cluster.bootstrap, "event", "list")]
+        partitions = admin_output(cluster.bootstrap, "partition", "list", "orders")
         assert all(sorted(each["in_sync"]) == [1, 2] for each in partitions), "copied before it left"

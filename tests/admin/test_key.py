@@ -17,7 +17,7 @@ from sprawl.features.sql.routes import sql_topic
 from sprawl.features.sql.topic_report import QueriedTopic
 from sprawl.testing import Cluster
 from sprawl_protocol.keys import usual_partitions
-from tests.admin.session import ask
+from tests.admin.session import run_topic_command
 
 
 @pytest.fixture(scope="module")
@@ -54,13 +54,13 @@ def test_only_committed_records_count_and_a_tombstone_deletes_the_key(cluster: C
         producer.flush()
         end()
     producer.close()
-    assert ask(cluster, "get", "customers", "c77").stdout == "new" * 100 + "\n"
-    ask(cluster, "produce", "customers", "--key", "c77", "--tombstone")
-    deleted = ask(cluster, "get", "customers", "c77")
+    assert run_topic_command(cluster, "get", "customers", "c77").stdout == "new" * 100 + "\n"
+    run_topic_command(cluster, "produce", "customers", "--key", "c77", "--tombstone")
+    deleted = run_topic_command(cluster, "get", "customers", "c77")
     assert (deleted.exit_code, deleted.stdout, "was deleted" in deleted.stderr) == (NOT_FOUND, "", True)
-    history = map(json.loads, ask(cluster, "get", "customers", "c77", "--history").stdout.splitlines())
+    history = map(json.loads, run_topic_command(cluster, "get", "customers", "c77", "--history").stdout.splitlines())
     assert [record["value"] for record in history] == [None, "new" * 100, "old" * 100]
-    assert ask(cluster, "get", "customers", "c7").exit_code == NOT_FOUND
+    assert run_topic_command(cluster, "get", "customers", "c7").exit_code == NOT_FOUND
 
 
 def test_a_key_with_a_schema_is_typed_as_json(cluster: Cluster) -> None:
@@ -68,8 +68,8 @@ def test_a_key_with_a_schema_is_typed_as_json(cluster: Cluster) -> None:
     schema = {"type": "record", "name": "Key", "fields": [{"name": "id", "type": "long"}]}
     with SchemaRegistryClient({"url": cluster.schema_registry_url}) as registry:
         registry.register_schema("users-key", Schema(json.dumps(schema)))
-    ask(cluster, "produce", "users", "--key", '{"id": 7}', "--key-schema", "topic", "--value", "Ada")
-    assert ask(cluster, "get", "users", '{"id":7}').stdout == "Ada\n"
+    run_topic_command(cluster, "produce", "users", "--key", '{"id": 7}', "--key-schema", "topic", "--value", "Ada")
+    assert run_topic_command(cluster, "get", "users", '{"id":7}').stdout == "Ada\n"
 
 
 def test_a_key_is_found_in_each_version_of_its_schema(cluster: Cluster) -> None:
@@ -79,9 +79,13 @@ def test_a_key_is_found_in_each_version_of_its_schema(cluster: Cluster) -> None:
         for count, value in ((1, "old"), (2, "new")):
             schema = {"type": "record", "name": "Key", "fields": fields[:count]}
             registry.register_schema("shops-key", Schema(json.dumps(schema)))
-            ask(cluster, "produce", "shops", "--key", '{"id": 7}', "--key-schema", "topic", "--value", value)
-    assert ask(cluster, "get", "shops", '{"id": 7}', "--history", "--format", "value").stdout == "new\nold\n"
-    assert ask(cluster, "get", "shops", '{"id": 7, "region": "north"}').exit_code == NOT_FOUND
+            run_topic_command(
+                cluster, "produce", "shops", "--key", '{"id": 7}', "--key-schema", "topic", "--value", value
+            )
+    assert (
+        run_topic_command(cluster, "get", "shops", '{"id": 7}', "--history", "--format", "value").stdout == "new\nold\n"
+    )
+    assert run_topic_command(cluster, "get", "shops", '{"id": 7, "region": "north"}').exit_code == NOT_FOUND
 
 
 def test_a_missing_key_names_its_other_forms(cluster: Cluster) -> None:
@@ -90,19 +94,19 @@ def test_a_missing_key_names_its_other_forms(cluster: Cluster) -> None:
     producer.produce("counts", b"v", key=(42).to_bytes(4))
     producer.flush()
     producer.close()
-    assert "AAAAKg== (int) or AAAAAAAAACo= (long)" in ask(cluster, "get", "counts", "42").stderr
-    assert ask(cluster, "get", "counts", "--base64", "AAAAKg==").stdout == "v\n"
-    assert "with AAAAAIAAAAA= (long)" in ask(cluster, "get", "counts", str(2**31)).stderr
-    assert "whitespace and field order" in ask(cluster, "get", "counts", "[1]").stderr
+    assert "AAAAKg== (int) or AAAAAAAAACo= (long)" in run_topic_command(cluster, "get", "counts", "42").stderr
+    assert run_topic_command(cluster, "get", "counts", "--base64", "AAAAKg==").stdout == "v\n"
+    assert "with AAAAAIAAAAA= (long)" in run_topic_command(cluster, "get", "counts", str(2**31)).stderr
+    assert "whitespace and field order" in run_topic_command(cluster, "get", "counts", "[1]").stderr
 
 
 def test_a_key_without_one_of_its_partitions_ends_with_8(routing: str) -> None:
     with Cluster(3, in_memory=True, sprawl_routing=routing) as three:
         three.create_topic("orders", partitions=3, replication_factor=1)
         for partition in "012":
-            ask(three, "produce", "orders", "--partition", partition, "--key", "k", "--value", "v")
+            run_topic_command(three, "produce", "orders", "--partition", partition, "--key", "k", "--value", "v")
         three.node(3).kill()
-        history = ask(three, "get", "orders", "k", "--history", "--format", "value")
+        history = run_topic_command(three, "get", "orders", "k", "--history", "--format", "value")
     assert (history.exit_code, history.stdout, history.output[:19]) == (PARTIAL, "v\nv\n", "Warning: partitions")
 
 

@@ -23,7 +23,7 @@ from sprawl_protocol.batches import NO_PRODUCER_ID
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.messages import AbortedTransaction, PartitionData
 from sprawl_protocol.records import Record, build_batch
-from tests.admin.session import ask
+from tests.admin.session import run_topic_command
 
 
 @pytest.fixture(scope="module")
@@ -43,21 +43,26 @@ def objects(said: str) -> list[dict[str, Any]]:
 
 def test_what_was_produced_is_consumed_with_key_and_headers(cluster: Cluster) -> None:
     cluster.create_topic("one", partitions=1)
-    done = ask(cluster, "produce", "one", "--key", "17", "--header", "source=shell", given="hello\nworld\n")
+    done = run_topic_command(
+        cluster, "produce", "one", "--key", "17", "--header", "source=shell", given="hello\nworld\n"
+    )
     assert json.loads(done.stdout) == [{"topic": "one", "partition": 0, "first": 0, "last": 1, "records": 2}]
-    assert ask(cluster, "consume", "one").stdout == "hello\nworld\n"
-    assert ask(cluster, "consume", "one", "--format", "keyed", "--separator", ":").stdout == "17:hello\n17:world\n"
-    (first, _) = objects(ask(cluster, "consume", "one", "--format", "json").stdout)
+    assert run_topic_command(cluster, "consume", "one").stdout == "hello\nworld\n"
+    assert (
+        run_topic_command(cluster, "consume", "one", "--format", "keyed", "--separator", ":").stdout
+        == "17:hello\n17:world\n"
+    )
+    (first, _) = objects(run_topic_command(cluster, "consume", "one", "--format", "json").stdout)
     assert (first["offset"], first["key"], first["headers"]) == (0, "17", [{"name": "source", "value": "shell"}])
 
 
 def test_habits_of_rpk_and_kcat_work(cluster: Cluster) -> None:
-    assert ask(cluster, "create", "habits", "-p", "2", "-c", "retention.ms=60000").exit_code == 0
-    assert ask(cluster, "produce", "-t", "habits", "-p", "1", given="a\nb\nc\n").exit_code == 0
-    assert ask(cluster, "consume", "habits", "-n", "2", "--offset", "beginning").stdout == "a\nb\n"
-    assert ask(cluster, "consume", "-t", "habits", "-p", "1", "-e", "--offset", "-1").stdout == "c\n"
-    assert "--from for the start position" in ask(cluster, "consume", "habits", "-o", "end").stderr
-    described = json.loads(ask(cluster, "describe", "habits").stdout)
+    assert run_topic_command(cluster, "create", "habits", "-p", "2", "-c", "retention.ms=60000").exit_code == 0
+    assert run_topic_command(cluster, "produce", "-t", "habits", "-p", "1", given="a\nb\nc\n").exit_code == 0
+    assert run_topic_command(cluster, "consume", "habits", "-n", "2", "--offset", "beginning").stdout == "a\nb\n"
+    assert run_topic_command(cluster, "consume", "-t", "habits", "-p", "1", "-e", "--offset", "-1").stdout == "c\n"
+    assert "--from for the start position" in run_topic_command(cluster, "consume", "habits", "-o", "end").stderr
+    described = json.loads(run_topic_command(cluster, "describe", "habits").stdout)
     assert described["settings"] == {"retention.ms": "60000"}
     assert [(row["start"], row["end"]) for row in described["partitions"]] == [(0, 0), (0, 3)]
     info = CliRunner().invoke(cli.app, ["cluster", "info", "--brokers", cluster.bootstrap_servers])
@@ -67,20 +72,20 @@ def test_habits_of_rpk_and_kcat_work(cluster: Cluster) -> None:
 def test_the_topic_of_the_registry_is_listed_as_internal() -> None:
     with Cluster(1, in_memory=True) as cluster:
         cluster.create_topic("_schemas", partitions=1, config={"cleanup.policy": "compact"})
-        assert "_schemas" not in ask(cluster, "list").stdout
-        assert "_schemas" in ask(cluster, "list", "--internal").stdout
+        assert "_schemas" not in run_topic_command(cluster, "list").stdout
+        assert "_schemas" in run_topic_command(cluster, "list", "--internal").stdout
 
 
 def test_words_of_the_command_line_may_be_any_bytes(cluster: Cluster) -> None:
     """Python has the byte 0xFF of a command line as a lone surrogate."""
     cluster.create_topic("bytes", partitions=1)
     given = ("--value", "\udcff\u00e9", "--key", "\udcfe", "--header", "h=\udcfd")
-    assert ask(cluster, "produce", "bytes", *given).exit_code == 0
-    (record,) = objects(ask(cluster, "consume", "bytes", "--format", "json").stdout)
+    assert run_topic_command(cluster, "produce", "bytes", *given).exit_code == 0
+    (record,) = objects(run_topic_command(cluster, "consume", "bytes", "--format", "json").stdout)
     assert record["value"] == {"base64": base64.b64encode(b"\xff\xc3\xa9").decode()}
     assert record["key"] == {"base64": base64.b64encode(b"\xfe").decode()}
     assert record["headers"] == [{"name": "h", "value": {"base64": base64.b64encode(b"\xfd").decode()}}]
-    assert ask(cluster, "produce", "bytes", "--value", "a", "--header", "\udcff=1").exit_code == USAGE
+    assert run_topic_command(cluster, "produce", "bytes", "--value", "a", "--header", "\udcff=1").exit_code == USAGE
 
 
 def test_json_lines_go_back_in_as_they_came_out(cluster: Cluster) -> None:
@@ -90,9 +95,9 @@ def test_json_lines_go_back_in_as_they_came_out(cluster: Cluster) -> None:
     producer.produce("from", b"\xff\x00", key=b"\xfe", headers=[("h", b"\xfd"), ("n", None)], timestamp=1234)
     producer.produce("from", None, key=b"a\nb", timestamp=1235)
     assert producer.flush(60) == 0
-    said = ask(cluster, "consume", "from", "--format", "json").stdout
-    assert ask(cluster, "produce", "to", "--format", "json", "-z", "zstd", given=said).exit_code == 0
-    again = ask(cluster, "consume", "to", "--format", "json").stdout
+    said = run_topic_command(cluster, "consume", "from", "--format", "json").stdout
+    assert run_topic_command(cluster, "produce", "to", "--format", "json", "-z", "zstd", given=said).exit_code == 0
+    again = run_topic_command(cluster, "consume", "to", "--format", "json").stdout
     assert again == said.replace('"topic": "from"', '"topic": "to"')
     assert objects(again)[1]["value"] is None
 
@@ -100,12 +105,12 @@ def test_json_lines_go_back_in_as_they_came_out(cluster: Cluster) -> None:
 def test_a_key_goes_where_other_producers_send_it(cluster: Cluster) -> None:
     producer = Producer({"bootstrap.servers": cluster.bootstrap_servers, "partitioner": "murmur2"})
     given = "".join(f"key-{number}\tvalue\n" for number in range(20))
-    ask(cluster, "produce", "orders", "--format", "keyed", given=given)
+    run_topic_command(cluster, "produce", "orders", "--format", "keyed", given=given)
     for number in range(20):
         producer.produce("orders", b"value", key=b"key-%d" % number)
     assert producer.flush(60) == 0
     places: dict[str, set[int]] = {}
-    for record in objects(ask(cluster, "consume", "orders", "--format", "json").stdout):
+    for record in objects(run_topic_command(cluster, "consume", "orders", "--format", "json").stdout):
         places.setdefault(record["key"], set()).add(record["partition"])
     assert len(places) == 20
     assert {len(each) for each in places.values()} == {1}
@@ -113,10 +118,10 @@ def test_a_key_goes_where_other_producers_send_it(cluster: Cluster) -> None:
 
 def test_consume_options_select_start_offset_and_count(cluster: Cluster) -> None:
     cluster.create_topic("many", partitions=1)
-    ask(cluster, "produce", "many", given="".join(f"{number}\n" for number in range(10)))
+    run_topic_command(cluster, "produce", "many", given="".join(f"{number}\n" for number in range(10)))
 
     def read(*words: str) -> list[str]:
-        return ask(cluster, "consume", "many", *words).stdout.split()
+        return run_topic_command(cluster, "consume", "many", *words).stdout.split()
 
     assert read("--from", "7") == ["7", "8", "9"]
     assert read("--from", "2", "--count", "2") == ["2", "3"]
@@ -128,16 +133,16 @@ def test_consume_options_select_start_offset_and_count(cluster: Cluster) -> None
 
 def test_produce_takes_no_more_than_it_is_told(cluster: Cluster) -> None:
     cluster.create_topic("few", partitions=1)
-    done = ask(cluster, "produce", "few", "--count", "2", given="a\nb\nc\n")
+    done = run_topic_command(cluster, "produce", "few", "--count", "2", given="a\nb\nc\n")
     assert json.loads(done.stdout)[0]["records"] == 2
-    ask(cluster, "produce", "few", "--key", "a", "--tombstone")
-    (last,) = objects(ask(cluster, "consume", "few", "--tail", "1", "--format", "json").stdout)
+    run_topic_command(cluster, "produce", "few", "--key", "a", "--tombstone")
+    (last,) = objects(run_topic_command(cluster, "consume", "few", "--tail", "1", "--format", "json").stdout)
     assert (last["key"], last["value"]) == ("a", None)
 
 
 def test_an_ordinary_consumer_reads_what_was_produced(cluster: Cluster) -> None:
     cluster.create_topic("plain", partitions=2)
-    ask(cluster, "produce", "plain", "--value", "here", "--partition", "1", "-z", "gzip")
+    run_topic_command(cluster, "produce", "plain", "--value", "here", "--partition", "1", "-z", "gzip")
     consumer = Consumer({"bootstrap.servers": cluster.bootstrap_servers, "group.id": "any"})
     consumer.assign([TopicPartition("plain", 1, 0)])
     message = consumer.poll(60)
@@ -163,7 +168,7 @@ def test_an_ordinary_consumer_reads_what_was_produced(cluster: Cluster) -> None:
 def test_invalid_produce_and_consume_commands_set_exit_code(
     cluster: Cluster, words: tuple[str, ...], code: int
 ) -> None:
-    assert ask(cluster, *words, given="no json\n").exit_code == code
+    assert run_topic_command(cluster, *words, given="no json\n").exit_code == code
 
 
 @pytest.mark.parametrize("line", [b"1", b"{}", b'{"value": {"base64": "?"}}', b'{"value": 1, "headers": 3}', b"\xff"])
@@ -207,10 +212,12 @@ def test_json_record_with_invalid_field_is_refused(more: str, words: str) -> Non
 
 def test_lines_before_a_wrong_one_are_written(cluster: Cluster) -> None:
     cluster.create_topic("begun", partitions=1)
-    done = ask(cluster, "produce", "begun", "--format", "json", given='{"value": "1"}\n\n{"value": "2"}\nno\n')
+    done = run_topic_command(
+        cluster, "produce", "begun", "--format", "json", given='{"value": "1"}\n\n{"value": "2"}\nno\n'
+    )
     assert done.exit_code == USAGE
     assert "line 4: 'no' is not valid JSON" in done.stderr
-    assert ask(cluster, "consume", "begun").stdout == "1\n2\n"
+    assert run_topic_command(cluster, "consume", "begun").stdout == "1\n2\n"
 
 
 RECORDS = [{"key": "a", "value": {"id": 1, "note": '}{"'}}, {"value": "two\nlines"}]
@@ -252,17 +259,20 @@ def test_json_without_its_end_is_refused(text: str, words: str) -> None:
 def test_partitions_of_the_input_may_be_left_out(cluster: Cluster) -> None:
     cluster.create_topic("smaller", partitions=1)
     line = '{"partition": 5, "key": "k", "value": "v"}'
-    refused = ask(cluster, "produce", "smaller", "--format", "json", given=line)
+    refused = run_topic_command(cluster, "produce", "smaller", "--format", "json", given=line)
     assert (refused.exit_code, "--any-partition" in refused.stderr) == (NOT_FOUND, True)
-    assert ask(cluster, "produce", "smaller", "--format", "json", "--any-partition", given=line).exit_code == 0
-    assert ask(cluster, "consume", "smaller").stdout == "v\n"
+    assert (
+        run_topic_command(cluster, "produce", "smaller", "--format", "json", "--any-partition", given=line).exit_code
+        == 0
+    )
+    assert run_topic_command(cluster, "consume", "smaller").stdout == "v\n"
 
 
 def test_piped_text_may_be_in_utf_16(cluster: Cluster) -> None:
     cluster.create_topic("wide", partitions=1)
-    assert ask(cluster, "produce", "wide", given="Zürich\r\nBern\r\n".encode("utf-16")).exit_code == 0
-    assert ask(cluster, "produce", "wide", given="Genève".encode("utf-8-sig")).exit_code == 0
-    assert ask(cluster, "consume", "wide").stdout == "Zürich\nBern\nGenève\n"
+    assert run_topic_command(cluster, "produce", "wide", given="Zürich\r\nBern\r\n".encode("utf-16")).exit_code == 0
+    assert run_topic_command(cluster, "produce", "wide", given="Genève".encode("utf-8-sig")).exit_code == 0
+    assert run_topic_command(cluster, "consume", "wide").stdout == "Zürich\nBern\nGenève\n"
 
 
 async def written_though_cancelled(cluster: Cluster) -> None:
@@ -278,7 +288,7 @@ async def written_though_cancelled(cluster: Cluster) -> None:
 def test_records_in_flight_at_ctrl_c_are_still_produced(cluster: Cluster) -> None:
     cluster.create_topic("stopped", partitions=1)
     asyncio.run(written_though_cancelled(cluster))
-    assert ask(cluster, "consume", "stopped").stdout == "v\n"
+    assert run_topic_command(cluster, "consume", "stopped").stdout == "v\n"
 
 
 def test_any_json_value_is_a_value() -> None:

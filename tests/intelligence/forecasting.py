@@ -30,8 +30,8 @@ def shape(minute: int, partition: int) -> float:
     return 100_000 * (1.2 + math.sin(2 * math.pi * (minute / DAY + partition / 12)))
 
 
-def tell(forecaster: Forecaster, minutes: range, partitions: int, load: Load = shape) -> None:
-    """One report in five minutes: as good as any."""
+def report_load(forecaster: Forecaster, minutes: range, partitions: int, load: Load = shape) -> None:
+    """Sends the forecaster one load report for each of the `minutes`."""
     records = [
         Record(0, 0, None, report(1, minute, {index: load(minute, index) for index in range(partitions)}), [])
         for minute in minutes

@@ -16,15 +16,15 @@ from sprawl.intelligence.load.meter import PartitionTraffic, Span
 from sprawl.intelligence.load.present import CurrentLoad, with_forecast
 from sprawl.intelligence.load.report import pack, parse
 from sprawl_protocol.records import Record, build_batch
-from tests.intelligence.forecasting import BEGIN, DAY, TOPIC, begun, predict, report, shape, tell
+from tests.intelligence.forecasting import BEGIN, DAY, TOPIC, begun, predict, report, report_load, shape
 from tests.intelligence.load_reports import image
 
 
 def test_shipped_model_forecasts_from_the_second_step_on() -> None:
     forecaster = begun()
-    tell(forecaster, range(BEGIN - 1, BEGIN + 1), 3)
+    report_load(forecaster, range(BEGIN - 1, BEGIN + 1), 3)
     assert predict(forecaster, BEGIN + 5) is None
-    tell(forecaster, range(BEGIN + 5, BEGIN + 10, 5), 3)
+    report_load(forecaster, range(BEGIN + 5, BEGIN + 10, 5), 3)
     found = predict(forecaster, BEGIN + 10)
     assert found is not None
     assert found.partitions == tuple((TOPIC, index) for index in range(3))
@@ -62,7 +62,9 @@ def test_node_whose_clock_is_behind_does_not_make_the_forecaster_begin_anew() ->
 @pytest.mark.long
 def test_time_of_day_stays_right_after_a_node_was_down() -> None:
     forecaster, now = begun(), BEGIN + 2 * DAY + DAY // 2 - 10
-    tell(forecaster, range(BEGIN, now - 60, 5), 1, lambda minute, _: 9000.0 if minute % DAY >= DAY // 2 else 1000.0)
+    report_load(
+        forecaster, range(BEGIN, now - 60, 5), 1, lambda minute, _: 9000.0 if minute % DAY >= DAY // 2 else 1000.0
+    )
     found = predict(forecaster, now)
     assert found is not None
     np.testing.assert_allclose(found.median[:, 0], [1000, 9000, 9000], rtol=0.05)
@@ -76,7 +78,7 @@ def test_trees_of_a_version_with_other_features_are_replaced() -> None:
     assert (
         "a different version" in messages.parse_training_status(forecaster(messages.pack(Begin(100, stored)))).problem
     )
-    tell(forecaster, range(BEGIN, BEGIN + 60, 5), 3)
+    report_load(forecaster, range(BEGIN, BEGIN + 60, 5), 3)
     found = predict(forecaster, BEGIN + 60)
     assert found is not None
     assert found.errors["model"] < 0.1, "the shipped model still forecasts"
@@ -89,7 +91,7 @@ def test_trees_are_learnt_little_by_little_and_taken_up_by_the_next_forecaster(
     monkeypatch.setattr(trees, "ROUNDS", 30)
     monkeypatch.setattr(lessons, "ROWS", 4000)
     forecaster, now = begun(), BEGIN + 3 * DAY
-    tell(forecaster, range(BEGIN, now, 5), 12)
+    report_load(forecaster, range(BEGIN, now, 5), 12)
     assert predict(forecaster, now) is not None
     turns = 0
     while (lesson := messages.parse_training_status(forecaster(messages.pack(Learn())))).more:
@@ -98,9 +100,9 @@ def test_trees_are_learnt_little_by_little_and_taken_up_by_the_next_forecaster(
     assert lesson.trees.startswith("=== horizon 0 quantile 0.5\n")
     heir = Forecaster()
     assert not messages.parse_training_status(heir(messages.pack(Begin(100, lesson.trees)))).problem
-    tell(heir, range(BEGIN, now, 5), 12)
+    report_load(heir, range(BEGIN, now, 5), 12)
     for each in (forecaster, heir):
-        tell(each, range(now, now + 5, 5), 12)
+        report_load(each, range(now, now + 5, 5), 12)
         found = predict(each, now + 5)
         assert found is not None
         assert found.by == "model"
@@ -121,7 +123,7 @@ def test_without_lightgbm_baselines_serve_and_say_why(monkeypatch: pytest.Monkey
         "libgomp"
         in messages.parse_training_status(forecaster(messages.pack(Begin(100, "=== horizon 0 quantile 0.5\n")))).problem
     )
-    tell(forecaster, range(BEGIN, BEGIN + DAY, 5), 5)
+    report_load(forecaster, range(BEGIN, BEGIN + DAY, 5), 5)
     assert predict(forecaster, BEGIN + DAY) is not None
     lesson = messages.parse_training_status(forecaster(messages.pack(Learn())))
     assert lesson == messages.TrainingStatus(more=False, problem="libgomp.so.1 is missing")
@@ -137,7 +139,7 @@ def test_forecaster_skips_invalid_load_reports() -> None:
     broken[-1] ^= 1
     late = bytes(build_batch([Record(0, 0, None, report(1, 2**31 - 1, {0: 1.0}), [])]))
     forecaster(messages.pack(Take(BEGIN * 60_000, junk + bytes(broken) + late)))
-    tell(forecaster, range(BEGIN, BEGIN + 60, 5), 2)
+    report_load(forecaster, range(BEGIN, BEGIN + 60, 5), 2)
     found = predict(forecaster, BEGIN + 60)
     assert found is not None
     assert len(found.partitions) == 2

@@ -27,7 +27,7 @@ from sprawl.intelligence.hotspots.hotspot_ranking import expected_peaks, ranked,
 from sprawl.intelligence.load.meter import PartitionTraffic, Span
 from sprawl.intelligence.load.present import CurrentLoad, with_forecast
 from sprawl.intelligence.load.report import pack, parse
-from tests.intelligence.forecasting import BEGIN, DAY, TOPIC, Load, begun, predict, report, tell
+from tests.intelligence.forecasting import BEGIN, DAY, TOPIC, Load, begun, predict, report, report_load
 from tests.intelligence.load_reports import image
 
 GRID = Grid()
@@ -42,10 +42,10 @@ def lunch(minute: int, partition: int) -> float:
 @pytest.mark.long
 def test_daily_peak_is_announced_with_its_time_and_reason_and_then_counted() -> None:
     forecaster = begun()
-    tell(forecaster, range(NOON - 2 * DAY - 120, NOON - 45, 5), 5, lunch)
+    report_load(forecaster, range(NOON - 2 * DAY - 120, NOON - 45, 5), 5, lunch)
     seen: dict[int, HotspotFindings] = {}
     for ahead in range(40, -10, -5):
-        tell(forecaster, range(NOON - ahead - 5, NOON - ahead, 5), 5, lunch)
+        report_load(forecaster, range(NOON - ahead - 5, NOON - ahead, 5), 5, lunch)
         expected = predict(forecaster, NOON - ahead)
         assert expected is not None and expected.findings is not None
         seen[ahead] = expected.findings
@@ -71,7 +71,9 @@ def test_steady_noise_gets_no_warning() -> None:
     forecaster = begun()
     for step in range(60):
         minute = BEGIN + 5 * step
-        tell(forecaster, range(minute, minute + 5, 5), 6, lambda at, index: 1e5 * noise[(at - BEGIN) // 5, index])
+        report_load(
+            forecaster, range(minute, minute + 5, 5), 6, lambda at, index: 1e5 * noise[(at - BEGIN) // 5, index]
+        )
         expected = predict(forecaster, minute + 5)
     assert expected is not None and expected.findings is not None
     record = expected.findings.record
@@ -149,7 +151,7 @@ def test_wording_of_proposals() -> None:
 def ranking(load: Load, steps: int, partitions: int, network_bytes: int = 0) -> list[Hotspot]:
     """Returns the hotspots of one node after so many steps."""
     forecaster, present, now = begun(), CurrentLoad(), BEGIN + 5 * steps
-    tell(forecaster, range(BEGIN - 5, now, 5), partitions, load)
+    report_load(forecaster, range(BEGIN - 5, now, 5), partitions, load)
     expected, cluster = predict(forecaster, now), image(*[1] * partitions)
     present.take(parse(report(1, now - 1, {index: load(now - 5, index) for index in range(partitions)})))
     return ranked(present.outlook(now * 60_000, cluster), expected, cluster, network_bytes)

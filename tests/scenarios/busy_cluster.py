@@ -15,7 +15,7 @@ from sprawl.node.services import Services
 from tests.simulated_cluster import run_cluster
 from tools.harness.waiting import eventually
 from tools.simulate import clients
-from tools.simulate.clients import TOPIC, ClientLinks, Seen, SimulatedProducer, check, create, read_whole
+from tools.simulate.clients import TOPIC, ClientLinks, ProducerHistory, SimulatedProducer, check, create, read_whole
 from tools.simulate.cluster import SimulatedCluster, SimulatedMember
 
 SETTINGS = {"leader.imbalance.check.interval.seconds": "5", "sprawl.forecast.enable": "false"}
@@ -46,7 +46,7 @@ class BusyCluster:
         self.members = list(cluster.members.values())
         self.runtime = cluster.world.driver.runtime
         self.links = ClientLinks(self.runtime, [member.name for member in self.members])
-        self.seen = [Seen() for _ in range(3)]
+        self.seen = [ProducerHistory() for _ in range(3)]
 
     @property
     def controller(self) -> SimulatedMember:

@@ -11,7 +11,7 @@ from sprawl.node.services import Services
 from sprawl.node.wiring.stops_feature import StopsFeature
 from sprawl_protocol import messages
 from tests.broker.handlers.access_world import codes, filled
-from tools.simulate.clients import TOPIC, Seen, SimulatedProducer
+from tools.simulate.clients import TOPIC, ProducerHistory, SimulatedProducer
 from tools.simulate.cluster import SimulatedCluster, SimulatedMember
 from tools.simulate.group_link import GroupLink
 from tools.simulate.invariants import Invariants
@@ -20,7 +20,7 @@ from tools.simulated_runtime import Simulation
 Question = Callable[[StopsFeature], Awaitable[StopAnswer]]
 
 
-async def until_whole(world: Simulation, cluster: SimulatedCluster, seen: list[Seen]) -> None:
+async def until_whole(world: Simulation, cluster: SimulatedCluster, seen: list[ProducerHistory]) -> None:
     """Every node and replica is back, and every producer has been answered since all trouble ended, which is now."""
     clock, invariants = world.driver.runtime.clock, Invariants(cluster)
     now = clock.monotonic()
@@ -78,7 +78,7 @@ async def commit(links, group, offset):
         await asyncio.sleep(0.1)
 
 
-async def ask(member: SimulatedMember, question: Question) -> StopAnswer:
+async def query_stops(member: SimulatedMember, question: Question) -> StopAnswer:
     async def inside() -> StopAnswer:
         while member.node is None or not member.node.ready:
             await asyncio.sleep(0.01)
@@ -89,5 +89,5 @@ async def ask(member: SimulatedMember, question: Question) -> StopAnswer:
 
 
 async def until(member: SimulatedMember, question: Question, verdict: StopVerdict = StopVerdict.YES) -> None:
-    while (await ask(member, question)).verdict is not verdict:
+    while (await query_stops(member, question)).verdict is not verdict:
         await asyncio.sleep(0.1)

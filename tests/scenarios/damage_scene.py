@@ -14,7 +14,7 @@ from sprawl_protocol.records import headers
 from tests.scenarios.operating import Operator
 from tests.simulated_cluster import run_cluster
 from tools.crash_points.model import read_all
-from tools.simulate.clients import TOPIC, Seen, SimulatedProducer, check, read_whole
+from tools.simulate.clients import TOPIC, ProducerHistory, SimulatedProducer, check, read_whole
 from tools.simulate.cluster import DIRECTORY
 from tools.simulate.invariants import Invariants
 from tools.simulate.tier import SimulatedTier
@@ -46,7 +46,7 @@ class DamageScene:
         await self.operator.set(2, TOPIC, name, value)
 
     async def produce(self, count):
-        seen = Seen()
+        seen = ProducerHistory()
         producer = SimulatedProducer(self.world.driver.runtime, self.operator.names, 0, seen, pause=0.01, keys=1000)
         producing = asyncio.create_task(producer.run())
         await until(lambda: len(seen.acknowledged) >= count)

@@ -45,7 +45,7 @@ async def until_told(operator: Operator, holds: Callable[[ShimOutput], bool]) ->
     return found
 
 
-def tell(story: Story, seed: int = 7, nodes: int = 3, settings: dict[str, str] | None = None) -> None:
+def run_with_operator(story: Story, seed: int = 7, nodes: int = 3, settings: dict[str, str] | None = None) -> None:
     async def scenario(cluster: SimulatedCluster) -> None:
         operator = Operator(cluster.world, cluster)
         await operator.make_topic(1, 2, 3)

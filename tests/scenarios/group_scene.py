@@ -249,7 +249,9 @@ class Scene:
         self.cluster.stop()
 
 
-def tell(story: Callable[[Scene], Coroutine[None, None, None]], seed: int = 3, routing: str = "direct") -> None:
+def run_group_scene(
+    story: Callable[[Scene], Coroutine[None, None, None]], seed: int = 3, routing: str = "direct"
+) -> None:
     async def scenario(cluster: SimulatedCluster) -> None:
         scene = Scene(cluster.world, cluster)
         await scene.begin()

@@ -42,7 +42,7 @@ from sprawl_protocol.messages import (
     TopicRequest,
 )
 from tests.scenarios.cluster_state import until_whole
-from tools.simulate.clients import TOPIC, ClientLinks, Seen, SimulatedProducer, check, read_whole
+from tools.simulate.clients import TOPIC, ClientLinks, ProducerHistory, SimulatedProducer, check, read_whole
 from tools.simulate.cluster import SimulatedCluster
 from tools.simulated_runtime import Simulation
 
@@ -157,7 +157,7 @@ async def under_load(cluster: SimulatedCluster, replicas: list[int], deed: Deed)
     """Produces during and after `deed`, and then checks all records."""
     world = cluster.world
     operator = Operator(world, cluster)
-    runtime, seen = world.driver.runtime, Seen()
+    runtime, seen = world.driver.runtime, ProducerHistory()
     while len((await operator.ask(DescribeClusterRequest(), DescribeClusterResponse)).brokers) < len(cluster.members):
         await asyncio.sleep(0.1)
     await operator.make_topic(*replicas)

@@ -14,7 +14,7 @@ from sprawl_protocol.messages import (
     DescribeTopicPartitionsResponse,
     TopicRequest,
 )
-from tests.scenarios.events import tell, until_told
+from tests.scenarios.events import run_with_operator, until_told
 from tests.scenarios.operating import Operator
 from tools.simulate.clients import TOPIC
 from tools.simulate.cluster import SimulatedCluster
@@ -59,4 +59,4 @@ def test_entries_count_on_every_node_within_a_second_and_not_for_nodes() -> None
         assert not [each for each in found if str(each.get("principal")).startswith("Node:")]
 
     settings = {"authorizer.class.name": "StandardAuthorizer", "allow.everyone.if.no.acl.found": "true"}
-    tell(story, settings=settings)
+    run_with_operator(story, settings=settings)

@@ -26,7 +26,7 @@ from tools.simulate.clients import TOPIC
 from tools.simulate.cluster import SimulatedCluster
 
 
-def tell(story: Callable[[ThroughOneAddress], Coroutine[None, None, None]], first: tuple[int, ...] = (1,)) -> None:
+def run_story(story: Callable[[ThroughOneAddress], Coroutine[None, None, None]], first: tuple[int, ...] = (1,)) -> None:
     """`first`: the replicas of partition 0."""
 
     async def scenario(cluster: SimulatedCluster) -> None:
@@ -74,7 +74,7 @@ def test_a_consumer_gets_each_record_once_and_at_once(has_session: bool) -> None
             assert all(row.high_watermark == positions[at] for at, row in rows.items())
             assert has_session or len(rows) == 2
 
-    tell(story)
+    run_story(story)
 
 
 def test_a_record_costs_one_request_that_names_only_its_partition(relayed: list[Any]) -> None:
@@ -89,7 +89,7 @@ def test_a_record_costs_one_request_that_names_only_its_partition(relayed: list[
         named = [[(at.partition, at.fetch_offset) for at in request.topics[0].partitions] for request in fetches]
         assert named == [[(0, offset)] for offset in range(1, 5)]
 
-    tell(story)
+    run_story(story)
 
 
 @pytest.mark.usefixtures("any_nodes")
@@ -105,7 +105,7 @@ def test_a_consumer_may_seek_and_pause_while_its_leaders_wait() -> None:
         assert offsets_in(await consumer.fetch({1: 1})) == {1: [1]}
         assert (await consumer.fetch({0: 9, 1: 2}))[0].error_code == ErrorCode.OFFSET_OUT_OF_RANGE
 
-    tell(story)
+    run_story(story)
 
 
 @pytest.mark.usefixtures("any_nodes")
@@ -117,7 +117,7 @@ def test_a_fetch_that_does_not_wait_has_all_that_was_acknowledged() -> None:
             rows = await consumer.fetch({0: offset, 1: offset}, max_wait_ms=0)
             assert offsets_in(rows) == {0: [offset], 1: [offset]}
 
-    tell(story)
+    run_story(story)
 
 
 @pytest.mark.parametrize("limit", [{"max_bytes": 1}, {"maximum": 1}])
@@ -134,7 +134,7 @@ def test_the_answers_of_all_leaders_together_keep_the_limits_and_take_turns(limi
             positions[partition] += 1
         assert positions == {0: 2, 1: 2}
 
-    tell(story)
+    run_story(story)
 
 
 def test_records_gather_until_min_bytes_unless_a_leader_has_more() -> None:
@@ -149,7 +149,7 @@ def test_records_gather_until_min_bytes_unless_a_leader_has_more() -> None:
         backlog = consumer.fetch({0: 0}, maximum=1, min_bytes=MUCH)
         assert offsets_in(await asyncio.wait_for(backlog, 0.1)) == {0: [0]}
 
-    tell(story)
+    run_story(story)
 
 
 def test_sessions_at_leaders_end_while_their_consumer_is_away() -> None:
@@ -162,7 +162,7 @@ def test_sessions_at_leaders_end_while_their_consumer_is_away() -> None:
         assert (through.sessions_at(1), through.sessions_at(2)) == (0, 0)
         assert offsets_in(await consumer.fetch({})) == {1: [0]}
 
-    tell(story)
+    run_story(story)
 
 
 def test_sessions_at_leaders_end_with_the_connection_of_a_waiting_consumer() -> None:
@@ -176,7 +176,7 @@ def test_sessions_at_leaders_end_with_the_connection_of_a_waiting_consumer() -> 
         await asyncio.sleep(0.1)
         assert through.sessions_at(1) == 0
 
-    tell(story)
+    run_story(story)
 
 
 def test_a_partition_without_a_leader_has_an_error_that_consumers_know() -> None:
@@ -190,7 +190,7 @@ def test_a_partition_without_a_leader_has_an_error_that_consumers_know() -> None
             assert (await consumer.fetch({}))[1].error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
             await asyncio.sleep(15)
 
-    tell(story)
+    run_story(story)
 
 
 def test_the_own_write_of_a_node_is_not_passed_on(relayed: list[Any]) -> None:
@@ -207,7 +207,7 @@ def test_the_own_write_of_a_node_is_not_passed_on(relayed: list[Any]) -> None:
         assert answer.responses[0].partition_responses[0].error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
         assert not relayed
 
-    tell(story)
+    run_story(story)
 
 
 def test_a_request_that_waits_for_a_follower_holds_up_no_other_client() -> None:
@@ -222,7 +222,7 @@ def test_a_request_that_waits_for_a_follower_holds_up_no_other_client() -> None:
         through.cluster.members[2].machine.resume()
         assert (await waiting).responses[0].partition_responses[0].base_offset == 0
 
-    tell(story, first=(1, 2))
+    run_story(story, first=(1, 2))
 
 
 def test_the_requests_of_all_clients_in_one_turn_are_written_together(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -240,7 +240,7 @@ def test_the_requests_of_all_clients_in_one_turn_are_written_together(monkeypatc
         assert {answer.responses[0].partition_responses[0].base_offset for answer in await sending} == {1, 2, 3, 4, 5}
         assert len(writes) == 1
 
-    tell(story)
+    run_story(story)
 
 
 def test_a_quota_throttles_its_client_alone_and_loses_no_record() -> None:
@@ -259,7 +259,7 @@ def test_a_quota_throttles_its_client_alone_and_loses_no_record() -> None:
         assert offsets == [0, 1, 2, 3, 4]
         assert throttled_ms
 
-    tell(story)
+    run_story(story)
 
 
 @pytest.mark.usefixtures("any_nodes")
@@ -270,7 +270,7 @@ def test_a_batch_beyond_all_limits_arrives_whole_with_the_first_fetch(max_wait_m
         consumer = SessionConsumer(await through.connect())
         assert offsets_in(await consumer.fetch({0: 0}, maximum=1, max_bytes=1, max_wait_ms=max_wait_ms)) == {0: [0]}
 
-    tell(story)
+    run_story(story)
 
 
 def test_min_bytes_may_exceed_the_initial_window() -> None:
@@ -280,4 +280,4 @@ def test_min_bytes_may_exceed_the_initial_window() -> None:
         fetching = SessionConsumer(await through.connect()).fetch({0: 0}, min_bytes=250_000)
         assert offsets_in(await asyncio.wait_for(fetching, 0.05)) == {0: list(range(10))}
 
-    tell(story)
+    run_story(story)

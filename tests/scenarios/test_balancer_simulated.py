@@ -112,7 +112,7 @@ class Story:
         return to_builtins(await other.machine.run(calls.ask_controller(call, query, CallUser(ANONYMOUS))))
 
 
-def tell(story: Callable[[Story], Coroutine[Any, Any, None]], **settings: str) -> None:
+def run_story(story: Callable[[Story], Coroutine[Any, Any, None]], **settings: str) -> None:
     overrides = {name.replace("_", "."): value for name, value in settings.items()}
 
     async def scenario(cluster: SimulatedCluster) -> None:
@@ -134,7 +134,7 @@ def test_leaders_move_before_the_peak_and_stay_where_they_went() -> None:
         assert "in 5 minutes" in first["reason"]
         assert first["foreseen"]["without"] > 1 > max(first["foreseen"]["source"], first["foreseen"]["target"])
 
-    tell(story, sprawl_balancer_mode="auto")
+    run_story(story, sprawl_balancer_mode="auto")
 
 
 def test_mode_advise_proposes_and_waits_for_approval() -> None:
@@ -157,7 +157,7 @@ def test_mode_advise_proposes_and_waits_for_approval() -> None:
         else:
             raise AssertionError("a plan is approved once")
 
-    tell(story, sprawl_balancer_mode="advise")
+    run_story(story, sprawl_balancer_mode="advise")
 
 
 def test_another_controller_remembers_and_can_take_back() -> None:
@@ -188,7 +188,7 @@ def test_another_controller_remembers_and_can_take_back() -> None:
         await asyncio.sleep(5)
         assert {(await one.leaders())[each] for each in returned} == {1}, "it is paused"
 
-    tell(story, sprawl_balancer_mode="auto")
+    run_story(story, sprawl_balancer_mode="auto")
 
 
 def overload_node_1(one: Story, latency_ms: Callable[[int], float]) -> None:
@@ -239,7 +239,7 @@ def test_no_further_leader_leaves_a_broker_while_it_forwards_much_of_its_traffic
         load.forwarded = ForwardedTraffic(batches_per_second=0, clients=[])
         await one.until_led_by(lambda found: found.count(1) == 2)
 
-    tell(story, sprawl_balancer_mode="auto")
+    run_story(story, sprawl_balancer_mode="auto")
 
 
 @pytest.mark.long
@@ -259,7 +259,7 @@ def test_present_overload_starts_a_plan_within_a_minute_and_moves_that_help_stay
         assert (check["harmed"], check["before_ms"], check["after_ms"]) == (False, 120, 40)
         assert await one.leaders() == led
 
-    tell(story, sprawl_balancer_mode="auto", sprawl_balancer_interval_ms="300000")
+    run_story(story, sprawl_balancer_mode="auto", sprawl_balancer_interval_ms="300000")
 
 
 @pytest.mark.long
@@ -279,7 +279,7 @@ def test_moves_that_harm_clients_are_reverted_and_not_tried_again(mode: str) -> 
         assert "automatic moves from broker 1 are suspended" in held
         assert "no move would relieve" in held
 
-    tell(story, sprawl_balancer_mode=mode, sprawl_balancer_interval_ms="300000")
+    run_story(story, sprawl_balancer_mode=mode, sprawl_balancer_interval_ms="300000")
 
 
 @pytest.mark.long
@@ -296,7 +296,7 @@ def test_undo_lasts_in_mode_leaders_and_the_status_explains_why() -> None:
         assert set(await one.leaders()) == {1}, "other partitions have moved"
         assert "automatic moves from broker 1 are suspended for 15 min" in held
 
-    tell(story, sprawl_balancer_mode="leaders", sprawl_balancer_interval_ms="300000")
+    run_story(story, sprawl_balancer_mode="leaders", sprawl_balancer_interval_ms="300000")
 
 
 @pytest.mark.parametrize("auto_rebalance", ["true", "false"])
@@ -316,7 +316,7 @@ def test_overload_restores_preferred_leaders_unless_their_election_is_disabled(a
         else:
             assert len(moves) == 4
 
-    tell(
+    run_story(
         story,
         sprawl_balancer_mode="leaders",
         auto_leader_rebalance_enable=auto_rebalance,
@@ -341,7 +341,7 @@ def test_manually_assigned_leaders_wait_for_approval_until_the_topic_is_unpinned
         await one.unpin()
         await one.until_led_by(lambda leaders: leaders.count(1) == 2)
 
-    tell(story, sprawl_balancer_mode="leaders")
+    run_story(story, sprawl_balancer_mode="leaders")
 
 
 def test_replica_copies_wait_for_approval_in_mode_leaders() -> None:
@@ -357,7 +357,7 @@ def test_replica_copies_wait_for_approval_in_mode_leaders() -> None:
         await one.order("approve", plan=plan["id"])
         await one.until_led_by(lambda leaders: set(leaders) != {1})
 
-    tell(story, sprawl_balancer_mode="leaders")
+    run_story(story, sprawl_balancer_mode="leaders")
 
 
 @pytest.mark.long
@@ -373,7 +373,7 @@ def test_revert_does_not_override_a_later_manual_reassignment() -> None:
         assert check["harmed"]
         assert await one.leaders() == leaders, "a pinned topic has moved"
 
-    tell(story, sprawl_balancer_mode="leaders", sprawl_balancer_interval_ms="300000")
+    run_story(story, sprawl_balancer_mode="leaders", sprawl_balancer_interval_ms="300000")
 
 
 def test_new_forecast_starts_a_plan_before_the_next_interval() -> None:
@@ -389,7 +389,7 @@ def test_new_forecast_starts_a_plan_before_the_next_interval() -> None:
         await asyncio.sleep(12)
         assert (await one.leaders()).count(1) == 2
 
-    tell(story, sprawl_balancer_mode="leaders", sprawl_balancer_interval_ms="300000")
+    run_story(story, sprawl_balancer_mode="leaders", sprawl_balancer_interval_ms="300000")
 
 
 @pytest.mark.parametrize(("setting", "value"), [("paused", "true"), ("mode", "advise")])
@@ -407,7 +407,7 @@ def test_operator_stops_a_plan_that_is_still_being_computed(setting: str, value:
         assert set(await one.leaders()) == {1}, "the outdated mode was applied"
         assert len((await one.order("state"))["plan"]["moves"]) == 4
 
-    tell(story, sprawl_balancer_mode="leaders")
+    run_story(story, sprawl_balancer_mode="leaders")
 
 
 SERVICE = "sprawl.intelligence.balancer.service:BalancerService"

@@ -23,7 +23,7 @@ from sprawl_protocol.messages import (
 )
 from tests.scenarios.cluster_state import until_whole
 from tests.simulated_cluster import run_cluster
-from tools.simulate.clients import ClientLinks, Seen, SimulatedProducer, check, create, read_whole
+from tools.simulate.clients import ClientLinks, ProducerHistory, SimulatedProducer, check, create, read_whole
 from tools.simulate.cluster import SimulatedCluster, SimulatedMember, connected
 from tools.simulated_runtime import Simulation
 
@@ -72,7 +72,7 @@ async def under_load(cluster: SimulatedCluster, trouble: Trouble, seconds: float
     runtime = world.driver.runtime
     links = ClientLinks(runtime, names)
     await create(links, partitions=PARTITIONS, replicas=3, min_isr=2)
-    seen = [Seen() for _ in range(PARTITIONS)]
+    seen = [ProducerHistory() for _ in range(PARTITIONS)]
     producers = [SimulatedProducer(runtime, names, index, known, pause=PAUSE) for index, known in enumerate(seen)]
     tasks = [asyncio.create_task(producer.run()) for producer in producers]
     disturbing = asyncio.create_task(trouble(world, cluster))

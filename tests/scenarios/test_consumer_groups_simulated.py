@@ -24,7 +24,7 @@ from sprawl_protocol.messages import (
 )
 from tests.broker.groups.readers import MOVED, ClassicReader, ConsumerReader, ReadRecords, StreamsReader, error_of
 from tests.broker.groups.readers import Reader as RecordReader
-from tests.scenarios.transaction_scene import GROUP, Scene, group_coordinator, tell
+from tests.scenarios.transaction_scene import GROUP, Scene, group_coordinator, run_transaction_scene
 from tools.simulate.clients import PAUSE, TOPIC, ClientLinks
 from tools.simulate.transactions import ask_coordinator
 
@@ -98,7 +98,7 @@ def test_members_go_on_at_the_next_coordinator_of_their_consumer_group(routing: 
         readers.append(Reader(scene, "c"))
         assert sorted(map(len, await share(readers))) == [1, 1, 1]
 
-    tell(story, routing=routing)
+    run_transaction_scene(story, routing=routing)
 
 
 class Rolling:
@@ -170,9 +170,9 @@ async def roll(scene: Scene, kinds: Sequence[type[RecordReader]]) -> None:
 
 @pytest.mark.long
 def test_members_change_the_protocol_while_coordinators_die() -> None:
-    tell(lambda scene: roll(scene, (ClassicReader, ConsumerReader, ClassicReader)))
+    run_transaction_scene(lambda scene: roll(scene, (ClassicReader, ConsumerReader, ClassicReader)))
 
 
 @pytest.mark.long
 def test_tasks_move_between_members_while_coordinators_of_their_streams_group_die() -> None:
-    tell(lambda scene: roll(scene, (StreamsReader, StreamsReader)))
+    run_transaction_scene(lambda scene: roll(scene, (StreamsReader, StreamsReader)))

@@ -11,7 +11,7 @@ from sprawl.broker.groups.coordinator.shard import Shard
 from sprawl.broker.internal_topics.keyed_log import KeyedLog
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import ApiVersionsRequest, HeartbeatRequest
-from tests.scenarios.group_scene import GROUP, error_of, tell
+from tests.scenarios.group_scene import GROUP, error_of, run_group_scene
 from tools.simulate.cluster import PORT
 
 
@@ -41,7 +41,7 @@ def test_commit_waits_for_a_short_load(monkeypatch):
         assert error_of(await client.request(scene.members[0].commit_request(7), 8)) is ErrorCode.NONE
         assert 1 < scene.world.now - began < 2.1
 
-    tell(story)
+    run_group_scene(story)
 
 
 def test_long_load_holds_requests_only_at_its_start(monkeypatch):
@@ -55,7 +55,7 @@ def test_long_load_holds_requests_only_at_its_start(monkeypatch):
         assert scene.world.now - began < LOAD_HOLD_SECONDS + 0.1
         assert await scene.members[0].commit(7) is ErrorCode.NONE
 
-    tell(story)
+    run_group_scene(story)
 
 
 @pytest.mark.long
@@ -72,7 +72,7 @@ def test_successor_loads_a_short_log_after_many_commits():
             assert await member.committed() == 1199
         assert 0 < replay.call_count < 500
 
-    tell(story)
+    run_group_scene(story)
 
 
 async def connected_member(scene, broker, software):
@@ -109,7 +109,7 @@ def test_stopping_coordinator_forwards_commits_until_it_has_redirected_the_membe
         assert scene.world.now - began < 6.5
         assert await member.committed() == offset
 
-    tell(story)
+    run_group_scene(story)
 
 
 @pytest.mark.parametrize(("software", "min_stop", "max_stop"), [("apache-kafka-java", 0, 2), ("sarama", 6, 9)])
@@ -121,4 +121,4 @@ def test_stop_waits_a_bounded_time_and_only_for_members_that_need_a_redirect(sof
         await former.stop()
         assert min_stop <= scene.world.now - began < max_stop
 
-    tell(story)
+    run_group_scene(story)

@@ -18,7 +18,7 @@ from sprawl_protocol.messages import (
 )
 from tests.scenarios.operating import Operator
 from tests.simulated_cluster import run_cluster
-from tools.simulate.clients import TOPIC, Seen, SimulatedProducer
+from tools.simulate.clients import TOPIC, ProducerHistory, SimulatedProducer
 from tools.simulate.cluster import SimulatedCluster
 
 _TO_THE_END = -1
@@ -45,7 +45,7 @@ async def beginning(operator: Operator) -> int:
 @pytest.mark.parametrize("timeout_ms", [5000, 0])
 def test_deleted_records_do_not_come_back_with_the_next_leader(timeout_ms: int) -> None:
     async def story(cluster: SimulatedCluster) -> None:
-        operator, seen = Operator(cluster.world, cluster), Seen()
+        operator, seen = Operator(cluster.world, cluster), ProducerHistory()
         await operator.make_topic(1, 2, 3)
         await operator.until(lambda now: len(now.isr_nodes) == 3)
         while await operator.voters() != [1, 2, 3]:  # else there may be no quorum without the first

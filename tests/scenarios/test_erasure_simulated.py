@@ -6,7 +6,7 @@ import pytest
 
 from sprawl.broker.tiers.read import cache
 from sprawl.features.delays.feature import DelaysFeature
-from tests.broker.tiers.world import tell
+from tests.broker.tiers.world import run_tiered_cluster
 from tests.scenarios.deleted_topics import DISKLESS, PLAIN
 from tests.scenarios.erasure import (
     COMPACTED,
@@ -54,7 +54,7 @@ def test_erased_record_leaves_all_files_and_buckets_of_a_quiet_cluster(erase, no
         assert holders(world, ERASED) == []
         assert holders(world, STAYS)
 
-    tell(1, story, nodes=nodes, settings=SETTINGS | {"sprawl.table.url": "s3://shared/prefix"}, limit=500)
+    run_tiered_cluster(1, story, nodes=nodes, settings=SETTINGS | {"sprawl.table.url": "s3://shared/prefix"}, limit=500)
 
 
 @pytest.mark.parametrize("power_fails", [False, True])
@@ -69,7 +69,7 @@ def test_erased_record_leaves_the_write_ahead_log_of_a_crashed_node(power_fails)
         await asyncio.sleep(15)
         assert holders(world, ERASED) == []
 
-    tell(2, story, settings=SETTINGS)
+    run_tiered_cluster(2, story, settings=SETTINGS)
 
 
 @pytest.mark.parametrize("restarts", [False, True])
@@ -92,4 +92,4 @@ def test_index_of_delayed_records_goes_with_the_last_delay_topic(restarts):
             member.start()
         await world.until(lambda: not member.machine.disk.names.exists(store))
 
-    tell(3, story, limit=60)
+    run_tiered_cluster(3, story, limit=60)

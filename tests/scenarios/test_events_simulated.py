@@ -15,7 +15,7 @@ from sprawl_protocol.messages import (
     UnregisterBrokerResponse,
 )
 from sprawl_protocol.records import Record, build_batch
-from tests.scenarios.events import ShimOutput, tell, until_told
+from tests.scenarios.events import ShimOutput, run_with_operator, until_told
 from tests.scenarios.operating import Operator
 from tools.simulate.clients import TOPIC
 from tools.simulate.cluster import DIRECTORY, SimulatedCluster
@@ -41,7 +41,7 @@ def test_a_death_and_a_return_are_told_with_their_leaders() -> None:
         assert of(found, "unfenced", "node 1")
         assert of(found, "leader", f"{TOPIC}-0")[1]["reason"] == "preferred leader election"
 
-    tell(story)
+    run_with_operator(story)
 
 
 def test_a_drain_is_told_from_its_beginning_to_its_end() -> None:
@@ -53,7 +53,7 @@ def test_a_drain_is_told_from_its_beginning_to_its_end() -> None:
         await operator.set(4, "3", "sprawl.weight", None)
         await until_told(operator, lambda found: bool(of(found, "drain-ended", "node 3")))
 
-    tell(story)
+    run_with_operator(story)
 
 
 def test_a_node_that_goes_for_good_is_told_to_the_end() -> None:
@@ -69,7 +69,9 @@ def test_a_node_that_goes_for_good_is_told_to_the_end() -> None:
         (move,) = of(found, "move", f"{TOPIC}-0")
         assert move["reason"] == "node left"
 
-    tell(story, nodes=4, settings={"sprawl.quorum.voter.grace.ms": "3000", "sprawl.rebuild.grace.ms": "4000"})
+    run_with_operator(
+        story, nodes=4, settings={"sprawl.quorum.voter.grace.ms": "3000", "sprawl.rebuild.grace.ms": "4000"}
+    )
 
 
 def test_a_node_that_is_drained_is_empty_in_the_end() -> None:
@@ -80,7 +82,7 @@ def test_a_node_that_is_drained_is_empty_in_the_end() -> None:
         assert kinds[0] == "drain-begun"
         assert kinds.count("drained") == 1
 
-    tell(story, nodes=4)
+    run_with_operator(story, nodes=4)
 
 
 def test_damage_and_its_repair_are_told() -> None:
@@ -102,7 +104,7 @@ def test_damage_and_its_repair_are_told() -> None:
         (back,) = of(found, "repaired", f"{TOPIC}-0")
         assert back["broker"] == 1
 
-    tell(story)
+    run_with_operator(story)
 
 
 async def produce(operator: Operator, count: int) -> None:
@@ -133,7 +135,7 @@ def test_each_broker_death_is_logged_exactly_once(seed: int) -> None:
         found = await until_told(operator, lambda found: len(_deaths(found)) >= deaths)
         assert len(_deaths(found)) == deaths
 
-    tell(story, seed)
+    run_with_operator(story, seed)
 
 
 def _deaths(found: ShimOutput) -> ShimOutput:

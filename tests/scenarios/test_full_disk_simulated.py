@@ -8,7 +8,7 @@ import pytest
 
 from tests.scenarios.cluster_state import all_go_on, controller, leads, parts_of, preferred_leaders_lead
 from tests.simulated_cluster import run_cluster
-from tools.simulate.clients import TOPIC, ClientLinks, Seen, SimulatedProducer, check, create, read_whole
+from tools.simulate.clients import TOPIC, ClientLinks, ProducerHistory, SimulatedProducer, check, create, read_whole
 from tools.simulate.cluster import SimulatedCluster, SimulatedMember
 
 
@@ -51,7 +51,7 @@ def test_producers_go_on_while_one_of_three_disks_is_full() -> None:
         runtime, names = cluster.world.driver.runtime, [member.name for member in cluster.members.values()]
         links = ClientLinks(runtime, names)
         await create(links, partitions=3, replicas=3, min_isr=2)
-        seen = [Seen() for _ in range(3)]
+        seen = [ProducerHistory() for _ in range(3)]
         producers = [SimulatedProducer(runtime, names, index, seen[index], pause=0.1) for index in range(3)]
         running = [asyncio.create_task(producer.run()) for producer in producers]
         await all_go_on(producers)
@@ -88,7 +88,7 @@ def test_leadership_stays_where_it_is_if_all_disks_are_full() -> None:
         runtime, names = cluster.world.driver.runtime, [member.name for member in cluster.members.values()]
         links = ClientLinks(runtime, names)
         await create(links, partitions=1, replicas=3, min_isr=2)
-        seen = Seen()
+        seen = ProducerHistory()
         producer = SimulatedProducer(runtime, names, 0, seen, pause=0.1)
         running = asyncio.create_task(producer.run())
         await all_go_on([producer])

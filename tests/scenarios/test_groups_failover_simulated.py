@@ -16,7 +16,7 @@ from tests.scenarios.group_scene import (
     Consumer,
     Scene,
     error_of,
-    tell,
+    run_group_scene,
 )
 from tools.simulate.clients import ClientLinks
 
@@ -46,7 +46,7 @@ def test_members_go_on_at_the_next_coordinator(power: bool, routing: str) -> Non
         assert await impostor.commit(5) is ErrorCode.FENCED_INSTANCE_ID
         assert await static.committed() == 20
 
-    tell(story, routing=routing)
+    run_group_scene(story, routing=routing)
 
 
 def test_any_node_tells_what_was_committed_and_none_says_that_it_is_not_the_one_to_ask() -> None:
@@ -63,7 +63,7 @@ def test_any_node_tells_what_was_committed_and_none_says_that_it_is_not_the_one_
                 await asyncio.sleep(0.1)
         assert await other.committed() == 12
 
-    tell(story)
+    run_group_scene(story)
 
 
 def test_pipelined_commits_do_not_wait_for_the_timeouts_of_follower_fetches() -> None:
@@ -79,7 +79,7 @@ def test_pipelined_commits_do_not_wait_for_the_timeouts_of_follower_fetches() ->
             )
         assert {error_of(each) for each in answers} == {ErrorCode.NONE}
 
-    tell(story)
+    run_group_scene(story)
 
 
 def test_new_coordinator_removes_member_that_died_with_previous_one() -> None:
@@ -97,7 +97,7 @@ def test_new_coordinator_removes_member_that_died_with_previous_one() -> None:
         assert await scene.members[0].commit(7) is ErrorCode.NONE
         assert await scene.members[1].committed() == 7
 
-    tell(story)
+    run_group_scene(story)
 
 
 def test_a_static_member_that_starts_anew_at_the_next_coordinator_keeps_its_share() -> None:
@@ -116,7 +116,7 @@ def test_a_static_member_that_starts_anew_at_the_next_coordinator_keeps_its_shar
         assert await old.commit(5) is ErrorCode.FENCED_INSTANCE_ID
         assert await again.commit(6) is ErrorCode.NONE
 
-    tell(story)
+    run_group_scene(story)
 
 
 @pytest.mark.parametrize("seed", range(40, 43))
@@ -135,7 +135,7 @@ def test_a_coordinator_that_dies_in_a_rebalance_leaves_a_group_that_finds_togeth
             assert await each.committed() == 11
         assert await late.commit(12, later) is ErrorCode.NONE
 
-    tell(story, seed)
+    run_group_scene(story, seed)
 
 
 @pytest.mark.parametrize("routing", ["direct", "any"])
@@ -170,7 +170,7 @@ def test_a_coordinator_that_slept_accepts_no_commit(routing: str) -> None:
         for each in scene.members:
             assert await each.committed() == 30
 
-    tell(story, routing=routing)
+    run_group_scene(story, routing=routing)
 
 
 def test_a_coordinator_that_is_cut_off_accepts_no_commit() -> None:
@@ -196,4 +196,4 @@ def test_a_coordinator_that_is_cut_off_accepts_no_commit() -> None:
         await asyncio.sleep(5)
         assert await member.committed() == 20
 
-    tell(story)
+    run_group_scene(story)

@@ -17,7 +17,7 @@ from sprawl.server.first_member import move_below
 from tests.scenarios.cluster_state import is_ready, quorum_of
 from tests.simulated_cluster import run_cluster
 from tools.harness.waiting import eventually
-from tools.simulate.clients import TOPIC, ClientLinks, Seen, SimulatedProducer, check, create, read_whole
+from tools.simulate.clients import TOPIC, ClientLinks, ProducerHistory, SimulatedProducer, check, create, read_whole
 from tools.simulate.cluster import DIRECTORY, SimulatedCluster
 from tools.simulate.planting import Mutant, planted
 from tools.simulated_runtime.tripwire import Tripwire
@@ -31,7 +31,7 @@ class YoungCluster:
         self.first = self.cluster.members[1]
         self.runtime = cluster.world.driver.runtime
         self.names = [self.first.name]
-        self.seen = Seen()
+        self.seen = ProducerHistory()
 
     @property
     def links(self) -> ClientLinks:
@@ -55,7 +55,7 @@ class YoungCluster:
         check(0, self.seen, await read_whole(self.links, 0, max(self.seen.acknowledged.values()) + 1))
 
 
-def tell(story: Callable[[YoungCluster], Awaitable[None]]) -> None:
+def run_story(story: Callable[[YoungCluster], Awaitable[None]]) -> None:
 
     async def scenario(cluster: SimulatedCluster) -> None:
         young = YoungCluster(cluster)
@@ -85,7 +85,7 @@ def test_topics_without_a_number_grow_with_the_machines_and_outlive_the_first() 
         await young.until_more_is_acknowledged()
         await young.check_records()
 
-    tell(story)
+    run_story(story)
 
 
 def test_writes_need_a_second_copy_only_once_there_is_a_third_replica() -> None:
@@ -106,7 +106,7 @@ def test_writes_need_a_second_copy_only_once_there_is_a_third_replica() -> None:
         assert {log.config.min_insync_replicas for log in logs if log.topic == TOPIC} == {2}
         await young.check_records()
 
-    tell(story)
+    run_story(story)
 
 
 async def move_with_a_power_failure_at_each_step(young: YoungCluster) -> None:
@@ -141,10 +141,10 @@ async def move_with_a_power_failure_at_each_step(young: YoungCluster) -> None:
 
 
 def test_power_failure_at_any_step_of_the_move_below_loses_no_record() -> None:
-    tell(move_with_a_power_failure_at_each_step)
+    run_story(move_with_a_power_failure_at_each_step)
 
 
 def test_move_straight_into_the_nodes_directory_is_caught() -> None:
     bug = Mutant("moves-unmarked", "sprawl.server.first_member:move_below", "target + MOVING", "target")
     with planted(bug), pytest.raises(AssertionError, match="a part of its files"):
-        tell(move_with_a_power_failure_at_each_step)
+        run_story(move_with_a_power_failure_at_each_step)

@@ -22,9 +22,9 @@ from sprawl_protocol.messages import (
 )
 from tests.broker.tiers.world import POLICY
 from tests.broker.tiers.world import SETTINGS as TIER
-from tests.scenarios.two_clusters import TwoClusters, leading, tell
+from tests.scenarios.two_clusters import TwoClusters, leading, run_two_clusters
 from tests.simulated_cluster import run_cluster
-from tools.simulate.clients import TOPIC, ClientLinks, Seen, SimulatedProducer, create
+from tools.simulate.clients import TOPIC, ClientLinks, ProducerHistory, SimulatedProducer, create
 from tools.simulate.cluster import SimulatedCluster
 from tools.simulate.links import following_cluster, log_bounds
 from tools.simulate.objects import Bucket, InMemory
@@ -40,7 +40,7 @@ def test_mirror_matches_its_source_after_leader_failures_on_both_sides() -> None
             member.restart()
             await asyncio.sleep(3)
 
-    tell(story, seed=1)
+    run_two_clusters(story, seed=1)
 
 
 def test_producers_cannot_write_to_a_mirror() -> None:
@@ -48,9 +48,9 @@ def test_producers_cannot_write_to_a_mirror() -> None:
         await leading(both.copy, both.at_copy)
         names = [member.name for member in both.copy.members.values()]
         with pytest.raises(AssertionError, match=f"{ErrorCode.POLICY_VIOLATION.name}: {TOPIC} is read-only here"):
-            await SimulatedProducer(both.world.driver.runtime, names, 0, Seen()).run()
+            await SimulatedProducer(both.world.driver.runtime, names, 0, ProducerHistory()).run()
 
-    tell(story, nodes=1)
+    run_two_clusters(story, nodes=1)
 
 
 async def until_bounds(links: ClientLinks, wanted: tuple[int, int]) -> None:
@@ -76,7 +76,7 @@ def test_a_diskless_cluster_follows_a_topic_whose_first_records_are_deleted() ->
         at_source, at_copy = ClientLinks(world.driver.runtime, ["n1"]), ClientLinks(world.driver.runtime, ["m1"])
         source.start()
         await create(at_source, partitions=1, replicas=1, min_isr=1)
-        seen = Seen()
+        seen = ProducerHistory()
         producing = asyncio.create_task(SimulatedProducer(world.driver.runtime, ["n1"], 0, seen).run())
         while len(seen.acknowledged) < 100:
             await asyncio.sleep(0.1)

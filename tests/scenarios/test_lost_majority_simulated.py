@@ -35,7 +35,7 @@ from sprawl_protocol import messages
 from tests.scenarios.cluster_state import commit, is_ready, quorum_of
 from tests.simulated_cluster import run_cluster
 from tools.harness.waiting import eventually
-from tools.simulate.clients import TOPIC, ClientLinks, Seen, SimulatedProducer, check, create, read_whole
+from tools.simulate.clients import TOPIC, ClientLinks, ProducerHistory, SimulatedProducer, check, create, read_whole
 from tools.simulate.cluster import CLUSTER_ID, DIRECTORY, SimulatedCluster, SimulatedMember
 from tools.simulate.tier import DISKLESS_TOPIC_SETTINGS, TOPIC_SETTINGS, SimulatedTier
 from tools.simulate.transactions import TransactionError, TransactionWriter, read_committed
@@ -56,7 +56,7 @@ class Disaster:
         self.survivor = self.members[1]
         self.here = [self.survivor, self.members[2]] if neighbour else [self.survivor]
         self.names = [member.name for member in self.members.values()]
-        self.seen = [Seen() for _ in range(PARTITIONS)]
+        self.seen = [ProducerHistory() for _ in range(PARTITIONS)]
         self.producers: list[asyncio.Task[None]] = []
         if neighbour:
             self._share_disk(self.members[2])
@@ -143,7 +143,7 @@ class Disaster:
             check(index, seen, await read_whole(self.links, index, max(seen.acknowledged.values()) + 1))
 
 
-def tell(
+def run_story(
     story: Callable[[Disaster], Awaitable[None]],
     seed: int = 1,
     nodes: int = 3,
@@ -209,7 +209,7 @@ def test_survivor_keeps_all_records_takes_new_ones_and_new_machines_get_replicas
             await disaster.restart(*disaster.here)
         await disaster.check_records()
 
-    tell(story, seed, nodes, neighbour=nodes == 4)
+    run_story(story, seed, nodes, neighbour=nodes == 4)
 
 
 def test_plan_names_partitions_whose_survivor_was_not_in_sync_and_those_without_a_replica() -> None:
@@ -245,7 +245,7 @@ def test_plan_names_partitions_whose_survivor_was_not_in_sync_and_those_without_
             assert records == [(offset, offset) for offset in range(part.end_offset)]
         assert {part.leader for topic in disaster.image.topics.values() for part in topic.partitions} == {1}
 
-    tell(story)
+    run_story(story)
 
 
 @pytest.mark.long
@@ -273,7 +273,7 @@ def test_controller_names_the_table_of_a_lost_topic_until_its_folder_is_deleted(
         await asyncio.sleep(301)
         assert tables.former == {}
 
-    tell(story, tiered=True)
+    run_story(story, tiered=True)
 
 
 @pytest.mark.long
@@ -297,7 +297,7 @@ def test_survivor_that_was_behind_the_cloud_tier_continues_at_its_end() -> None:
             records = await read_whole(disaster.links, part.index, part.end_offset)
             assert records == [(offset, offset) for offset in range(part.end_offset)]
 
-    tell(story, tiered=True)
+    run_story(story, tiered=True)
 
 
 @pytest.mark.long
@@ -306,7 +306,7 @@ def test_topic_that_a_stale_survivor_lacks_needs_accept_loss_and_stays_until_its
     settings: dict[str, str],
 ) -> None:
     async def story(disaster: Disaster) -> None:
-        tier, runtime, seen = disaster.cluster.tier, disaster.world.driver.runtime, Seen()
+        tier, runtime, seen = disaster.cluster.tier, disaster.world.driver.runtime, ProducerHistory()
         assert tier is not None
         await disaster.begin(settings=dict(TOPIC_SETTINGS))
         await disaster.stop_producers()
@@ -351,7 +351,7 @@ def test_topic_that_a_stale_survivor_lacks_needs_accept_loss_and_stays_until_its
         )
         await disaster.check_records()
 
-    tell(story, tiered=True)
+    run_story(story, tiered=True)
 
 
 @pytest.mark.long
@@ -375,7 +375,7 @@ def test_plan_tells_the_last_contact_of_an_idle_survivor_and_the_logs_that_it_ha
         assert plan is not None
         assert sum(part.topic.name == TOPIC for part in plan.with_fate(PartitionFate.MAY_LACK_RECORDS)) == PARTITIONS
 
-    tell(story)
+    run_story(story)
 
 
 def test_nodes_with_newer_records_refuse_to_join_a_stale_survivor() -> None:
@@ -397,7 +397,7 @@ def test_nodes_with_newer_records_refuse_to_join_a_stale_survivor() -> None:
         assert "this broker has newer data, which it would lose" in kept.endings[0]
         assert "broker 1 removed this broker" in unknown.endings[0]
 
-    tell(story, nodes=4)
+    run_story(story, nodes=4)
 
 
 @pytest.mark.long
@@ -428,7 +428,7 @@ def test_transaction_that_only_the_bucket_knows_is_aborted_and_former_producers_
         async with asyncio.timeout(20):
             assert await read_committed(disaster.links, 0, until=b"new", topic="ledger") == [b"new"]
 
-    tell(story, tiered=True)
+    run_story(story, tiered=True)
 
 
 @pytest.mark.long
@@ -442,7 +442,7 @@ def test_recovery_rejects_a_bucket_that_unreachable_brokers_still_write_to() -> 
             await disaster.command(accept_loss=True)
         await disaster.stop_producers()
 
-    tell(story, tiered=True)
+    run_story(story, tiered=True)
 
 
 @pytest.mark.long
@@ -469,7 +469,7 @@ def test_older_retention_of_a_stale_survivor_deletes_no_object() -> None:
         await eventually(lambda: counters.deleted_segments >= PARTITIONS)
         assert before <= set(bucket.names())
 
-    tell(story, tiered=True)
+    run_story(story, tiered=True)
 
 
 @pytest.mark.long
@@ -490,7 +490,7 @@ def test_kept_nodes_of_other_machines_stay_with_their_records() -> None:
         await disaster.until_more_is_acknowledged()
         await disaster.check_records()
 
-    tell(story, nodes=5)
+    run_story(story, nodes=5)
 
 
 @pytest.mark.long
@@ -526,7 +526,7 @@ def test_lost_voters_that_return_stop_for_good(went_on: int) -> None:
             assert len(member.endings) == 2
             assert all("broker 1 removed this broker" in ending for ending in member.endings)
 
-    tell(story, nodes=4)
+    run_story(story, nodes=4)
 
 
 @pytest.mark.long
@@ -555,7 +555,7 @@ def test_power_failure_at_any_step_leaves_the_old_cluster_or_the_new_one() -> No
                 member.kill()
         assert was_done == {False, True}
 
-    tell(story, nodes=4, neighbour=True)
+    run_story(story, nodes=4, neighbour=True)
 
 
 @pytest.mark.long
@@ -585,7 +585,7 @@ def test_second_recovery_skips_the_counters_of_a_first_one_that_left_no_backup(m
         assert schema_id_floor(second) > schema_id_floor(first) + 100_000
         assert second.topics[TOPIC].partitions[0].leader_epoch > first.topics[TOPIC].partitions[0].leader_epoch + 100
 
-    tell(story, tiered=True)
+    run_story(story, tiered=True)
 
 
 @pytest.mark.long
@@ -606,4 +606,4 @@ def test_plan_lists_a_group_that_is_rewound_to_the_surviving_records():
         assert plan.logs.moved_offsets == {("billing", TOPIC, 0): end}
         assert any("billing" in line for line in describe(plan))
 
-    tell(story, tiered=True)
+    run_story(story, tiered=True)

@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager
 import pytest
 
 from tests.simulated_cluster import run_cluster
-from tools.simulate.clients import ClientLinks, Seen, SimulatedProducer, check, create, read_whole
+from tools.simulate.clients import ClientLinks, ProducerHistory, SimulatedProducer, check, create, read_whole
 from tools.simulate.cluster import SimulatedCluster
 from tools.simulate.invariants import Invariants
 from tools.simulate.machines import MachineLayout, members_by, until_spread
@@ -30,7 +30,7 @@ class Site:
         self.cluster = cluster
         self.invariants = Invariants(self.cluster)
         self.names = [f"n{node_id}" for node_id in range(1, sum(layout.sizes) + 1)]
-        self.seen = [Seen() for _ in range(PARTITIONS)]
+        self.seen = [ProducerHistory() for _ in range(PARTITIONS)]
 
     @asynccontextmanager
     async def under_load(self) -> AsyncIterator[None]:

@@ -67,7 +67,7 @@ class Reading:
         return answer.responses[0].partitions[0], answer
 
 
-def tell(story: Story, settings: dict[str, str]) -> None:
+def run_story(story: Story, settings: dict[str, str]) -> None:
     async def scenario(cluster: SimulatedCluster) -> None:
         reading = Reading(cluster.world, cluster)
         await reading.operator.make_topic(1, 2, 3)
@@ -92,7 +92,7 @@ def test_a_consumer_is_sent_to_the_replica_in_its_rack_and_reads_there() -> None
         assert nowhere.preferred_read_replica == -1
         assert nowhere.records
 
-    tell(story, BY_RACK)
+    run_story(story, BY_RACK)
 
 
 def test_follower_answers_pending_fetch_as_soon_as_records_arrive() -> None:
@@ -108,7 +108,7 @@ def test_follower_answers_pending_fetch_as_soon_as_records_arrive() -> None:
         assert told.records
         assert loop.time() - began < 0.1
 
-    tell(story, BY_RACK)
+    run_story(story, BY_RACK)
 
 
 def test_without_replica_selector_leader_names_no_preferred_replica() -> None:
@@ -120,7 +120,7 @@ def test_without_replica_selector_leader_names_no_preferred_replica() -> None:
         there, _ = await reading.fetch("n3")
         assert there.records
 
-    tell(story, {"min.insync.replicas": "2"})
+    run_story(story, {"min.insync.replicas": "2"})
 
 
 def test_follower_refuses_offsets_beyond_its_log_and_old_fetch_versions() -> None:
@@ -131,7 +131,7 @@ def test_follower_refuses_offsets_beyond_its_log_and_old_fetch_versions() -> Non
         old, _ = await reading.fetch("n3", version=10)
         assert old.error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
 
-    tell(story, BY_RACK)
+    run_story(story, BY_RACK)
 
 
 ANY_NODE = {**BY_RACK, "sprawl.routing": "any"}
@@ -150,7 +150,7 @@ def test_behind_one_address_a_node_gives_what_it_has_as_a_follower(settings: dic
         assert there.preferred_read_replica == -1
         reading.cluster.members[1].machine.resume()
 
-    tell(story, settings)
+    run_story(story, settings)
 
 
 def test_behind_one_address_only_the_leader_says_that_an_offset_does_not_exist() -> None:
@@ -164,7 +164,7 @@ def test_behind_one_address_only_the_leader_says_that_an_offset_does_not_exist()
             old, _ = await reading.fetch(name, offset=0, version=10)
             assert old.records
 
-    tell(story, ANY_NODE)
+    run_story(story, ANY_NODE)
 
 
 def test_a_follower_that_was_thought_to_have_records_and_has_none_is_passed_over() -> None:
@@ -180,7 +180,7 @@ def test_a_follower_that_was_thought_to_have_records_and_has_none_is_passed_over
         assert (found.error_code, found.high_watermark) == (0, 3)
         assert found.records
 
-    tell(story, ANY_NODE)
+    run_story(story, ANY_NODE)
 
 
 def raising(refusal: ApiError) -> Callable[..., Any]:
@@ -202,7 +202,7 @@ def test_not_leader_response_to_producer_names_current_leader(version: int) -> N
             (node,) = answer.node_endpoints
             assert (node.node_id, node.host, node.port, node.rack) == (1, "n1", 9092, "rack-1")
 
-    tell(story, {"min.insync.replicas": "2"})
+    run_story(story, {"min.insync.replicas": "2"})
 
 
 def test_fenced_epoch_response_to_consumer_names_current_leader() -> None:
@@ -223,4 +223,4 @@ def test_fenced_epoch_response_to_consumer_names_current_leader() -> None:
         assert (told.current_leader.leader_id, told.current_leader.leader_epoch) == (now.leader_id, now.leader_epoch)
         assert [node.host for node in answer.node_endpoints] == [name]
 
-    tell(story, {"min.insync.replicas": "2"})
+    run_story(story, {"min.insync.replicas": "2"})

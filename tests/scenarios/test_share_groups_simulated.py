@@ -17,7 +17,7 @@ from sprawl_protocol.messages import (
     DescribeShareGroupOffsetsRequestGroup,
     DescribeShareGroupOffsetsResponse,
 )
-from tests.scenarios.transaction_scene import GROUP, Scene, disturb, tell
+from tests.scenarios.transaction_scene import GROUP, Scene, disturb, run_transaction_scene
 from tools.harness.waiting import eventually
 from tools.sharing.judge import Place
 from tools.simulate.clients import TOPIC
@@ -90,7 +90,7 @@ def share_while_nodes_die(seed: int, routing: str) -> None:
         await asyncio.gather(*members, return_exceptions=True)
         assert not seen.judge.problems(dict.fromkeys(PARTITIONS, RECORDS))
 
-    tell(story, seed, routing)
+    run_transaction_scene(story, seed, routing)
 
 
 @pytest.mark.long
@@ -133,4 +133,4 @@ def test_idle_group_that_loses_its_state_has_lag_and_an_alert_and_gets_its_backl
         reading.cancel()
         await asyncio.wait({reading})
 
-    tell(story)
+    run_transaction_scene(story)

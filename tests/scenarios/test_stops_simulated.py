@@ -18,7 +18,7 @@ from sprawl_protocol.messages import (
     UnregisterBrokerRequest,
     UnregisterBrokerResponse,
 )
-from tests.scenarios.cluster_state import ask, until
+from tests.scenarios.cluster_state import query_stops, until
 from tests.scenarios.operating import Deed, Operator, under_load
 from tests.simulated_cluster import run_cluster
 from tools.harness.waiting import eventually
@@ -90,7 +90,7 @@ def test_one_of_all_nodes_gets_the_grant_and_keeps_it_under_the_next_controller(
         controller, *others = cluster.members.values()
         for member in cluster.members.values():
             await until(member, StopsFeature.may_stop)
-        answers = await asyncio.gather(*(ask(member, StopsFeature.request_stop) for member in others))
+        answers = await asyncio.gather(*(query_stops(member, StopsFeature.request_stop) for member in others))
         assert sorted(answer.verdict for answer in answers) == [StopVerdict.YES, StopVerdict.WAIT]
         holder, waiting = others if answers[0].verdict is StopVerdict.YES else others[::-1]
         await controller.stop()
@@ -98,7 +98,7 @@ def test_one_of_all_nodes_gets_the_grant_and_keeps_it_under_the_next_controller(
         await until(controller, StopsFeature.is_available)
         await asyncio.sleep(2)
         for question in (StopsFeature.may_stop, StopsFeature.request_stop):
-            assert f"broker {holder.node_id} must stop first" in (await ask(waiting, question)).reason
+            assert f"broker {holder.node_id} must stop first" in (await query_stops(waiting, question)).reason
         await holder.stop()
         holder.start()
         await until(waiting, StopsFeature.request_stop)
@@ -116,7 +116,7 @@ def test_survivors_that_start_together_are_available_but_may_not_stop() -> None:
         await asyncio.sleep(15)
         for survivor in (first, second):
             await until(survivor, StopsFeature.is_available)
-            assert "other replicas are offline" in (await ask(survivor, StopsFeature.may_stop)).reason
+            assert "other replicas are offline" in (await query_stops(survivor, StopsFeature.may_stop)).reason
         second.kill()
         await until(first, StopsFeature.may_stop, StopVerdict.UNKNOWN)
         second.start()
@@ -156,15 +156,15 @@ def test_a_departure_needs_its_file_and_enough_nodes_and_ends_with_a_start() -> 
     async def deed(_: Operator, cluster: SimulatedCluster) -> None:
         witness, _second, third, fourth = cluster.members.values()
         for member in (fourth, third):
-            assert (await ask(member, StopsFeature.may_leave)).verdict is StopVerdict.UNKNOWN
+            assert (await query_stops(member, StopsFeature.may_leave)).verdict is StopVerdict.UNKNOWN
             ask_to_leave(member)
-        assert (await ask(fourth, StopsFeature.may_leave)).reason == "the drain has begun"
-        assert "2 would remain" in (await ask(third, StopsFeature.may_leave)).reason
+        assert (await query_stops(fourth, StopsFeature.may_leave)).reason == "the drain has begun"
+        assert "2 would remain" in (await query_stops(third, StopsFeature.may_leave)).reason
         assert list(departing(image_of(witness))) == [4]
         fourth.restart()
         while departing(image_of(witness)):
             await asyncio.sleep(0.1)
-        assert (await ask(fourth, StopsFeature.may_leave)).verdict is StopVerdict.UNKNOWN
+        assert (await query_stops(fourth, StopsFeature.may_leave)).verdict is StopVerdict.UNKNOWN
         assert weight_of(image_of(witness), 4) > 0
 
     play(deed, 4, [2, 3, 4])
@@ -198,7 +198,7 @@ def test_joining_host_gets_no_grant_while_a_single_host_may_stop():
         second.start()
         await until(second, StopsFeature.may_stop)
 
-        assert "broker 1 must stop first" in (await ask(second, StopsFeature.request_stop)).reason
+        assert "broker 1 must stop first" in (await query_stops(second, StopsFeature.request_stop)).reason
 
     grow_from_one_host(steps)
 
@@ -215,6 +215,6 @@ def test_disconnected_second_host_is_unavailable_because_the_first_may_have_the_
         cluster.world.links.split(["n1"], ["n2"])
         await eventually(lambda: not second.node.services.records.lifecycle.has_session_lease)
 
-        assert (await ask(second, StopsFeature.is_available)).verdict is StopVerdict.WAIT
+        assert (await query_stops(second, StopsFeature.is_available)).verdict is StopVerdict.WAIT
 
     grow_from_one_host(steps)

@@ -14,7 +14,7 @@ from sprawl.storage.files.segment import file_name
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.identifiers import text_of
 from sprawl_protocol.records import Record, build_batch, headers, records_of
-from tests.broker.tiers.world import tell
+from tests.broker.tiers.world import run_tiered_cluster
 from tests.scenarios.deleted_topics import PLAIN, kept_on, order
 from tests.scenarios.erasure import COMPACTED, ERASED, SETTINGS, STAYS, holders, produce, purge
 from tools.simulate.clients import TOPIC
@@ -36,7 +36,7 @@ def play(story, nodes=1, **settings):
         await story(world)
 
     with serving_http():
-        tell(1, whole, nodes=nodes, settings=SETTINGS | HTTP_SETTINGS | settings, limit=120)
+        run_tiered_cluster(1, whole, nodes=nodes, settings=SETTINGS | HTTP_SETTINGS | settings, limit=120)
 
 
 def batch(offset, *keys, codec=Codec.NONE, padding=0):

@@ -13,7 +13,7 @@ from sprawl_protocol.messages import (
     OffsetFetchRequestTopics,
     OffsetFetchResponse,
 )
-from tests.scenarios.transaction_scene import GROUP, Scene, disturb, group_coordinator, tell
+from tests.scenarios.transaction_scene import GROUP, Scene, disturb, group_coordinator, run_transaction_scene
 from tools.simulate.clients import TOPIC
 from tools.simulate.cluster import SimulatedMember
 from tools.simulate.transactions import TransactionError, read_committed, stable_offset
@@ -51,7 +51,7 @@ def test_coordinator_of_the_group_moves_between_offset_and_marker(version: int, 
         await producer.end(commit=commit)
         assert await stable_offset(scene.links, GROUP) == (7 if commit else 3)
 
-    tell(story)
+    run_transaction_scene(story)
 
 
 @pytest.mark.long
@@ -87,4 +87,4 @@ def test_copy_in_transactions_is_whole_and_single_while_nodes_die() -> None:
         found = await read_committed(scene.links, 1, until=b"%d" % (copied - 1))
         assert found == [b"%d" % number for number in range(copied)]
 
-    tell(story)
+    run_transaction_scene(story)

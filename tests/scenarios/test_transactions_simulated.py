@@ -16,7 +16,7 @@ from sprawl_protocol.messages import (
     WriteTxnMarkersRequest,
     WriteTxnMarkersResponse,
 )
-from tests.scenarios.transaction_scene import ID, STATE, Scene, disturb, tell
+from tests.scenarios.transaction_scene import ID, STATE, Scene, disturb, run_transaction_scene
 from tools.simulate.clients import TOPIC
 from tools.simulate.transactions import TransactionError, TransactionWriter, read_committed
 
@@ -34,7 +34,7 @@ def test_both_protocols_on_one_topic(routing: str) -> None:
                 await producer.end(commit=commit)
         await scene.expect(0, b"1 True", b"1 True", b"2 True", b"2 True")
 
-    tell(story, routing=routing)
+    run_transaction_scene(story, routing=routing)
 
 
 @pytest.mark.parametrize("version", [1, 2])
@@ -58,7 +58,7 @@ def test_a_coordinator_dies_between_decision_and_markers(version: int) -> None:
         await producer.end(commit=True)
         await scene.expect(0, b"first", b"second")
 
-    tell(story, seed=6)
+    run_transaction_scene(story, seed=6)
 
 
 async def abort_with_late_markers(scene: Scene, producer: TransactionWriter) -> None:
@@ -92,7 +92,7 @@ def test_a_late_marker_does_not_end_the_next_transaction() -> None:
         scene.hold_markers = False
         await commit_beside_late_markers(scene, producer)
 
-    tell(story, seed=6)
+    run_transaction_scene(story, seed=6)
 
 
 def test_a_late_marker_is_refused_by_a_leader_that_never_saw_its_repetition() -> None:
@@ -114,7 +114,7 @@ def test_a_late_marker_is_refused_by_a_leader_that_never_saw_its_repetition() ->
         scene.hold_markers = False
         await commit_beside_late_markers(scene, producer)
 
-    tell(story, seed=6, settings={"leader.imbalance.check.interval.seconds": "5"})
+    run_transaction_scene(story, seed=6, settings={"leader.imbalance.check.interval.seconds": "5"})
 
 
 @pytest.mark.parametrize("routing", ["direct", "any"])
@@ -144,7 +144,7 @@ def test_an_administrator_lists_and_ends_a_transaction(routing: str) -> None:
         await other.end(commit=True)
         await scene.expect(0, b"whole")
 
-    tell(story, routing=routing)
+    run_transaction_scene(story, routing=routing)
 
 
 def test_the_first_question_for_a_coordinator_makes_the_topic() -> None:
@@ -157,7 +157,7 @@ def test_the_first_question_for_a_coordinator_makes_the_topic() -> None:
         assert settings["compression.type"] == "uncompressed"
         assert settings["unclean.leader.election.enable"] == "false"
 
-    tell(story)
+    run_transaction_scene(story)
 
 
 def test_a_second_producer_fences_the_first_and_aborts_its_transaction() -> None:
@@ -174,7 +174,7 @@ def test_a_second_producer_fences_the_first_and_aborts_its_transaction() -> None
         await new.end(commit=True)
         await scene.expect(0, b"whole")
 
-    tell(story)
+    run_transaction_scene(story)
 
 
 @pytest.mark.parametrize("version", [1, 2])
@@ -189,7 +189,7 @@ def test_a_silent_producer_does_not_hold_up_readers(version: int) -> None:
         await other.end(commit=True)
         await scene.expect(0, b"whole")
 
-    tell(story)
+    run_transaction_scene(story)
 
 
 async def produce_for(scene: Scene, producer: TransactionWriter, seconds: float, name: str) -> dict[bytes, bool]:
@@ -243,4 +243,4 @@ def test_transactions_are_whole_and_single_while_nodes_die(seed: int) -> None:
             assert not {value for value, committed in outcomes.items() if not committed} & set(values)
         assert len(read[0]) > 1
 
-    tell(story, seed)
+    run_transaction_scene(story, seed)

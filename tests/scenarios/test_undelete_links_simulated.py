@@ -13,7 +13,7 @@ from sprawl.cluster.calls.node_calls import CallUser
 from sprawl.cluster.metadata.mirrors import MirrorState
 from sprawl.features.links.changes import linked_topic
 from sprawl_protocol.messages import DeleteTopicsRequest
-from tests.features.links.pair import NOW, Pair, tell
+from tests.features.links.pair import NOW, Pair, run_linked_pair
 from tools.simulate.clients import TOPIC
 from tools.simulate.link_incidents import eventually
 from tools.simulate.links import log_bounds
@@ -56,7 +56,7 @@ def test_promoted_topic_comes_back_with_the_records_that_its_source_lacks(name, 
         assert not (await pair.ask("describe"))["problem"]
         await pair.put(pair.at_copy, b"more", name)
 
-    tell(story, KEEPING)
+    run_linked_pair(story, KEEPING)
 
 
 def test_promoted_topic_comes_back_as_an_ordinary_one_after_its_link_is_gone() -> None:
@@ -67,7 +67,7 @@ def test_promoted_topic_comes_back_as_an_ordinary_one_after_its_link_is_gone() -
         await pair.until((0, 8))
         assert linked_topic(image(pair), TOPIC).state is MirrorState.ORDINARY
 
-    tell(story, KEEPING)
+    run_linked_pair(story, KEEPING)
 
 
 def test_link_copies_a_promoted_topic_again_after_its_purge() -> None:
@@ -77,4 +77,4 @@ def test_link_copies_a_promoted_topic_again_after_its_purge() -> None:
         await pair.until((0, 5))
         assert linked_topic(image(pair), TOPIC).state is MirrorState.FOLLOWING
 
-    tell(story, KEEPING)
+    run_linked_pair(story, KEEPING)

@@ -16,9 +16,9 @@ from sprawl.cluster.metadata.delta import apply
 from sprawl.cluster.metadata.features import SUPPORTED
 from sprawl_protocol.errors import ErrorCode
 from tests.api_errors import raises_code
-from tests.broker.tiers.world import TieredWorld, tell
+from tests.broker.tiers.world import TieredWorld, run_tiered_cluster
 from tests.scenarios.deleted_topics import DISKLESS, KEEPING, PLAIN, kept_on, order
-from tools.simulate.clients import TOPIC, Seen, SimulatedProducer, check, read_whole
+from tools.simulate.clients import TOPIC, ProducerHistory, SimulatedProducer, check, read_whole
 
 
 async def fill(world: TieredWorld, replicas: int, settings: dict[str, str]) -> None:
@@ -49,7 +49,7 @@ def test_topic_comes_back_after_a_power_failure_while_a_node_is_down(settings) -
         await world.until(lambda: len(quorum.image.topics["renamed"].partitions[0].isr) == 3)
         assert not any(map(kept_on, world.cluster.up))
 
-    tell(1, story, nodes=3, settings=KEEPING)
+    run_tiered_cluster(1, story, nodes=3, settings=KEEPING)
 
 
 @pytest.mark.long
@@ -68,7 +68,7 @@ def test_only_replica_is_named_while_it_is_down_and_keeps_what_was_deleted_meanw
         await order(world, UNDELETE_TOPIC)
         await world.read_back()
 
-    tell(2, story, nodes=3, settings=KEEPING)
+    run_tiered_cluster(2, story, nodes=3, settings=KEEPING)
 
 
 @pytest.mark.parametrize("full", [2, 3])
@@ -89,7 +89,7 @@ def test_full_disks_free_deleted_topics_and_the_other_replicas_lead(full) -> Non
         await order(world, UNDELETE_TOPIC)
         await world.read_back()
 
-    tell(3, story, nodes=3, settings=KEEPING)
+    run_tiered_cluster(3, story, nodes=3, settings=KEEPING)
 
 
 @pytest.mark.long
@@ -103,7 +103,7 @@ def test_purge_frees_the_tier() -> None:
         await order(world, PURGE_TOPIC)
         await world.until(lambda: world.names() == ["cluster.json"])
 
-    tell(4, story, settings=KEEPING)
+    run_tiered_cluster(4, story, settings=KEEPING)
 
 
 @pytest.mark.long
@@ -114,7 +114,7 @@ def test_deleted_diskless_topic_does_not_let_the_journal_grow(monkeypatch) -> No
         await fill(world, 1, DISKLESS)
         await world.make_topic(1, DISKLESS, "busy")
         await world.delete_topic()
-        seen = Seen()
+        seen = ProducerHistory()
         producer = SimulatedProducer(world.world.driver.runtime, world.operator.names, 0, seen, topic="busy")
         producing = asyncio.create_task(producer.run())
         diskless = world.tiering(1).diskless
@@ -128,7 +128,7 @@ def test_deleted_diskless_topic_does_not_let_the_journal_grow(monkeypatch) -> No
         await order(world, UNDELETE_TOPIC)
         await world.read_back()
 
-    tell(5, story, settings=KEEPING)
+    run_tiered_cluster(5, story, settings=KEEPING)
 
 
 def test_kept_topics_are_given_up_when_an_older_version_registers() -> None:
@@ -146,7 +146,7 @@ def test_kept_topics_are_given_up_when_an_older_version_registers() -> None:
             (deleted,) = deleted_topics(apply(image, records, offset=image.offset + len(records)))
             assert deleted.obstacle.partition(", which")[0] == obstacle
 
-    tell(6, story, settings=KEEPING)
+    run_tiered_cluster(6, story, settings=KEEPING)
 
 
 @pytest.mark.long
@@ -157,7 +157,7 @@ def test_swap_keeps_both_topics_although_a_node_misses_it(settings) -> None:
         former = world.seen
         await world.delete_topic()
         await world.make_topic(3, settings)
-        world.seen = Seen()
+        world.seen = ProducerHistory()
         world.produce()
         await world.acknowledged(30)
         await world.stop_producing()
@@ -175,4 +175,4 @@ def test_swap_keeps_both_topics_although_a_node_misses_it(settings) -> None:
         check(0, newer, await read_whole(world.operator.links, 0, until, topic="meanwhile"))
         await world.read_back()
 
-    tell(7, story, nodes=3, settings=KEEPING)
+    run_tiered_cluster(7, story, nodes=3, settings=KEEPING)

@@ -8,7 +8,7 @@ import pytest
 
 from sprawl.base.contract.deleted_topics import PURGE_TOPIC, UNDELETE_TOPIC
 from sprawl.cluster.metadata.deleted_topics import deleted_topics
-from tests.broker.tiers.world import TieredWorld, tell
+from tests.broker.tiers.world import TieredWorld, run_tiered_cluster
 from tests.scenarios.deleted_topics import DISKLESS, KEEPING, PLAIN, order
 from tools.simulate.clients import TOPIC
 from tools.simulate.transactions import TransactionWriter, read_committed, stable_offset
@@ -55,7 +55,7 @@ def test_outcome_outlives_a_restart_and_is_not_mixed_with_the_next_one(version, 
         await producer.end(commit=not commit)
         assert await visible(world) == [b"first" if commit else b"second"]
 
-    tell(1, story, settings=SETTINGS)
+    run_tiered_cluster(1, story, settings=SETTINGS)
 
 
 @both_protocols
@@ -83,7 +83,7 @@ def test_records_and_offsets_follow_the_topic_to_another_name(version, commit, e
         assert await visible(world, "renamed") == [b"first", b"second"][: 1 + commit]
         assert await stable_offset(world.operator.links, "billing") == -1
 
-    tell(2, story, settings=SETTINGS)
+    run_tiered_cluster(2, story, settings=SETTINGS)
 
 
 @both_protocols
@@ -103,7 +103,7 @@ def test_one_transaction_commits_in_a_deleted_topic_and_in_its_namesake(version)
         await order(world, UNDELETE_TOPIC)
         assert (await visible(world, "renamed"), await visible(world)) == ([b"old"], [b"new"])
 
-    tell(3, story, settings=SETTINGS)
+    run_tiered_cluster(3, story, settings=SETTINGS)
 
 
 @pytest.mark.long
@@ -121,7 +121,7 @@ def test_next_coordinator_aborts_what_timed_out_and_commits_what_was_committed()
         await order(world, UNDELETE_TOPIC)
         assert await visible(world) == [b"committed"]
 
-    tell(4, story, nodes=3, settings=SETTINGS)
+    run_tiered_cluster(4, story, nodes=3, settings=SETTINGS)
 
 
 def test_batch_waits_for_the_owed_marker_although_the_producer_has_added_a_namesake(monkeypatch) -> None:
@@ -145,7 +145,7 @@ def test_batch_waits_for_the_owed_marker_although_the_producer_has_added_a_names
         await producer.end(commit=True)
         assert await visible(world) == [b"committed"]
 
-    tell(5, story, settings=SETTINGS)
+    run_tiered_cluster(5, story, settings=SETTINGS)
 
 
 def test_purge_ends_the_debt() -> None:
@@ -160,4 +160,4 @@ def test_purge_ends_the_debt() -> None:
         await order(world, PURGE_TOPIC)
         await world.until(lambda: sum(map(len, shard.snapshot())) == 1)
 
-    tell(6, story, settings=SETTINGS)
+    run_tiered_cluster(6, story, settings=SETTINGS)

@@ -8,7 +8,7 @@ import pytest
 
 from tests.scenarios.cluster_state import all_go_on, controller, preferred_leaders_lead
 from tests.simulated_cluster import run_cluster
-from tools.simulate.clients import TOPIC, ClientLinks, Seen, SimulatedProducer, check, create, read_whole
+from tools.simulate.clients import TOPIC, ClientLinks, ProducerHistory, SimulatedProducer, check, create, read_whole
 from tools.simulate.cluster import SimulatedCluster
 
 DAY_MS = 86_400_000
@@ -24,7 +24,7 @@ def test_a_wrong_clock_deletes_nothing_and_hands_over_leaders(jump_ms: int, how:
         runtime, names = cluster.world.driver.runtime, [each.name for each in machines]
         links = ClientLinks(runtime, names)
         await create(links, partitions=3, replicas=3, min_isr=2)
-        seen = [Seen() for _ in range(3)]
+        seen = [ProducerHistory() for _ in range(3)]
         producers = [SimulatedProducer(runtime, names, index, seen[index], pause=0.1) for index in range(3)]
         running = [asyncio.create_task(producer.run()) for producer in producers]
         await all_go_on(producers)
@@ -71,7 +71,7 @@ def test_a_node_alone_keeps_its_records_when_its_clock_jumps() -> None:
         runtime = cluster.world.driver.runtime
         links = ClientLinks(runtime, [only.name])
         await create(links, partitions=1, replicas=1, min_isr=1)
-        seen = Seen()
+        seen = ProducerHistory()
         producer = SimulatedProducer(runtime, [only.name], 0, seen, pause=0.1)
         running = asyncio.create_task(producer.run())
         await all_go_on([producer])
@@ -117,7 +117,7 @@ def test_of_two_clocks_that_differ_neither_deletes_anything() -> None:
         runtime, names = cluster.world.driver.runtime, [member.name for member in cluster.members.values()]
         links = ClientLinks(runtime, names)
         await create(links, partitions=2, replicas=2, min_isr=1)
-        seen = [Seen(), Seen()]
+        seen = [ProducerHistory(), ProducerHistory()]
         producers = [SimulatedProducer(runtime, names, index, seen[index], pause=0.1) for index in range(2)]
         running = [asyncio.create_task(producer.run()) for producer in producers]
         await all_go_on(producers)

@@ -68,7 +68,7 @@ class Scene:
         assert await read_committed(self.links, partition, count=len(values)) == list(values)
 
 
-def tell(
+def run_transaction_scene(
     story: Callable[[Scene], Coroutine[None, None, None]],
     seed: int = 5,
     routing: str = "direct",

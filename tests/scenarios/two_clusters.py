@@ -8,7 +8,7 @@ from typing import Any
 
 from tests.scenarios.cluster_state import until_whole
 from tests.simulated_cluster import run_cluster
-from tools.simulate.clients import TOPIC, ClientLinks, Seen, SimulatedProducer, create
+from tools.simulate.clients import TOPIC, ClientLinks, ProducerHistory, SimulatedProducer, create
 from tools.simulate.cluster import SimulatedCluster, SimulatedMember
 from tools.simulate.links import following_cluster, stored_batches
 
@@ -24,7 +24,7 @@ class TwoClusters:
         self.at_source, self.at_copy = (
             ClientLinks(runtime, [member.name for member in each.members.values()]) for each in (self.source, self.copy)
         )
-        self.seen = Seen()
+        self.seen = ProducerHistory()
 
     async def produce_while(self, story: Story) -> None:
         names = [member.name for member in self.source.members.values()]
@@ -50,7 +50,7 @@ async def leading(cluster: SimulatedCluster, links: ClientLinks) -> SimulatedMem
     return next(each for each in cluster.members.values() if each.name == leaders[0])
 
 
-def tell(story: Story, nodes: int = 3, seed: int = 5) -> None:
+def run_two_clusters(story: Story, nodes: int = 3, seed: int = 5) -> None:
     async def scenario(cluster: SimulatedCluster) -> None:
         both = TwoClusters(cluster)
         both.source.start()

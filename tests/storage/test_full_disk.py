@@ -23,7 +23,7 @@ SEGMENTS = {"segment_bytes": str(MIB), "retention_ms": "-1"}
 Story = Callable[[LogManager, SimulatedNode], Awaitable[None]]
 
 
-def tell(*stories: Story) -> None:
+def run_story(*stories: Story) -> None:
     """Each with a manager of its own, one after the other, on the same disk of 16 MiB."""
     with Simulation(1) as world:
         node = world.node("broker")
@@ -69,7 +69,7 @@ def test_records_deleted_on_a_full_disk_make_room_within_seconds() -> None:
         append(log)
         assert log.size_bytes < 2 * MIB
 
-    tell(story)
+    run_story(story)
 
 
 def test_records_deleted_on_a_nearly_full_disk_leave_it_within_seconds() -> None:
@@ -84,7 +84,7 @@ def test_records_deleted_on_a_nearly_full_disk_leave_it_within_seconds() -> None
             while node.disk.used > 6 * MIB:
                 await asyncio.sleep(0.1)
 
-    tell(story)
+    run_story(story)
 
 
 def test_a_manager_tells_that_its_disk_is_full_until_there_is_room() -> None:
@@ -98,7 +98,7 @@ def test_a_manager_tells_that_its_disk_is_full_until_there_is_room() -> None:
         await resume_writes(log, seconds=6)
         assert not manager.full
 
-    tell(story)
+    run_story(story)
 
 
 def test_a_shorter_retention_makes_room_within_seconds() -> None:
@@ -109,7 +109,7 @@ def test_a_shorter_retention_makes_room_within_seconds() -> None:
         log.apply_config(config(**SEGMENTS, retention_bytes=str(2 * MIB)))
         await resume_writes(log, seconds=6)
 
-    tell(story)
+    run_story(story)
 
 
 def test_the_reserve_is_for_nothing_but_what_makes_room() -> None:
@@ -125,7 +125,7 @@ def test_the_reserve_is_for_nothing_but_what_makes_room() -> None:
             append(second)
         first.start.advance(first.log_end_offset - 1)
 
-    tell(story)
+    run_story(story)
 
 
 def test_after_a_start_on_a_full_disk_records_still_wait_for_room() -> None:
@@ -143,4 +143,4 @@ def test_after_a_start_on_a_full_disk_records_still_wait_for_room() -> None:
         await resume_writes(log, seconds=6)
         append(log)
 
-    tell(before, after)
+    run_story(before, after)

@@ -49,7 +49,7 @@ PATIENCES_MS = (100, 500, 2000)
 
 
 @dataclass
-class Seen:
+class ProducerHistory:
     """The history of one partition's producer, in the format of `tools.history`."""
 
     journal: list[Entry] = field(default_factory=lambda: [["client", "producer", {"kind": "idempotent producer"}]])
@@ -158,7 +158,7 @@ class SimulatedProducer:
         runtime: SimulatedRuntime,
         names: list[str],
         partition: int,
-        seen: Seen,
+        seen: ProducerHistory,
         *,
         topic: str = TOPIC,
         pause: float = 0.0,
@@ -306,7 +306,7 @@ def last_reading(time: float, found: dict[int, list[tuple[int, int]]]) -> list[E
     return journal
 
 
-def check(partition: int, seen: Seen, found: list[tuple[int, int]]) -> None:
+def check(partition: int, seen: ProducerHistory, found: list[tuple[int, int]]) -> None:
     """Checks that no acknowledged record is lost, duplicated or reordered, and that no offset is used twice."""
     reader = last_reading(seen.last_ack, {partition: found})
     problems = judge({"producer": seen.journal, "reader": reader}).problems

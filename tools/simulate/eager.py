@@ -19,7 +19,7 @@ from sprawl_protocol.messages import (
     TopicProduceData,
 )
 from sprawl_protocol.records import Record, build_batch
-from tools.simulate.clients import PAUSE, Seen, SimulatedProducer
+from tools.simulate.clients import PAUSE, ProducerHistory, SimulatedProducer
 from tools.simulated_runtime import SimulatedRuntime
 
 _MAX_IN_FLIGHT: Final = 5
@@ -42,7 +42,9 @@ class _Batch:
 class EagerProducer(SimulatedProducer):
     """Sends batches of several records. If `keys` is 0, some batches have a random key."""
 
-    def __init__(self, runtime: SimulatedRuntime, names: list[str], partition: int, seen: Seen, **options: Any) -> None:
+    def __init__(
+        self, runtime: SimulatedRuntime, names: list[str], partition: int, seen: ProducerHistory, **options: Any
+    ) -> None:
         super().__init__(runtime, names, partition, seen, **options)
         self._unacknowledged: list[_Batch] = []
         """The unacknowledged batches, in send order."""

@@ -33,7 +33,7 @@ class WrittenValue:
 
 
 @dataclass(slots=True)
-class Booking:
+class WrittenTransaction:
     """The records and commit times of one transaction."""
 
     producer_id: int
@@ -49,7 +49,7 @@ class PlanPromise:
     at: float = -math.inf
     """Time of the repair. The plan excuses nothing that was sent later."""
     keeps: Callable[[WrittenValue], bool] = lambda _: True
-    may_split: Callable[[Booking], bool] = lambda _: False
+    may_split: Callable[[WrittenTransaction], bool] = lambda _: False
     schemas_until: float = math.inf
     commits_until: float = math.inf
     moved_offsets: Mapping[tuple[str, str, int], int] = field(default_factory=dict)
@@ -108,8 +108,8 @@ class NamedLosses:
         key = group, topic, partition
         return [plan.moved_offsets[key] for plan in self._plans if key in plan.moved_offsets]
 
-    def may_split(self, booking: Booking) -> bool:
-        return any(plan.may_split(booking) for plan in self._plans)
+    def may_split(self, transaction: WrittenTransaction) -> bool:
+        return any(plan.may_split(transaction) for plan in self._plans)
 
     def may_skip(self, group: str) -> bool:
         return any(plan.may_skip(group) for plan in self._plans)
@@ -151,12 +151,12 @@ def promise_of_restore(
         is_promised = is_diskless(row.topic) or written.acknowledged_at < complete_until
         return is_promised or row.start <= written.offset < row.next_offset
 
-    def may_split(booking: Booking) -> bool:
+    def may_split(transaction: WrittenTransaction) -> bool:
         return any(
-            (named.producer_id, named.topic, named.partition) == (booking.producer_id, *part.place)
+            (named.producer_id, named.topic, named.partition) == (transaction.producer_id, *part.place)
             and named.first_offset <= part.offset <= named.last_offset
             for named in report.split_transactions.transactions
-            for part in booking.parts
+            for part in transaction.parts
         )
 
     moves = (*report.commits_drawn_back, *report.commits_rewound)

@@ -17,7 +17,7 @@ from typing import Final
 from sprawl.base.wire.client import ClientError, KafkaClient
 from sprawl_protocol.messages import InitProducerIdRequest, InitProducerIdResponse
 from sprawl_protocol.records import read_header, records_of
-from tools.simulate.clients import PAUSE, TOPIC, ClientLinks, Seen, check
+from tools.simulate.clients import PAUSE, TOPIC, ClientLinks, ProducerHistory, check
 from tools.simulate.cluster import SimulatedCluster, SimulatedMember
 from tools.simulate.eager import EagerProducer
 from tools.simulate.link_incidents import MovingGroup, eventually
@@ -45,7 +45,7 @@ class MovingProducer(EagerProducer):
     """A producer that keeps its ID and sequence numbers when it switches clusters, as after a DNS change."""
 
     def __init__(self, runtime: SimulatedRuntime, partition: int, pause: float) -> None:
-        self.seen = Seen()
+        self.seen = ProducerHistory()
         self.partition = partition
         self._moved_during_step = False
         super().__init__(runtime, [], partition, self.seen, pause=pause)

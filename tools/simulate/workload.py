@@ -14,7 +14,7 @@ from uuid import UUID
 from sprawl.base.runtime.tasks import cancel_all
 from sprawl.cluster.metadata.deleted_topics import deleted_topics, find_deleted
 from tools.history.ledger import HistoryError
-from tools.simulate.clients import ClientLinks, Seen, create
+from tools.simulate.clients import ClientLinks, ProducerHistory, create
 from tools.simulate.cluster import SimulatedCluster
 from tools.simulate.invariants import Invariants
 from tools.simulate.losses import CLOCKS_DIFFER_MS, NamedLosses
@@ -58,7 +58,7 @@ class ClientStage:
         self._lost_logs: defaultdict[UUID, set[int]] = defaultdict(set)
         """By topic, the brokers whose logs the story has destroyed."""
         self._failing_disks: list[int] = []
-        self.seen = [Seen() for _ in range(self.partitions)]
+        self.seen = [ProducerHistory() for _ in range(self.partitions)]
         """The histories of the producers of `RECORDS`."""
 
     def links(self) -> ClientLinks:

@@ -41,7 +41,7 @@ class Gated(InMemory):
         return info
 
 
-def tell(story: Callable[[Log, JournalWriter, Gated, Bucket], Awaitable[None]]) -> None:
+def run_gated_writer(story: Callable[[Log, JournalWriter, Gated, Bucket], Awaitable[None]]) -> None:
     async def whole() -> None:
         runtime, bucket = world.driver.runtime, Bucket()
         logs = LogManager(runtime, "/data", StorageSettings(1 << 20, 0, 1 << 30, 1 << 30))

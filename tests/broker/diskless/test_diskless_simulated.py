@@ -25,7 +25,7 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
 from sprawl_protocol.records import Record, build_batch
 from tests.broker.diskless.diskless_cluster import DISKLESS, SETTINGS, restore_from_bucket
-from tests.broker.tiers.world import TieredWorld, tell, write
+from tests.broker.tiers.world import TieredWorld, run_tiered_cluster, write
 from tests.scenarios.compacted_topic import Table
 from tools.simulate.clients import TOPIC, SimulatedProducer
 from tools.simulate.cluster import DIRECTORY
@@ -54,7 +54,7 @@ def test_records_of_a_diskless_topic_outlive_the_disk() -> None:
         await it.stop_producing()
         await it.read_back()
 
-    tell(1, story, settings=SETTINGS)
+    run_tiered_cluster(1, story, settings=SETTINGS)
 
 
 @pytest.mark.long
@@ -73,7 +73,7 @@ def test_another_node_takes_over_from_a_dead_one() -> None:
         await it.stop_producing()
         await it.read_back()
 
-    tell(2, story, nodes=3, settings=SETTINGS)
+    run_tiered_cluster(2, story, nodes=3, settings=SETTINGS)
 
 
 @pytest.mark.long
@@ -96,7 +96,7 @@ def test_deleted_records_stay_deleted_and_offsets_are_not_used_again() -> None:
         assert (await it.list_offset(EARLIEST)).offset == end
         assert (await it.list_offset(LATEST)).offset == end
 
-    tell(3, story, settings=SETTINGS | {"diskless.segment.ms": "1000"}, limit=900)
+    run_tiered_cluster(3, story, settings=SETTINGS | {"diskless.segment.ms": "1000"}, limit=900)
 
 
 @pytest.mark.long
@@ -114,7 +114,7 @@ def test_journal_objects_go_once_their_records_are_in_segments() -> None:
         it.cluster.members[1].restart()
         await it.read_back()
 
-    tell(
+    run_tiered_cluster(
         4,
         story,
         settings=SETTINGS | {"diskless.segment.ms": "1000", "sprawl.tier.backup.interval.ms": "600000"},
@@ -140,7 +140,7 @@ def test_producers_wait_while_the_store_is_away_and_go_on_when_it_is_back() -> N
         await it.stop_producing()
         await it.read_back()
 
-    tell(5, story, settings=SETTINGS, limit=900)
+    run_tiered_cluster(5, story, settings=SETTINGS, limit=900)
 
 
 @pytest.mark.long
@@ -158,7 +158,7 @@ def test_no_record_is_acknowledged_in_the_bucket_of_another_cluster() -> None:
         await store.delete(MARKER)
         await it.acknowledged(10)
 
-    tell(22, story, settings=SETTINGS)
+    run_tiered_cluster(22, story, settings=SETTINGS)
 
 
 def test_a_takeover_that_timed_out_says_so(monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture) -> None:
@@ -178,7 +178,7 @@ def test_a_takeover_that_timed_out_says_so(monkeypatch: pytest.MonkeyPatch, capl
         await it.acknowledged(1)
 
     monkeypatch.setattr(JournalCatalog, "claim", slow)
-    tell(23, story, settings=SETTINGS)
+    run_tiered_cluster(23, story, settings=SETTINGS)
     assert "orders-0: takeover failed, retrying: TimeoutError()" in caplog.text
 
 
@@ -199,7 +199,7 @@ def test_a_live_leader_whose_journal_was_sealed_takes_its_partitions_over_again(
         await it.stop_producing()
         await it.read_back()
 
-    tell(6, story, settings=SETTINGS)
+    run_tiered_cluster(6, story, settings=SETTINGS)
 
 
 @pytest.mark.long
@@ -215,7 +215,7 @@ def test_a_move_hands_the_journal_over_without_a_seal() -> None:
         assert not any(is_seal(data) for data, _ in it.bucket.objects.values())
         await it.read_back()
 
-    tell(7, story, nodes=3, settings=SETTINGS)
+    run_tiered_cluster(7, story, nodes=3, settings=SETTINGS)
 
 
 @pytest.mark.long
@@ -236,7 +236,7 @@ def test_the_journal_of_a_node_that_went_away_is_deleted(monkeypatch: pytest.Mon
         await it.stop_producing()
         await it.read_back()
 
-    tell(21, story, nodes=4, settings=SETTINGS | {"diskless.segment.ms": "1000"}, limit=300)
+    run_tiered_cluster(21, story, nodes=4, settings=SETTINGS | {"diskless.segment.ms": "1000"}, limit=300)
 
 
 def test_a_journal_is_kept_while_a_record_that_names_it_may_be_under_way() -> None:
@@ -269,7 +269,7 @@ def test_a_journal_is_kept_while_a_record_that_names_it_may_be_under_way() -> No
         left.set()
         await it.until(lambda: not diskless._is_needed(stored))
 
-    tell(15, story, settings=SETTINGS)
+    run_tiered_cluster(15, story, settings=SETTINGS)
 
 
 @pytest.mark.long
@@ -283,7 +283,7 @@ def test_a_compacted_diskless_topic_keeps_the_newest_value_of_each_key() -> None
         it.cluster.members[1].restart()
         assert await table.check() < table.next * 20 / 2
 
-    tell(8, story, settings=SETTINGS | {"diskless.segment.ms": "1000", "log.cleaner.backoff.ms": "500"})
+    run_tiered_cluster(8, story, settings=SETTINGS | {"diskless.segment.ms": "1000", "log.cleaner.backoff.ms": "500"})
 
 
 def journal_records(it: TieredWorld) -> list[str]:
@@ -314,7 +314,7 @@ def test_duplicate_batch_is_detected_after_all_records_are_tiered() -> None:
         assert it.seen.acknowledged[9] == offset
         assert (await it.list_offset(LATEST)).offset == offset + 1
 
-    tell(9, story, settings=SETTINGS | {"diskless.segment.ms": "1000"})
+    run_tiered_cluster(9, story, settings=SETTINGS | {"diskless.segment.ms": "1000"})
 
 
 @pytest.mark.long
@@ -337,7 +337,7 @@ def test_a_repeated_batch_is_known_after_its_record_was_deleted_and_another_node
             assert it.seen.acknowledged[9] == offset
             assert (await it.list_offset(EARLIEST)).offset == (await it.list_offset(LATEST)).offset == 10
 
-    tell(16, story, nodes=3, settings=SETTINGS)
+    run_tiered_cluster(16, story, nodes=3, settings=SETTINGS)
 
 
 @pytest.mark.long
@@ -357,7 +357,9 @@ def test_a_restored_cluster_has_the_records_of_the_journal() -> None:
         it.produce()
         await it.acknowledged(len(it.seen.acknowledged) + 5)
 
-    tell(17, story, settings=SETTINGS | {"diskless.segment.ms": "1000", "sprawl.tier.backup.interval.ms": "1000"})
+    run_tiered_cluster(
+        17, story, settings=SETTINGS | {"diskless.segment.ms": "1000", "sprawl.tier.backup.interval.ms": "1000"}
+    )
 
 
 @pytest.mark.long
@@ -382,7 +384,7 @@ def test_a_restored_cluster_has_the_records_of_all_nodes_that_led_since_the_last
         await it.read_back()
 
     settings = {"diskless.segment.ms": "1000", "sprawl.tier.backup.interval.ms": "120000"}
-    tell(24, story, settings=SETTINGS | settings | {"sprawl.tier.delete.grace.ms": "60000"})
+    run_tiered_cluster(24, story, settings=SETTINGS | settings | {"sprawl.tier.delete.grace.ms": "60000"})
 
 
 async def verified(it: TieredWorld) -> BucketReport:
@@ -436,7 +438,7 @@ def test_a_restore_with_a_gap_is_refused_and_keeps_all_other_records_if_the_loss
         assert set(range(end)) - restored == set(range(lost.base_offset, lost.end_offset))
 
     settings = {"sprawl.tier.backup.interval.ms": "1000", "sprawl.tier.delete.grace.ms": "60000"}
-    tell(1, story, settings=SETTINGS | settings)
+    run_tiered_cluster(1, story, settings=SETTINGS | settings)
 
 
 async def read_backup_end(it: TieredWorld) -> int:
@@ -461,7 +463,7 @@ def test_a_copy_in_a_second_region_is_known_to_lack_the_newest_records() -> None
         with pytest.raises(ClusterRefusedError, match="orders-0, offsets .* in no journal"):
             await restore_from_bucket(it)
 
-    tell(28, story, settings=SETTINGS | {"sprawl.tier.backup.interval.ms": "3000"})
+    run_tiered_cluster(28, story, settings=SETTINGS | {"sprawl.tier.backup.interval.ms": "3000"})
 
 
 def test_transactions_that_were_open_when_the_cluster_was_lost_are_named_and_aborted() -> None:
@@ -486,7 +488,7 @@ def test_transactions_that_were_open_when_the_cluster_was_lost_are_named_and_abo
         await successor.end(commit=True)
         assert await read_committed(it.operator.links, 0, until=b"new") == [b"committed", b"new"]
 
-    tell(19, story, settings=SETTINGS | {"sprawl.tier.backup.interval.ms": "1000"})
+    run_tiered_cluster(19, story, settings=SETTINGS | {"sprawl.tier.backup.interval.ms": "1000"})
 
 
 @pytest.mark.long
@@ -505,7 +507,7 @@ def test_a_journal_stays_short_under_load(monkeypatch: pytest.MonkeyPatch) -> No
         await it.stop_producing()
         await it.read_back()
 
-    tell(18, story, settings=SETTINGS)
+    run_tiered_cluster(18, story, settings=SETTINGS)
 
 
 def test_producers_are_refused_once_too_much_waits_for_the_store() -> None:
@@ -531,4 +533,4 @@ def test_producers_are_refused_once_too_much_waits_for_the_store() -> None:
         before = (await it.list_offset(LATEST)).offset
         await it.until(lambda: it.leader is not None and it.leader.high_watermark > before)
 
-    tell(13, story, settings=SETTINGS | {"sprawl.diskless.unstored.bytes": "2000"})
+    run_tiered_cluster(13, story, settings=SETTINGS | {"sprawl.diskless.unstored.bytes": "2000"})

@@ -6,7 +6,7 @@ from sprawl.broker.diskless.replica import DisklessReplica
 from sprawl.broker.diskless.writer import JournalWriter
 from sprawl.broker.partitions.replica import ReplicaEvents
 from sprawl.storage.log.log import Log
-from tests.broker.diskless.gated_writer import tell
+from tests.broker.diskless.gated_writer import run_gated_writer
 from tests.broker.partitions.building import image
 
 
@@ -31,4 +31,4 @@ def test_an_only_replica_shares_no_records_while_another_node_may_lead() -> None
         is_sure = True
         assert replica.was_leader_at(0.0)
 
-    tell(story)
+    run_gated_writer(story)

@@ -21,7 +21,7 @@ from sprawl.broker.diskless.tails import seal
 from sprawl.broker.tiers.catalog.topic import TierTopic
 from sprawl.cluster.metadata.image import TIER_TOPIC
 from sprawl_protocol.errors import ApiError, ErrorCode
-from tests.broker.tiers.world import TieredWorld, tell
+from tests.broker.tiers.world import TieredWorld, run_tiered_cluster
 from tools.simulate.cluster import DIRECTORY, SimulatedMember
 from tools.simulate.transactions import TransactionWriter, read_committed, stable_offset
 
@@ -55,7 +55,7 @@ def test_a_node_continues_after_the_loss_of_its_whole_disk(monkeypatch: pytest.M
         await it.read_back()
         assert len([name for name in it.bucket.names() if name.startswith("node/files/")]) <= 2
 
-    tell(11, story, settings=SETTINGS, limit=900)
+    run_tiered_cluster(11, story, settings=SETTINGS, limit=900)
 
 
 def test_a_start_waits_for_the_store_and_not_for_other_voters() -> None:
@@ -74,7 +74,7 @@ def test_a_start_waits_for_the_store_and_not_for_other_voters() -> None:
         assert any("object store" in each for each in steps)
         assert not any("voters" in each for each in steps)
 
-    tell(12, story, settings=SETTINGS, limit=300)
+    run_tiered_cluster(12, story, settings=SETTINGS, limit=300)
 
 
 def test_a_copy_has_no_records_of_users(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -91,7 +91,7 @@ def test_a_copy_has_no_records_of_users(monkeypatch: pytest.MonkeyPatch) -> None
         assert {"__cluster_metadata", "__sprawl_tier"} <= topics
         assert "__theirs" not in topics
 
-    tell(20, story, settings=SETTINGS, limit=300)
+    run_tiered_cluster(20, story, settings=SETTINGS, limit=300)
 
 
 def test_open_transactions_go_on_after_the_loss_of_the_disk_or_end_at_their_timeout() -> None:
@@ -110,7 +110,7 @@ def test_open_transactions_go_on_after_the_loss_of_the_disk_or_end_at_their_time
         assert await read_committed(links, 0, until=b"alive after") == [b"alive before", b"alive after"]
         assert await stable_offset(links, "readers") == 7
 
-    tell(16, story, settings=SETTINGS, limit=300)
+    run_tiered_cluster(16, story, settings=SETTINGS, limit=300)
 
 
 @pytest.mark.long
@@ -140,7 +140,7 @@ def test_a_node_whose_own_copy_was_stored_without_an_answer_goes_on(monkeypatch:
         await it.stop_producing()
         await it.read_back()
 
-    tell(15, story, settings=SETTINGS, limit=300)
+    run_tiered_cluster(15, story, settings=SETTINGS, limit=300)
 
 
 def same_node_elsewhere(it: TieredWorld) -> SimulatedMember:
@@ -169,7 +169,7 @@ def test_the_former_node_stops_when_another_takes_over_its_state() -> None:
         assert second.node is not None
         assert not second.node.successor
 
-    tell(12, story, settings=SETTINGS, limit=300)
+    run_tiered_cluster(12, story, settings=SETTINGS, limit=300)
 
 
 @pytest.mark.parametrize(("seed", "later", "known"), [(1, 0.001, False), (3, 0.01, True), (7, 0.2, True)])
@@ -194,7 +194,7 @@ def test_of_two_nodes_that_start_at_once_one_serves_and_the_other_says_why(
 
         await it.until(settled)
 
-    tell(seed, story, settings=SETTINGS, limit=60)
+    run_tiered_cluster(seed, story, settings=SETTINGS, limit=60)
 
 
 @pytest.mark.long
@@ -215,7 +215,7 @@ def test_a_node_may_start_again_if_its_successor_died_before_it_had_the_state() 
         await it.stop_producing()
         await it.read_back()
 
-    tell(21, story, settings=SETTINGS, limit=300)
+    run_tiered_cluster(21, story, settings=SETTINGS, limit=300)
 
 
 def test_a_node_may_start_again_if_its_cache_is_damaged(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -241,7 +241,7 @@ def test_a_node_may_start_again_if_its_cache_is_damaged(monkeypatch: pytest.Monk
 
     member: SimulatedMember
     monkeypatch.setattr(JournalSection, "take", damaged)
-    tell(22, story, settings=SETTINGS, limit=300)
+    run_tiered_cluster(22, story, settings=SETTINGS, limit=300)
 
 
 @pytest.mark.long
@@ -277,7 +277,7 @@ def test_a_node_that_slept_deletes_nothing_of_its_successor(monkeypatch: pytest.
         assert second.node is not None
         assert not second.node.successor
 
-    tell(17, story, settings=SETTINGS, limit=300)
+    run_tiered_cluster(17, story, settings=SETTINGS, limit=300)
 
 
 async def refused(it: TieredWorld) -> str:
@@ -305,7 +305,7 @@ def test_an_old_cache_does_not_replace_a_state_that_is_missing_in_the_store() ->
         assert "node/current.json is missing" in await refused(it)
         assert it.bucket.names() == before
 
-    tell(27, story, settings=SETTINGS)
+    run_tiered_cluster(27, story, settings=SETTINGS)
 
 
 def test_no_start_deletes_the_data_of_a_node_with_a_volume() -> None:
@@ -324,7 +324,7 @@ def test_no_start_deletes_the_data_of_a_node_with_a_volume() -> None:
         await it.stop_producing()
         await it.read_back()
 
-    tell(13, story, limit=300)
+    run_tiered_cluster(13, story, limit=300)
 
 
 def test_a_start_deletes_no_file_of_a_user() -> None:
@@ -335,7 +335,7 @@ def test_a_start_deletes_no_file_of_a_user() -> None:
         assert "such as photos" in await refused(it)
         assert "photos" in member.machine.boot().files.list(DIRECTORY)
 
-    tell(18, story, settings=SETTINGS, limit=300)
+    run_tiered_cluster(18, story, settings=SETTINGS, limit=300)
 
 
 def test_a_first_start_writes_nothing_into_the_place_of_another_cluster() -> None:
@@ -348,7 +348,7 @@ def test_a_first_start_writes_nothing_into_the_place_of_another_cluster() -> Non
         assert "belongs to the cluster another" in await refused(it)
         assert it.bucket.names() == [MARKER]
 
-    tell(23, story, settings=SETTINGS, limit=300)
+    run_tiered_cluster(23, story, settings=SETTINGS, limit=300)
 
 
 def test_a_start_goes_on_if_the_former_node_stores_a_last_copy_meanwhile(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -374,7 +374,7 @@ def test_a_start_goes_on_if_the_former_node_stores_a_last_copy_meanwhile(monkeyp
         await it.stop_producing()
         await it.read_back()
 
-    tell(19, story, settings=SETTINGS, limit=300)
+    run_tiered_cluster(19, story, settings=SETTINGS, limit=300)
 
 
 def test_a_node_without_a_volume_stays_alone() -> None:
@@ -389,4 +389,4 @@ def test_a_node_without_a_volume_stays_alone() -> None:
         it.cluster.members[1].config["sprawl.diskless.node"] = "false"
         assert "only a cache of an object store" in await refused(it)
 
-    tell(14, story, settings=SETTINGS, limit=300)
+    run_tiered_cluster(14, story, settings=SETTINGS, limit=300)

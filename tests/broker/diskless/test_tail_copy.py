@@ -19,7 +19,7 @@ from sprawl.storage.log.log import Log
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.records import headers
 from tests.api_errors import raises_code
-from tests.broker.diskless.gated_writer import LIMITS, Gated, tell
+from tests.broker.diskless.gated_writer import LIMITS, Gated, run_gated_writer
 from tests.storage.conftest import Faulty, broken_disk, disk_full
 from tests.storage.log.replicating import from_leader
 from tools.simulate.objects import Bucket
@@ -36,7 +36,7 @@ def test_a_copy_that_the_disk_does_not_take_is_not_complete(why: Callable[[], No
         with raises_code(ErrorCode.KAFKA_STORAGE_ERROR, "orders-0", "cache"):
             write_now(log, second, headers(second))
 
-    tell(story)
+    run_gated_writer(story)
 
 
 def test_a_copy_leaves_room_for_producers_while_the_store_is_slow() -> None:
@@ -70,4 +70,4 @@ def test_a_copy_leaves_room_for_producers_while_the_store_is_slow() -> None:
         await copying
         assert log.durable_offset == 20
 
-    tell(story)
+    run_gated_writer(story)

@@ -35,7 +35,7 @@ def stored(number: int, sections: dict[int, bytes], until: int = 0) -> bytes:
     return JournalHeader(JOURNAL, number, parts, stored=until).pack() + b"".join(sections.values())
 
 
-def tell(story: Callable[[ObjectStore, Bucket, StoreFaults], Awaitable[None]]) -> None:
+def run_story(story: Callable[[ObjectStore, Bucket, StoreFaults], Awaitable[None]]) -> None:
     with Simulation(1) as world:
         runtime, bucket, faults = world.driver.runtime, Bucket(), StoreFaults()
         world.run(
@@ -74,7 +74,7 @@ def test_a_seal_takes_the_first_free_number() -> None:
         assert await seal(store, JOURNAL) == 3, "also if more objects of the dead owner arrive"
         assert len(bucket.objects) == 6
 
-    tell(story)
+    run_story(story)
 
 
 def test_no_record_is_lost_silently_with_its_object() -> None:
@@ -88,7 +88,7 @@ def test_no_record_is_lost_silently_with_its_object() -> None:
             with pytest.raises(BadJournalObject, match="000000000002 in .* is missing"):
                 await seal(store, JOURNAL)
 
-    tell(story)
+    run_story(story)
 
 
 def test_a_seal_at_a_deleted_number_counts_for_nothing() -> None:
@@ -108,7 +108,7 @@ def test_a_seal_at_a_deleted_number_counts_for_nothing() -> None:
         store.put = sleeping  # type: ignore[method-assign, assignment]
         assert await seal(store, JOURNAL) == 8
 
-    tell(story)
+    run_story(story)
 
 
 def test_a_missing_object_is_reported() -> None:
@@ -119,7 +119,7 @@ def test_a_missing_object_is_reported() -> None:
         await store.put(start_key(JOURNAL), b"1")
         assert len([loaded async for loaded in parts_of(store, JOURNAL, 2, {1})]) == 1
 
-    tell(story)
+    run_story(story)
 
 
 def test_large_objects_are_read_in_part_and_damage_on_the_way_is_read_again() -> None:
@@ -130,7 +130,7 @@ def test_large_objects_are_read_in_part_and_damage_on_the_way_is_read_again() ->
         found = [data.tobytes() async for loaded in parts_of(store, JOURNAL, 1, {2}) for _, data in loaded]
         assert found == [second]
 
-    tell(story)
+    run_story(story)
 
 
 def test_a_journal_without_partitions_is_deleted_and_its_seal_a_month_later() -> None:
@@ -153,7 +153,7 @@ def test_a_journal_without_partitions_is_deleted_and_its_seal_a_month_later() ->
         await swept(store, (), None, now_ms + 31 * 24 * hour, hour)
         assert bucket.names() == ["journal/notes.txt"]
 
-    tell(story)
+    run_story(story)
 
 
 def test_an_object_that_was_under_way_is_deleted_behind_the_seal() -> None:
@@ -166,7 +166,7 @@ def test_an_object_that_was_under_way_is_deleted_behind_the_seal() -> None:
         assert await swept(store, (), None, later, 3_600_000) == 1
         assert bucket.names() == [key_of(JOURNAL, 3), start_key(JOURNAL)]
 
-    tell(story)
+    run_story(story)
 
 
 def test_an_owner_that_slept_does_not_lower_the_start() -> None:
@@ -180,7 +180,7 @@ def test_an_owner_that_slept_does_not_lower_the_start() -> None:
         await raise_start(store, JOURNAL, 2)
         assert await seal(store, JOURNAL) == 5, "otherwise a second seal takes number 2, and the first one is deleted"
 
-    tell(story)
+    run_story(story)
 
 
 def test_a_damaged_journal_keeps_no_other_from_being_deleted_or_restored() -> None:
@@ -200,7 +200,7 @@ def test_a_damaged_journal_keeps_no_other_from_being_deleted_or_restored() -> No
         assert [name for name in bucket.names() if other in name] == [key_of(other, 3), start_key(other)]
         assert len([name for name in bucket.names() if JOURNAL in name]) == 4
 
-    tell(story)
+    run_story(story)
 
 
 def test_a_restore_reads_the_records_of_a_journal_and_not_only_its_headers() -> None:
@@ -216,7 +216,7 @@ def test_a_restore_reads_the_records_of_a_journal_and_not_only_its_headers() -> 
         assert list(damages) == [key_of(JOURNAL, 1)]
         assert (await find_left_records(store, deep=False))[1] == {}
 
-    tell(story)
+    run_story(story)
 
 
 def test_objects_of_users_among_the_journals_stop_no_node() -> None:
@@ -237,7 +237,7 @@ def test_objects_of_users_among_the_journals_stop_no_node() -> None:
         _found, damages = await find_left_records(store)
         assert ["2-8-bb/start in memory://bucket is not a number" in each for each in damages.values()] == [True]
 
-    tell(story)
+    run_story(story)
 
 
 def test_a_seal_below_the_start_hides_no_records_and_ends_no_live_journal() -> None:
@@ -253,7 +253,7 @@ def test_a_seal_below_the_start_hides_no_records_and_ends_no_live_journal() -> N
         assert await swept(store, (), ALIVE, later, 3_600_000) == 0
         assert key_of(JOURNAL, 7) not in bucket.objects
 
-    tell(story)
+    run_story(story)
 
 
 def test_a_journal_that_grew_after_the_list_was_read_is_kept() -> None:
@@ -266,4 +266,4 @@ def test_a_journal_that_grew_after_the_list_was_read_is_kept() -> None:
         found, _damages = await find_left_records(store)
         assert [left.end_offset for (left,) in found.values()] == [2]
 
-    tell(story)
+    run_story(story)

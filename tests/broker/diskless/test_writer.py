@@ -10,7 +10,7 @@ from sprawl.broker.diskless.objects import JournalHeader, key_of, start_key
 from sprawl.broker.diskless.writer import JournalWriter
 from sprawl.storage.log.log import Log
 from sprawl_protocol.records import Record, build_batch, headers
-from tests.broker.diskless.gated_writer import Gated, tell
+from tests.broker.diskless.gated_writer import Gated, run_gated_writer
 from tools.simulate.objects import Bucket
 
 
@@ -31,7 +31,7 @@ def test_records_are_durable_in_the_order_of_their_objects() -> None:
         await asyncio.sleep(0.2)
         assert log.durable_offset == 3
 
-    tell(story)
+    run_gated_writer(story)
 
 
 def test_an_object_whose_answer_was_lost_is_not_taken_for_a_seal() -> None:
@@ -42,7 +42,7 @@ def test_an_object_whose_answer_was_lost_is_not_taken_for_a_seal() -> None:
         assert log.durable_offset == 1
         assert not writer.sealed.is_set()
 
-    tell(story)
+    run_gated_writer(story)
 
 
 def test_nothing_is_durable_behind_a_seal() -> None:
@@ -56,7 +56,7 @@ def test_nothing_is_durable_behind_a_seal() -> None:
         assert log.durable_offset == 1
         assert writer.sealed.is_set()
 
-    tell(story)
+    run_gated_writer(story)
 
 
 def test_many_records_in_a_moment_take_few_objects() -> None:
@@ -68,7 +68,7 @@ def test_many_records_in_a_moment_take_few_objects() -> None:
         assert log.durable_offset == 100
         assert writer.puts <= 7
 
-    tell(story)
+    run_gated_writer(story)
 
 
 def test_a_put_that_hangs_is_sent_again_soon() -> None:
@@ -91,7 +91,7 @@ def test_a_put_that_hangs_is_sent_again_soon() -> None:
         assert len(bucket.objects) == 8
         assert not writer.sealed.is_set()
 
-    tell(story)
+    run_gated_writer(story)
 
 
 def test_a_refused_repetition_is_not_repeated_while_the_first_put_hangs() -> None:
@@ -106,7 +106,7 @@ def test_a_refused_repetition_is_not_repeated_while_the_first_put_hangs() -> Non
         await asyncio.sleep(0.1)
         assert log.durable_offset == 1
 
-    tell(story)
+    run_gated_writer(story)
 
 
 def test_records_are_stored_after_half_an_hour_without_access() -> None:
@@ -118,7 +118,7 @@ def test_records_are_stored_after_half_an_hour_without_access() -> None:
         await asyncio.sleep(2)
         assert log.durable_offset == 1
 
-    tell(story)
+    run_gated_writer(story)
 
 
 def test_records_that_arrive_while_older_objects_are_dropped_stay() -> None:
@@ -137,4 +137,4 @@ def test_records_that_arrive_while_older_objects_are_dropped_stay() -> None:
         assert key_of(writer.journal, 1) in bucket.objects
         assert writer.kept == 1
 
-    tell(story)
+    run_gated_writer(story)

@@ -94,7 +94,7 @@ class Writing:
         self.commit(unfence(self.quorum.image, node, node, rules_of), age_ms)
 
 
-def tell(story: Callable[[Simulation], Coroutine[None, None, None]]) -> None:
+def run_story(story: Callable[[Simulation], Coroutine[None, None, None]]) -> None:
     with Simulation(3, strict=False) as world:
         world.run(story(world), limit=600)
 
@@ -108,7 +108,7 @@ def test_the_controller_writes_what_the_metadata_shows() -> None:
         assert one.topic.made == 1
         assert (event["kind"], event["subject"], event["broker"], event["id"]) == ("fenced", "node 2", 2, "12-0")
 
-    tell(story)
+    run_story(story)
 
 
 def test_events_are_queued_while_event_topic_is_unavailable() -> None:
@@ -125,7 +125,7 @@ def test_events_are_queued_while_event_topic_is_unavailable() -> None:
         assert one.topic.kinds() == ["fenced", "move", "unfenced"]
         assert one.log.dropped == 0
 
-    tell(story)
+    run_story(story)
 
 
 def test_a_write_without_answer_is_not_repeated() -> None:
@@ -139,7 +139,7 @@ def test_a_write_without_answer_is_not_repeated() -> None:
         assert len(one.topic.values) == 2
         assert one.topic.reads == 2, "only where there is doubt"
 
-    tell(story)
+    run_story(story)
 
 
 def test_the_next_controller_goes_on_where_the_one_before_died() -> None:
@@ -161,7 +161,7 @@ def test_the_next_controller_goes_on_where_the_one_before_died() -> None:
         await asyncio.sleep(3)
         assert topic.kinds() == ["fenced", "unfenced"]
 
-    tell(story)
+    run_story(story)
 
 
 def test_new_controller_does_not_repeat_old_events() -> None:
@@ -177,7 +177,7 @@ def test_new_controller_does_not_repeat_old_events() -> None:
         await asyncio.sleep(5)
         assert topic.values == [], "an old log is read again"
 
-    tell(story)
+    run_story(story)
 
 
 def test_beyond_the_bound_the_oldest_are_lost_and_counted() -> None:
@@ -190,7 +190,7 @@ def test_beyond_the_bound_the_oldest_are_lost_and_counted() -> None:
         await asyncio.sleep(5)
         assert [each["subject"] for each in one.topic.values] == [f"t-{n}" for n in range(7, MAX_WAITING + 7)]
 
-    tell(story)
+    run_story(story)
 
 
 def test_large_events_are_written_in_several_batches() -> None:
@@ -202,7 +202,7 @@ def test_large_events_are_written_in_several_batches() -> None:
         await asyncio.sleep(5)
         assert [each["subject"] for each in one.topic.values] == [f"t-{n}" for n in range(5)]
 
-    tell(story)
+    run_story(story)
 
 
 def test_a_node_that_is_no_controller_writes_what_it_did_itself() -> None:
@@ -213,7 +213,7 @@ def test_a_node_that_is_no_controller_writes_what_it_did_itself() -> None:
         await asyncio.sleep(5)
         assert one.topic.kinds() == ["move"]
 
-    tell(story)
+    run_story(story)
 
 
 def test_a_cluster_that_only_forms_makes_no_topic() -> None:
@@ -228,7 +228,7 @@ def test_a_cluster_that_only_forms_makes_no_topic() -> None:
         await asyncio.sleep(1)
         assert one.topic.kinds() == ["unfenced", "fenced"]
 
-    tell(story)
+    run_story(story)
 
 
 def test_a_node_alone_makes_no_topic() -> None:
@@ -246,7 +246,7 @@ def test_a_node_alone_makes_no_topic() -> None:
         await asyncio.sleep(1)
         assert one.topic.made == 0
 
-    tell(story)
+    run_story(story)
 
 
 def test_any_broker_publishes_repairs_from_before_and_after_its_start() -> None:
@@ -262,4 +262,4 @@ def test_any_broker_publishes_repairs_from_before_and_after_its_start() -> None:
             ("file-repaired", 1, "index.rocksdb"),
         ]
 
-    tell(story)
+    run_story(story)

@@ -11,7 +11,7 @@ from sprawl.node.alerts.catalog import NodeConditions
 from sprawl.node.collectors.watch import Watch
 from tests.broker.groups.commits import commit
 from tests.broker.tiers import world as tiered
-from tests.broker.tiers.world import tell
+from tests.broker.tiers.world import run_tiered_cluster
 from tests.scenarios.erasure import produce
 from tools.simulate.clients import TOPIC
 from tools.simulate.cluster import OpenNode
@@ -57,7 +57,7 @@ def test_thousand_idle_groups_cost_under_two_dollars_and_a_new_offset_reaches_th
             groups[0]: 7
         }
 
-    tell(1, story, settings={"offsets.topic.num.partitions": "50"}, limit=600)
+    run_tiered_cluster(1, story, settings={"offsets.topic.num.partitions": "50"}, limit=600)
 
 
 def test_unused_groups_rest_until_their_lag_can_change(monkeypatch):
@@ -94,4 +94,4 @@ def test_unused_groups_rest_until_their_lag_can_change(monkeypatch):
         await commit(world, groups[-1:], 2)
         assert await poll() == (3, 10)
 
-    tell(2, story)
+    run_tiered_cluster(2, story)

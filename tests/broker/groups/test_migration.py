@@ -36,7 +36,7 @@ from tests.broker.groups.fakes import GROUP, QUICK, Coordinating, on_virtual_tim
 from tests.broker.groups.readers import MOVED, ClassicReader, ConsumerReader, Reader, ReadRecords, error_of
 from tests.broker.groups.settings import AT_ONCE, DEFAULTS, LIMITS
 from tests.broker.handlers.offset_handlers import handlers_of as offset_handlers_of
-from tests.broker.handlers.wired import Denying, ask
+from tests.broker.handlers.wired import Denying, call_handler
 
 IMAGE = image_of({"t": 6})
 TOPIC = ("t", IMAGE.topics["t"].id)
@@ -68,7 +68,7 @@ class Rolling(Coordinating):
 
     async def ask(self, request: Request, version: int) -> Any:
         while True:
-            answer = await ask(self._handlers[type(request)], request, version)
+            answer = await call_handler(self._handlers[type(request)], request, version)
             if error_of(answer) not in MOVED:
                 return answer
             await asyncio.sleep(0.1)

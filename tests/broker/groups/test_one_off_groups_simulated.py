@@ -10,7 +10,7 @@ from sprawl.cluster.metadata.image import ConfigKind
 from sprawl.node.alerts.catalog import NodeConditions
 from sprawl.node.collectors.watch import Watch
 from tests.broker.groups.commits import commit
-from tests.broker.tiers.world import tell
+from tests.broker.tiers.world import run_tiered_cluster
 from tests.scenarios.erasure import produce
 from tools.simulate.cluster import OpenNode
 
@@ -84,7 +84,7 @@ def test_stopped_service_keeps_its_warning_among_one_off_groups_and_after_a_rest
             member.start()
             member, watch = await start_watch(world)
 
-    tell(1, story, settings=SETTINGS, limit=600)
+    run_tiered_cluster(1, story, settings=SETTINGS, limit=600)
 
 
 def test_unmonitored_group_is_diagnosed_on_request_or_once_it_is_configured(start_watch):
@@ -102,7 +102,7 @@ def test_unmonitored_group_is_diagnosed_on_request_or_once_it_is_configured(star
         await asyncio.sleep(45)
         assert monitored_groups(watch) & {requested, configured} == {configured}
 
-    tell(2, story, settings=SETTINGS)
+    run_tiered_cluster(2, story, settings=SETTINGS)
 
 
 def test_selection_prefers_failed_named_and_long_lived_groups():

@@ -21,7 +21,7 @@ from sprawl.cluster.calls.node_calls import NodeCalls
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.message import Request
 from tests import unguarded
-from tests.broker.handlers.wired import Denying, ask
+from tests.broker.handlers.wired import Denying, call_handler
 from tests.cluster.controller.world import Member, start
 from tools.simulated_runtime import Simulation
 
@@ -40,7 +40,7 @@ class Served:
 
     async def ask(self, request: Request, version: int | None = None) -> Any:
         number = request.MAX_VERSION if version is None else version
-        return await ask(self.routes[request.API_KEY], request, number, peer=self.peer)
+        return await call_handler(self.routes[request.API_KEY], request, number, peer=self.peer)
 
 
 def serve(

@@ -16,7 +16,7 @@ from sprawl_protocol.messages import (
     TopicPartitionIndexes,
 )
 from tests.broker.groups.fakes import GROUP, Coordinating
-from tests.broker.handlers.wired import Denying, FakeImage, FakeTopic, ask
+from tests.broker.handlers.wired import Denying, FakeImage, FakeTopic, call_handler
 
 T, U, STRANGE = UUID(int=11), UUID(int=12), UUID(int=99)
 IMAGE = FakeImage(FakeTopic("t", T, (0, 1, 2)), FakeTopic("u", U, (0,)))
@@ -43,7 +43,7 @@ async def fetch(
         request.topics = None
         if topic is not None:
             request.topics = [TopicPartitionIndexes(name=NAMES[topic], partition_indexes=[partition])]
-        answer = await ask(handlers.offset_fetch, request, version)
+        answer = await call_handler(handlers.offset_fetch, request, version)
         topics = answer.topics
     else:
         asked = OffsetFetchRequestGroup(group_id=GROUP)
@@ -52,7 +52,7 @@ async def fetch(
             name, topic_id = (NAMES[topic], UUID(int=0)) if version < 10 else ("", topic)
             asked.topics = [OffsetFetchRequestTopics(name=name, topic_id=topic_id, partition_indexes=[partition])]
         request.groups = [asked]
-        (answer,) = (await ask(handlers.offset_fetch, request, version)).groups
+        (answer,) = (await call_handler(handlers.offset_fetch, request, version)).groups
         topics = answer.topics
     return answer.error_code, {
         topic.name if version < 10 else NAMES[topic.topic_id]: [

@@ -35,7 +35,7 @@ from sprawl_protocol.messages.fetch import ReplicaState
 from sprawl_protocol.records import Record, build_batch
 from tests.api_errors import raises_code
 from tests.broker.handlers.access_world import ROOT, GuardedBroker, codes, filled, guarded_broker
-from tests.broker.handlers.wired import ask, versions_of
+from tests.broker.handlers.wired import call_handler, versions_of
 
 TOPIC, GROUP = 2, 3
 LITERAL, PREFIXED = 3, 4
@@ -118,7 +118,9 @@ async def test_acl_apis_return_security_disabled_without_an_authorizer(request_t
         DeleteAclsRequest: {"filters": [matching()]},
     }
     for version in versions_of(request_type):
-        answer = await ask(handlers.routes()[request_type.API_KEY], filled(request_type, fields[request_type]), version)
+        answer = await call_handler(
+            handlers.routes()[request_type.API_KEY], filled(request_type, fields[request_type]), version
+        )
         assert ErrorCode.SECURITY_DISABLED in codes(answer)
 
 

@@ -17,7 +17,7 @@ from sprawl.node.services import APIS
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import REQUESTS, ApiVersionsRequest, ApiVersionsResponse
-from tests.broker.handlers.wired import ask, versions_of
+from tests.broker.handlers.wired import call_handler, versions_of
 
 SERVED = [ApiKey.PRODUCE, ApiKey.FETCH, ApiKey.INIT_PRODUCER_ID, ApiKey.API_VERSIONS]
 assert set(SERVED) <= APIS.keys()
@@ -31,7 +31,7 @@ def handlers(*, any_node: bool = False) -> ApiVersionsHandlers:
 async def answer(version: int, *, any_node: bool = False, **fields: Any) -> Any:
     named = {"client_software_name": "librdkafka", "client_software_version": "2.6.1"} if version >= 3 else {}
     request = ApiVersionsRequest(**{**named, **fields})
-    return await ask(handlers(any_node=any_node).api_versions, request, version)
+    return await call_handler(handlers(any_node=any_node).api_versions, request, version)
 
 
 @pytest.mark.parametrize("version", versions_of(ApiVersionsRequest))

@@ -20,7 +20,7 @@ from sprawl_protocol.messages import (
 )
 from tests.broker.groups.consumer.members import image_of
 from tests.broker.groups.fakes import GROUP, Coordinating, on_virtual_time
-from tests.broker.handlers.wired import Denying, ask, versions_of
+from tests.broker.handlers.wired import Denying, call_handler, versions_of
 
 IMAGE = image_of({"t": 2})
 VERSIONS = versions_of(ConsumerGroupHeartbeatRequest)
@@ -50,12 +50,12 @@ def joining(**fields: Any) -> ConsumerGroupHeartbeatRequest:
 async def test_member_joins_and_is_described(version: int) -> None:
     async with Coordinating() as it:
         handlers = handlers_of(it)
-        joined = await ask(handlers.consumer_group_heartbeat, joining(), version)
+        joined = await call_handler(handlers.consumer_group_heartbeat, joining(), version)
         assert (joined.error_code, joined.member_id, joined.member_epoch) == (ErrorCode.NONE, "m", 2)
         (assigned,) = joined.assignment.topic_partitions
         assert (assigned.topic_id, assigned.partitions) == (IMAGE.topics["t"].id, [0, 1])
         request = ConsumerGroupDescribeRequest(group_ids=[GROUP, "other"])
-        group, missing = (await ask(handlers.consumer_group_describe, request, version)).groups
+        group, missing = (await call_handler(handlers.consumer_group_describe, request, version)).groups
         assert (group.group_state, group.group_epoch, group.assignor_name) == ("Stable", 2, "uniform")
         (member,) = group.members
         assert [(each.topic_name, each.partitions) for each in member.assignment.topic_partitions] == [("t", [0, 1])]
@@ -82,7 +82,7 @@ async def test_member_joins_and_is_described(version: int) -> None:
 @on_virtual_time
 async def test_heartbeat_fields_are_validated(fields: dict[str, Any], error: ErrorCode) -> None:
     async with Coordinating() as it:
-        answer = await ask(handlers_of(it).consumer_group_heartbeat, joining(**fields), 1)
+        answer = await call_handler(handlers_of(it).consumer_group_heartbeat, joining(**fields), 1)
         assert answer.error_code == error
 
 
@@ -91,9 +91,11 @@ async def test_group_version_0_switches_the_protocol_off() -> None:
     async with Coordinating() as it:
         older = replace(IMAGE, features={"metadata.version": 33})
         handlers = ConsumerGroupHandlers(it.coordinator, lambda: older, Denying(), ["uniform"])
-        assert (await ask(handlers.consumer_group_heartbeat, joining(), 1)).error_code == ErrorCode.UNSUPPORTED_VERSION
+        assert (
+            await call_handler(handlers.consumer_group_heartbeat, joining(), 1)
+        ).error_code == ErrorCode.UNSUPPORTED_VERSION
         request = ConsumerGroupDescribeRequest(group_ids=[GROUP])
-        (group,) = (await ask(handlers.consumer_group_describe, request, 1)).groups
+        (group,) = (await call_handler(handlers.consumer_group_describe, request, 1)).groups
         assert group.error_code == ErrorCode.UNSUPPORTED_VERSION
 
 
@@ -101,7 +103,7 @@ async def test_group_version_0_switches_the_protocol_off() -> None:
 @on_virtual_time
 async def test_broker_generates_the_member_id_only_in_version_0(version: int) -> None:
     async with Coordinating() as it:
-        answer = await ask(handlers_of(it).consumer_group_heartbeat, joining(member_id=""), version)
+        answer = await call_handler(handlers_of(it).consumer_group_heartbeat, joining(member_id=""), version)
         assert answer.error_code == (ErrorCode.INVALID_REQUEST if version else ErrorCode.NONE)
         assert version or answer.member_id
 
@@ -109,13 +111,15 @@ async def test_broker_generates_the_member_id_only_in_version_0(version: int) ->
 @on_virtual_time
 async def test_classic_apis_do_not_describe_the_group_but_list_it() -> None:
     async with Coordinating() as it:
-        await ask(handlers_of(it).consumer_group_heartbeat, joining(), 1)
+        await call_handler(handlers_of(it).consumer_group_heartbeat, joining(), 1)
         admin = GroupHandlers(it.coordinator, Denying())
         for version, error in ((5, ErrorCode.NONE), (6, ErrorCode.GROUP_ID_NOT_FOUND)):
-            (group,) = (await ask(admin.describe_groups, DescribeGroupsRequest(groups=[GROUP]), version)).groups
+            (group,) = (
+                await call_handler(admin.describe_groups, DescribeGroupsRequest(groups=[GROUP]), version)
+            ).groups
             assert (group.error_code, group.group_state) == (error, "Dead")
         for types, count in ((["consumer"], 1), (["classic"], 0)):
-            listed = (await ask(admin.list_groups, ListGroupsRequest(types_filter=types), 5)).groups
+            listed = (await call_handler(admin.list_groups, ListGroupsRequest(types_filter=types), 5)).groups
             assert [each.group_type for each in listed] == ["consumer"] * count
 
 
@@ -127,10 +131,10 @@ async def test_heartbeat_and_describe_require_group_and_topic_acls() -> None:
             (Operation.DESCRIBE, "t", ErrorCode.TOPIC_AUTHORIZATION_FAILED),
         ):
             denied = handlers_of(it, Denying({(operation, name)}))
-            assert (await ask(denied.consumer_group_heartbeat, joining(), 1)).error_code == error
-        await ask(handlers_of(it).consumer_group_heartbeat, joining(), 1)
+            assert (await call_handler(denied.consumer_group_heartbeat, joining(), 1)).error_code == error
+        await call_handler(handlers_of(it).consumer_group_heartbeat, joining(), 1)
         denied = handlers_of(it, Denying({(Operation.DESCRIBE, "t")}))
         (group,) = (
-            await ask(denied.consumer_group_describe, ConsumerGroupDescribeRequest(group_ids=[GROUP]), 1)
+            await call_handler(denied.consumer_group_describe, ConsumerGroupDescribeRequest(group_ids=[GROUP]), 1)
         ).groups
         assert (group.error_code, group.members) == (ErrorCode.TOPIC_AUTHORIZATION_FAILED, [])

@@ -17,7 +17,7 @@ from sprawl.broker.routing.endpoints import AdvertisedAddress
 from sprawl.broker.routing.isolation import Isolation
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import FindCoordinatorRequest
-from tests.broker.handlers.wired import Denying, ask, versions_of
+from tests.broker.handlers.wired import Denying, call_handler, versions_of
 
 GROUP = "g"
 
@@ -47,7 +47,7 @@ def find(request: FindCoordinatorRequest, version: int, locator: FakeLocator | N
     handlers = CoordinatorHandlers(
         coordinators, SimpleNamespace(find=find_node, isolation=Isolation()), Denying(**denied)
     )
-    return asyncio.run(ask(handlers.find_coordinator, request, version))
+    return asyncio.run(call_handler(handlers.find_coordinator, request, version))
 
 
 @pytest.mark.parametrize("version", versions_of(FindCoordinatorRequest))

@@ -10,7 +10,7 @@ from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import DeleteGroupsRequest, DescribeGroupsRequest, ListGroupsRequest
 from tests.broker.groups.fakes import GROUP, Coordinating, on_virtual_time
 from tests.broker.groups.script import subscription
-from tests.broker.handlers.wired import Denying, ask, versions_of
+from tests.broker.handlers.wired import Denying, call_handler, versions_of
 
 
 def handlers_of(it: Coordinating, denying: Denying | None = None) -> GroupHandlers:
@@ -23,7 +23,7 @@ async def test_a_stable_group_is_described(version: int) -> None:
     async with Coordinating() as it:
         joined = await it.stable()
         request = DescribeGroupsRequest(groups=[GROUP], include_authorized_operations=version >= 3)
-        (group,) = (await ask(handlers_of(it).describe_groups, request, version)).groups
+        (group,) = (await call_handler(handlers_of(it).describe_groups, request, version)).groups
         assert (group.error_code, group.group_id, group.group_state) == (ErrorCode.NONE, GROUP, "Stable")
         assert (group.protocol_type, group.protocol_data) == ("consumer", "range")
         (member,) = group.members
@@ -36,7 +36,9 @@ async def test_a_stable_group_is_described(version: int) -> None:
 @on_virtual_time
 async def test_a_group_that_does_not_exist_is_dead(version: int) -> None:
     async with Coordinating() as it:
-        (group,) = (await ask(handlers_of(it).describe_groups, DescribeGroupsRequest(groups=["no"]), version)).groups
+        (group,) = (
+            await call_handler(handlers_of(it).describe_groups, DescribeGroupsRequest(groups=["no"]), version)
+        ).groups
         assert group.group_state == "Dead"
         assert group.error_code == (ErrorCode.GROUP_ID_NOT_FOUND if version >= 6 else ErrorCode.NONE)
         assert (group.error_message is not None) is (version >= 6)
@@ -47,7 +49,9 @@ async def test_a_group_that_does_not_exist_is_dead(version: int) -> None:
 async def test_describe_groups_on_the_wrong_broker_returns_not_coordinator(version: int) -> None:
     async with Coordinating() as it:
         it.led.resign(0)
-        (group,) = (await ask(handlers_of(it).describe_groups, DescribeGroupsRequest(groups=["no"]), version)).groups
+        (group,) = (
+            await call_handler(handlers_of(it).describe_groups, DescribeGroupsRequest(groups=["no"]), version)
+        ).groups
         assert group.error_code == ErrorCode.NOT_COORDINATOR
 
 
@@ -57,7 +61,7 @@ async def test_groups_are_listed(version: int) -> None:
     async with Coordinating() as it:
         await it.stable()
         await it.commit(1, group_id="simple")
-        listed = await ask(handlers_of(it).list_groups, ListGroupsRequest(), version)
+        listed = await call_handler(handlers_of(it).list_groups, ListGroupsRequest(), version)
         assert {(each.group_id, each.protocol_type) for each in listed.groups} == {(GROUP, "consumer"), ("simple", "")}
         if version >= 4:
             assert {each.group_state for each in listed.groups} == {"Stable", "Empty"}
@@ -82,7 +86,7 @@ async def test_list_groups_filters_by_state_and_type(states: list[str], types: l
         await it.stable()
         await it.commit(1, group_id="simple")
         request = ListGroupsRequest(states_filter=states, types_filter=types)
-        listed = await ask(handlers_of(it).list_groups, request, 5)
+        listed = await call_handler(handlers_of(it).list_groups, request, 5)
         assert {each.group_id for each in listed.groups} == expected
 
 
@@ -93,7 +97,7 @@ async def test_delete_groups_returns_a_result_per_group(version: int) -> None:
         await it.stable()
         await it.commit(1, group_id="simple")
         request = DeleteGroupsRequest(groups_names=[GROUP, "simple", "no", "simple"])
-        deleted = await ask(handlers_of(it).delete_groups, request, version)
+        deleted = await call_handler(handlers_of(it).delete_groups, request, version)
         assert [(each.group_id, each.error_code) for each in deleted.results] == [
             (GROUP, ErrorCode.NON_EMPTY_GROUP),
             ("simple", ErrorCode.NONE),
@@ -113,9 +117,9 @@ async def test_groups_are_not_described_or_deleted_without_acls() -> None:
         await it.stable()
         await it.commit(1, group_id="simple")
         handlers = handlers_of(it, Denying(forbidden))
-        (group,) = (await ask(handlers.describe_groups, DescribeGroupsRequest(groups=[GROUP]), 6)).groups
+        (group,) = (await call_handler(handlers.describe_groups, DescribeGroupsRequest(groups=[GROUP]), 6)).groups
         assert group.error_code == ErrorCode.GROUP_AUTHORIZATION_FAILED
-        listed = await ask(handlers.list_groups, ListGroupsRequest(), 5)
+        listed = await call_handler(handlers.list_groups, ListGroupsRequest(), 5)
         assert [each.group_id for each in listed.groups] == ["simple"]
-        deleted = await ask(handlers.delete_groups, DeleteGroupsRequest(groups_names=[GROUP, "simple"]), 3)
+        deleted = await call_handler(handlers.delete_groups, DeleteGroupsRequest(groups_names=[GROUP, "simple"]), 3)
         assert [each.error_code for each in deleted.results] == [ErrorCode.GROUP_AUTHORIZATION_FAILED, ErrorCode.NONE]

@@ -20,7 +20,7 @@ from sprawl_protocol.messages import (
 )
 from tests.broker.groups.fakes import GROUP, Coordinating, on_virtual_time
 from tests.broker.groups.script import subscription
-from tests.broker.handlers.wired import Denying, ask, versions_of
+from tests.broker.handlers.wired import Denying, call_handler, versions_of
 
 WATCHED = subscription(["t"])
 
@@ -57,10 +57,10 @@ def sync_request(joined: Any, version: int, assignments: dict[str, bytes] | None
 
 
 async def enter(handlers: GroupHandlers, version: int) -> Any:
-    joined = await ask(handlers.join_group, join_request(version), version)
+    joined = await call_handler(handlers.join_group, join_request(version), version)
     if version >= 4:
         assert joined.error_code == ErrorCode.MEMBER_ID_REQUIRED
-        joined = await ask(handlers.join_group, join_request(version, joined.member_id), version)
+        joined = await call_handler(handlers.join_group, join_request(version, joined.member_id), version)
     assert joined.error_code == ErrorCode.NONE
     return joined
 
@@ -82,7 +82,7 @@ async def test_a_member_joins(version: int) -> None:
 @on_virtual_time
 async def test_join_group_error_response_is_encodable_in_every_version(version: int) -> None:
     async with Coordinating() as it:
-        refused = await ask(handlers_of(it).join_group, join_request(version, session_timeout_ms=1), version)
+        refused = await call_handler(handlers_of(it).join_group, join_request(version, session_timeout_ms=1), version)
         assert refused.error_code == ErrorCode.INVALID_SESSION_TIMEOUT
         assert not refused.protocol_name and refused.members == []
 
@@ -92,14 +92,14 @@ async def test_join_group_error_response_is_encodable_in_every_version(version: 
 async def test_static_leader_rejoins_without_a_rebalance(version: int) -> None:
     async with Coordinating() as it:
         handlers = handlers_of(it)
-        first = await ask(handlers.join_group, join_request(version, group_instance_id="i"), version)
+        first = await call_handler(handlers.join_group, join_request(version, group_instance_id="i"), version)
         assert first.member_id.startswith("i-")
-        await ask(handlers.sync_group, sync_request(first, 5, {first.member_id: b"mine"}), 5)
-        second = await ask(handlers.join_group, join_request(version, group_instance_id="i"), version)
+        await call_handler(handlers.sync_group, sync_request(first, 5, {first.member_id: b"mine"}), 5)
+        second = await call_handler(handlers.join_group, join_request(version, group_instance_id="i"), version)
         assert second.generation_id == 1 and second.member_id != first.member_id
         assert second.skip_assignment is (version >= 9)
         assert len(second.members) == (1 if version >= 9 else 0)
-        synced = await ask(handlers.sync_group, sync_request(second, 5), 5)
+        synced = await call_handler(handlers.sync_group, sync_request(second, 5), 5)
         assert bytes(synced.assignment) == b"mine"
 
 
@@ -109,7 +109,9 @@ async def test_sync_group_returns_the_leaders_assignment(version: int) -> None:
     async with Coordinating() as it:
         handlers = handlers_of(it)
         joined = await enter(handlers, 3)
-        synced = await ask(handlers.sync_group, sync_request(joined, version, {joined.member_id: b"mine"}), version)
+        synced = await call_handler(
+            handlers.sync_group, sync_request(joined, version, {joined.member_id: b"mine"}), version
+        )
         assert (synced.error_code, bytes(synced.assignment)) == (ErrorCode.NONE, b"mine")
         assert synced.protocol_name == ("range" if version >= 5 else None)
 
@@ -119,7 +121,7 @@ async def test_sync_group_v5_requires_the_protocol_name() -> None:
     async with Coordinating() as it:
         handlers = handlers_of(it)
         joined = await enter(handlers, 3)
-        synced = await ask(handlers.sync_group, sync_request(joined, 4), 5)
+        synced = await call_handler(handlers.sync_group, sync_request(joined, 4), 5)
         assert synced.error_code == ErrorCode.INCONSISTENT_GROUP_PROTOCOL
 
 
@@ -135,9 +137,9 @@ async def test_heartbeat_validates_group_id_member_id_and_generation(version: in
             (1, "nobody", ErrorCode.UNKNOWN_MEMBER_ID),
         ):
             request = HeartbeatRequest(group_id=GROUP, generation_id=generation, member_id=member_id)
-            assert (await ask(handlers.heartbeat, request, version)).error_code == expected
+            assert (await call_handler(handlers.heartbeat, request, version)).error_code == expected
         empty = HeartbeatRequest(group_id="", generation_id=1, member_id="m")
-        assert (await ask(handlers.heartbeat, empty, version)).error_code == ErrorCode.INVALID_GROUP_ID
+        assert (await call_handler(handlers.heartbeat, empty, version)).error_code == ErrorCode.INVALID_GROUP_ID
 
 
 @pytest.mark.parametrize("version", versions_of(LeaveGroupRequest))
@@ -152,8 +154,8 @@ async def test_leave_group_accepts_known_members_and_rejects_unknown_ones(versio
                 return LeaveGroupRequest(group_id=GROUP, member_id=member_id)
             return LeaveGroupRequest(group_id=GROUP, members=[MemberIdentity(member_id=member_id)])
 
-        unknown = await ask(handlers.leave_group, leave("nobody"), version)
-        left = await ask(handlers.leave_group, leave(joined.member_id), version)
+        unknown = await call_handler(handlers.leave_group, leave("nobody"), version)
+        left = await call_handler(handlers.leave_group, leave(joined.member_id), version)
         if version < 3:
             assert (unknown.error_code, left.error_code) == (ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.NONE)
         else:
@@ -167,10 +169,10 @@ async def test_group_requests_require_a_read_acl() -> None:
     async with Coordinating() as it:
         handlers = handlers_of(it, denying=Denying({(Operation.READ, GROUP), (Operation.DESCRIBE, GROUP)}))
         answers = [
-            await ask(handlers.join_group, join_request(9), 9),
-            await ask(handlers.join_group, join_request(3), 3),
-            await ask(handlers.sync_group, SyncGroupRequest(group_id=GROUP, member_id="m"), 5),
-            await ask(handlers.heartbeat, HeartbeatRequest(group_id=GROUP, member_id="m"), 4),
-            await ask(handlers.leave_group, LeaveGroupRequest(group_id=GROUP), 5),
+            await call_handler(handlers.join_group, join_request(9), 9),
+            await call_handler(handlers.join_group, join_request(3), 3),
+            await call_handler(handlers.sync_group, SyncGroupRequest(group_id=GROUP, member_id="m"), 5),
+            await call_handler(handlers.heartbeat, HeartbeatRequest(group_id=GROUP, member_id="m"), 4),
+            await call_handler(handlers.leave_group, LeaveGroupRequest(group_id=GROUP), 5),
         ]
         assert {answer.error_code for answer in answers} == {ErrorCode.GROUP_AUTHORIZATION_FAILED}

@@ -15,7 +15,7 @@ from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.cluster.metadata.latest_limits import LatestLimits
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
-from tests.broker.handlers.wired import ask
+from tests.broker.handlers.wired import call_handler
 from tests.broker.partitions.building import image, partition, send
 
 EARLIEST, LATEST, LARGEST_TIME = -2, -1, -3
@@ -41,7 +41,7 @@ async def told(led: Partition, timestamp: int, version: int = 9, replica_id: int
     handlers = LogOffsetHandlers(cast(Any, Routing(led)), AllowAll(), LatestLimits(lambda: MetadataImage("")))
     wanted = ListOffsetsPartition(partition_index=0, timestamp=timestamp)
     request = ListOffsetsRequest(replica_id=replica_id, topics=[ListOffsetsTopic(name="orders", partitions=[wanted])])
-    answer = (await ask(handlers.list_offsets, request, version)).topics[0].partitions[0]
+    answer = (await call_handler(handlers.list_offsets, request, version)).topics[0].partitions[0]
     return ErrorCode(answer.error_code), answer.offset
 
 
@@ -99,7 +99,7 @@ async def test_other_tasks_run_while_the_offsets_of_many_partitions_are_found(tm
             ListOffsetsTopic(name=f"topic-{number}", partitions=[ListOffsetsPartition(partition_index=0, timestamp=-1)])
             for number in range(1000)
         ]
-        asked = asyncio.create_task(ask(handlers.list_offsets, ListOffsetsRequest(topics=topics), 9))
+        asked = asyncio.create_task(call_handler(handlers.list_offsets, ListOffsetsRequest(topics=topics), 9))
         turns = 0
         while not asked.done():
             await asyncio.sleep(0)

@@ -25,7 +25,7 @@ from sprawl_protocol.messages import (
 )
 from tests.broker.groups.fakes import GROUP, Coordinating, FakeLog, on_virtual_time
 from tests.broker.handlers.offset_handlers import NAMES, STRANGE, T, U, fetch, handlers_of
-from tests.broker.handlers.wired import Denying, FakeImage, FakeTopic, ask, versions_of
+from tests.broker.handlers.wired import Denying, FakeImage, FakeTopic, call_handler, versions_of
 
 
 def commit_request(
@@ -53,7 +53,7 @@ def commit_request(
 
 
 async def commit(handlers: OffsetHandlers, version: int, *args: Any, **fields: Any) -> int:
-    answer = await ask(handlers.offset_commit, commit_request(version, *args, **fields), version)
+    answer = await call_handler(handlers.offset_commit, commit_request(version, *args, **fields), version)
     ((partition,),) = [topic.partitions for topic in answer.topics]
     return int(partition.error_code)
 
@@ -126,7 +126,7 @@ async def test_offset_fetch_returns_a_result_for_each_group() -> None:
         groups = [OffsetFetchRequestGroup(group_id=each) for each in (GROUP, "other", "secret")]
         for group in groups:
             group.topics = None
-        answer = await ask(handlers.offset_fetch, OffsetFetchRequest(groups=groups), 9)
+        answer = await call_handler(handlers.offset_fetch, OffsetFetchRequest(groups=groups), 9)
         assert [(each.group_id, each.error_code, len(each.topics)) for each in answer.groups] == [
             (GROUP, ErrorCode.NONE, 1),
             ("other", ErrorCode.NONE, 0),
@@ -166,7 +166,7 @@ async def test_oversized_offset_metadata_fails_only_its_partition() -> None:
         handlers = handlers_of(it)
         request = commit_request(9, metadata="x" * 4097)
         request.topics[0].partitions.append(OffsetCommitRequestPartition(partition_index=1, committed_offset=5))
-        answer = await ask(handlers.offset_commit, request, 9)
+        answer = await call_handler(handlers.offset_commit, request, 9)
         assert [each.error_code for each in answer.topics[0].partitions] == [
             ErrorCode.OFFSET_METADATA_TOO_LARGE,
             ErrorCode.NONE,
@@ -216,7 +216,7 @@ async def test_offsets_are_deleted() -> None:
                 OffsetDeleteRequestTopic(name="strange", partitions=[PartitionIndex(partition_index=0)]),
             ],
         )
-        answer = await ask(handlers.offset_delete, request, 0)
+        answer = await call_handler(handlers.offset_delete, request, 0)
         assert answer.error_code == ErrorCode.NONE
         assert [[each.error_code for each in topic.partitions] for topic in answer.topics] == [
             [ErrorCode.NONE, ErrorCode.NONE, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION],
@@ -224,7 +224,7 @@ async def test_offsets_are_deleted() -> None:
         ]
         assert await it.committed() is None
         request.group_id = "nowhere"
-        assert (await ask(handlers.offset_delete, request, 0)).error_code == ErrorCode.GROUP_ID_NOT_FOUND
+        assert (await call_handler(handlers.offset_delete, request, 0)).error_code == ErrorCode.GROUP_ID_NOT_FOUND
 
 
 @on_virtual_time
@@ -237,7 +237,7 @@ async def test_offset_apis_require_group_and_topic_acls() -> None:
         assert await commit(no_group, 9) == ErrorCode.GROUP_AUTHORIZATION_FAILED
         assert await fetch(no_group, 9) == (ErrorCode.GROUP_AUTHORIZATION_FAILED, {})
         assert (await fetch(no_group, 1))[1] == {"t": [(0, -1, ErrorCode.GROUP_AUTHORIZATION_FAILED)]}
-        deleted = await ask(no_group.offset_delete, OffsetDeleteRequest(group_id=GROUP), 0)
+        deleted = await call_handler(no_group.offset_delete, OffsetDeleteRequest(group_id=GROUP), 0)
         assert deleted.error_code == ErrorCode.GROUP_AUTHORIZATION_FAILED
         no_topic = handlers_of(it, Denying({(Operation.READ, "t"), (Operation.DESCRIBE, "t")}))
         for version in (9, 10):

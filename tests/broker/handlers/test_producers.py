@@ -20,7 +20,7 @@ from sprawl_protocol.messages import (
     TopicProduceData,
 )
 from sprawl_protocol.records import Record, build_batch
-from tests.broker.handlers.wired import Denying, ask
+from tests.broker.handlers.wired import Denying, call_handler
 from tests.simulated_cluster import run_cluster
 from tools.simulate.clients import TOPIC, ClientLinks, create
 from tools.simulate.cluster import SimulatedCluster
@@ -64,7 +64,9 @@ def writers(answer: PartitionResponse) -> list[tuple[int, int, int, int]]:
     ]
 
 
-def tell(routing: str, replicas: int, story: Callable[[ClientLinks, list[str]], Coroutine[Any, Any, None]]) -> None:
+def run_story(
+    routing: str, replicas: int, story: Callable[[ClientLinks, list[str]], Coroutine[Any, Any, None]]
+) -> None:
     """Runs `story` on three nodes with a topic of three partitions."""
 
     async def scenario(cluster: SimulatedCluster) -> None:
@@ -88,7 +90,7 @@ def test_describe_producers_is_answered_by_replicas_and_redirected_by_other_brok
         assert (stranger.error_code, stranger.active_producers) == (ErrorCode.NOT_LEADER_OR_FOLLOWER, [])
         assert "is led by broker" in (stranger.error_message or "")
 
-    tell("direct", 2, story)
+    run_story("direct", 2, story)
 
 
 def test_every_node_serves_describe_producers_if_routing_is_any() -> None:
@@ -104,12 +106,12 @@ def test_every_node_serves_describe_producers_if_routing_is_any() -> None:
             ]
             assert beyond.error_code == strange.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
 
-    tell("any", 1, story)
+    run_story("any", 1, story)
 
 
 def test_describe_producers_requires_a_read_acl() -> None:
     nothing = cast(Any, None)  # the refusal comes before anything is looked up
     handlers = ProducerHandlers(nothing, nothing, nothing, Denying({(Operation.READ, "secret")}), lambda: 0)
-    answer = asyncio.run(ask(handlers.describe_producers, asking(("secret", [4])), 0))
+    answer = asyncio.run(call_handler(handlers.describe_producers, asking(("secret", [4])), 0))
     ((found,),) = [topic.partitions for topic in answer.topics]
     assert (found.partition_index, found.error_code) == (4, ErrorCode.TOPIC_AUTHORIZATION_FAILED)

@@ -32,7 +32,7 @@ from sprawl_protocol.messages import (
 )
 from sprawl_protocol.records import headers
 from tests.broker.handlers.fetching import Router
-from tests.broker.handlers.wired import ask
+from tests.broker.handlers.wired import call_handler
 from tests.broker.partitions.building import partition, send
 from tests.broker.partitions.transactional import begin, end
 from tests.unguarded import fetch_handlers
@@ -104,7 +104,9 @@ async def test_list_offsets_returns_the_last_stable_offset_for_read_committed(tm
 
         async def latest(isolation: int) -> int:
             topic = ListOffsetsTopic(name="orders", partitions=[ListOffsetsPartition(partition_index=0, timestamp=-1)])
-            answer = await ask(handlers.list_offsets, ListOffsetsRequest(isolation_level=isolation, topics=[topic]), 9)
+            answer = await call_handler(
+                handlers.list_offsets, ListOffsetsRequest(isolation_level=isolation, topics=[topic]), 9
+            )
             return int(answer.topics[0].partitions[0].offset)
 
         assert (await latest(COMMITTED), await latest(UNCOMMITTED)) == (1, 3)
@@ -137,7 +139,7 @@ async def test_open_transactions_are_described(tmp_path: Path) -> None:
         request = DescribeProducersRequest(topics=[TopicPartitionIndexes(name="orders", partition_indexes=[0])])
 
         async def told() -> tuple[int, int]:
-            answer = await ask(handlers.describe_producers, request, 0)
+            answer = await call_handler(handlers.describe_producers, request, 0)
             (producer,) = answer.topics[0].partitions[0].active_producers
             return producer.coordinator_epoch, producer.current_txn_start_offset
 

@@ -22,7 +22,7 @@ from sprawl_protocol.messages import (
 from tests.broker.groups.fakes import GROUP, Coordinating, on_virtual_time
 from tests.broker.handlers.offset_handlers import IMAGE, NAMES, STRANGE, T, fetch
 from tests.broker.handlers.offset_handlers import handlers_of as offset_handlers_of
-from tests.broker.handlers.wired import Denying, ask, versions_of
+from tests.broker.handlers.wired import Denying, call_handler, versions_of
 
 VERSIONS = versions_of(TxnOffsetCommitRequest)
 
@@ -52,7 +52,7 @@ async def commit(
     request = TxnOffsetCommitRequest(
         transactional_id="id", group_id=GROUP, producer_id=1, producer_epoch=0, topics=[asked], **fields
     )
-    answer = await ask(handlers_of(it, denying).txn_offset_commit, request, version)
+    answer = await call_handler(handlers_of(it, denying).txn_offset_commit, request, version)
     (answered,) = answer.topics
     assert (answered.topic_id if by_id else answered.name) == (topic if by_id else NAMES[topic])
     return int(answered.partitions[0].error_code)

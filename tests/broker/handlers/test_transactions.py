@@ -25,7 +25,7 @@ from sprawl_protocol.messages import (
 )
 from tests.api_errors import raises_code
 from tests.broker.groups.fakes import on_virtual_time
-from tests.broker.handlers.wired import Denying, ask, versions_of
+from tests.broker.handlers.wired import Denying, call_handler, versions_of
 from tests.broker.transactions.fakes import ID, TransactionCoordinating
 
 NODE = PeerIdentity(2, UUID(int=2), "cluster")
@@ -53,7 +53,7 @@ class Handlers:
             transactional_id=fields.pop("transactional_id", ID), transaction_timeout_ms=60_000, **fields
         )
         try:
-            answer = await ask(self.producers.init_producer_id, request, version)
+            answer = await call_handler(self.producers.init_producer_id, request, version)
         except ApiError as refusal:
             return refusal.code
         self.producer_id, self.epoch = answer.producer_id, answer.producer_epoch
@@ -66,14 +66,14 @@ class Handlers:
             v3_and_below_producer_epoch=self.epoch,
             v3_and_below_topics=[AddPartitionsToTxnTopic(name=name, partitions=[n]) for name, n in partitions],
         )
-        answer = await ask(self.transactions.add_partitions_to_txn, request, version)
+        answer = await call_handler(self.transactions.add_partitions_to_txn, request, version)
         return results(answer.results_by_topic_v3_and_below)
 
     async def end(self, version: int, *, commit: bool = True) -> Any:
         request = EndTxnRequest(
             transactional_id=ID, producer_id=self.producer_id, producer_epoch=self.epoch, committed=commit
         )
-        return await ask(self.transactions.end_txn, request, version)
+        return await call_handler(self.transactions.end_txn, request, version)
 
 
 def results(topics: Any) -> dict[tuple[str, int], ErrorCode]:
@@ -166,13 +166,13 @@ async def test_nodes_verify_and_add_partitions_of_many_transactions_at_once() ->
             ]
         )
         for version in (4, 5):
-            answer = await ask(handlers.transactions.add_partitions_to_txn, request, version, peer=NODE)
+            answer = await call_handler(handlers.transactions.add_partitions_to_txn, request, version, peer=NODE)
             verified, added, fenced, unknown = (results(each.topic_results) for each in answer.results_by_transaction)
             assert verified == {("t", 0): ErrorCode.NONE, ("t", 1): ErrorCode.TRANSACTION_ABORTABLE}
             assert set(added.values()) == {ErrorCode.NONE}
             assert set(fenced.values()) == {ErrorCode.PRODUCER_FENCED}
             assert set(unknown.values()) == {ErrorCode.INVALID_PRODUCER_ID_MAPPING}
-        refused = await ask(handlers.transactions.add_partitions_to_txn, request, 4)
+        refused = await call_handler(handlers.transactions.add_partitions_to_txn, request, 4)
         assert refused.error_code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED
 
 
@@ -184,7 +184,7 @@ async def test_add_offsets_to_txn_adds_the_groups_offsets_partition() -> None:
         request = AddOffsetsToTxnRequest(
             transactional_id=ID, producer_id=handlers.producer_id, producer_epoch=0, group_id="g"
         )
-        answer = await ask(handlers.transactions.add_offsets_to_txn, request, 3)
+        answer = await call_handler(handlers.transactions.add_offsets_to_txn, request, 3)
         assert answer.error_code == ErrorCode.NONE
         assert {str(each) for each in it.now.partitions} == {"__consumer_offsets-1"}
 
@@ -196,20 +196,20 @@ async def test_transactions_are_described_and_listed_only_with_describe_acl() ->
         await it.init(transactional_id="hidden")
         handlers = Handlers(it, Denying({(Operation.DESCRIBE, "hidden")})).transactions
         request = DescribeTransactionsRequest(transactional_ids=[ID, "hidden", "nobody"])
-        found, hidden, unknown = (await ask(handlers.describe_transactions, request, 0)).transaction_states
+        found, hidden, unknown = (await call_handler(handlers.describe_transactions, request, 0)).transaction_states
         assert (found.transaction_state, found.transaction_timeout_ms) == ("Ongoing", 60_000)
         assert [(each.topic, each.partitions) for each in found.topics] == [("t", [0, 2])]
         assert hidden.error_code == ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
         assert unknown.error_code == ErrorCode.TRANSACTIONAL_ID_NOT_FOUND
         for version in versions_of(ListTransactionsRequest):
             request = ListTransactionsRequest(state_filters=["Ongoing", "Odd"])
-            listed = await ask(handlers.list_transactions, request, version)
+            listed = await call_handler(handlers.list_transactions, request, version)
             assert [each.transactional_id for each in listed.transaction_states] == [ID]
             assert listed.unknown_state_filters == ["Odd"]
         by_pattern = ListTransactionsRequest(transactional_id_pattern="i.")
-        assert len((await ask(handlers.list_transactions, by_pattern, 2)).transaction_states) == 1
+        assert len((await call_handler(handlers.list_transactions, by_pattern, 2)).transaction_states) == 1
         with raises_code(ErrorCode.INVALID_REGULAR_EXPRESSION, "'('", "RE2"):
-            await ask(handlers.list_transactions, ListTransactionsRequest(transactional_id_pattern="("), 2)
+            await call_handler(handlers.list_transactions, ListTransactionsRequest(transactional_id_pattern="("), 2)
 
 
 @on_virtual_time

@@ -52,7 +52,7 @@ def versions_of(request: type[Request]) -> range:
     return range(request.MIN_VERSION, request.MAX_VERSION + 1)
 
 
-async def ask(
+async def call_handler(
     handler: Handler,
     request: Request,
     version: int,
@@ -66,4 +66,4 @@ async def ask(
     return type(request).RESPONSE.parse(response.encode(version), version)
 
 
-__all__ = ["Coordinating", "Denying", "FakeImage", "FakeTopic", "ask", "versions_of"]
+__all__ = ["Coordinating", "Denying", "FakeImage", "FakeTopic", "call_handler", "versions_of"]

@@ -12,7 +12,7 @@ from tools.simulated_runtime import Simulation
 Story = Callable[[TieredPartition], Coroutine[None, None, None]]
 
 
-def tell(story: Story, seed: int = 1, bucket: Bucket | None = None, **configs: str) -> None:
+def run_tiered_partition(story: Story, seed: int = 1, bucket: Bucket | None = None, **configs: str) -> None:
     with Simulation(seed) as world:
         node = world.node("broker")
 

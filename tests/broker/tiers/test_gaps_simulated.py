@@ -10,7 +10,7 @@ from sprawl.base.contract.buckets import BucketStatusQuery
 from sprawl.cluster.metadata.capabilities import Capability
 from sprawl_protocol.errors import ApiError, ErrorCode
 from tests.broker.tiers.gaps import make_gap
-from tests.broker.tiers.world import TieredWorld, tell
+from tests.broker.tiers.world import TieredWorld, run_tiered_cluster
 from tools.simulate.clients import TOPIC
 
 
@@ -45,7 +45,7 @@ def test_gap_with_a_whole_leader_epoch_is_filled_and_locks_out_older_versions():
         assert world.catalog().epochs() == epochs
         assert member.node.image.features[Capability.TIER_GAPS.feature] == 1
 
-    tell(1, story)
+    run_tiered_cluster(1, story)
 
 
 def test_neither_a_fetch_nor_a_timestamp_lookup_skips_a_gap():
@@ -67,7 +67,7 @@ def test_neither_a_fetch_nor_a_timestamp_lookup_skips_a_gap():
         await world.delete_records(gap.stop)
         await world.until(lambda: not world.tiering(1).report.risks)
 
-    tell(1, story)
+    run_tiered_cluster(1, story)
 
 
 def test_status_probes_the_store_but_an_outage_is_not_a_lost_bucket():
@@ -84,4 +84,4 @@ def test_status_probes_the_store_but_an_outage_is_not_a_lost_bucket():
         world.faults.down = False
         assert await is_usable(probe=True)
 
-    tell(1, story)
+    run_tiered_cluster(1, story)

@@ -30,7 +30,7 @@ from sprawl.cluster.metadata.image import MetadataImage, PartitionImage
 from sprawl.storage.log.log_reader import ClosedPart
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from tests.broker.tiers.gaps import on_disk
-from tests.broker.tiers.partition_scenarios import put, tell
+from tests.broker.tiers.partition_scenarios import put, run_tiered_partition
 from tests.broker.tiers.tiered_partition import EPOCH, KEY, TOPIC
 from tests.broker.tiers.upload.archivers import archiver_of
 from tools.harness.waiting import eventually
@@ -91,7 +91,7 @@ def test_upload_is_not_published_if_the_leader_epoch_ends_meanwhile(depose):
         assert not await tier.uploads.copy(tier.partition, part, EPOCH, partial(depose, tier))
         assert not tier.catalog.chain
 
-    tell(story)
+    run_tiered_partition(story)
 
 
 def test_fenced_leader_uploads_nothing_and_applies_no_retention():
@@ -106,7 +106,7 @@ def test_fenced_leader_uploads_nothing_and_applies_no_retention():
         assert not await tier.uploads.copy(tier.partition, part, EPOCH, AsyncMock())
         assert (await stored_keys(tier), tier.log.log_start_offset) == (before, 0)
 
-    tell(story, retention_ms="1")
+    run_tiered_partition(story, retention_ms="1")
 
 
 def test_archiver_starts_no_deletion_after_its_leader_epoch_has_ended():
@@ -117,7 +117,7 @@ def test_archiver_starts_no_deletion_after_its_leader_epoch_has_ended():
 
         assert (tier.log.log_start_offset, chain_names(tier)) == (6, names)
 
-    tell(story, retention_ms="1")
+    run_tiered_partition(story, retention_ms="1")
 
 
 def test_short_read_at_a_batch_boundary_fails_the_upload():
@@ -130,7 +130,7 @@ def test_short_read_at_a_batch_boundary_fails_the_upload():
             await tier.upload()
         assert not tier.catalog.chain
 
-    tell(story)
+    run_tiered_partition(story)
 
 
 @pytest.mark.parametrize("wrong", [{"size": 1}, {"crc32c": 1}], ids=str)
@@ -145,7 +145,7 @@ def test_upload_fails_if_the_store_reports_other_content(wrong):
             await upload_segments(tier)
         assert not tier.catalog.chain
 
-    tell(story)
+    run_tiered_partition(story)
 
 
 async def test_failed_upload_at_shutdown_does_not_cancel_those_of_other_partitions():
@@ -187,7 +187,7 @@ def test_compaction_rejects_corrupt_batches_that_the_objects_checksum_misses(cor
             await tier.compact_tier()
         assert (chain_names(tier), tier.catalog.compacted_until) == (names, 0)
 
-    tell(story, **COMPACTED)
+    run_tiered_partition(story, **COMPACTED)
 
 
 def test_compaction_backs_off_at_a_corrupt_manifest_and_resumes_after_its_repair():
@@ -204,7 +204,7 @@ def test_compaction_backs_off_at_a_corrupt_manifest_and_resumes_after_its_repair
         await tier.compact_tier()
         assert tier.catalog.compacted_until == 6
 
-    tell(story, **COMPACTED)
+    run_tiered_partition(story, **COMPACTED)
 
 
 def test_compaction_reports_unparsable_records_as_a_bad_segment():
@@ -217,7 +217,7 @@ def test_compaction_reports_unparsable_records_as_a_bad_segment():
             await tier.compact_tier()
         assert chain_names(tier) == names
 
-    tell(story, **COMPACTED)
+    run_tiered_partition(story, **COMPACTED)
 
 
 def test_truncated_records_do_not_supersede_earlier_ones_in_compaction():
@@ -232,7 +232,7 @@ def test_truncated_records_do_not_supersede_earlier_ones_in_compaction():
         assert [record[0] for record in await tier.read_committed()][:2] == [1, 2]
         assert tier.catalog.end_offset == 3
 
-    tell(story, **COMPACTED)
+    run_tiered_partition(story, **COMPACTED)
 
 
 def test_compaction_run_does_not_outlive_its_leader_epoch():
@@ -243,7 +243,7 @@ def test_compaction_run_does_not_outlive_its_leader_epoch():
         await tier.compaction.step(tier.partition, tier.catalog, EPOCH + 1)
         assert not tier.compaction.is_running(KEY)
 
-    tell(story, **COMPACTED)
+    run_tiered_partition(story, **COMPACTED)
 
 
 @pytest.mark.parametrize("defect", ["missing manifest", "overlapping batch"])
@@ -261,7 +261,7 @@ def test_merge_skips_a_defective_segment(defect):
             await joining.join(tier.catalog, EPOCH)
         assert [entry.end_offset for entry in tier.catalog.chain] == [2, 4, 20]
 
-    tell(story)
+    run_tiered_partition(story)
 
 
 def test_failed_merge_backs_off_and_keeps_its_sources():
@@ -274,7 +274,7 @@ def test_failed_merge_backs_off_and_keeps_its_sources():
         assert chain_names(tier) == names
         assert not joining.due(tier.catalog)
 
-    tell(story)
+    run_tiered_partition(story)
 
 
 def paging_of(tier):
@@ -297,7 +297,7 @@ def test_page_that_cannot_be_stored_is_not_recorded_and_is_retried():
         await paging.step(EPOCH)
         assert tier.catalog.pages
 
-    tell(story, retention_ms="-1")
+    run_tiered_partition(story, retention_ms="-1")
 
 
 # Repairs
@@ -328,7 +328,7 @@ def test_lost_manifest_is_rebuilt_only_from_an_object_with_exactly_its_records(d
         else:
             assert [record[0] for record in await tier.read_committed()] == [0, 1]
 
-    tell(story)
+    run_tiered_partition(story)
 
 
 @pytest.mark.parametrize(
@@ -370,7 +370,7 @@ def test_gap_stays_open_and_is_reported_until_a_replica_can_fill_it(obstacle):
         assert [record[0] for record in await tier.read_committed()] == list(range(6))
         assert not repair.risks
 
-    tell(story, unclean_leader_election_enable="true")
+    run_tiered_partition(story, unclean_leader_election_enable="true")
 
 
 # Deletion
@@ -388,7 +388,7 @@ def test_segment_without_a_manifest_goes_to_the_trash_and_a_corrupt_marker_hides
         await tier.store.put((await stored_keys(tier, TRASH))[0], b"garbage")
         assert [marker.name for marker in await read_trash_markers(tier.store, names)] == [names[1]]
 
-    tell(story)
+    run_tiered_partition(story)
 
 
 async def sweep_orphans(tier, *, is_current=True):
@@ -409,7 +409,7 @@ def test_orphans_are_deleted_only_once_the_catalog_is_current():
         await sweep_orphans(tier)
         assert not await stored_keys(tier)
 
-    tell(story)
+    run_tiered_partition(story)
 
 
 def test_sweep_deletes_abandoned_probes_and_pages_but_keeps_the_catalogs_pages():
@@ -426,7 +426,7 @@ def test_sweep_deletes_abandoned_probes_and_pages_but_keeps_the_catalogs_pages()
         await sweep_orphans(tier)
         assert (await stored_keys(tier, PAGES), await stored_keys(tier, TRIALS)) == (in_use, [])
 
-    tell(story)
+    run_tiered_partition(story)
 
 
 def test_tier_deletes_nothing_until_the_log_start_offset_is_stored():
@@ -441,7 +441,7 @@ def test_tier_deletes_nothing_until_the_log_start_offset_is_stored():
         await archiver.round()
         assert chain_names(tier) == names[2:]
 
-    tell(story, retention_ms="-1")
+    run_tiered_partition(story, retention_ms="-1")
 
 
 def test_segments_of_a_lost_page_are_not_orphans():
@@ -455,7 +455,7 @@ def test_segments_of_a_lost_page_are_not_orphans():
         await sweep_orphans(tier)
         assert await stored_keys(tier) == before
 
-    tell(story)
+    run_tiered_partition(story)
 
 
 @pytest.mark.parametrize(("error", "remaining"), [(AccessDenied("denied"), [0]), (StoreUnavailable("offline"), [0, 1])])
@@ -476,4 +476,4 @@ def test_failed_cleanup_of_a_deleted_partition_blocks_the_others_only_during_an_
             await asyncio.wait_for(DeletedTopics(tier.in_tier, lambda: image, grace_ms=1000).run(), 3)
         assert tier.catalogs.keys() == [(TOPIC, index) for index in remaining]
 
-    tell(story)
+    run_tiered_partition(story)

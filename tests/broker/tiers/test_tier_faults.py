@@ -9,7 +9,7 @@ import pytest
 from sprawl.broker.tiers.catalog.catalog import SegmentState
 from sprawl.broker.tiers.catalog.segments import ROOT
 from tests.broker.tiers.store_faults import bad_day
-from tests.broker.tiers.world import TieredWorld, tell
+from tests.broker.tiers.world import TieredWorld, run_tiered_cluster
 
 pytestmark = pytest.mark.cpu_bound
 
@@ -44,7 +44,7 @@ def test_tier_stays_consistent_under_node_and_store_faults(seed: int) -> None:
         await world.read_back()
         assert world.tier_end() > 100
 
-    tell(100 + seed, story, nodes=3, settings={"sprawl.tier.upload.timeout.ms": "30000"}, limit=1000)
+    run_tiered_cluster(100 + seed, story, nodes=3, settings={"sprawl.tier.upload.timeout.ms": "30000"}, limit=1000)
 
 
 @pytest.mark.parametrize("seed", range(2))
@@ -59,7 +59,7 @@ def test_reads_through_a_bad_store_give_right_bytes_or_none(seed: int) -> None:
         while not world.faults.happened.keys() & {"flipped", "truncated"}:
             await world.read_back()
 
-    tell(200 + seed, story, settings={"sprawl.tier.cache.bytes": "0"}, limit=1000)
+    run_tiered_cluster(200 + seed, story, settings={"sprawl.tier.cache.bytes": "0"}, limit=1000)
 
 
 @pytest.mark.long
@@ -87,7 +87,7 @@ def test_segments_of_one_partition_are_uploaded_side_by_side_and_published_in_or
         world.check_bucket()
         await world.read_back()
 
-    tell(500, story, limit=1000)
+    run_tiered_cluster(500, story, limit=1000)
 
 
 @pytest.mark.long
@@ -116,7 +116,7 @@ def test_as_long_as_uploads_fail_one_is_tried_at_a_time() -> None:
         await world.settled()
         await world.read_back()
 
-    tell(600, story, limit=1000)
+    run_tiered_cluster(600, story, limit=1000)
 
 
 def test_bytes_that_are_damaged_in_the_bucket_are_not_served() -> None:
@@ -139,7 +139,7 @@ def test_bytes_that_are_damaged_in_the_bucket_are_not_served() -> None:
         found, _ = await world.read_from(chain[2].segment.base_offset, len(whole))
         assert found == whole[chain[2].segment.base_offset :]
 
-    tell(9, story)
+    run_tiered_cluster(9, story)
 
 
 @pytest.mark.long
@@ -164,4 +164,4 @@ def test_a_leader_that_slept_through_its_upload_cannot_publish_it(seed: int) -> 
         world.check_bucket()
         await world.read_back()
 
-    tell(300 + seed, story, nodes=3, limit=1000)
+    run_tiered_cluster(300 + seed, story, nodes=3, limit=1000)

@@ -16,7 +16,7 @@ from sprawl_protocol.messages import (
     OffsetForLeaderPartition,
     OffsetForLeaderTopic,
 )
-from tests.broker.tiers.world import TieredWorld, tell
+from tests.broker.tiers.world import TieredWorld, run_tiered_cluster
 from tools.simulate.clients import TOPIC
 
 TOPIC_KIND = 2
@@ -36,7 +36,7 @@ def test_locally_deleted_records_are_read_from_the_tier() -> None:
         assert [offset for offset, _ in found] == list(range(len(found)))
         assert world.tiering(1).counters.fetched_bytes > 0
 
-    tell(1, story)
+    run_tiered_cluster(1, story)
 
 
 def test_offsets_times_and_epochs_are_the_same_on_both_sides_of_the_seam() -> None:
@@ -74,7 +74,7 @@ def test_offsets_times_and_epochs_are_the_same_on_both_sides_of_the_seam() -> No
         answer = await (await world.operator.links.to("n1")).request(request, expect=OffsetForLeaderEpochResponse)
         assert answer.topics[0].partitions[0].end_offset == epochs[1][1]
 
-    tell(2, story)
+    run_tiered_cluster(2, story)
 
 
 @pytest.mark.long
@@ -98,7 +98,7 @@ def test_unavailable_object_store_delays_no_producer_and_loses_no_record() -> No
         await world.stop_producing()
         await world.read_back()
 
-    tell(3, story)
+    run_tiered_cluster(3, story)
 
 
 def test_retention_deletes_expired_segments_from_tier() -> None:
@@ -117,7 +117,7 @@ def test_retention_deletes_expired_segments_from_tier() -> None:
         assert (await world.list_offset(-2)).offset == catalog.start_offset
         world.check_bucket()
 
-    tell(4, story)
+    run_tiered_cluster(4, story)
 
 
 @pytest.mark.long
@@ -132,7 +132,7 @@ def test_a_deleted_topic_leaves_nothing_behind() -> None:
         await world.until(lambda: not any(name.startswith(ROOT) for name in world.bucket.names()))
         assert world.names() == ["cluster.json"]
 
-    tell(5, story, nodes=3)
+    run_tiered_cluster(5, story, nodes=3)
 
 
 def test_turning_the_tier_off_for_a_topic_deletes_what_it_had_there() -> None:
@@ -150,7 +150,7 @@ def test_turning_the_tier_off_for_a_topic_deletes_what_it_had_there() -> None:
         assert leader.log.log_start_offset == leader.log.local_start_offset > 0
         assert (await world.list_offset(-2)).offset == leader.log.log_start_offset
 
-    tell(6, story)
+    run_tiered_cluster(6, story)
 
 
 @pytest.mark.long
@@ -174,7 +174,7 @@ def test_a_new_replica_begins_where_the_tier_ends_and_can_lead() -> None:
         await world.read_back()
         assert there.log.epochs.entries[0][1] == 0
 
-    tell(7, story, nodes=3)
+    run_tiered_cluster(7, story, nodes=3)
 
 
 @pytest.mark.long
@@ -196,7 +196,7 @@ def test_objects_that_no_record_speaks_of_are_swept() -> None:
         await world.read_back()
         assert world.states() <= {SegmentState.COPY_FINISHED, SegmentState.COPY_STARTED}
 
-    tell(8, story)
+    run_tiered_cluster(8, story)
 
 
 def test_records_can_be_deleted_across_the_seam() -> None:
@@ -222,7 +222,7 @@ def test_records_can_be_deleted_across_the_seam() -> None:
         await world.until(lambda: world.leader is not None and world.leader.replica.established)
         assert (await world.list_offset(-2)).offset == cut
 
-    tell(10, story)
+    run_tiered_cluster(10, story)
 
 
 def test_copying_can_be_stopped_while_reading_goes_on() -> None:
@@ -241,7 +241,7 @@ def test_copying_can_be_stopped_while_reading_goes_on() -> None:
         await world.stop_producing()
         await world.read_back()
 
-    tell(11, story)
+    run_tiered_cluster(11, story)
 
 
 @pytest.mark.long
@@ -257,7 +257,7 @@ def test_followers_keep_no_more_than_leaders_and_may_be_read() -> None:
         assert (await world.fetch_at(f"n{follower}", 0))[0] == (0, 0)
         assert all(each.log.log_start_offset == 0 for each in world.replicas().values())
 
-    tell(12, story, nodes=3)
+    run_tiered_cluster(12, story, nodes=3)
 
 
 def test_upload_waits_for_copy_lag_bytes() -> None:
@@ -273,7 +273,7 @@ def test_upload_waits_for_copy_lag_bytes() -> None:
         await world.stop_producing()
         await world.read_back()
 
-    tell(16, story)
+    run_tiered_cluster(16, story)
 
 
 def test_the_first_tiered_topics_of_a_cluster_are_no_trouble(caplog: pytest.LogCaptureFixture) -> None:
@@ -285,5 +285,5 @@ def test_the_first_tiered_topics_of_a_cluster_are_no_trouble(caplog: pytest.LogC
         await world.until(world.left_disk)
         await world.stop_producing()
 
-    tell(17, story)
+    run_tiered_cluster(17, story)
     assert [each.getMessage() for each in caplog.records if each.levelno >= logging.WARNING] == []

@@ -6,7 +6,7 @@ from sprawl.broker.tiers.catalog.catalog import Catalog
 from sprawl.broker.tiers.read.reading import TieredRecords
 from tests.broker.tiers.catalog.segments import uploaded
 from tests.broker.tiers.gaps import make_gap
-from tests.broker.tiers.world import tell
+from tests.broker.tiers.world import run_tiered_cluster
 
 
 async def tier_three_epochs(world):
@@ -46,7 +46,7 @@ def test_lookup_while_the_catalog_loads_reports_no_divergence_then_or_later():
             assert end >= middle_end
         assert end == middle_end
 
-    tell(1, story)
+    run_tiered_cluster(1, story)
 
 
 @pytest.mark.long
@@ -67,4 +67,4 @@ def test_epoch_before_a_gap_does_not_extend_across_it():
 
         assert (await world.cluster.members[1].machine.run(resume_point())).epochs == ((last_epoch, gap.stop),)
 
-    tell(1, story)
+    run_tiered_cluster(1, story)

@@ -16,7 +16,7 @@ from sprawl.broker.tiers.upload.segment_repair import TransactionOutcomes
 from sprawl.storage.files.producers import ProducerStates
 from sprawl.storage.files.transactions import AbortedBatches
 from sprawl_protocol.records import Record, build_batch, headers, read_header, stamp
-from tests.broker.tiers.partition_scenarios import put, tell
+from tests.broker.tiers.partition_scenarios import put, run_tiered_partition
 from tests.broker.tiers.tiered_partition import KEY, TieredPartition
 from tests.storage.transaction_model import History, check_compacted, marker, visible
 from tools.simulate.objects import Bucket
@@ -38,7 +38,7 @@ def test_records_and_aborted_transactions_agree_across_the_tier_and_the_disk(see
             assert await tier.read_committed(reads=rng.randrange(1, 6)) == expected
         assert tier.log.local_start_offset > 0
 
-    tell(story, seed)
+    run_tiered_partition(story, seed)
 
 
 @pytest.mark.parametrize("seed", range(6))
@@ -61,7 +61,9 @@ def test_consumers_see_the_same_after_the_tier_is_compacted(seed: int) -> None:
             await asyncio.sleep(rng.choice([0, 2]))
         assert tier.catalog.compacted_until > 0
 
-    tell(story, seed, cleanup_policy="compact", min_cleanable_dirty_ratio="0", delete_retention_ms="1000")
+    run_tiered_partition(
+        story, seed, cleanup_policy="compact", min_cleanable_dirty_ratio="0", delete_retention_ms="1000"
+    )
 
 
 def test_the_abort_marker_may_lie_several_segments_behind_the_records() -> None:
@@ -84,7 +86,7 @@ def test_the_abort_marker_may_lie_several_segments_behind_the_records() -> None:
         seen = await tier.read_committed(reads=100)
         assert [value for _, key, value in seen if key == b"a"] == [b"committed"]
 
-    tell(story, bucket=bucket)
+    run_tiered_partition(story, bucket=bucket)
     manifests = [Manifest.parse(data) for key, (data, _) in sorted(bucket.objects.items()) if key.endswith(MANIFEST)]
     assert len(manifests) > 2
     assert [len(each.aborted) for each in manifests] == [1, *[0] * (len(manifests) - 1)]
@@ -104,7 +106,7 @@ def test_a_replica_that_begins_behind_the_tier_knows_the_transactions_that_are_o
         assert tier.log.last_stable_offset(end) == end
         assert [each.first_offset for each in tier.log.aborted_transactions(end - 1, end)] == [0]
 
-    tell(story)
+    run_tiered_partition(story)
 
 
 def test_a_restored_log_has_no_open_transactions_whose_markers_are_lost() -> None:
@@ -118,7 +120,7 @@ def test_a_restored_log_has_no_open_transactions_whose_markers_are_lost() -> Non
         assert tier.log.last_stable_offset(end) == end
         assert tier.log.producers[7].epoch == 0
 
-    tell(story)
+    run_tiered_partition(story)
 
 
 async def leave_transaction_open_at_the_end(tier: TieredPartition) -> int:
@@ -177,7 +179,7 @@ def test_tombstones_leave_the_tier_after_their_time() -> None:
         assert tombstones[-1] == []
         assert [(span.last_offset, span.is_removed) for span in tier.log.index.tombstones()] == [(1, True)]
 
-    tell(story, cleanup_policy="compact", min_cleanable_dirty_ratio="0", delete_retention_ms="1000")
+    run_tiered_partition(story, cleanup_policy="compact", min_cleanable_dirty_ratio="0", delete_retention_ms="1000")
 
 
 def test_markers_leave_the_tier_after_the_records_and_the_delete_horizon() -> None:
@@ -195,4 +197,4 @@ def test_markers_leave_the_tier_after_the_records_and_the_delete_horizon() -> No
             sizes.append(tier.catalog.size_bytes)
         assert max(sizes) < 3 * sizes[1], f"the tier grows with what is written: {sizes}"
 
-    tell(story, cleanup_policy="compact", min_cleanable_dirty_ratio="0", delete_retention_ms="1000")
+    run_tiered_partition(story, cleanup_policy="compact", min_cleanable_dirty_ratio="0", delete_retention_ms="1000")

@@ -50,7 +50,7 @@ from sprawl_protocol.records import headers, records_of
 from tests.scenarios.operating import Operator
 from tests.simulated_cluster import run_cluster
 from tools.harness.waiting import eventually
-from tools.simulate.clients import TOPIC, Seen, SimulatedProducer, check, read_whole
+from tools.simulate.clients import TOPIC, ProducerHistory, SimulatedProducer, check, read_whole
 from tools.simulate.cluster import SimulatedCluster, SimulatedMember
 from tools.simulate.objects import Bucket, Faulty, InMemory, StoreFaults
 from tools.simulated_runtime import Simulation
@@ -88,7 +88,7 @@ class TieredWorld:
         self.faults = StoreFaults()
         self.second_bucket = Bucket("second")
         self.second_faults = StoreFaults()
-        self.seen = Seen()
+        self.seen = ProducerHistory()
         self._producing: asyncio.Task[None] | None = None
 
     async def open_store(self, url: str, runtime: Runtime) -> ObjectStore:
@@ -323,8 +323,8 @@ class TieredWorld:
         return self.leader is not None and self.leader.log.local_start_offset > self.leader.log.log_start_offset
 
 
-async def write(world: TieredWorld, partition: int, count: int, topic: str = TOPIC) -> Seen:
-    seen = Seen()
+async def write(world: TieredWorld, partition: int, count: int, topic: str = TOPIC) -> ProducerHistory:
+    seen = ProducerHistory()
     producer = SimulatedProducer(world.world.driver.runtime, world.operator.names, partition, seen, topic=topic)
     producing = asyncio.create_task(producer.run())
     await world.until(lambda: len(seen.acknowledged) >= count)
@@ -338,7 +338,7 @@ def _partition_of(member: SimulatedMember) -> Partition | None:
     return None if services is None else services.records.partitions.find(TOPIC, 0)
 
 
-def tell(
+def run_tiered_cluster(
     seed: int,
     story: Callable[[TieredWorld], Coroutine[None, None, None]],
     nodes: int = 1,

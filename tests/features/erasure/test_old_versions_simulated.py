@@ -10,7 +10,7 @@ import pytest
 from sprawl.base.objects.errors import AccessDenied, NotFound
 from sprawl.base.security.access import Operation
 from sprawl.broker.tiers.catalog.segments import LOG
-from tests.broker.tiers.world import tell
+from tests.broker.tiers.world import run_tiered_cluster
 from tests.scenarios.deleted_topics import DISKLESS
 from tests.scenarios.erasure import COMPACTED, ERASED, SETTINGS, STAYS, TABLE, holders, produce
 from tools.simulate.clients import TOPIC
@@ -101,15 +101,15 @@ async def listed_version_is_not_found(world):
     "story", [soft_delete_is_turned_off, listing_is_denied_after_versioning, listed_version_is_not_found]
 )
 def test_a_failed_query_does_not_count_as_an_empty_result(story):
-    tell(1, story, settings=SETTINGS)
+    run_tiered_cluster(1, story, settings=SETTINGS)
 
 
 def test_erasure_check_deletes_old_object_versions_in_both_regions():
-    tell(1, versions_are_removed, settings=SETTINGS)
+    run_tiered_cluster(1, versions_are_removed, settings=SETTINGS)
 
 
 def test_the_old_version_of_a_segment_that_another_program_has_deleted_is_kept():
-    tell(2, only_copy_is_kept, settings=SETTINGS)
+    run_tiered_cluster(2, only_copy_is_kept, settings=SETTINGS)
 
 
 @pytest.mark.long
@@ -155,7 +155,7 @@ def test_the_old_version_of_a_segment_that_another_program_has_deleted_is_kept()
 )
 def test_planted_bug_is_caught(story, where, old, new, symptom):
     with planted(Mutant(symptom, f"sprawl.{where}", old, new)), pytest.raises(AssertionError, match=symptom):
-        tell(1, story, settings=SETTINGS)
+        run_tiered_cluster(1, story, settings=SETTINGS)
 
 
 @pytest.mark.parametrize(
@@ -172,7 +172,7 @@ def test_a_version_that_cannot_be_removed_is_a_gap(settings, reason):
         assert reason in " ".join((await erase(world)).unsearched)
         assert holders(world, ERASED)
 
-    tell(3, story, settings=SETTINGS)
+    run_tiered_cluster(3, story, settings=SETTINGS)
 
 
 @pytest.mark.parametrize("versioning", [True, False])
@@ -182,7 +182,7 @@ def test_a_denied_listing_of_versions_is_a_gap_unless_versioning_is_known_to_be_
         assert ("s3:ListBucketVersions" in " ".join((await erase(world)).unsearched)) == versioning
 
     with mock.patch.object(InMemory, "old_versions", side_effect=AccessDenied("denied", "Grant s3:ListBucketVersions")):
-        tell(4, story, settings=SETTINGS)
+        run_tiered_cluster(4, story, settings=SETTINGS)
 
 
 def test_a_user_who_may_only_read_the_topic_removes_nothing():
@@ -196,7 +196,7 @@ def test_a_user_who_may_only_read_the_topic_removes_nothing():
         assert holders(world, ERASED)
         assert ((await check(world)).unsearched, holders(world, ERASED)) == ([], [])
 
-    tell(5, story, settings=SETTINGS)
+    run_tiered_cluster(5, story, settings=SETTINGS)
 
 
 @pytest.mark.long
@@ -214,4 +214,4 @@ def test_old_versions_of_table_files_and_journals_are_gaps_until_they_expire(set
         world.bucket.old_versions.clear()
         assert ((await check(world)).unsearched, holders(world, ERASED)) == ([], [])
 
-    tell(6, story, settings=SETTINGS | {"sprawl.table.url": "s3://shared/prefix"}, limit=900)
+    run_tiered_cluster(6, story, settings=SETTINGS | {"sprawl.table.url": "s3://shared/prefix"}, limit=900)

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from sprawl.broker.tiers.catalog.segments import LOG
-from tests.broker.tiers.world import tell
+from tests.broker.tiers.world import run_tiered_cluster
 from tests.scenarios.deleted_topics import DISKLESS, PLAIN
 from tests.scenarios.erasure import COMPACTED, ERASED, SETTINGS, TABLE, fill, holders, read_oldest, tombstones
 from tools.simulate.clients import TOPIC
@@ -49,7 +49,7 @@ def test_all_clear_follows_the_last_byte(nodes, settings, expected):
         assert holders(world, ERASED) == []
         assert (await search(world, b"c1")).values
 
-    tell(1, story, nodes=nodes, settings=QUICK, limit=600)
+    run_tiered_cluster(1, story, nodes=nodes, settings=QUICK, limit=600)
 
 
 @pytest.mark.long
@@ -64,7 +64,7 @@ def test_value_in_the_trash_is_found_until_a_deadline_ends_its_stay():
         await asyncio.wait_for(until_clear(world), 10)
         assert holders(world, ERASED) == []
 
-    tell(2, story, settings=QUICK | {"sprawl.tier.trash.ms": "86400000"})
+    run_tiered_cluster(2, story, settings=QUICK | {"sprawl.tier.trash.ms": "86400000"})
 
 
 @pytest.mark.long
@@ -84,7 +84,7 @@ def test_dead_node_absent_bucket_and_damaged_object_are_named():
         world.cluster.members[follower].crash()
         assert f"broker {follower} has not searched" in (await search(world, b"never")).unsearched[0]
 
-    tell(3, story, nodes=3, settings=QUICK)
+    run_tiered_cluster(3, story, nodes=3, settings=QUICK)
 
 
 @pytest.mark.long
@@ -94,7 +94,7 @@ def test_search_in_a_wrong_store_is_no_all_clear():
         world.bucket.objects.clear()
         assert any("is not the cluster's bucket" in gap for gap in (await search(world, b"never")).unsearched)
 
-    tell(4, story, settings=QUICK)
+    run_tiered_cluster(4, story, settings=QUICK)
 
 
 def test_records_that_were_set_aside_are_found():
@@ -106,4 +106,4 @@ def test_records_that_were_set_aside_are_found():
         (values,) = (await search(world)).values
         assert f"{DIRECTORY}/{values.file}".startswith(aside)
 
-    tell(4, story, settings=QUICK)
+    run_tiered_cluster(4, story, settings=QUICK)

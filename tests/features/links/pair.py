@@ -62,13 +62,13 @@ class Pair:
         await eventually(str(bounds), lambda: log_bounds(at, TOPIC, 0, committed=committed), bounds.__eq__)
 
 
-def tell(
+def run_linked_pair(
     story: Callable[[Pair], Coroutine[Any, Any, None]],
     settings: Mapping[str, str] | None = None,
     topic: Mapping[str, str] | None = None,
     at_source: Mapping[str, str] | None = None,
 ) -> None:
-    """`at_source`: settings that only the brokers of the source have."""
+    """Runs a story on two linked clusters. Only the source's brokers get the settings `at_source`."""
 
     async def scenario(cluster: SimulatedCluster) -> None:
         pair = Pair(cluster, settings or {})

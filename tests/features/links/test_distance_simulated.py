@@ -85,7 +85,7 @@ class DistantClusters(TwoClusters):
         return (await log_bounds(self.at_source, TOPIC, partition))[1]
 
 
-def tell(story: Callable[[DistantClusters], Coroutine[Any, Any, None]]) -> None:
+def run_story(story: Callable[[DistantClusters], Coroutine[Any, Any, None]]) -> None:
     async def scenario(cluster: SimulatedCluster) -> None:
         both = DistantClusters(cluster)
         both.source.start()
@@ -119,7 +119,7 @@ def test_producers_wait_about_one_round_trip_and_keep_their_order() -> None:
             assert statistics.median(waits) < 2 * ROUND_TRIP
         assert await both.end_at_source() == 300
 
-    tell(story)
+    run_story(story)
 
 
 def test_the_way_back_keeps_up_with_several_producers_who_go_on_after_the_return() -> None:
@@ -133,7 +133,7 @@ def test_the_way_back_keeps_up_with_several_producers_who_go_on_after_the_return
         await both.stream(range(149, 151), 7)
         assert await both.end_at_source() == 451, "the source recognizes the repeated batch"
 
-    tell(story)
+    run_story(story)
 
 
 @pytest.mark.long
@@ -154,7 +154,7 @@ def test_no_batch_takes_the_offset_of_one_that_the_former_source_refuses() -> No
         assert await read_whole(both.at_source, 0, 110) == await read_whole(both.at_copy, 0, 110)
         await eventually("no lag", lambda: asyncio.sleep(0), lambda _: both.service.lags() == {LINK: 0})
 
-    tell(story)
+    run_story(story)
 
 
 def test_a_partition_that_is_added_after_the_promotion_goes_back_once_the_source_has_it() -> None:
@@ -170,7 +170,7 @@ def test_a_partition_that_is_added_after_the_promotion_goes_back_once_the_source
         assert await read_whole(both.at_source, 1, 1) == [(0, 0)]
         assert not (await both.change("return"))[0]["problem"]
 
-    tell(story)
+    run_story(story)
 
 
 @pytest.mark.long
@@ -193,4 +193,4 @@ def test_a_throttled_producer_holds_up_no_other_and_gets_no_error() -> None:
         stored = await read_whole(both.at_source, 0, await both.end_at_source())
         assert [value for _, value in stored if value >= 0] == list(range(15))
 
-    tell(story)
+    run_story(story)

@@ -13,7 +13,7 @@ from sprawl_protocol.records import Record, build_batch
 from tests.scenarios.cluster_state import until_whole
 from tests.scenarios.two_clusters import TwoClusters, leading
 from tests.simulated_cluster import run_cluster
-from tools.simulate.clients import TOPIC, Seen, SimulatedProducer, check, create, read_whole
+from tools.simulate.clients import TOPIC, ProducerHistory, SimulatedProducer, check, create, read_whole
 from tools.simulate.cluster import SimulatedCluster
 from tools.simulate.links import forward_writes, order, stored_batches
 
@@ -21,7 +21,7 @@ from tools.simulate.links import forward_writes, order, stored_batches
 @pytest.mark.long
 def test_records_written_to_a_mirror_are_at_the_source_once_and_in_order() -> None:
     async def scenario(cluster: SimulatedCluster) -> None:
-        both, passed_on = TwoClusters(cluster), Seen()
+        both, passed_on = TwoClusters(cluster), ProducerHistory()
         both.source.start()
         await create(both.at_source, partitions=1, replicas=3, min_isr=2)
         both.copy.start()
@@ -89,7 +89,7 @@ def test_a_batch_does_not_overtake_one_that_was_refused_while_the_source_was_awa
 @pytest.mark.long
 def test_a_promotion_under_load_loses_and_doubles_nothing() -> None:
     async def scenario(cluster: SimulatedCluster) -> None:
-        both, passed_on = TwoClusters(cluster), Seen()
+        both, passed_on = TwoClusters(cluster), ProducerHistory()
         both.source.start()
         await create(both.at_source, partitions=1, replicas=3, min_isr=2)
         both.copy.start()

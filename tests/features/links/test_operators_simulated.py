@@ -23,7 +23,7 @@ from sprawl_protocol.messages import (
     InitProducerIdRequest,
 )
 from tests.api_errors import raises_code
-from tests.features.links.pair import NOW, Pair, tell
+from tests.features.links.pair import NOW, Pair, run_linked_pair
 from tools.simulate.clients import TOPIC, ClientLinks, create
 from tools.simulate.cluster import SimulatedCluster
 from tools.simulate.link_incidents import MovingGroup, eventually
@@ -39,7 +39,7 @@ def test_a_link_that_starts_late_leaves_out_old_records() -> None:
         await pair.until((5, 5))
         await pair.until((5, await pair.write(pair.at_source)))
 
-    tell(story)
+    run_linked_pair(story)
 
 
 def test_topics_that_do_not_fit_are_not_copied() -> None:
@@ -56,7 +56,7 @@ def test_topics_that_do_not_fit_are_not_copied() -> None:
         await pair.ask("alter", settings={"start": "latest"})
         await pair.until((41, 41))
 
-    tell(story)
+    run_linked_pair(story)
 
 
 @pytest.mark.long
@@ -84,7 +84,7 @@ def test_a_compacted_copy_is_stale_after_a_pause_that_outlasts_tombstones(away: 
             assert not (await pair.ask("describe"))["stale"]
 
     compacted = {"cleanup.policy": "compact", "delete.retention.ms": "40000", "max.compaction.lag.ms": "2000"}
-    tell(story, {"log.cleaner.backoff.ms": "1000"}, compacted)
+    run_linked_pair(story, {"log.cleaner.backoff.ms": "1000"}, compacted)
 
 
 def test_only_a_forced_promotion_aborts_an_open_transaction() -> None:
@@ -104,7 +104,7 @@ def test_only_a_forced_promotion_aborts_an_open_transaction() -> None:
         assert await pair.ask("promote", **NOW, force=True) == []
         assert await log_bounds(pair.at_copy, TOPIC, 0) == (0, 3), "a repeated command aborts none of this cluster"
 
-    tell(story)
+    run_linked_pair(story)
 
 
 def test_after_a_failover_the_former_source_gives_up_its_records_and_follows() -> None:
@@ -124,7 +124,7 @@ def test_after_a_failover_the_former_source_gives_up_its_records_and_follows() -
         await order(pair.source, "refresh", **refresh, force=True)
         await pair.until((0, 3), pair.at_source)
 
-    tell(story)
+    run_linked_pair(story)
 
 
 def test_copies_of_a_deleted_link_can_fail_over() -> None:
@@ -135,7 +135,7 @@ def test_copies_of_a_deleted_link_can_fail_over() -> None:
         assert await pair.ask("failover", topics=[], plan=False) == [{"topic": TOPIC, "problem": "", "note": ""}]
         assert await pair.write(pair.at_copy) == 2
 
-    tell(story)
+    run_linked_pair(story)
 
 
 @pytest.mark.long
@@ -159,7 +159,7 @@ def test_a_producer_from_before_the_first_link_holds_up_a_promotion_while_its_id
         await pair.ask("alter", settings={"writes": "forward"})
         assert await pair.ask("promote", **NOW) == [{"topic": TOPIC, "problem": "", "note": ""}]
 
-    tell(story)
+    run_linked_pair(story)
 
 
 def test_a_group_changes_sides_in_both_directions_after_a_promotion() -> None:
@@ -179,7 +179,7 @@ def test_a_group_changes_sides_in_both_directions_after_a_promotion() -> None:
         await there.beat(-1)
         await eventually("its offset at the source", there.offset, lambda found: found == 8)
 
-    tell(story)
+    run_linked_pair(story)
 
 
 @pytest.mark.parametrize(("outage", "offset"), [(20, 4), (200, None)])
@@ -198,7 +198,7 @@ def test_a_new_group_waits_for_its_positions_but_not_for_a_lost_source(outage: i
         assert await group.offset() == offset
         assert world.now - began < 65
 
-    tell(story)
+    run_linked_pair(story)
 
 
 def test_a_link_copies_the_acls_that_it_is_asked_for_and_removes_only_these() -> None:
@@ -225,7 +225,7 @@ def test_a_link_copies_the_acls_that_it_is_asked_for_and_removes_only_these() ->
         await eventually("the own entry", principals, ["User:app-2"].__eq__)
 
     authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
-    tell(story, {"authorizer.class.name": authorizer, "super.users": "User:ANONYMOUS"})
+    run_linked_pair(story, {"authorizer.class.name": authorizer, "super.users": "User:ANONYMOUS"})
 
 
 def test_the_registry_has_the_schemas_of_the_source_and_takes_new_ones_after_their_promotion() -> None:
@@ -245,7 +245,7 @@ def test_the_registry_has_the_schemas_of_the_source_and_takes_new_ones_after_the
         await pair.ask("promote", **{**NOW, "topics": ["_schemas"]})
         assert (await register(pair.copy, "int"))["id"] > known[1]["id"]
 
-    tell(story)
+    run_linked_pair(story)
 
 
 @pytest.mark.long

@@ -16,7 +16,7 @@ from sprawl.cluster.metadata.image import ConfigKind
 from sprawl.features.links.feature import LinksFeature
 from sprawl_protocol.errors import ErrorCode
 from tests.api_errors import raises_code
-from tests.features.links.pair import NOW, Pair, tell
+from tests.features.links.pair import NOW, Pair, run_linked_pair
 from tests.features.links.verifying import (
     WITH_ACLS,
     ShareGroup,
@@ -60,7 +60,7 @@ def test_a_share_group_without_positions() -> None:
         assert await alerts(pair) == [FindingKind.GROUP_NOT_COPIED]
 
     with bug_of_worlds("share-group-not-copied"):
-        tell(story)
+        run_linked_pair(story)
 
 
 @pytest.mark.long
@@ -75,7 +75,7 @@ def test_a_group_without_its_settings() -> None:
     with planted(
         Mutant("", "sprawl.features.links.group_settings:follow_group_settings", "if changes else", "if False else")
     ):
-        tell(story)
+        run_linked_pair(story)
 
 
 def test_offsets_of_transactions_at_the_source() -> None:
@@ -95,7 +95,7 @@ def test_offsets_of_transactions_at_the_source() -> None:
         assert await alerts(pair) == [FindingKind.WAY_BACK_BROKEN]
 
     with bug_of_worlds("offsets-of-transactions-sent-back"):
-        tell(story)
+        run_linked_pair(story)
 
 
 @pytest.mark.long
@@ -113,7 +113,7 @@ def test_a_group_without_members_is_set_back() -> None:
         assert await alerts(pair, LASTING) == [FindingKind.GROUP_DIFFERS]
 
     with planted(Mutant("", "sprawl.features.links.group_offsets:offsets_to_copy", "or reads_here", "or False")):
-        tell(story)
+        run_linked_pair(story)
 
 
 def test_a_link_follows_its_own_cluster() -> None:
@@ -140,7 +140,7 @@ def test_a_link_follows_its_own_cluster() -> None:
             assert "the link points to this cluster itself" in finding
             assert await is_lagging(pair)
 
-    tell(story)
+    run_linked_pair(story)
 
 
 @pytest.mark.parametrize(
@@ -162,7 +162,7 @@ def test_a_setting_is_dropped(name: str, value: str) -> None:
             "{}",
         )
     ):
-        tell(story, topic={name: value})
+        run_linked_pair(story, topic={name: value})
 
 
 @pytest.mark.long
@@ -175,7 +175,7 @@ def test_a_topic_never_comes() -> None:
         assert await alerts(pair, LASTING) == [FindingKind.TOPIC_PENDING]
 
     with planted(Mutant("", "sprawl.features.links.watcher:topics_to_follow", "if topic.name and", "if False and")):
-        tell(story)
+        run_linked_pair(story)
 
 
 @pytest.mark.parametrize(
@@ -202,7 +202,7 @@ def test_a_partition_stands(where: str, old: str, new: str) -> None:
             (partition,) = (await services_of(pair).feature(LinksFeature).service.progress("source")).partitions
             assert partition.problem
 
-    tell(story)
+    run_linked_pair(story)
 
 
 def test_the_way_back_stands() -> None:
@@ -218,7 +218,7 @@ def test_the_way_back_stands() -> None:
     with planted(
         Mutant("", "sprawl.features.links.writes.back_writer:BackWriter._begin", "if written.is_due", "if False")
     ):
-        tell(story)
+        run_linked_pair(story)
 
 
 @pytest.mark.long
@@ -235,7 +235,7 @@ def test_an_error_that_lasts_alerts_with_its_name() -> None:
             "", "sprawl.features.links.source_groups:_offsets_in", "if error not in", "error = 14\n    if error not in"
         )
     ):
-        tell(story)
+        run_linked_pair(story)
 
 
 def test_a_new_share_group_waits_while_the_source_does_not_tell_its_start_offsets() -> None:
@@ -262,7 +262,7 @@ def test_a_new_share_group_waits_while_the_source_does_not_tell_its_start_offset
         await pair.copy.up[0].machine.run(prepare())
         assert await ShareGroup(pair.at_copy).start() == 30
 
-    tell(story)
+    run_linked_pair(story)
 
 
 @pytest.mark.long
@@ -283,7 +283,7 @@ def test_a_new_group_waits_for_its_topic() -> None:
         await joining
         assert await group.offset() == 40
 
-    tell(story)
+    run_linked_pair(story)
 
 
 def test_a_group_that_the_source_does_not_know_has_no_right_there() -> None:
@@ -295,4 +295,4 @@ def test_a_group_that_the_source_does_not_know_has_no_right_there() -> None:
         assert "its offsets are not written back, because the source returned GROUP_AUTHORIZATION_FAILED" in finding
         assert await alerts(pair) == [FindingKind.WAY_BACK_BROKEN]
 
-    tell(story, WITH_ACLS)
+    run_linked_pair(story, WITH_ACLS)

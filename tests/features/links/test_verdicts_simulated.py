@@ -18,7 +18,7 @@ from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.records import Record, build_batch
 from tests.api_errors import raises_code
 from tests.broker.tiers.world import SETTINGS as TIER
-from tests.features.links.pair import NOW, Pair, tell
+from tests.features.links.pair import NOW, Pair, run_linked_pair
 from tests.features.links.verifying import (
     WITH_ACLS,
     ShareGroup,
@@ -105,7 +105,7 @@ def test_groups_that_are_deleted_at_the_source_are_deleted_here_and_never_create
             assert (await MovingGroup(side).offset(), await ShareGroup(side).start()) == (None, None)
         assert await MovingGroup(pair.at_source, "tried").offset() is None
 
-    tell(story)
+    run_linked_pair(story)
 
 
 def test_positions_stay_here_if_their_topic_is_deleted_at_the_source() -> None:
@@ -120,7 +120,7 @@ def test_positions_stay_here_if_their_topic_is_deleted_at_the_source() -> None:
             await asyncio.sleep(LOOKS)
         assert await MovingGroup(pair.at_copy).offset() == 40
 
-    tell(story)
+    run_linked_pair(story)
 
 
 @pytest.mark.parametrize("goes_on_there", [True, False], ids=["a copied position", "a position that was sent"])
@@ -143,7 +143,7 @@ def test_no_restart_undoes_a_reset_at_the_source(goes_on_there: bool) -> None:
         assert (await there.offset(), await here.offset()) == (0, 0)
         assert (await ShareGroup(pair.at_source).start(), await ShareGroup(pair.at_copy).start()) == (0, 0)
 
-    tell(story)
+    run_linked_pair(story)
 
 
 def test_the_end_of_the_way_back_sets_no_group_back_to_the_promotion() -> None:
@@ -158,7 +158,7 @@ def test_the_end_of_the_way_back_sets_no_group_back_to_the_promotion() -> None:
         assert await MovingGroup(pair.at_copy).offset() == 120
         assert not await mattering(pair)
 
-    tell(story)
+    run_linked_pair(story)
 
 
 # -- records -----------------------------------------------------------------------------------------------------------
@@ -185,7 +185,7 @@ def test_a_group_must_have_read_the_records_that_a_late_start_leaves_out(is_disk
         assert (result.compared, any(finding.weight.matters for finding in result.findings)) == (1, False)
 
     diskless = {**TIER, "diskless.storage.system.enable": "true", "log.diskless.enable": "true"}
-    tell(story, diskless if is_diskless else {}, at_source=dict.fromkeys(NO_TIER, "false"))
+    run_linked_pair(story, diskless if is_diskless else {}, at_source=dict.fromkeys(NO_TIER, "false"))
 
 
 def test_records_that_were_deleted_only_here_matter() -> None:
@@ -197,7 +197,7 @@ def test_records_that_were_deleted_only_here_matter() -> None:
         (finding,) = await mattering(pair)
         assert "the oldest 100 records of partition 0 are only at the source" in finding
 
-    tell(story, {"log.retention.check.interval.ms": "1000"})
+    run_linked_pair(story, {"log.retention.check.interval.ms": "1000"})
 
 
 def test_a_limit_of_size_turns_on_no_limit_of_time_before_or_after_the_promotion() -> None:
@@ -214,7 +214,7 @@ def test_a_limit_of_size_turns_on_no_limit_of_time_before_or_after_the_promotion
         await asyncio.sleep(10)
         assert await log_bounds(pair.at_copy, TOPIC, 0) == (0, 1)
 
-    tell(story, {"log.retention.check.interval.ms": "1000"}, {"retention.ms": "-1"})
+    run_linked_pair(story, {"log.retention.check.interval.ms": "1000"}, {"retention.ms": "-1"})
 
 
 def test_after_a_rehearsal_the_copy_follows_deletions_and_retention_again() -> None:
@@ -228,7 +228,7 @@ def test_after_a_rehearsal_the_copy_follows_deletions_and_retention_again() -> N
         await order_until_done(pair.copy, "promote", **NOW)
         assert own_settings(pair)["retention.ms"] == "9000000000"
 
-    tell(story, topic={"retention.ms": "3600000"})
+    run_linked_pair(story, topic={"retention.ms": "3600000"})
 
 
 def test_after_a_failover_the_records_that_only_the_source_has_are_counted() -> None:
@@ -245,7 +245,7 @@ def test_after_a_failover_the_records_that_only_the_source_has_are_counted() -> 
         await pair.write(pair.at_source)
         assert await refuses(pair, MoveStep.DELETE), "the operator has accepted 7 records, not 8"
 
-    tell(story)
+    run_linked_pair(story)
 
 
 def test_a_forgotten_producer_is_found_although_compaction_has_removed_its_offsets_here() -> None:
@@ -263,7 +263,7 @@ def test_a_forgotten_producer_is_found_although_compaction_has_removed_its_offse
         (finding,) = await mattering(pair)
         assert f"records-only-at-source topic {TOPIC}: offset 1 of partition 0 is only at the source" in finding
 
-    tell(story, CLEANER, COMPACTED)
+    run_linked_pair(story, CLEANER, COMPACTED)
 
 
 def test_sides_that_compact_at_other_times_are_equal() -> None:
@@ -278,7 +278,7 @@ def test_sides_that_compact_at_other_times_are_equal() -> None:
         assert 3 <= result.compared < 12
         assert not any(finding.weight.matters for finding in result.findings)
 
-    tell(story, CLEANER, {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0.01"})
+    run_linked_pair(story, CLEANER, {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0.01"})
 
 
 def test_a_compacted_copy_is_stale_once_the_source_has_lost_records() -> None:
@@ -296,7 +296,7 @@ def test_a_compacted_copy_is_stale_once_the_source_has_lost_records() -> None:
             await pair.until((0, 3))
         assert "it may lack keys" in str(await mattering(pair))
 
-    tell(story, topic={"cleanup.policy": "compact"})
+    run_linked_pair(story, topic={"cleanup.policy": "compact"})
 
 
 def test_a_difference_in_the_middle_outlasts_a_restart_and_the_loss_of_the_source() -> None:
@@ -320,7 +320,7 @@ def test_a_difference_in_the_middle_outlasts_a_restart_and_the_loss_of_the_sourc
         pair.source.members[1].kill()
         assert await refuses(pair, MoveStep.DELETE)
 
-    tell(story)
+    run_linked_pair(story)
 
 
 def test_only_a_new_copy_ends_the_difference_of_a_mirror() -> None:
@@ -344,7 +344,7 @@ def test_only_a_new_copy_ends_the_difference_of_a_mirror() -> None:
         await asyncio.sleep(LOOKS)
         assert not await mattering(pair)
 
-    tell(story)
+    run_linked_pair(story)
 
 
 @pytest.mark.long
@@ -370,7 +370,7 @@ def test_a_comparison_under_a_quota_finds_equal_sides_and_goes_on_after_a_restar
         again = await verify(pair)
         assert (again.resumed, again.all_compared_ms is None) == (0, False)
 
-    tell(story)
+    run_linked_pair(story)
 
 
 @pytest.mark.parametrize("is_archive", [False, True])
@@ -392,7 +392,7 @@ def test_no_advice_and_no_refresh_deletes_the_last_copy(is_archive: bool) -> Non
         assert await log_bounds(pair.at_copy, TOPIC, 0) == (0, 100)
         await pair.ask("refresh", topics=[TOPIC], force=True)
 
-    tell(story)
+    run_linked_pair(story)
 
 
 # -- settings ----------------------------------------------------------------------------------------------------------
@@ -419,7 +419,7 @@ def test_guards_of_the_source_matter_until_they_are_set_here_or_accepted() -> No
         await restart(pair)
         assert not await mattering(pair)
 
-    tell(story)
+    run_linked_pair(story)
 
 
 def test_limits_of_brokers_matter_if_clients_can_meet_them() -> None:
@@ -436,7 +436,7 @@ def test_limits_of_brokers_matter_if_clients_can_meet_them() -> None:
         assert not (await send(pair.at_source, request)).error_code
         assert "setting transaction.max.timeout.ms" in str(await mattering(pair))
 
-    tell(story, at_source={"transaction.max.timeout.ms": "3600000", "offsets.retention.minutes": "99999"})
+    run_linked_pair(story, at_source={"transaction.max.timeout.ms": "3600000", "offsets.retention.minutes": "99999"})
 
 
 @pytest.mark.parametrize("copied", ["User:.*", ""])
@@ -447,7 +447,7 @@ def test_acls_need_an_authorizer_here(copied: str) -> None:
         (finding,) = await mattering(pair)
         assert "this cluster has no authorizer" in finding
 
-    tell(story, at_source=WITH_ACLS)
+    run_linked_pair(story, at_source=WITH_ACLS)
 
 
 def test_what_the_source_does_not_tell_is_not_equal() -> None:
@@ -459,7 +459,7 @@ def test_what_the_source_does_not_tell_is_not_equal() -> None:
             "unchecked settings of brokers",
         ]
 
-    tell(story, WITH_ACLS)
+    run_linked_pair(story, WITH_ACLS)
 
 
 def test_schemas_that_are_left_out_matter() -> None:
@@ -469,4 +469,4 @@ def test_schemas_that_are_left_out_matter() -> None:
         (finding,) = await mattering(pair)
         assert finding.startswith("topic-not-copied topic _schemas: is not copied, so this cluster's registry lacks")
 
-    tell(story)
+    run_linked_pair(story)

@@ -13,7 +13,7 @@ from sprawl.base.security.access import Operation, ResourceType
 from sprawl.cluster.metadata.image import ConfigKind
 from sprawl.features.links.feature import LinksFeature
 from sprawl_protocol import messages
-from tests.features.links.pair import NOW, Pair, tell
+from tests.features.links.pair import NOW, Pair, run_linked_pair
 from tests.features.links.verifying import (
     WITH_ACLS,
     ShareGroup,
@@ -28,7 +28,7 @@ from tests.features.links.verifying import (
     verify,
 )
 from tests.scenarios.two_clusters import TwoClusters
-from tests.scenarios.two_clusters import tell as tell_of_two
+from tests.scenarios.two_clusters import run_linked_pair as tell_of_two
 from tools.simulate.clients import TOPIC
 from tools.simulate.link_incidents import MovingGroup, eventually
 from tools.simulate.links import delete_records, order_until_done
@@ -50,7 +50,7 @@ def test_equal_clusters_have_no_finding_that_matters_and_all_records_are_read() 
         assert (compared.compared, compared.unread, compared.findings) == (100, [], [])
         assert not await alerts(pair)
 
-    tell(story)
+    run_linked_pair(story)
 
 
 @pytest.mark.parametrize(
@@ -72,7 +72,7 @@ def test_a_missing_right_is_named(kind: ResourceType, name: str, operation: Oper
         assert len(await alerts(pair)) == 1
         assert ("other" in services_of(pair).image().topics) == (name != "other")
 
-    tell(story, WITH_ACLS)
+    run_linked_pair(story, WITH_ACLS)
 
 
 def test_a_forgotten_pause_and_the_records_that_expired_meanwhile_are_named_until_they_are_accepted() -> None:
@@ -90,7 +90,7 @@ def test_a_forgotten_pause_and_the_records_that_expired_meanwhile_are_named_unti
         assert "between offsets 100 and 149" in finding
         assert not await mattering(pair, accept_gaps=True)
 
-    tell(story)
+    run_linked_pair(story)
 
 
 def test_a_default_of_the_source_is_copied_if_it_is_not_the_one_here() -> None:
@@ -109,7 +109,7 @@ def test_a_default_of_the_source_is_copied_if_it_is_not_the_one_here() -> None:
         assert finding.startswith("setting-differs setting max.message.bytes: is 5000 at the source")
         assert not await alerts(pair)
 
-    tell(story)
+    run_linked_pair(story)
 
 
 def test_what_only_one_side_has_after_a_promotion_is_named() -> None:
@@ -123,7 +123,7 @@ def test_what_only_one_side_has_after_a_promotion_is_named() -> None:
         await send(pair.at_copy, messages.CreatePartitionsRequest(topics=[more], timeout_ms=999))
         assert await alerts(pair) == [FindingKind.WAY_BACK_BROKEN, FindingKind.TOPIC_ONLY_HERE]
 
-    tell(story)
+    run_linked_pair(story)
 
 
 def test_only_topics_that_are_newer_than_the_promotion_lack_a_way_back() -> None:
@@ -142,7 +142,7 @@ def test_only_topics_that_are_newer_than_the_promotion_lack_a_way_back() -> None
         await asyncio.sleep(1)
         assert any("(`topic delete unrelated`)" in finding for finding in await mattering(pair))
 
-    tell(story)
+    run_linked_pair(story)
 
 
 def test_the_lag_of_an_idle_topic_is_known_after_its_return() -> None:
@@ -155,7 +155,7 @@ def test_the_lag_of_an_idle_topic_is_known_after_its_return() -> None:
         progress = await pair.copy.up[0].machine.run(services_of(pair).feature(LinksFeature).service.progress("source"))
         assert [partition.source_end for partition in progress.partitions] == [100]
 
-    tell(story)
+    run_linked_pair(story)
 
 
 def test_a_forgotten_producer_is_found_also_if_this_cluster_has_more_records() -> None:
@@ -166,7 +166,7 @@ def test_a_forgotten_producer_is_found_also_if_this_cluster_has_more_records() -
         await pair.write(pair.at_copy, 5)
         assert await alerts(pair) == [FindingKind.RECORDS_ONLY_AT_SOURCE]
 
-    tell(story)
+    run_linked_pair(story)
 
 
 def test_a_mirror_with_a_late_start_has_a_note() -> None:
@@ -178,7 +178,7 @@ def test_a_mirror_with_a_late_start_has_a_note() -> None:
         (note,) = (await verify(pair)).findings
         assert (note.kind, note.cause[:20]) == (FindingKind.NOTE, "the oldest 5 records")
 
-    tell(story)
+    run_linked_pair(story)
 
 
 def test_offsets_keep_their_side_through_a_restart() -> None:
@@ -195,7 +195,7 @@ def test_offsets_keep_their_side_through_a_restart() -> None:
         assert not await mattering(pair)
         assert await MovingGroup(pair.at_copy, "flink").offset() == 100
 
-    tell(story)
+    run_linked_pair(story)
 
 
 @pytest.mark.long
@@ -240,4 +240,4 @@ def test_a_share_group_has_its_start_offsets_and_settings_here_and_can_go_back()
         await set_setting(pair.at_source, ConfigKind.GROUP, "workers", "share.isolation.level", None)
         await eventually("no setting", settings, {}.__eq__)
 
-    tell(story)
+    run_linked_pair(story)

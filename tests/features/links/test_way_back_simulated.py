@@ -18,7 +18,7 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
 from sprawl_protocol.records import Record, build_batch
 from tests.simulated_cluster import run_cluster
-from tools.simulate.clients import TOPIC, ClientLinks, Seen, SimulatedProducer, check, create, read_whole
+from tools.simulate.clients import TOPIC, ClientLinks, ProducerHistory, SimulatedProducer, check, create, read_whole
 from tools.simulate.cluster import SimulatedCluster, SimulatedMember
 from tools.simulate.links import following_cluster, log_bounds, order, stored_batches, without_producer
 from tools.simulated_runtime import SimulatedRuntime
@@ -56,7 +56,7 @@ class Moved:
             await asyncio.sleep(0.5)
 
     async def produce(self, cluster: SimulatedCluster, count: int) -> None:
-        seen = Seen()
+        seen = ProducerHistory()
         names = [member.name for member in cluster.members.values()]
         producing = asyncio.create_task(SimulatedProducer(self.runtime, names, 0, seen).run())
         while len(seen.acknowledged) < count:
@@ -96,7 +96,7 @@ class Moved:
                     expected = [without_producer(each) for each in await stored_batches(self.at_copy, 0, end)]
 
 
-def tell(story: Callable[[Moved], Coroutine[Any, Any, None]], nodes: int = 1, seed: int = 1) -> None:
+def run_story(story: Callable[[Moved], Coroutine[Any, Any, None]], nodes: int = 1, seed: int = 1) -> None:
     async def scenario(cluster: SimulatedCluster) -> None:
         moved = Moved(cluster)
         await moved.move()
@@ -117,7 +117,7 @@ def test_the_former_source_gets_each_record_at_its_offset_while_nodes_die() -> N
             member.restart()
         await moved.until_equal()
 
-    tell(story, nodes=3)
+    run_story(story, nodes=3)
 
 
 @pytest.mark.long
@@ -134,7 +134,7 @@ def test_a_batch_without_a_producer_id_goes_back_once_if_its_commit_is_late(monk
         await moved.send(moved.at_copy, b"last")
         await moved.until_equal()
 
-    tell(story, nodes=3)
+    run_story(story, nodes=3)
 
 
 def test_a_promotion_leaves_no_uncommitted_record_at_the_source(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -153,7 +153,7 @@ def test_a_promotion_leaves_no_uncommitted_record_at_the_source(monkeypatch: pyt
         await moved.send(moved.at_copy, b"last")
         await moved.until_equal()
 
-    tell(story, nodes=3)
+    run_story(story, nodes=3)
 
 
 def test_a_slow_question_to_a_leader_holds_up_no_other_one() -> None:
@@ -170,7 +170,7 @@ def test_a_slow_question_to_a_leader_holds_up_no_other_one() -> None:
             assert "still missing" in row["problem"]
         assert moved.runtime.clock.monotonic() - began < 2 * HOLD_SECONDS
 
-    tell(story, nodes=3)
+    run_story(story, nodes=3)
 
 
 def test_writing_back_ends_if_somebody_else_writes_there() -> None:
@@ -187,7 +187,7 @@ def test_writing_back_ends_if_somebody_else_writes_there() -> None:
         assert written[0].left_behind == LeftBehind(first, 2)
         assert list(services.feature(LinksFeature).service.left_behind()) == [(TOPIC, 0)]
 
-    tell(story)
+    run_story(story)
 
 
 @pytest.mark.parametrize("repeated", [b"delayed", b"another"])
@@ -206,13 +206,13 @@ def test_writing_back_goes_on_if_a_batch_that_reached_only_the_former_source_is_
         assert bool(service.left_behind()) != is_equal
         assert (await log_bounds(moved.at_source, TOPIC, 0))[1] == offset + (2 if is_equal else 1)
 
-    tell(story)
+    run_story(story)
 
 
 @pytest.mark.long
 def test_a_topic_returns_and_is_promoted_again_while_its_producer_goes_on() -> None:
     async def scenario(cluster: SimulatedCluster) -> None:
-        moved, seen = Moved(cluster), Seen()
+        moved, seen = Moved(cluster), ProducerHistory()
         await moved.move()
         names = [member.name for member in moved.copy.members.values()]
         producing = asyncio.create_task(SimulatedProducer(moved.runtime, names, 0, seen, pause=0.002).run())

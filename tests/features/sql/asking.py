@@ -24,27 +24,27 @@ from sprawl.features.tables.table_columns import NEW_TABLE
 from sprawl_protocol.records import Record, build_batch
 
 
-def ask(process: QueryProcess, message: QueryMessage) -> Any:
+def send_to_process(process: QueryProcess, message: QueryMessage) -> Any:
     return unpack(process(b"".join(pack(message))))
 
 
 def answer(query: str, topics: dict[str, list[bytes]] | None = None, seconds: float = 30.0, rows: int = 1000) -> Any:
     """Returns the rows, or the reason why there are none. The values are those of partition 0, since 1970."""
     process = QueryProcess()
-    parsed = ask(process, ParseQuery(query))
+    parsed = send_to_process(process, ParseQuery(query))
     if isinstance(parsed, QueryRefused):
         return parsed
     assert isinstance(parsed, ParsedQuery)
     for use in parsed.tables:
         values = (topics or {}).get(use.topic)
         if values is not None:
-            ask(
+            send_to_process(
                 process,
                 OpenTopic([use.name], conversion.BeginTable(NEW_TABLE.columns, NEW_TABLE.last_id, "auto", True)),
             )
             batch = build_batch([Record(at, at, None, each) for at, each in enumerate(values)])
             take = conversion.TakeRecords(0, 0, [], None, [], None, batch)
-            ask(process, ForTopic(b"".join(conversion.pack(take))))
-            ask(process, FinishTopic())
-    found = ask(process, RunQuery(seconds, rows, 1_000_000))
+            send_to_process(process, ForTopic(b"".join(conversion.pack(take))))
+            send_to_process(process, FinishTopic())
+    found = send_to_process(process, RunQuery(seconds, rows, 1_000_000))
     return json.loads(bytes(found.rows)) if isinstance(found, QueryRows) else found

@@ -10,7 +10,7 @@ import pytest
 from sprawl.features.sql.messages import ParseQuery, QueryRefused
 from sprawl.features.sql.query_process import QueryProcess
 from sprawl.features.sql.topic_names import why_ambiguous
-from tests.features.sql.asking import answer, ask
+from tests.features.sql.asking import answer, send_to_process
 
 ORDERS = [b'{"who": {"name": "ada"}, "amount": 12}', b'{"who": {"name": "bob"}, "amount": 0.5}']
 
@@ -137,7 +137,7 @@ def test_a_bug_is_told_as_one(monkeypatch: pytest.MonkeyPatch) -> None:
     ],
 )
 def test_older_records_are_not_needed_if_each_row_must_be_newer(query: str, since: int | None) -> None:
-    assert ask(QueryProcess(), ParseQuery(query)).tables[0].since_ms == since
+    assert send_to_process(QueryProcess(), ParseQuery(query)).tables[0].since_ms == since
 
 
 @pytest.mark.parametrize(
@@ -185,5 +185,5 @@ def test_numbers_are_written_with_their_own_digits() -> None:
     ],
 )
 def test_other_keys_are_not_needed_if_each_row_must_have_one_of_some(condition: str, keys: list[bytes]) -> None:
-    [use] = ask(QueryProcess(), ParseQuery(f"FROM orders o WHERE {condition}")).tables
+    [use] = send_to_process(QueryProcess(), ParseQuery(f"FROM orders o WHERE {condition}")).tables
     assert list(map(bytes.fromhex, use.keys)) == keys

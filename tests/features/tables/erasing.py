@@ -50,7 +50,7 @@ def place(row):
     return row["kafka"]["partition"], row["kafka"]["offset"]
 
 
-def tell(story, seed=1):
+def run_erasure(story, seed=1):
     with Simulation(seed=seed) as simulation:
         node = simulation.node("writer")
         simulation.run(story(ErasingWorld(node.runtime)), on=node, limit=10_000)

@@ -18,7 +18,7 @@ from sprawl_protocol.errors import ErrorCode
 from tests import unguarded
 from tests.api_errors import raises_code
 from tests.cluster.controller.judged import judge
-from tests.features.tables.erasing import ERASING, tell
+from tests.features.tables.erasing import ERASING, run_erasure
 from tests.features.tables.readers import by_duckdb, by_pyiceberg
 from tests.features.tables.writing import ConverterHere
 from tools.simulate.tables import SimulatedTopic
@@ -42,7 +42,7 @@ def test_rows_of_a_key_leave_all_files_within_the_lag_and_others_stay():
         assert (await (await world.tables()).rows.newest()).rows == 5
         writing.cancel()
 
-    tell(story)
+    run_erasure(story)
 
 
 def test_deleted_row_of_a_former_partition_never_returns_although_it_is_read_late():
@@ -57,7 +57,7 @@ def test_deleted_row_of_a_former_partition_never_returns_although_it_is_read_lat
         assert world.in_files() == await world.in_tables() == [(1, 2)]
         writing.cancel()
 
-    tell(story)
+    run_erasure(story)
 
 
 def test_tombstone_outlives_an_older_row_in_an_open_transaction():
@@ -71,7 +71,7 @@ def test_tombstone_outlives_an_older_row_in_an_open_transaction():
         assert world.in_files() == []
         writing.cancel()
 
-    tell(story)
+    run_erasure(story)
 
 
 def test_table_keeps_rows_and_snapshots_until_the_setting_and_a_tombstone_meet():
@@ -89,7 +89,7 @@ def test_table_keeps_rows_and_snapshots_until_the_setting_and_a_tombstone_meet()
         await world.write(once=True)
         assert await world.in_tables() == [(0, 3)], "erased records are not read again"
 
-    tell(story)
+    run_erasure(story)
 
 
 def test_writer_cannot_commit_a_file_that_another_one_has_swept():
@@ -106,7 +106,7 @@ def test_writer_cannot_commit_a_file_that_another_one_has_swept():
         assert await (await world.tables()).sweep()
         assert await slow.change(TableChange(base.positions, {0: Position(2, 0)}, base.table_schema, [file])) is None
 
-    tell(story)
+    run_erasure(story)
 
 
 @pytest.mark.long
@@ -140,7 +140,7 @@ def test_writers_that_die_and_race_erase_the_right_rows(seed, monkeypatch):
         await world.write(once=True)
         assert world.in_files() == await world.in_tables() == sorted(row for rows in kept.values() for row in rows)
 
-    tell(story, seed)
+    run_erasure(story, seed)
 
 
 async def test_other_engines_read_a_table_after_an_erasure(tmp_path):

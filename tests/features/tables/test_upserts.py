@@ -22,7 +22,7 @@ from tests.api_errors import raises_code
 from tests.cluster.controller.judged import judge
 from tests.features.sql.authoring import Author, answer
 from tests.features.sql.topics import TimedTopic
-from tests.features.tables.erasing import tell
+from tests.features.tables.erasing import run_erasure
 from tests.features.tables.readers import by_duckdb, by_pyiceberg
 from tests.features.tables.rows import UPSERT, write
 from tools.cdc.model import EventFormat, SourceTable
@@ -120,7 +120,7 @@ async def racing_writers(world, settings=UPSERT):
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
 def test_writers_that_die_and_race_keep_the_current_rows(seed):
-    tell(lambda world: racing_writers(world, replace(UPSERT, erase_lag_seconds=9 if seed % 2 else None)), seed)
+    run_erasure(lambda world: racing_writers(world, replace(UPSERT, erase_lag_seconds=9 if seed % 2 else None)), seed)
 
 
 async def late_partition(world):
@@ -137,7 +137,7 @@ async def late_partition(world):
 
 
 def test_deletes_apply_to_older_rows_that_arrive_later():
-    tell(late_partition)
+    run_erasure(late_partition)
 
 
 @pytest.mark.parametrize(
@@ -160,7 +160,7 @@ def test_deletes_apply_to_older_rows_that_arrive_later():
 )
 def test_late_partition_finds_planted_bugs(bug):
     with planted(bug), pytest.raises(AssertionError):
-        tell(late_partition)
+        run_erasure(late_partition)
 
 
 @pytest.mark.long
@@ -177,7 +177,7 @@ def test_deletes_and_files_stay_bounded():
             assert int(version.summary["total-data-files"]) <= 12
         assert sorted(row["n"] for row in await current_rows(world)) == [0] * 30 + [1] * 20
 
-    tell(story)
+    run_erasure(story)
 
 
 def test_erasure_removes_the_bytes_of_deleted_and_truncated_rows():
@@ -192,7 +192,7 @@ def test_erasure_removes_the_bytes_of_deleted_and_truncated_rows():
         await world.write(replace(UPSERT, erase_lag_seconds=60), once=True)
         assert world.in_files() == [(0, 4)]
 
-    tell(story)
+    run_erasure(story)
 
 
 def test_record_without_a_key_is_invalid_and_does_not_block_the_erasure_check():
@@ -205,7 +205,7 @@ def test_record_without_a_key_is_invalid_and_does_not_block_the_erasure_check():
         files = [data for key, (data, _) in world.bucket.objects.items() if key.endswith(".parquet")]
         assert {_keys_of(parquet.ParquetFile(io.BytesIO(data))).problem for data in files} == {""}
 
-    tell(story)
+    run_erasure(story)
 
 
 def test_unclean_election_restores_the_rows_that_lost_records_had_replaced():
@@ -219,7 +219,7 @@ def test_unclean_election_restores_the_rows_that_lost_records_had_replaced():
         await world.write(replace(UPSERT, deletes_lost=True), once=True)
         assert [row["n"] for row in await current_rows(world)] == [1]
 
-    tell(story)
+    run_erasure(story)
 
 
 @pytest.mark.parametrize("layouts", [(UPSERT, WriterSettings()), (WriterSettings(), UPSERT)])
@@ -232,7 +232,7 @@ def test_writer_leaves_a_table_of_another_layout_untouched(layouts):
             await world.write(layouts[1], once=True)
         assert world.in_files() == [(0, 0)]
 
-    tell(story)
+    run_erasure(story)
 
 
 def test_settings_that_would_drop_or_corrupt_rows_are_rejected():

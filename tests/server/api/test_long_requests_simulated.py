@@ -10,7 +10,7 @@ import pytest
 
 from sprawl.base.reporting.http import MAX_ANSWERS
 from sprawl.broker.quotas.long_requests import LongRequestBudget, WorkKind
-from tests.broker.tiers.world import TieredWorld, tell
+from tests.broker.tiers.world import TieredWorld, run_tiered_cluster
 from tests.scenarios.deleted_topics import PLAIN
 from tests.scenarios.erasure import COMPACTED, produce
 from tools.simulate import cluster
@@ -81,7 +81,7 @@ def play(story: Story, monkeypatch: pytest.MonkeyPatch) -> None:
         await story(scene)
 
     with serving_http():
-        tell(1, whole, nodes=2, settings=HTTP_SETTINGS)
+        run_tiered_cluster(1, whole, nodes=2, settings=HTTP_SETTINGS)
 
 
 async def searches_stay_within_their_share_and_end_with_their_client(scene: Scene) -> None:

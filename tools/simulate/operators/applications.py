@@ -23,7 +23,7 @@ from sprawl_protocol.records import Record, build_batch
 from tools.history.ledger import HistoryError
 from tools.simulate.clients import ClientLinks
 from tools.simulate.cluster import SimulatedCluster
-from tools.simulate.losses import Booking, ValuePlace, WrittenValue
+from tools.simulate.losses import ValuePlace, WrittenTransaction, WrittenValue
 from tools.simulate.transactions import TransactionError, TransactionWriter, ask_coordinator
 from tools.simulated_runtime import NodeDownError
 
@@ -55,7 +55,7 @@ class Applications:
         self._numbers = count()
         self._runs_transactions = True
         self.written: list[WrittenValue] = []
-        self.bookings: list[Booking] = []
+        self.bookings: list[WrittenTransaction] = []
         self.invoices: dict[bytes, bytes] = {}
         """The invoice of each order."""
         self.commits: list[tuple[float, int]] = []
@@ -144,7 +144,7 @@ class Applications:
         self._identities.add(identity)
 
     async def _run_transaction(self, writer: TransactionWriter) -> None:
-        booking = Booking(writer.producer_id)
+        booking = WrittenTransaction(writer.producer_id)
         self.bookings.append(booking)
         for index in range(2):
             value, sent_at = self._value(), self._world.now

@@ -23,9 +23,9 @@ from sprawl.server.recovery.stopped_nodes import RecoveryRefusedError
 from tools.history.ledger import HistoryError
 from tools.simulate.cluster import DIRECTORY, SimulatedMember
 from tools.simulate.losses import (
-    Booking,
     PlanPromise,
     ValuePlace,
+    WrittenTransaction,
     WrittenValue,
     promise_of_restore,
     world_time,
@@ -291,9 +291,9 @@ def _promise_of_recovery(world: OperatorWorld, plan: RecoveryPlan, in_bucket: di
             written.offset < (part.end_offset or 0) and written.acknowledged_at < caught_up_at and not part.may_diverge
         )
 
-    def may_split(booking: Booking) -> bool:
-        topics = {"__transaction_state", *(part.place.topic for part in booking.parts)}
-        return booking.committed_at >= min(map(complete_until, topics))
+    def may_split(transaction: WrittenTransaction) -> bool:
+        topics = {"__transaction_state", *(part.place.topic for part in transaction.parts)}
+        return transaction.committed_at >= min(map(complete_until, topics))
 
     return PlanPromise(
         world.simulation.now,

@@ -35,7 +35,7 @@ from sprawl.node import node
 from sprawl.storage.log.tail import MemoryBudget
 from tools.harness.waiting import eventually
 from tools.simulate.census import Census, count_bucket, count_node, growing
-from tools.simulate.clients import ClientLinks, Seen, SimulatedProducer, create
+from tools.simulate.clients import ClientLinks, ProducerHistory, SimulatedProducer, create
 from tools.simulate.cluster import PORT, SimulatedCluster
 from tools.simulate.consumers import SimulatedCommitter
 from tools.simulate.losses import promise_of_restore
@@ -228,11 +228,11 @@ class YearStory(Story):
         runtime, names = self._runtime, self._names
         visitors = [
             *(
-                SimulatedProducer(runtime, names, 0, Seen(), topic=topic, pause=_PAUSE, keys=3)
+                SimulatedProducer(runtime, names, 0, ProducerHistory(), topic=topic, pause=_PAUSE, keys=3)
                 for topic in self._visited_topics
             ),
             SimulatedStreams(self.stage, f"application-{number}"),
-            SimulatedProducer(runtime, ["source1"], 0, Seen(), topic=_MIRRORED, pause=_PAUSE),
+            SimulatedProducer(runtime, ["source1"], 0, ProducerHistory(), topic=_MIRRORED, pause=_PAUSE),
             SimulatedCommitter(runtime, ClientLinks(runtime, names), f"visit-{number}", "plain", 0, 5 * _PAUSE),
         ]
         await _run_clients(visitors, _VISIT_SECONDS)

@@ -10,7 +10,7 @@ import random
 from typing import Final
 
 from tools.history.ledger import HistoryError
-from tools.simulate.clients import Seen, SimulatedProducer
+from tools.simulate.clients import ProducerHistory, SimulatedProducer
 from tools.simulate.losses import NamedLosses
 from tools.simulate.reading import read_numbers
 from tools.simulate.tier import TOPIC_SETTINGS
@@ -34,7 +34,7 @@ class CompactedTopic(Workload):
 
     def __init__(self, stage: ClientStage) -> None:
         super().__init__(stage)
-        self._seen = Seen()
+        self._seen = ProducerHistory()
         self._producer = _ProfileProducer(
             stage.runtime, stage.names, 0, self._seen, topic=TOPIC, pause=stage.pace.records
         )

@@ -12,7 +12,7 @@ from sprawl.base.config.delays import PROGRESS_GROUP
 from sprawl_protocol.primitives import Buffer
 from sprawl_protocol.records import Record
 from tools.history.ledger import HistoryError
-from tools.simulate.clients import Seen, SimulatedProducer
+from tools.simulate.clients import ProducerHistory, SimulatedProducer
 from tools.simulate.losses import NamedLosses
 from tools.simulate.reading import read_numbers, write_one
 from tools.simulate.transactions import read_committed
@@ -30,7 +30,7 @@ class SimulatedDelays(Workload):
 
     def __init__(self, stage: ClientStage) -> None:
         super().__init__(stage)
-        self._seen = Seen()
+        self._seen = ProducerHistory()
         self._due: dict[int, int] = {}
         """Due times of the records, by value."""
         self._producer = SimulatedProducer(

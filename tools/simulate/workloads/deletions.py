@@ -17,7 +17,7 @@ from sprawl_protocol.messages import (
     ListOffsetsTopic,
 )
 from tools.history.ledger import HistoryError
-from tools.simulate.clients import PAUSE, Seen, SimulatedProducer
+from tools.simulate.clients import PAUSE, ProducerHistory, SimulatedProducer
 from tools.simulate.losses import NamedLosses
 from tools.simulate.reading import read_numbers
 from tools.simulate.workload import ClientStage, Workload
@@ -32,7 +32,7 @@ class Deletions(Workload):
     def __init__(self, stage: ClientStage) -> None:
         super().__init__(stage)
         self._pause = stage.pace.records
-        self._seen = Seen()
+        self._seen = ProducerHistory()
         self._producer = SimulatedProducer(stage.runtime, stage.names, 0, self._seen, topic=TOPIC, pause=self._pause)
         self._min_log_start = 0
         """The minimum log start offset, from the last acknowledged deletion."""

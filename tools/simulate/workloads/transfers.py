@@ -19,7 +19,7 @@ from sprawl_protocol.messages import WriteTxnMarkersRequest
 from tools.history.ledger import HistoryError
 from tools.history.transactions import TransactionHistory
 from tools.simulate.late_requests import LateRequests
-from tools.simulate.losses import Booking, NamedLosses, ValuePlace, WrittenValue
+from tools.simulate.losses import NamedLosses, ValuePlace, WrittenTransaction, WrittenValue
 from tools.simulate.reading import read_numbers
 from tools.simulate.transactions import TransactionError, TransactionWriter, read_committed, stable_offset
 from tools.simulate.workload import ClientStage, Workload
@@ -71,7 +71,7 @@ class Transfers(Workload):
         self._stall_rate = stage.choices.option("silent", stage.choices.rng("silent").choice(_STALL_RATES))
         self._names = stage.names
         self._pause = stage.pace.records
-        self._bookings: dict[int, Booking] = {}
+        self._bookings: dict[int, WrittenTransaction] = {}
         self._history = TransactionHistory()
         self._offsets = dict.fromkeys(_VERSIONS, -1)
         """The number of each producer's newest transaction that committed this number as a group offset."""
@@ -153,7 +153,7 @@ class Transfers(Workload):
         """Runs a transaction that stalls for `silence` seconds before it ends, and returns its number."""
         number = self._history.begin(_PARTITIONS)
         world, value = self._stage.cluster.world, b"%d" % number
-        booking = self._bookings[number] = Booking(producer.producer_id)
+        booking = self._bookings[number] = WrittenTransaction(producer.producer_id)
         for partition in _PARTITIONS:
             sent_at = world.now
             offset = await producer.write(partition, value)

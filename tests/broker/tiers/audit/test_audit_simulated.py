@@ -14,7 +14,7 @@ from sprawl.base.objects.marker import MARKER
 from sprawl.broker.tiers.audit.audit import AuditDepth, BucketAudit
 from sprawl.broker.tiers.catalog.segments import LOG
 from tests.broker.tiers.backups import QUIET, lose_disk_and_restore
-from tests.broker.tiers.world import TieredWorld, tell, write
+from tests.broker.tiers.world import TieredWorld, run_tiered_cluster, write
 from tools.simulate import objects
 from tools.simulate.planting import Mutant, planted
 
@@ -61,7 +61,7 @@ def test_sample_audit_has_a_missing_segment_uploaded_again_and_the_risk_ends():
         assert world.tiering(1).report.rehearsed_seconds < 60
         world.check_bucket()
 
-    tell(1, story, settings=ONLY_SAMPLES, limit=500)
+    run_tiered_cluster(1, story, settings=ONLY_SAMPLES, limit=500)
 
 
 @pytest.mark.long
@@ -72,7 +72,7 @@ def test_a_leader_repairs_what_the_controller_on_another_broker_has_found():
         assert controller != world.leader.replica.leader
         await world.read_back()
 
-    tell(2, story, nodes=3, settings=ONLY_SAMPLES)
+    run_tiered_cluster(2, story, nodes=3, settings=ONLY_SAMPLES)
 
 
 @pytest.mark.long
@@ -86,7 +86,7 @@ def test_a_leader_repairs_what_the_controller_on_another_broker_has_found():
 def test_planted_auditor_that_only_reports_is_caught(method, old, new):
     bug = Mutant("auditor-only-reports", f"{AUDITOR}.{method}", old, new)
     with planted(bug), pytest.raises(AssertionError, match="still lacks the segment"):
-        tell(1, missing_segment_is_uploaded_again, settings=ONLY_SAMPLES)
+        run_tiered_cluster(1, missing_segment_is_uploaded_again, settings=ONLY_SAMPLES)
 
 
 def test_sample_audit_reports_segments_that_no_replica_has():
@@ -113,7 +113,7 @@ def test_sample_audit_reports_segments_that_no_replica_has():
         assert MARKER in marker.cause
         assert report.problems == tuple(map(str, report.risks))
 
-    tell(2, story, settings=QUIET)
+    run_tiered_cluster(2, story, settings=QUIET)
 
 
 def test_sample_audit_reports_an_announced_expiration():
@@ -125,7 +125,7 @@ def test_sample_audit_reports_an_announced_expiration():
         (finding,) = (await audit(world, AuditDepth.SAMPLE)).findings
         assert (finding.kind, "cleanup" in finding.cause) == (Trouble.EXPIRES, True)
 
-    tell(3, story, settings=QUIET)
+    run_tiered_cluster(3, story, settings=QUIET)
 
 
 @pytest.mark.parametrize("page_segments", ["0", "2"])
@@ -147,7 +147,7 @@ def test_archived_segments_fail_every_depth_and_the_restore_but_are_not_uploaded
         with pytest.raises(ClusterRefusedError, match=f"{archived} is archived.*readable storage class"):
             await lose_disk_and_restore(world)
 
-    tell(
+    run_tiered_cluster(
         4,
         story,
         settings={**QUIET, "sprawl.tier.page.segments": page_segments, "sprawl.tier.verify.interval.ms": "30000"},
@@ -165,7 +165,7 @@ def test_a_restored_object_passes_although_it_keeps_its_storage_class(monkeypatc
     monkeypatch.setattr(
         objects, "listed", lambda info, **_: ListedObject(info.key, info.size, info.modified_ms, "GLACIER", True)
     )
-    tell(5, story, settings=QUIET)
+    run_tiered_cluster(5, story, settings=QUIET)
 
 
 def test_the_controller_measures_old_versions_and_points_to_them_for_a_missing_object():
@@ -184,7 +184,7 @@ def test_the_controller_measures_old_versions_and_points_to_them_for_a_missing_o
         assert report.usage.total_old_version_bytes > size
         assert "from the bucket's old versions" in report.risks[0].step
 
-    tell(6, story, settings=QUIET)
+    run_tiered_cluster(6, story, settings=QUIET)
 
 
 def test_a_store_that_ignores_conditions_once_versioning_is_enabled_is_a_risk(monkeypatch):
@@ -204,4 +204,4 @@ def test_a_store_that_ignores_conditions_once_versioning_is_enabled_is_a_risk(mo
         assert "without versioning" in risk.step
         assert world.tiering(1).report.usage.store.conditional_writes is False
 
-    tell(7, story, settings=QUIET)
+    run_tiered_cluster(7, story, settings=QUIET)

@@ -11,7 +11,7 @@ from sprawl.base.contract.tiers import Trouble
 from sprawl.broker.tiers.audit.audit import BucketReport, verify
 from sprawl.broker.tiers.backup.backup_age import ArrivalTimes
 from tests.broker.tiers.backups import lose_disk_and_restore
-from tests.broker.tiers.world import TieredWorld, tell
+from tests.broker.tiers.world import TieredWorld, run_tiered_cluster
 from tools.simulate.clients import TOPIC, read_whole
 
 QUIET = {"internal.segment.bytes": "100000000", "local.retention.bytes": "-1"}
@@ -69,7 +69,7 @@ def test_quiet_topic_is_in_the_bucket_within_15_minutes_by_default(policy: str) 
         assert 0 < seconds_of_lost_records(world, end) <= promised
         assert await read_whole(world.operator.links, 0, end) == [(offset, offset) for offset in range(end)]
 
-    tell(1, story, settings=CALM, limit=1200)
+    run_tiered_cluster(1, story, settings=CALM, limit=1200)
 
 
 @pytest.mark.long
@@ -88,7 +88,7 @@ def test_small_segments_are_joined_and_cost_few_requests() -> None:
         assert row.last_offset + 1 >= len(world.seen.acknowledged)
         await world.read_back()
 
-    tell(2, story, settings={**CALM, "sprawl.tier.backup.age.ms": "5000"}, limit=800)
+    run_tiered_cluster(2, story, settings={**CALM, "sprawl.tier.backup.age.ms": "5000"}, limit=800)
 
 
 @pytest.mark.long
@@ -117,7 +117,7 @@ def test_age_grows_while_the_store_is_away_and_is_unknown_to_a_new_leader() -> N
         await world.until(lambda: not backup_of(world).unknown and not backup_of(world).is_overdue)
         await world.stop_producing()
 
-    tell(3, story, nodes=3, settings=TEN_SECONDS)
+    run_tiered_cluster(3, story, nodes=3, settings=TEN_SECONDS)
 
 
 def test_bucket_of_a_dead_cluster_becomes_too_old() -> None:
@@ -129,7 +129,7 @@ def test_bucket_of_a_dead_cluster_becomes_too_old() -> None:
         await asyncio.sleep(30)
         assert [finding.kind for finding in (await verified(world)).findings] == [Trouble.TOO_OLD]
 
-    tell(4, story, settings=TEN_SECONDS)
+    run_tiered_cluster(4, story, settings=TEN_SECONDS)
 
 
 @pytest.mark.long
@@ -151,7 +151,7 @@ def test_clean_stop_of_all_nodes_uploads_all_records(nodes: int) -> None:
         assert row.last_offset + 1 >= len(world.seen.acknowledged) > 100
         await world.read_back()
 
-    tell(5, story, nodes=nodes)
+    run_tiered_cluster(5, story, nodes=nodes)
 
 
 @pytest.mark.long
@@ -163,4 +163,4 @@ def test_retention_by_size_counts_records_once_that_are_in_the_tier_and_in_the_a
         assert world.leader.log.size_bytes >= 20_000
         await world.stop_producing()
 
-    tell(6, story, settings={"sprawl.tier.backup.age.ms": "2000"})
+    run_tiered_cluster(6, story, settings={"sprawl.tier.backup.age.ms": "2000"})

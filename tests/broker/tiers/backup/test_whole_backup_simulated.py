@@ -11,7 +11,7 @@ from sprawl.base.config.definitions import ConfigError
 from sprawl.cluster.metadata.image import ConfigKind
 from sprawl.cluster.metadata.kept_settings import CONFIRM_COMMAND, UNCONFIRMED
 from tests.broker.tiers.backups import QUIET, lose_disk_and_restore
-from tests.broker.tiers.world import SECOND, tell, write
+from tests.broker.tiers.world import SECOND, run_tiered_cluster, write
 from tools.simulate.clients import TOPIC
 
 
@@ -30,7 +30,7 @@ def test_restore_from_a_backup_without_defaults_deletes_nothing_until_they_are_c
         await world.alter("", {UNCONFIRMED: None}, ConfigKind.BROKER)
         await world.until(lambda: world.leader.log.log_start_offset >= 40)
 
-    tell(1, story, settings=QUIET)
+    run_tiered_cluster(1, story, settings=QUIET)
 
 
 def test_node_joins_with_another_url_only_if_that_leads_to_the_bucket():
@@ -48,4 +48,4 @@ def test_node_joins_with_another_url_only_if_that_leads_to_the_bucket():
         member.restart()
         await world.until(lambda: member.ready)
 
-    tell(4, story, settings=QUIET)
+    run_tiered_cluster(4, story, settings=QUIET)

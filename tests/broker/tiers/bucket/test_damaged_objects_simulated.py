@@ -8,7 +8,7 @@ from sprawl.base.objects.directory import Directory
 from sprawl.base.objects.store import ObjectStore
 from sprawl.broker.tiers.backup.backup import BACKUP
 from sprawl.broker.tiers.bucket.fence import STAMPS
-from tests.broker.tiers.world import TieredWorld, tell
+from tests.broker.tiers.world import TieredWorld, run_tiered_cluster
 from tools.simulated_runtime.disk import SimulatedDisk
 
 
@@ -43,4 +43,4 @@ def test_corrupt_object_in_a_directory_store_is_replaced_after_a_restart(monkeyp
         assert await member.machine.run(read_first_object(member.machine.runtime)) == key
 
     monkeypatch.setattr(TieredWorld, "open_store", open_store)
-    tell(1, story)
+    run_tiered_cluster(1, story)

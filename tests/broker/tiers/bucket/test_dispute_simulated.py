@@ -8,7 +8,7 @@ import pytest
 
 from sprawl.storage.files.log_bounds import BOUNDS_DIRECTORY
 from sprawl.storage.manager import INDEX_DIRECTORY
-from tests.broker.tiers.world import TieredWorld, tell
+from tests.broker.tiers.world import TieredWorld, run_tiered_cluster
 from tools.simulate.clients import TOPIC
 from tools.simulate.cluster import DIRECTORY
 
@@ -34,7 +34,7 @@ def test_a_leader_that_lost_its_log_does_not_empty_the_tier() -> None:
         await world.until(lambda: world.tier_end() < end and not world.doomed())
         assert len(world.names()) < len(names)
 
-    tell(13, story)
+    run_tiered_cluster(13, story)
 
 
 def test_tier_stays_readable_after_the_only_replica_loses_its_directory():
@@ -53,7 +53,7 @@ def test_tier_stays_readable_after_the_only_replica_loses_its_directory():
         assert [offset for offset, _ in records[:end]] == list(range(end))
         assert end > 0
 
-    tell(13, story)
+    run_tiered_cluster(13, story)
 
 
 @pytest.mark.parametrize("lost", ["folder", "newest", "two newest"])
@@ -76,7 +76,7 @@ def test_loss_of_local_segments_keeps_their_uploaded_records(lost):
         records, _ = await world.read_from(0, end + 50)
         assert [offset for offset, _ in records[: end + 50]] == list(range(end + 50))
 
-    tell(13, story)
+    run_tiered_cluster(13, story)
 
 
 async def restart_without(world, paths):

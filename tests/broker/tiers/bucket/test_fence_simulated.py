@@ -13,7 +13,7 @@ from sprawl.base.objects.probe import TRIALS
 from sprawl.broker.tiers.bucket.fence import STAMPS
 from sprawl.server.recover_quorum import recover_nodes
 from sprawl.storage.files.directory_stamps import STAMPS_FILE
-from tests.broker.tiers.world import tell, write
+from tests.broker.tiers.world import run_tiered_cluster, write
 from tools.simulate.clients import TOPIC
 from tools.simulate.cluster import DIRECTORY
 from tools.simulate.operators.mistakes import READERS, commit
@@ -52,7 +52,7 @@ def test_old_copy_serves_without_its_bucket_and_stops_when_the_bucket_is_back():
         assert "old copy" in member.endings[-1]
         assert world.bucket.objects == before
 
-    tell(1, story, settings=SOON)
+    run_tiered_cluster(1, story, settings=SOON)
 
 
 def test_recovery_of_a_copy_from_before_the_first_group_has_the_offsets_of_the_bucket():
@@ -77,7 +77,7 @@ def test_recovery_of_a_copy_from_before_the_first_group_has_the_offsets_of_the_b
         member.restart()
         assert await stable_offset(world.operator.links, READERS, TOPIC) == 20
 
-    tell(5, story, settings=SOON)
+    run_tiered_cluster(5, story, settings=SOON)
 
 
 def test_old_copy_stops_also_if_an_older_version_has_left_no_stamp():
@@ -88,7 +88,7 @@ def test_old_copy_stops_also_if_an_older_version_has_left_no_stamp():
         await world.until(lambda: not member.up)
         assert "old copy" in member.endings[-1]
 
-    tell(2, story, settings=SOON)
+    run_tiered_cluster(2, story, settings=SOON)
 
 
 @pytest.mark.parametrize("same_id", [True, False])
@@ -109,7 +109,7 @@ def test_new_cluster_leaves_the_records_of_another_alone(same_id):
         assert {name: held for name, held in world.bucket.objects.items() if not name.startswith(TRIALS)} == before
         assert "cluster restore" in world.tiering(1).report.problems[0]
 
-    tell(3, story, settings=SOON)
+    run_tiered_cluster(3, story, settings=SOON)
 
 
 @pytest.mark.parametrize(("harm", "arguments"), [("corrupt", [30]), ("make_unreadable", [0]), ("delete", [])])
@@ -125,4 +125,4 @@ def test_damaged_stamps_do_not_stop_the_node(harm, arguments):
             member.restart()
             await world.until(lambda: member.ready and world.tiering(1).usable)
 
-    tell(4, story, settings=SOON)
+    run_tiered_cluster(4, story, settings=SOON)

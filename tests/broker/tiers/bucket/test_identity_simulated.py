@@ -22,7 +22,7 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 from tests.api_errors import raises_code
 from tests.broker.diskless.diskless_cluster import DISKLESS
 from tests.broker.tiers.backups import lose_disk_and_restore
-from tests.broker.tiers.world import SECOND, tell, write
+from tests.broker.tiers.world import SECOND, run_tiered_cluster, write
 from tools.simulate.clients import TOPIC, check, read_whole
 from tools.simulate.cluster import CLUSTER_ID, DIRECTORY
 from tools.simulate.objects import Bucket
@@ -77,7 +77,7 @@ def test_broker_with_an_empty_store_serves_from_disk_and_resumes_with_a_copy_of_
         records, _ = await world.read_from(0, world.leader.log.log_end_offset)
         assert [offset for offset, _ in records] == list(range(world.leader.log.log_end_offset))
 
-    tell(1, story, settings=SOON)
+    run_tiered_cluster(1, story, settings=SOON)
 
 
 @pytest.mark.parametrize("action", ["reset_bucket", "reclaim_bucket"])
@@ -91,7 +91,7 @@ def test_reset_and_reclaim_are_denied_without_alter_on_the_cluster(action):
         assert denied.value.code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED
 
     access = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer"}
-    tell(1, story, settings=SOON | access | {"super.users": "User:ANONYMOUS"})
+    run_tiered_cluster(1, story, settings=SOON | access | {"super.users": "User:ANONYMOUS"})
 
 
 def test_reset_loses_what_its_plan_lists_and_the_new_bucket_can_be_restored():
@@ -114,7 +114,7 @@ def test_reset_loses_what_its_plan_lists_and_the_new_bucket_can_be_restored():
         records, _ = await world.read_from(row.upload_from, row.upload_to + 1)
         assert {(at, value) for value, at in seen.acknowledged.items() if at >= row.upload_from} <= set(records)
 
-    tell(2, story, settings=SOON)
+    run_tiered_cluster(2, story, settings=SOON)
 
 
 @pytest.mark.parametrize(
@@ -137,7 +137,7 @@ def test_reset_is_rejected_if_it_would_destroy_more_than_the_bucket_has_lost(set
             await order(world, "reset_bucket", execute=True)
         assert not world.bucket.objects
 
-    tell(3, story, settings=settings)
+    run_tiered_cluster(3, story, settings=settings)
 
 
 @pytest.mark.long
@@ -157,7 +157,7 @@ def test_table_in_the_bucket_waits_for_it_and_is_rebuilt_after_a_reset():
         await order(world, "reset_bucket", execute=True)
         await world.until(data_files)
 
-    tell(10, story, settings=SOON)
+    run_tiered_cluster(10, story, settings=SOON)
 
 
 def test_second_region_is_bound_too_and_is_refilled_after_its_reset():
@@ -179,7 +179,7 @@ def test_second_region_is_bound_too_and_is_refilled_after_its_reset():
         await world.until(lambda: segments_in(world.second_bucket))
         assert not world.cluster.members[1].node.image.features.get(Capability.BUCKET_IDS.feature)
 
-    tell(4, story, settings=WITH_SECOND)
+    run_tiered_cluster(4, story, settings=WITH_SECOND)
 
 
 @pytest.mark.long
@@ -199,7 +199,7 @@ def test_registered_broker_starts_with_a_new_url_only_if_no_other_has_the_bucket
         await order(world, "reset_bucket", execute=True)
         await world.until(lambda: all(world.tiering(member.node_id).usable for member in members))
 
-    tell(5, story, nodes=3, settings=SOON)
+    run_tiered_cluster(5, story, nodes=3, settings=SOON)
 
 
 def test_marker_that_version_0_6_0_has_rewritten_gets_its_id_back():
@@ -212,7 +212,7 @@ def test_marker_that_version_0_6_0_has_rewritten_gets_its_id_back():
         assert world.tiering(1).usable
         assert await read_marker(world.store) == bound
 
-    tell(6, story, settings=SOON)
+    run_tiered_cluster(6, story, settings=SOON)
 
 
 @pytest.mark.parametrize("settings", [SOON, {"broker.heartbeat.interval.ms": "2000"}], ids=["short age", "defaults"])
@@ -235,7 +235,7 @@ def test_restore_rejects_an_idle_cluster_waits_after_a_crash_and_not_after_a_shu
         await drill(world)
         assert 2 < world.world.now - began < 130
 
-    tell(7, story, settings=settings, limit=400)
+    run_tiered_cluster(7, story, settings=settings, limit=400)
 
 
 def test_cluster_reclaims_its_bucket_from_restores_that_never_started():
@@ -256,7 +256,7 @@ def test_cluster_reclaims_its_bucket_from_restores_that_never_started():
         check(0, seen, await read_whole(world.operator.links, 0, len(seen.acknowledged)))
         await write(world, 0, 5)
 
-    tell(8, story, settings=SOON | {"diskless.storage.system.enable": "true"})
+    run_tiered_cluster(8, story, settings=SOON | {"diskless.storage.system.enable": "true"})
 
 
 @pytest.mark.parametrize("has_backup", [False, True])
@@ -279,7 +279,7 @@ def test_bucket_is_not_reclaimed_once_the_restored_cluster_has_started(has_backu
         with raises_code(ErrorCode.INVALID_REQUEST, "memory://bucket", "started", "tier reset"):
             await order(world, "reclaim_bucket", execute=True)
 
-    tell(9, story, settings=SOON)
+    run_tiered_cluster(9, story, settings=SOON)
 
 
 def test_reset_is_planned_immediately_after_the_loss():
@@ -290,4 +290,4 @@ def test_reset_is_planned_immediately_after_the_loss():
         world.bucket.objects.clear()
         assert (await order(world, "reset_bucket", execute=False)).partitions
 
-    tell(3, story)
+    run_tiered_cluster(3, story)

@@ -17,7 +17,7 @@ from sprawl.broker.tiers.service import TierService
 from sprawl.cluster.metadata.image import ConfigKind
 from sprawl_protocol.records import Record, build_batch, read_header, records_of
 from tests.broker.tiers.backups import lose_disk_and_restore
-from tests.broker.tiers.world import tell, write
+from tests.broker.tiers.world import run_tiered_cluster, write
 from tools.simulate.clients import TOPIC
 
 WITH_TRASH = {
@@ -63,7 +63,7 @@ def test_segments_stay_as_long_as_they_had_existed_also_over_a_restart():
         await asyncio.sleep(30)
         assert not objects_of_records(world)
 
-    tell(1, story, settings=WITH_TRASH)
+    run_tiered_cluster(1, story, settings=WITH_TRASH)
 
 
 def test_newest_records_stay_as_long_as_the_older_ones_that_retention_took():
@@ -79,7 +79,7 @@ def test_newest_records_stay_as_long_as_the_older_ones_that_retention_took():
         await asyncio.sleep(40)
         assert not objects_of_records(world)
 
-    tell(1, story, settings=WITH_TRASH)
+    run_tiered_cluster(1, story, settings=WITH_TRASH)
 
 
 @pytest.mark.parametrize("mistake", [{"retention.ms": "7"}, {"cleanup.policy": "compact"}], ids=str)
@@ -96,7 +96,7 @@ def test_records_that_only_a_journal_has_reach_the_trash_after_a_mistake(mistake
         await world.until(lambda: any(name.startswith(TRASH) for name in world.bucket.names()))
         assert world.seen.acknowledged.items() <= (await in_trash(world)).items()
 
-    tell(6, story, settings=WITH_TRASH | {"diskless.storage.system.enable": "true"})
+    run_tiered_cluster(6, story, settings=WITH_TRASH | {"diskless.storage.system.enable": "true"})
 
 
 @pytest.mark.parametrize("mistake", [{"retention.ms": "7"}, {"cleanup.policy": "compact"}], ids=str)
@@ -113,7 +113,7 @@ def test_old_records_stay_by_their_own_age_however_recent_their_upload(mistake):
         await asyncio.sleep(80)
         assert min((await in_trash(world)).values()) == 0
 
-    tell(7, story, settings=WITH_TRASH)
+    run_tiered_cluster(7, story, settings=WITH_TRASH)
 
 
 def test_slow_deletions_do_not_delay_uploads(monkeypatch):
@@ -134,7 +134,7 @@ def test_slow_deletions_do_not_delay_uploads(monkeypatch):
         async with asyncio.timeout(10):
             await world.until(lambda: world.tier_end() > max(seen.acknowledged.values()))
 
-    tell(8, story, settings=WITH_TRASH)
+    run_tiered_cluster(8, story, settings=WITH_TRASH)
 
 
 def test_trash_outlives_all_disks():
@@ -144,7 +144,7 @@ def test_trash_outlives_all_disks():
         await asyncio.sleep(90)
         assert seen.acknowledged.items() <= (await in_trash(world)).items()
 
-    tell(2, story, settings=WITH_TRASH)
+    run_tiered_cluster(2, story, settings=WITH_TRASH)
 
 
 ERASURES = {
@@ -165,7 +165,7 @@ def test_erasure_empties_the_trash(erasure):
         await asyncio.sleep(15)
         assert not objects_of_records(world)
 
-    tell(3, story, settings=WITH_TRASH)
+    run_tiered_cluster(3, story, settings=WITH_TRASH)
 
 
 @pytest.mark.long
@@ -182,7 +182,7 @@ def test_trimmed_records_skip_the_trash_although_their_leader_dies_with_its_answ
         await world.until(lambda: world.leader is not None and not len(world.catalog()))
         assert not await in_trash(world)
 
-    tell(3, story, nodes=3, settings=WITH_TRASH)
+    run_tiered_cluster(3, story, nodes=3, settings=WITH_TRASH)
 
 
 def test_trimmed_records_skip_the_trash_although_delete_records_did_not_reach_the_catalog():
@@ -196,7 +196,7 @@ def test_trimmed_records_skip_the_trash_although_delete_records_did_not_reach_th
         assert not await in_trash(world)
 
     with patch.object(TierService, "record_trim", AsyncMock()):
-        tell(3, story, settings=WITH_TRASH)
+        run_tiered_cluster(3, story, settings=WITH_TRASH)
 
 
 def test_records_of_a_mistaken_compaction_come_back():
@@ -212,7 +212,7 @@ def test_records_of_a_mistaken_compaction_come_back():
         await world.until(lambda: not len(world.catalog()))
         assert world.seen.acknowledged.items() <= (await in_trash(world)).items()
 
-    tell(4, story, settings=WITH_TRASH)
+    run_tiered_cluster(4, story, settings=WITH_TRASH)
 
 
 def test_only_committed_transactions_come_back_also_if_their_markers_are_elsewhere():
@@ -228,4 +228,4 @@ def test_only_committed_transactions_come_back_also_if_their_markers_are_elsewhe
         back = [read_header(batch) async for batch in trashed_batches(world.store, [note])]
         assert [(header.base_offset, header.is_transactional) for header in back] == [(0, False), (2, False)]
 
-    tell(5, story)
+    run_tiered_cluster(5, story)

@@ -10,7 +10,7 @@ import pytest
 from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.tiers.catalog.catalog import Catalog
 from sprawl.cluster.metadata.image import TIER_TOPIC
-from tests.broker.tiers.world import TieredWorld, tell
+from tests.broker.tiers.world import TieredWorld, run_tiered_cluster
 
 FEW = 15
 
@@ -57,4 +57,4 @@ def test_nodes_that_start_late_come_to_the_same_catalog() -> None:
         world.check_bucket()
 
     with mock.patch("sprawl.broker.tiers.catalog.condensing.MIN_RECORDS", FEW):
-        tell(71, story, nodes=3, limit=1000)
+        run_tiered_cluster(71, story, nodes=3, limit=1000)

@@ -25,8 +25,8 @@ from sprawl.storage.files.log_bounds import BOUNDS_DIRECTORY
 from sprawl.storage.manager import INDEX_DIRECTORY
 from tests.broker.tiers.backups import backup_stands_still, lose_disk_and_restore
 from tests.broker.tiers.region.replica_region import restored, until_equal
-from tests.broker.tiers.world import SECOND, TieredWorld, tell
-from tests.scenarios.cluster_state import ask, until
+from tests.broker.tiers.world import SECOND, TieredWorld, run_tiered_cluster
+from tests.scenarios.cluster_state import query_stops, until
 from tools.simulate.cluster import DIRECTORY
 
 SETTINGS = {"sprawl.tier.page.segments": "4", "sprawl.tier.backup.interval.ms": "2000"}
@@ -40,7 +40,7 @@ def play(story: Callable[[TieredWorld], Awaitable[None]], settings: dict[str, st
         assert len(world.catalog().pages) >= 3
         await story(world)
 
-    tell(1, with_pages, settings=SETTINGS | (settings or {}))
+    run_tiered_cluster(1, with_pages, settings=SETTINGS | (settings or {}))
 
 
 async def fill(world: TieredWorld, replicas: int = 1, topic: dict[str, str] | None = None) -> None:
@@ -232,7 +232,7 @@ def test_pages_begin_after_the_last_upgrade_and_an_older_version_is_then_refused
         assert "sprawl.tier.pages at level 1" in member.endings[0]
         await world.read_back()
 
-    tell(2, story, nodes=3, settings=SETTINGS)
+    run_tiered_cluster(2, story, nodes=3, settings=SETTINGS)
 
 
 @pytest.mark.long
@@ -262,7 +262,7 @@ def test_a_power_cut_before_and_after_each_record_of_a_conversion_loses_nothing(
         assert objects(world, ROOT, PAGES) == await needed(world) > before
         await world.read_back()
 
-    tell(3, story, settings=SETTINGS | {"sprawl.tier.page.segments": "0"})
+    run_tiered_cluster(3, story, settings=SETTINGS | {"sprawl.tier.page.segments": "0"})
 
 
 @pytest.mark.long
@@ -285,12 +285,12 @@ def test_a_node_that_loads_the_catalog_is_not_available_and_no_other_may_stop() 
             slow.start()
             await asyncio.sleep(10)
             for member, question in questions:
-                answer = await ask(member, question)
+                answer = await query_stops(member, question)
                 assert answer.verdict is StopVerdict.WAIT and "broker 3 is still loading the catalog" in answer.reason
         await asyncio.sleep(2)
-        assert [(await ask(*question)).verdict for question in questions] == [StopVerdict.YES] * 3
+        assert [(await query_stops(*question)).verdict for question in questions] == [StopVerdict.YES] * 3
 
-    tell(4, story, nodes=3, settings=SETTINGS)
+    run_tiered_cluster(4, story, nodes=3, settings=SETTINGS)
 
 
 @pytest.mark.long
@@ -312,4 +312,4 @@ def test_a_snapshot_from_before_the_conversion_is_replaced() -> None:
             await asyncio.sleep(10)
         assert start() > before > 0
 
-    tell(5, story, settings=SETTINGS | {"sprawl.tier.page.segments": "0"})
+    run_tiered_cluster(5, story, settings=SETTINGS | {"sprawl.tier.page.segments": "0"})

@@ -28,7 +28,7 @@ from sprawl_protocol.messages import (
     PartitionData,
 )
 from sprawl_protocol.records import Record, build_batch, read_header
-from tests.broker.handlers.wired import ask
+from tests.broker.handlers.wired import call_handler
 from tests.broker.partitions.building import image, partition
 from tests.broker.tiers.catalog.segments import record
 
@@ -54,7 +54,7 @@ async def test_topic_is_not_read_to_its_end_before_new_leader_knows_high_waterma
 
         async def serve(request: Any) -> Any:
             if not isinstance(request, FetchRequest):
-                return await ask(offsets.list_offsets, request, 9)
+                return await call_handler(offsets.list_offsets, request, 9)
             answered = asyncio.get_running_loop().create_future()
             await fetches.put(answered)
             await answered

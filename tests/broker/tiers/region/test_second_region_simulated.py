@@ -13,7 +13,7 @@ from sprawl.broker.tiers.region.mirror import RegionLag
 from sprawl.broker.tiers.region.second_region import SecondRegion
 from tests.broker.tiers.region.replica_region import restored, segments, until_equal
 from tests.broker.tiers.store_faults import bad_day
-from tests.broker.tiers.world import SECOND, TieredWorld, tell
+from tests.broker.tiers.world import SECOND, TieredWorld, run_tiered_cluster
 from tools.simulate.objects import InMemory
 
 SETTINGS = {"sprawl.tier.backup.interval.ms": "500", "sprawl.tier.replica.url": SECOND}
@@ -46,7 +46,7 @@ def test_it_has_what_the_first_has_and_loses_what_that_lost() -> None:
         assert (found.start, found.end) == (leader.log.log_start_offset, world.tier_end())
         assert found.start > 0, "retention has deleted something"
 
-    tell(61, story, settings=SETTINGS)
+    run_tiered_cluster(61, story, settings=SETTINGS)
 
 
 @pytest.mark.long
@@ -74,7 +74,7 @@ def test_at_any_moment_of_a_bad_day_a_cluster_could_be_restored_from_it() -> Non
         await world.settled()
         await until_equal(world)
 
-    tell(62, story, nodes=3, settings=SETTINGS, limit=1000)
+    run_tiered_cluster(62, story, nodes=3, settings=SETTINGS, limit=1000)
 
 
 @pytest.mark.long
@@ -96,7 +96,7 @@ def test_unavailable_second_region_delays_no_producer_and_reports_its_lag() -> N
         await world.settled()
         await until_equal(world)
 
-    tell(63, story, settings=SETTINGS)
+    run_tiered_cluster(63, story, settings=SETTINGS)
 
 
 def test_segments_deleted_in_second_region_are_copied_again() -> None:
@@ -111,7 +111,7 @@ def test_segments_deleted_in_second_region_are_copied_again() -> None:
             del world.second_bucket.objects[name]
         await until_equal(world)
 
-    tell(64, story, settings=SETTINGS)
+    run_tiered_cluster(64, story, settings=SETTINGS)
 
 
 def test_a_place_that_was_promoted_is_left_alone_and_the_first_works_on() -> None:
@@ -130,7 +130,7 @@ def test_a_place_that_was_promoted_is_left_alone_and_the_first_works_on() -> Non
         assert world.second_bucket.names() == names
         await world.stop_producing()
 
-    tell(65, story, settings=SETTINGS)
+    run_tiered_cluster(65, story, settings=SETTINGS)
 
 
 def test_a_cluster_takes_over_the_place_of_the_one_that_it_was_built_from() -> None:
@@ -152,4 +152,4 @@ def test_a_cluster_takes_over_the_place_of_the_one_that_it_was_built_from() -> N
         await world.settled()
         await until_equal(world)
 
-    tell(66, story, settings=SETTINGS)
+    run_tiered_cluster(66, story, settings=SETTINGS)

@@ -15,7 +15,7 @@ from sprawl.cluster.metadata.image import TIER_TOPIC, ConfigKind
 from sprawl_protocol.messages import CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic
 from tests.broker.diskless.diskless_cluster import DISKLESS, SETTINGS
 from tests.broker.tiers.backups import RARELY, backup, backup_stands_still, lose_disk_and_restore
-from tests.broker.tiers.world import TieredWorld, tell, write
+from tests.broker.tiers.world import TieredWorld, run_tiered_cluster, write
 from tools.simulate.clients import TOPIC, check, read_whole
 from tools.simulate.cluster import DIRECTORY
 
@@ -39,7 +39,7 @@ def test_diskless_partitions_that_the_backup_lacks_are_restored() -> None:
         for partition, seen in written.items():
             check(partition, seen, await read_whole(world.operator.links, partition, len(seen.acknowledged)))
 
-    tell(1, story, settings=SETTINGS | RARELY)
+    run_tiered_cluster(1, story, settings=SETTINGS | RARELY)
 
 
 def test_manifests_tell_the_number_of_partitions_also_of_those_without_records() -> None:
@@ -55,7 +55,7 @@ def test_manifests_tell_the_number_of_partitions_also_of_those_without_records()
         end = report.partitions[1].next_offset
         assert len(await read_whole(world.operator.links, 1, end)) == end > 0
 
-    tell(2, story, settings=RARELY)
+    run_tiered_cluster(2, story, settings=RARELY)
 
 
 def test_a_tiered_topic_that_the_backup_lacks_is_named() -> None:
@@ -69,7 +69,7 @@ def test_a_tiered_topic_that_the_backup_lacks_is_named() -> None:
             with pytest.raises(ClusterRefusedError, match="all of topic later"):
                 await lose_disk_and_restore(world)
 
-    tell(3, story, settings=RARELY)
+    run_tiered_cluster(3, story, settings=RARELY)
 
 
 def test_added_partitions_and_changed_settings_are_in_the_backup_within_seconds() -> None:
@@ -87,7 +87,7 @@ def test_added_partitions_and_changed_settings_are_in_the_backup_within_seconds(
         await world.operator.set(ConfigKind.TOPIC, TOPIC, "retention.ms", "-1")
         assert (await backed_up()).configs["retention.ms"] == "-1"
 
-    tell(4, story, settings=RARELY)
+    run_tiered_cluster(4, story, settings=RARELY)
 
 
 @pytest.mark.long
@@ -108,7 +108,7 @@ def test_a_replaced_leader_of_the_tiers_topic_deletes_no_segments_of_its_success
         await world.stop_producing()
         await world.read_back()
 
-    tell(5, story, nodes=3, settings=RARELY)
+    run_tiered_cluster(5, story, nodes=3, settings=RARELY)
 
 
 @pytest.mark.long
@@ -135,4 +135,4 @@ def test_restored_topic_gets_its_former_replicas_as_nodes_join() -> None:
             member.start()
         await world.until(lambda: len(world.replicas()) == 3 and len(world.leader.replica.insync.isr) == 3)
 
-    tell(9, story, nodes=3, limit=100)
+    run_tiered_cluster(9, story, nodes=3, limit=100)

@@ -36,7 +36,7 @@ from sprawl_protocol.messages import (
     DeleteTopicState,
 )
 from tests.broker.tiers.backups import OFTEN, RARELY, backup, backup_stands_still, lose_disk_and_restore
-from tests.broker.tiers.world import TIERED, TieredWorld, tell
+from tests.broker.tiers.world import TIERED, TieredWorld, run_tiered_cluster
 from tools.simulate.clients import TOPIC
 
 KEEPING = {"sprawl.deleted.topic.retention.ms": "86400000"}
@@ -102,7 +102,7 @@ def test_each_acknowledged_schema_survives_two_restores(settings) -> None:
             assert {name: (await registry(world, "GET", f"/subjects/{name}/versions/1"))["id"] for name in ids} == ids
         assert len(set(ids.values())) == 24
 
-    tell(1, story, settings=WITH_JOURNALS)
+    run_tiered_cluster(1, story, settings=WITH_JOURNALS)
 
 
 def test_first_schema_is_restored_although_the_list_of_topics_lacks_its_topic() -> None:
@@ -114,7 +114,7 @@ def test_first_schema_is_restored_although_the_list_of_topics_lacks_its_topic() 
             await lose_disk_and_restore(world)
         assert await registry(world, "GET", "/subjects") == ["Order"]
 
-    tell(2, story, settings=WITH_JOURNALS)
+    run_tiered_cluster(2, story, settings=WITH_JOURNALS)
 
 
 def test_ids_of_schemas_that_the_backup_lacks_are_not_given_again() -> None:
@@ -130,7 +130,7 @@ def test_ids_of_schemas_that_the_backup_lacks_are_not_given_again() -> None:
         assert await register(world, "User") > lost[0]
         assert await register(world, "User", ":.shop:") > lost[1]
 
-    tell(3, story, settings=RARELY)
+    run_tiered_cluster(3, story, settings=RARELY)
 
 
 @pytest.mark.parametrize("saved", [0, 1])
@@ -146,7 +146,7 @@ def test_restore_refuses_if_the_backup_shows_that_it_lacks_schemas(saved) -> Non
             with pytest.raises(ClusterRefusedError, match=f"_schemas-0, offsets {saved} to {saved}: "):
                 await lose_disk_and_restore(world)
 
-    tell(4, story, settings={"sprawl.tier.backup.interval.ms": "5000"})
+    run_tiered_cluster(4, story, settings={"sprawl.tier.backup.interval.ms": "5000"})
 
 
 def test_users_rules_quotas_and_features_are_restored_and_the_rest_is_named() -> None:
@@ -177,7 +177,7 @@ def test_users_rules_quotas_and_features_are_restored_and_the_rest_is_named() ->
         assert lost.items() >= {"share-groups": None, "links": ["old"], "deleted-topics": [TOPIC]}.items()
         assert not lost.keys() & {"acls", "users", "quotas", "transactions"}
 
-    tell(5, story, settings={**RARELY, **KEEPING})
+    run_tiered_cluster(5, story, settings={**RARELY, **KEEPING})
 
 
 def test_restore_names_what_an_older_backup_lacks() -> None:
@@ -197,7 +197,7 @@ def test_restore_names_what_an_older_backup_lacks() -> None:
         assert lost >= {item.key for item in CLUSTER_STATE if item.verbatim} | {"links", "schemas"}
         assert await register(world, "User") > lost_id
 
-    tell(6, story, settings=RARELY)
+    run_tiered_cluster(6, story, settings=RARELY)
 
 
 def test_topics_of_the_cluster_are_deleted_only_after_their_protection_is_lifted() -> None:
@@ -209,7 +209,7 @@ def test_topics_of_the_cluster_are_deleted_only_after_their_protection_is_lifted
             await lift_protection(world, name)
             assert await delete(world, name) is ErrorCode.NONE, name
 
-    tell(7, story)
+    run_tiered_cluster(7, story)
 
 
 def test_ids_of_deleted_schemas_are_not_given_again_and_the_backup_follows_the_new_topic() -> None:
@@ -231,7 +231,7 @@ def test_ids_of_deleted_schemas_are_not_given_again_and_the_backup_follows_the_n
         await lose_disk_and_restore(world)
         assert await registry(world, "GET", "/subjects") == ["Bill"]
 
-    tell(8, story, settings=RARELY)
+    run_tiered_cluster(8, story, settings=RARELY)
 
 
 def test_schemas_in_a_topic_that_a_client_created_neither_expire_nor_are_trimmed() -> None:
@@ -246,7 +246,7 @@ def test_schemas_in_a_topic_that_a_client_created_neither_expire_nor_are_trimmed
         assert answer.topics[0].partitions[0].error_code == ErrorCode.POLICY_VIOLATION
         assert services(world).records.partitions.find(SCHEMAS_TOPIC, 0).log.log_start_offset == 0
 
-    tell(9, story)
+    run_tiered_cluster(9, story)
 
 
 def test_unreadable_schemas_block_neither_registrations_nor_other_sections() -> None:
@@ -266,4 +266,4 @@ def test_unreadable_schemas_block_neither_registrations_nor_other_sections() -> 
         await asyncio.sleep(5)
         assert b"Order" in ((await backup(world)).schemas or b"")
 
-    tell(1, story, settings=OFTEN | {"diskless.storage.system.enable": "true"})
+    run_tiered_cluster(1, story, settings=OFTEN | {"diskless.storage.system.enable": "true"})

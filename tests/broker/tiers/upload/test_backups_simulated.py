@@ -26,7 +26,7 @@ from sprawl_protocol.messages import (
 )
 from tests.broker.tiers.backups import OFTEN, backup
 from tests.broker.tiers.store_faults import bad_day
-from tests.broker.tiers.world import TieredWorld, tell
+from tests.broker.tiers.world import TieredWorld, run_tiered_cluster
 from tools.simulate.clients import TOPIC
 from tools.simulate.objects import InMemory
 
@@ -62,7 +62,7 @@ def test_it_has_all_that_is_in_the_tier_after_leaders_came_and_went() -> None:
         assert (topic.id, topic.replicas, len(topic.leader_epochs)) == (leader.topic_id, 3, 1)
         assert topic.configs["remote.storage.enable"] == "true"
 
-    tell(41, story, nodes=3, settings=OFTEN)
+    run_tiered_cluster(41, story, nodes=3, settings=OFTEN)
 
 
 @pytest.mark.long
@@ -100,7 +100,7 @@ def test_at_any_moment_of_a_bad_day_the_cluster_could_be_restored() -> None:
             (each.segment.id, each.end_offset) for each in world.catalog().chain
         ]
 
-    tell(50, story, nodes=3, settings=OFTEN, limit=1000)
+    run_tiered_cluster(50, story, nodes=3, settings=OFTEN, limit=1000)
 
 
 @pytest.mark.long
@@ -137,7 +137,7 @@ def test_records_that_the_backup_does_not_know_are_newer_than_the_time_of_their_
         first_ms = clock.wall_ms() + (first - clock.monotonic()) * 1000
         assert found.extents_ms[key] < first_ms + CLOCKS_DIFFER_MS
 
-    tell(48, story, nodes=3, settings=OFTEN)
+    run_tiered_cluster(48, story, nodes=3, settings=OFTEN)
 
 
 @pytest.mark.long
@@ -162,7 +162,7 @@ def test_objects_stay_as_long_as_the_backup_speaks_of_them() -> None:
         await world.settled()
         world.check_bucket()
 
-    tell(45, story, settings=OFTEN)
+    run_tiered_cluster(45, story, settings=OFTEN)
 
 
 async def _nothing(_: Backups) -> None:
@@ -196,7 +196,7 @@ def test_a_section_of_a_later_epoch_is_not_replaced() -> None:
         assert world.bucket.objects[key] == later, "a controller that was replaced does not write"
         await world.stop_producing()
 
-    tell(42, story, settings=OFTEN)
+    run_tiered_cluster(42, story, settings=OFTEN)
 
 
 def test_backup_stores_only_offsets_partitions_with_groups() -> None:
@@ -220,7 +220,7 @@ def test_backup_stores_only_offsets_partitions_with_groups() -> None:
         (records,) = [each.records for each in (await backup(world)).groups.values()]
         assert any(b"readers" in key for key, _ in records)
 
-    tell(46, story, settings=OFTEN)
+    run_tiered_cluster(46, story, settings=OFTEN)
 
 
 def test_new_topics_are_in_the_backup_within_seconds() -> None:
@@ -234,7 +234,7 @@ def test_new_topics_are_in_the_backup_within_seconds() -> None:
         await asyncio.sleep(5)
         assert {each.name for each in (await backup(world)).cluster.topics} >= {TOPIC, "later"}
 
-    tell(47, story, settings={"sprawl.tier.backup.interval.ms": "600000"})
+    run_tiered_cluster(47, story, settings={"sprawl.tier.backup.interval.ms": "600000"})
 
 
 def test_one_that_was_removed_or_damaged_by_hand_is_written_anew() -> None:
@@ -252,7 +252,7 @@ def test_one_that_was_removed_or_damaged_by_hand_is_written_anew() -> None:
         assert [name for name in world.bucket.names() if name.startswith("backup/")] == keys
         await backup(world)
 
-    tell(43, story, settings=OFTEN)
+    run_tiered_cluster(43, story, settings=OFTEN)
 
 
 @pytest.mark.long
@@ -273,7 +273,7 @@ def test_a_cluster_whose_bucket_was_taken_over_touches_nothing_there() -> None:
         await world.stop_producing()
         await world.read_back()
 
-    tell(44, story, settings=OFTEN)
+    run_tiered_cluster(44, story, settings=OFTEN)
 
 
 def test_section_of_a_newer_format_is_not_overwritten() -> None:
@@ -288,4 +288,4 @@ def test_section_of_a_newer_format_is_not_overwritten() -> None:
         await world.until(lambda: world.leader is not None and world.tiering(1).counters.backup_errors > 0)
         assert await world.store.get(key) == newer
 
-    tell(1, story, settings=OFTEN)
+    run_tiered_cluster(1, story, settings=OFTEN)

@@ -10,7 +10,7 @@ from sprawl.base.objects.errors import StoreUnavailable
 from sprawl.broker.tiers.catalog.catalog import SegmentState
 from sprawl.broker.tiers.upload.compacting import TierCompaction
 from tests.broker.tiers.store_faults import bad_day
-from tests.broker.tiers.world import TieredWorld, tell
+from tests.broker.tiers.world import TieredWorld, run_tiered_cluster
 from tests.scenarios.compacted_topic import Table
 from tests.scenarios.erasure import holders, produce
 from tools.simulate.clients import TOPIC
@@ -54,7 +54,7 @@ def test_tier_of_compacted_topic_does_not_grow_with_overwritten_records() -> Non
         await world.until(lambda: world.states() == {SegmentState.COPY_FINISHED})  # another run may have begun
         world.check_bucket()
 
-    tell(81, story, settings=SETTINGS)
+    run_tiered_cluster(81, story, settings=SETTINGS)
 
 
 def test_tombstones_leave_the_tier_after_their_time_and_nothing_comes_to_life_again() -> None:
@@ -83,7 +83,7 @@ def test_tombstones_leave_the_tier_after_their_time_and_nothing_comes_to_life_ag
         await world.until(lambda: world.states() == {SegmentState.COPY_FINISHED})
         world.check_bucket()
 
-    tell(93, story, nodes=3, settings=SETTINGS, limit=1000)
+    run_tiered_cluster(93, story, nodes=3, settings=SETTINGS, limit=1000)
 
 
 def test_nothing_is_lost_when_leaders_die_while_the_store_fails() -> None:
@@ -106,7 +106,7 @@ def test_nothing_is_lost_when_leaders_die_while_the_store_fails() -> None:
         await asyncio.sleep(25)
         world.check_bucket()
 
-    tell(82, story, nodes=3, settings=SETTINGS, limit=1000)
+    run_tiered_cluster(82, story, nodes=3, settings=SETTINGS, limit=1000)
 
 
 def test_one_failure_delays_an_erasure_in_the_tier_by_seconds(monkeypatch) -> None:
@@ -124,7 +124,7 @@ def test_one_failure_delays_an_erasure_in_the_tier_by_seconds(monkeypatch) -> No
         assert TierCompaction._map_keys is not fail_once
         assert not [name for name in holders(world, b"private") if "topics/" in name]
 
-    tell(1, story, settings=SETTINGS)
+    run_tiered_cluster(1, story, settings=SETTINGS)
 
 
 def test_tombstones_of_a_backed_up_topic_wait_for_an_absent_replica_and_then_expire_without_new_records() -> None:
@@ -144,7 +144,7 @@ def test_tombstones_of_a_backed_up_topic_wait_for_an_absent_replica_and_then_exp
         assert await read_log(world.operator.links, TOPIC) == {}
         assert [name for name in holders(world, b"ended-session") if "write-ahead" not in name] == []
 
-    tell(1, story, nodes=3, settings=SETTINGS | {"broker.heartbeat.interval.ms": "1000"})
+    run_tiered_cluster(1, story, nodes=3, settings=SETTINGS | {"broker.heartbeat.interval.ms": "1000"})
 
 
 @pytest.mark.parametrize(

@@ -14,7 +14,7 @@ from sprawl.broker.tiers.upload.joining import JoinLimits, segments_to_join
 from tests.broker.diskless.diskless_cluster import DISKLESS, SETTINGS, restore_from_bucket
 from tests.broker.tiers.backups import backup_stands_still
 from tests.broker.tiers.store_faults import bad_day
-from tests.broker.tiers.world import TieredWorld, tell
+from tests.broker.tiers.world import TieredWorld, run_tiered_cluster
 from tools.simulate.clients import TOPIC
 from tools.simulate.losses import NamedLosses
 from tools.simulate.paces import ClientPace
@@ -100,7 +100,7 @@ def test_joined_segments_have_all_records_although_leaders_die_and_the_store_fai
         await until_joined(world, 20)  # of over 40; up to seven small ones stay beside each large one
         await world.read_back()
 
-    tell(1, story, nodes=3, settings=OFTEN, limit=600)
+    run_tiered_cluster(1, story, nodes=3, settings=OFTEN, limit=600)
 
 
 @pytest.mark.long
@@ -120,7 +120,7 @@ def test_aborted_transactions_stay_aborted() -> None:
             member.restart()
         await transfers.check(NamedLosses(world.world))
 
-    tell(2, story, nodes=3, settings=OFTEN)
+    run_tiered_cluster(2, story, nodes=3, settings=OFTEN)
 
 
 def test_a_damaged_segment_is_left_out_and_the_others_are_joined() -> None:
@@ -133,7 +133,7 @@ def test_a_damaged_segment_is_left_out_and_the_others_are_joined() -> None:
         await world.until(lambda: world.tiering(1).counters.deleted_segments >= 8)
         assert damaged in world.catalog().chain
 
-    tell(3, story, settings=OFTEN)
+    run_tiered_cluster(3, story, settings=OFTEN)
 
 
 def test_a_restore_finds_segments_that_were_joined_after_the_backup() -> None:
@@ -149,4 +149,4 @@ def test_a_restore_finds_segments_that_were_joined_after_the_backup() -> None:
         assert (partition.topic, partition.missing) == (TOPIC, [])
         await world.read_back()
 
-    tell(4, story, settings=OFTEN)
+    run_tiered_cluster(4, story, settings=OFTEN)

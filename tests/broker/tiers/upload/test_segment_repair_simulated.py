@@ -8,7 +8,7 @@ import pytest
 
 from sprawl.broker.tiers.catalog.catalog import Entry
 from sprawl.broker.tiers.catalog.segments import LOG, MANIFEST, object_name
-from tests.broker.tiers.world import TieredWorld, tell
+from tests.broker.tiers.world import TieredWorld, run_tiered_cluster
 
 pytestmark = pytest.mark.long
 
@@ -54,7 +54,7 @@ def test_unread_damaged_tier_segment_is_uploaded_again_from_disk() -> None:
         assert mended(world) == 1
         await world.read_back()
 
-    tell(401, story, nodes=3, settings=VERIFYING)
+    run_tiered_cluster(401, story, nodes=3, settings=VERIFYING)
 
 
 def test_a_manifest_is_made_anew_from_a_segment_that_is_in_the_bucket_only() -> None:
@@ -68,7 +68,7 @@ def test_a_manifest_is_made_anew_from_a_segment_that_is_in_the_bucket_only() -> 
         world.check_bucket()
         await world.read_back()
 
-    tell(402, story, nodes=3, settings={**VERIFYING, **NO_CACHE})
+    run_tiered_cluster(402, story, nodes=3, settings={**VERIFYING, **NO_CACHE})
 
 
 def test_the_leader_takes_from_another_replica_what_it_does_not_have_itself() -> None:
@@ -87,7 +87,7 @@ def test_the_leader_takes_from_another_replica_what_it_does_not_have_itself() ->
         await world.until(lambda: replaced(world, entry))
         await world.read_back()
 
-    tell(403, story, nodes=3, settings=NO_CACHE)
+    run_tiered_cluster(403, story, nodes=3, settings=NO_CACHE)
 
 
 def test_segment_without_intact_copy_is_refused_and_reported_once() -> None:
@@ -106,4 +106,4 @@ def test_segment_without_intact_copy_is_refused_and_reported_once() -> None:
         found, _ = await world.read_from(entry.end_offset, len(world.seen.acknowledged))
         assert found[0][0] == entry.end_offset
 
-    tell(404, story, nodes=3, settings={**VERIFYING, **NO_CACHE})
+    run_tiered_cluster(404, story, nodes=3, settings={**VERIFYING, **NO_CACHE})
