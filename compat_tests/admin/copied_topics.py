@@ -6,10 +6,10 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 
 WAIT_LIMIT_SECONDS = 90.0
-Seen = list[tuple[int, int, bytes | None, bytes | None, object]]
+CopiedRecords = list[tuple[int, int, bytes | None, bytes | None, object]]
 
 
-def read(bootstrap: str, topic: str, partition: int = 0) -> tuple[tuple[int, int], Seen]:
+def read(bootstrap: str, topic: str, partition: int = 0) -> tuple[tuple[int, int], CopiedRecords]:
     consumer = Consumer(
         {
             "bootstrap.servers": bootstrap,
@@ -20,7 +20,7 @@ def read(bootstrap: str, topic: str, partition: int = 0) -> tuple[tuple[int, int
     )
     low, high = consumer.get_watermark_offsets(TopicPartition(topic, partition), timeout=60)
     consumer.assign([TopicPartition(topic, partition, low)])
-    found: Seen = []
+    found: CopiedRecords = []
     while True:
         message = consumer.poll(60)
         assert message is not None, "the end of the partition comes"

@@ -29,6 +29,6 @@ class Session:
         return found
 
 
-def run_topic_command(cluster: Cluster, *words: str, given: str | bytes | None = None) -> Result:
+def run_topic_command(cluster: Cluster, *words: str, given: str | bytes | None = None, **environment: str) -> Result:
     where = ["--bootstrap-server", cluster.bootstrap_servers, "--timeout", "60"]
-    return CliRunner().invoke(cli.app, ["topic", *words, *where], input=given)
+    return CliRunner().invoke(cli.app, ["topic", *words, *where], input=given, env=environment)

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from click.testing import CliRunner, Result
+from click.testing import CliRunner
 from confluent_kafka import Producer
 
 from sprawl.admin import cli
@@ -16,6 +16,7 @@ from sprawl.admin.operations.errors import NOT_FOUND, PARTIAL, USAGE
 from sprawl.admin.operations.records.dead_letters import letter_of
 from sprawl.testing import Cluster
 from sprawl_protocol.records import Record
+from tests.admin.session import run_topic_command
 
 SHARE = [
     ("__dlq.errors.topic", b"orders"),
@@ -93,20 +94,18 @@ def cluster() -> Iterator[Cluster]:
         yield running
 
 
-def ask(cluster: Cluster, *words: str) -> Result:
-    where = ["--bootstrap-server", cluster.bootstrap_servers, "--timeout", "60"]
-    return CliRunner().invoke(cli.app, ["topic", *words, *where])
-
-
 def orders(cluster: Cluster) -> list[dict[str, Any]]:
-    return [json.loads(line) for line in ask(cluster, "consume", "orders", "--format", "json").stdout.splitlines()]
+    return [
+        json.loads(line)
+        for line in run_topic_command(cluster, "consume", "orders", "--format", "json").stdout.splitlines()
+    ]
 
 
 def test_dead_letters_are_redriven_only_with_yes(cluster: Cluster) -> None:
-    rows = json.loads(ask(cluster, "letters", "dlq").stdout)
+    rows = json.loads(run_topic_command(cluster, "letters", "dlq").stdout)
     assert [row["from"] for row in rows] == ["orders-2@0", "orders-2@7", "orders-2@99", "-"]
 
-    plan = ask(cluster, "redrive", "dlq")
+    plan = run_topic_command(cluster, "redrive", "dlq")
     assert [row["problem"] for row in json.loads(plan.stdout)] == [
         None,
         None,
@@ -116,7 +115,7 @@ def test_dead_letters_are_redriven_only_with_yes(cluster: Cluster) -> None:
     assert "nothing was written" in plan.stderr
     assert len(orders(cluster)) == 1
 
-    done = ask(cluster, "redrive", "dlq", "--yes")
+    done = run_topic_command(cluster, "redrive", "dlq", "--yes")
     assert done.exit_code == PARTIAL
     assert "2 of 4 were written" in done.stderr
     first, again, whole = orders(cluster)
@@ -127,7 +126,7 @@ def test_dead_letters_are_redriven_only_with_yes(cluster: Cluster) -> None:
 
 def test_dead_letter_is_selected_by_partition_and_offset(cluster: Cluster) -> None:
     cluster.create_topic("elsewhere", partitions=1)
-    assert ask(cluster, "redrive", "dlq", "dlq-0@3", "--into", "elsewhere", "--yes").exit_code == 0
-    assert ask(cluster, "consume", "elsewhere").stdout == "strange\n"
-    assert ask(cluster, "redrive", "dlq", "0@44").exit_code == NOT_FOUND
-    assert ask(cluster, "redrive", "dlq", "44").exit_code == USAGE
+    assert run_topic_command(cluster, "redrive", "dlq", "dlq-0@3", "--into", "elsewhere", "--yes").exit_code == 0
+    assert run_topic_command(cluster, "consume", "elsewhere").stdout == "strange\n"
+    assert run_topic_command(cluster, "redrive", "dlq", "0@44").exit_code == NOT_FOUND
+    assert run_topic_command(cluster, "redrive", "dlq", "44").exit_code == USAGE

@@ -8,14 +8,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from click.testing import CliRunner, Result
 from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
 
-from sprawl.admin import cli
 from sprawl.admin.client_settings import BadSettings, has_secrets
 from sprawl.admin.operations.errors import PARTIAL, USAGE
 from sprawl.admin.schema_settings import chosen
 from sprawl.testing import Cluster
+from tests.admin.session import run_topic_command
 from tests.base.schemas.loopback_registry import loopback_registry
 
 ORDER = {
@@ -44,34 +43,31 @@ def registry() -> Iterator[str]:
         yield address
 
 
-def ask(cluster: Cluster, *words: str, given: str | bytes | None = None, **environment: str) -> Result:
-    where = ["--bootstrap-server", cluster.bootstrap_servers, "--timeout", "60"]
-    return CliRunner().invoke(cli.app, ["topic", *words, *where], input=given, env=environment)
-
-
 def test_records_are_written_shown_and_copied_by_their_schema(cluster: Cluster, registry: str) -> None:
     cluster.create_topic("orders", partitions=1)
     cluster.create_topic("copy", partitions=1)
     login = {"SCHEMA_REGISTRY_URL": registry, "SCHEMA_REGISTRY_BASIC_AUTH_USER_INFO": "alice:s3cret"}
     schemas = ["--value-schema", "topic", "--key-schema", "1"]
-    written = ask(cluster, "produce", "orders", "--key", "17", "--value", VALUE, *schemas, **login)
+    written = run_topic_command(cluster, "produce", "orders", "--key", "17", "--value", VALUE, *schemas, **login)
     assert written.exit_code == 0, written.output
-    raw = json.loads(ask(cluster, "consume", "orders", "--raw", "--format", "json", **login).stdout)
+    raw = json.loads(run_topic_command(cluster, "consume", "orders", "--raw", "--format", "json", **login).stdout)
     assert (raw["key"], raw["value"]) == ("\0\0\0\0\x01\x0417", {"base64": "AAAAAAIKiMAC"})
 
     flags = ["--schema-registry", registry, "--property", "basic.auth.user.info=alice:s3cret"]
-    assert ask(cluster, "consume", "orders", "--format", "keyed", *flags).stdout == f"17\t{VALUE}\n"
+    assert run_topic_command(cluster, "consume", "orders", "--format", "keyed", *flags).stdout == f"17\t{VALUE}\n"
     for condition, shown in (('value.made == "2026-01-31"', f"{VALUE}\n"), ("value.id > 5", "")):
-        assert ask(cluster, "consume", "orders", "--filter", condition, *flags).stdout == shown
-    assert "is missing before its end" in ask(cluster, "consume", "orders", "--filter", "value.id >").stderr
-    said = ask(cluster, "consume", "orders", "--format", "json", **login).stdout
+        assert run_topic_command(cluster, "consume", "orders", "--filter", condition, *flags).stdout == shown
+    assert (
+        "is missing before its end" in run_topic_command(cluster, "consume", "orders", "--filter", "value.id >").stderr
+    )
+    said = run_topic_command(cluster, "consume", "orders", "--format", "json", **login).stdout
     record = json.loads(said)
     assert (record["value"], record["value_schema"], record["key_schema"]) == (json.loads(VALUE), "2", "1")
 
-    assert ask(cluster, "produce", "copy", "--format", "json", given=said, **login).exit_code == 0
-    copy = json.loads(ask(cluster, "consume", "copy", "--format", "json").stdout)
+    assert run_topic_command(cluster, "produce", "copy", "--format", "json", given=said, **login).exit_code == 0
+    copy = json.loads(run_topic_command(cluster, "consume", "copy", "--format", "json").stdout)
     assert copy == raw | {"topic": "copy"}, "the same bytes"
-    refused = ask(cluster, "produce", "copy", "--format", "json", given=said)
+    refused = run_topic_command(cluster, "produce", "copy", "--format", "json", given=said)
     assert refused.exit_code == USAGE
     assert "specify a registry with --schema-registry" in refused.stderr
 
@@ -79,8 +75,8 @@ def test_records_are_written_shown_and_copied_by_their_schema(cluster: Cluster, 
 def test_other_records_are_shown_as_they_are_with_the_reason(cluster: Cluster, registry: str) -> None:
     cluster.create_topic("mixed", partitions=1)
     for value in ("plain", "plain too", "\0\0\0\0\x09x"):
-        ask(cluster, "produce", "mixed", "--key", "k", "--value", value)
-    done = ask(cluster, "consume", "mixed", SCHEMA_REGISTRY_URL=registry.replace("//", "//alice:s3cret@"))
+        run_topic_command(cluster, "produce", "mixed", "--key", "k", "--value", value)
+    done = run_topic_command(cluster, "consume", "mixed", SCHEMA_REGISTRY_URL=registry.replace("//", "//alice:s3cret@"))
     assert done.stdout == "plain\nplain too\n\0\0\0\0\x09x\n"
     first, second = done.stderr.splitlines()
     assert first.startswith("mixed-0@0: the value is shown undecoded: it has no schema reference")
@@ -91,10 +87,12 @@ def test_other_records_are_shown_as_they_are_with_the_reason(cluster: Cluster, r
 def test_produce_stops_at_first_value_that_violates_its_schema(cluster: Cluster, registry: str) -> None:
     cluster.create_topic("strict", partitions=1)
     login = {"SCHEMA_REGISTRY_URL": registry, "SCHEMA_REGISTRY_BASIC_AUTH_USER_INFO": "alice:s3cret"}
-    done = ask(cluster, "produce", "strict", "--value-schema", "2", given=f'{VALUE}\n{{"id":"x"}}\n', **login)
+    done = run_topic_command(
+        cluster, "produce", "strict", "--value-schema", "2", given=f'{VALUE}\n{{"id":"x"}}\n', **login
+    )
     assert done.exit_code == USAGE
     assert "record 2: the value does not match schema 2: id: 'x' is not a 64-bit integer" in done.stderr
-    assert ask(cluster, "consume", "strict", **login).stdout == f"{VALUE}\n"
+    assert run_topic_command(cluster, "consume", "strict", **login).stdout == f"{VALUE}\n"
 
 
 @pytest.mark.parametrize(
@@ -107,7 +105,7 @@ def test_produce_stops_at_first_value_that_violates_its_schema(cluster: Cluster,
     ],
 )
 def test_settings_that_cannot_be_used_are_said(cluster: Cluster, words: tuple[str, ...], said: str) -> None:
-    done = ask(cluster, "produce", "orders", "--value", "x", *words)
+    done = run_topic_command(cluster, "produce", "orders", "--value", "x", *words)
     assert done.exit_code == USAGE
     assert said in done.stderr
 
@@ -157,9 +155,9 @@ def with_registry() -> Iterator[Cluster]:
 
 
 def written_and_read(cluster: Cluster, topic: str, text: str, *options: str) -> list[Any]:
-    written = ask(cluster, "produce", topic, *options, given=text)
+    written = run_topic_command(cluster, "produce", topic, *options, given=text)
     assert (written.exit_code, written.stderr) == (0, "")
-    return [json.loads(line) for line in ask(cluster, "consume", topic).stdout.splitlines()]
+    return [json.loads(line) for line in run_topic_command(cluster, "consume", topic).stdout.splitlines()]
 
 
 JSON_ROW = {"properties": {"zip": {"type": "string"}, "paid": {"type": "boolean"}, "n": {"type": "integer"}}}
@@ -216,19 +214,23 @@ def test_a_decimal_keeps_all_its_digits_in_each_format(with_registry, shape, tex
 )
 def test_produce_warns_of_records_that_retention_deletes_at_once(cluster, topic, config, warns) -> None:
     cluster.create_topic(topic, partitions=1, config=config)
-    done = ask(cluster, "produce", topic, "--format", "csv", given="time,key,value\n2020-01-05 12:00:00,a,3\n")
+    done = run_topic_command(
+        cluster, "produce", topic, "--format", "csv", given="time,key,value\n2020-01-05 12:00:00,a,3\n"
+    )
     assert done.exit_code == 0
     assert ("older than retention.ms" in done.stderr) is warns
 
 
 def test_a_refusal_tells_how_much_of_the_input_was_written(cluster) -> None:
     cluster.create_topic("partly", partitions=1, config={"cleanup.policy": "compact"})
-    done = ask(cluster, "produce", "partly", "--format", "csv", given="key,value\n" + "a,1\n" * 10_000 + ",keyless\n")
-    written = len(ask(cluster, "consume", "partly").stdout.splitlines())
+    done = run_topic_command(
+        cluster, "produce", "partly", "--format", "csv", given="key,value\n" + "a,1\n" * 10_000 + ",keyless\n"
+    )
+    written = len(run_topic_command(cluster, "consume", "partly").stdout.splitlines())
     assert done.exit_code == PARTIAL
     assert f"The input was written up to record {written}" in done.stderr
 
 
 def test_a_table_in_a_code_page_is_refused_with_the_remedy(cluster) -> None:
-    done = ask(cluster, "produce", "any", "--format", "csv", given="id;name\n1;Müller\n".encode("cp1252"))
+    done = run_topic_command(cluster, "produce", "any", "--format", "csv", given="id;name\n1;Müller\n".encode("cp1252"))
     assert "line 2: is not UTF-8 (byte 0xFC): save the file as UTF-8" in done.stderr

@@ -10,13 +10,11 @@ from tests.scenarios.cluster_state import is_ready, quorum_of
 from tests.simulated_cluster import run_cluster
 from tools.harness.waiting import eventually
 from tools.simulate.clients import TOPIC, ClientLinks, create
-from tools.simulate.cluster import SimulatedCluster, SimulatedMember
+from tools.simulate.cluster import SimulatedCluster, SimulatedMember, services_of
 
 
 def monitoring_of(member: SimulatedMember) -> MonitoringFeature:
-    assert member.node is not None
-    assert member.node.services is not None
-    return member.node.services.monitoring
+    return services_of(member).monitoring
 
 
 @pytest.mark.long

@@ -11,12 +11,11 @@ import pytest
 from sprawl.cluster.controller.demotion import demoted_brokers
 from sprawl.cluster.controller.elections import Election, ElectionType
 from sprawl.cluster.metadata.image import PartitionImage
-from sprawl.node.services import Services
 from tests.simulated_cluster import run_cluster
 from tools.harness.waiting import eventually
 from tools.simulate import clients
 from tools.simulate.clients import TOPIC, ClientLinks, ProducerHistory, SimulatedProducer, check, create, read_whole
-from tools.simulate.cluster import SimulatedCluster, SimulatedMember
+from tools.simulate.cluster import SimulatedCluster, SimulatedMember, services_of
 
 SETTINGS = {"leader.imbalance.check.interval.seconds": "5", "sprawl.forecast.enable": "false"}
 
@@ -30,12 +29,6 @@ class PatientProducer(SimulatedProducer):
 @pytest.fixture(autouse=True)
 def patient_connections(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(clients, "CLIENT_TIMEOUT", 60.0)
-
-
-def services_of(member: SimulatedMember) -> Services:
-    assert member.node is not None
-    assert member.node.services is not None
-    return member.node.services
 
 
 class BusyCluster:

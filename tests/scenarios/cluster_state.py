@@ -7,12 +7,11 @@ from collections.abc import Awaitable, Callable
 
 from sprawl.base.contract.nodes import StopAnswer, StopVerdict
 from sprawl.cluster.raft.quorum import MetadataQuorum
-from sprawl.node.services import Services
 from sprawl.node.wiring.stops_feature import StopsFeature
 from sprawl_protocol import messages
 from tests.broker.handlers.access_world import codes, filled
 from tools.simulate.clients import TOPIC, ProducerHistory, SimulatedProducer
-from tools.simulate.cluster import SimulatedCluster, SimulatedMember
+from tools.simulate.cluster import SimulatedCluster, SimulatedMember, services_of
 from tools.simulate.group_link import GroupLink
 from tools.simulate.invariants import Invariants
 from tools.simulated_runtime import Simulation
@@ -41,14 +40,8 @@ def leads(member: SimulatedMember) -> bool:
     return member.node is not None and member.node.services is not None and member.node.services.quorum.leading
 
 
-def parts_of(member: SimulatedMember) -> Services:
-    assert member.node is not None
-    assert member.node.services is not None
-    return member.node.services
-
-
 def preferred_leaders_lead(cluster: SimulatedCluster) -> bool:
-    topics = [parts_of(member).quorum.image.topics.get(TOPIC) for member in cluster.members.values()]
+    topics = [services_of(member).quorum.image.topics.get(TOPIC) for member in cluster.members.values()]
     return all(topic and all(each.leader == each.replicas[0] for each in topic.partitions) for topic in topics)
 
 
@@ -60,9 +53,7 @@ async def all_go_on(producers: list[SimulatedProducer]) -> None:
 
 
 def quorum_of(member: SimulatedMember) -> MetadataQuorum:
-    assert member.node is not None
-    assert member.node.services is not None
-    return member.node.services.quorum
+    return services_of(member).quorum
 
 
 def is_ready(member: SimulatedMember) -> bool:

@@ -38,6 +38,7 @@ from tests.simulated_cluster import run_cluster
 from tools.simulate.clients import TOPIC, ClientLinks
 from tools.simulate.cluster import SimulatedCluster
 from tools.simulate.cluster import SimulatedMember as Machine
+from tools.simulate.group_link import error_of
 from tools.simulated_runtime import Simulation
 
 GROUP = "readers"
@@ -178,14 +179,6 @@ class Consumer:
 def fetch_request() -> OffsetFetchRequest:
     topics = [OffsetFetchRequestTopics(name=TOPIC, partition_indexes=[0])]
     return OffsetFetchRequest(groups=[OffsetFetchRequestGroup(group_id=GROUP, topics=topics)])
-
-
-def error_of(answer: Any) -> ErrorCode:
-    if isinstance(answer, OffsetCommitResponse):
-        return ErrorCode(answer.topics[0].partitions[0].error_code)
-    if isinstance(answer, OffsetFetchResponse):
-        return ErrorCode(answer.groups[0].error_code)
-    return ErrorCode(answer.error_code)
 
 
 class Scene:

@@ -23,7 +23,7 @@ from tests.broker.handlers.access_world import filled
 from tests.scenarios.one_address import MUCH, SessionConsumer, ThroughOneAddress, offsets_in
 from tests.simulated_cluster import run_cluster
 from tools.simulate.clients import TOPIC
-from tools.simulate.cluster import SimulatedCluster
+from tools.simulate.cluster import SimulatedCluster, services_of
 
 
 def run_story(story: Callable[[ThroughOneAddress], Coroutine[None, None, None]], first: tuple[int, ...] = (1,)) -> None:
@@ -200,8 +200,7 @@ def test_the_own_write_of_a_node_is_not_passed_on(relayed: list[Any]) -> None:
         member = through.cluster.members[2]
 
         async def write() -> ProduceResponse:
-            assert member.node is not None and member.node.services is not None
-            return await through.send(await member.node.services.peers.client_of(3, "test"), 0)
+            return await through.send(await services_of(member).peers.client_of(3, "test"), 0)
 
         answer = await member.machine.run(write())
         assert answer.responses[0].partition_responses[0].error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER

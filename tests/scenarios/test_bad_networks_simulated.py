@@ -10,9 +10,10 @@ from sprawl.base.contract.network import NetworkLinkState
 from sprawl.cluster.controller.elections import Election, ElectionType
 from sprawl_protocol.errors import ErrorCode
 from tests.node.alerts.staged import holding
-from tests.scenarios.busy_cluster import patient_connections, play, services_of  # noqa: F401 - a fixture
+from tests.scenarios.busy_cluster import patient_connections, play  # noqa: F401 - a fixture
 from tools.harness.waiting import eventually
 from tools.simulate.clients import TOPIC
+from tools.simulate.cluster import services_of
 from tools.simulate.run import simulate
 from tools.simulate.world import WorldPlan
 

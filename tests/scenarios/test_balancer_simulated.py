@@ -33,7 +33,7 @@ from sprawl_protocol.messages import (
 from tests.scenarios.healing_events import events
 from tests.scenarios.operating import Operator
 from tests.simulated_cluster import run_cluster
-from tools.simulate.cluster import SimulatedCluster, SimulatedMember
+from tools.simulate.cluster import SimulatedCluster, SimulatedMember, services_of
 from tools.simulate.planting import Mutant, planted
 from tools.simulated_runtime import Simulation
 
@@ -104,9 +104,7 @@ class Story:
     async def order(self, order: str, **given: Any) -> Any:
         """Sends an order through a node that is not the controller."""
         other = next(each for each in self.cluster.up if each is not self.controller)
-        assert other.node is not None
-        assert other.node.services is not None
-        calls = other.node.services.metadata.calls
+        calls = services_of(other).metadata.calls
         call = calls.served.get(order) or calls.served[f"balancer {order}"]
         query = call.parse_query(given)
         return to_builtins(await other.machine.run(calls.ask_controller(call, query, CallUser(ANONYMOUS))))
@@ -213,9 +211,7 @@ def overload_node_1(one: Story, latency_ms: Callable[[int], float]) -> None:
 
 async def begin_reports(one: Story) -> None:
     """The balancer watches the nodes once they have had traffic, and so have a topic for their reports."""
-    assert one.controller.node is not None
-    assert one.controller.node.services is not None
-    monitor = one.controller.node.services.feature(IntelligenceFeature).load_monitor
+    monitor = services_of(one.controller).feature(IntelligenceFeature).load_monitor
     assert monitor is not None
     while len(one.controller.node.services.image().brokers) < 3:
         await asyncio.sleep(0.1)

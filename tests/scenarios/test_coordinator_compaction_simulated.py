@@ -23,7 +23,7 @@ from sprawl_protocol.records import headers, records_of
 from tests.scenarios.group_scene import GROUP, OFFSETS, Consumer
 from tests.scenarios.operating import Operator
 from tests.simulated_cluster import run_cluster
-from tools.simulate.pairs.stage import services_of
+from tools.simulate.cluster import services_of
 from tools.simulate.planting import Mutant, planted
 
 pytestmark = pytest.mark.long

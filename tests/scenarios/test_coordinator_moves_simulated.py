@@ -11,8 +11,9 @@ from sprawl.broker.groups.coordinator.shard import Shard
 from sprawl.broker.internal_topics.keyed_log import KeyedLog
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import ApiVersionsRequest, HeartbeatRequest
-from tests.scenarios.group_scene import GROUP, error_of, run_group_scene
+from tests.scenarios.group_scene import GROUP, run_group_scene
 from tools.simulate.cluster import PORT
+from tools.simulate.group_link import error_of
 
 
 def slow_loads(monkeypatch, seconds):

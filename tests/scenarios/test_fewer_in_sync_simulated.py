@@ -12,7 +12,7 @@ from sprawl_protocol.messages import FetchPartition, FetchRequest, FetchResponse
 from tests.scenarios.operating import Operator, under_load
 from tests.simulated_cluster import run_cluster
 from tools.simulate.clients import TOPIC, read_whole
-from tools.simulate.cluster import SimulatedCluster, SimulatedMember
+from tools.simulate.cluster import SimulatedCluster, SimulatedMember, services_of
 
 pytestmark = pytest.mark.long
 
@@ -20,9 +20,7 @@ _TOPIC_RESOURCE = 2
 
 
 def high_watermark(member: SimulatedMember) -> int:
-    assert member.node is not None
-    assert member.node.services is not None
-    partition = member.node.services.records.partitions.find(TOPIC, 0)
+    partition = services_of(member).records.partitions.find(TOPIC, 0)
     assert partition is not None
     return partition.high_watermark
 

@@ -25,8 +25,7 @@ from sprawl_protocol.messages import (
 from sprawl_protocol.records import Record, build_batch
 from tests.simulated_cluster import run_cluster
 from tools.simulate.clients import TOPIC, ClientLinks, create
-from tools.simulate.cluster import PORT
-from tools.simulate.pairs.stage import services_of
+from tools.simulate.cluster import PORT, services_of
 from tools.simulate.reading import read_numbers
 from tools.simulate.run import simulate
 from tools.simulate.world import WorldPlan

@@ -6,10 +6,10 @@ import asyncio
 
 import pytest
 
-from tests.scenarios.cluster_state import all_go_on, controller, leads, parts_of, preferred_leaders_lead
+from tests.scenarios.cluster_state import all_go_on, controller, leads, preferred_leaders_lead
 from tests.simulated_cluster import run_cluster
 from tools.simulate.clients import TOPIC, ClientLinks, ProducerHistory, SimulatedProducer, check, create, read_whole
-from tools.simulate.cluster import SimulatedCluster, SimulatedMember
+from tools.simulate.cluster import SimulatedCluster, SimulatedMember, services_of
 
 
 def test_a_deposed_controller_on_a_full_disk_waits_to_cut_what_was_never_committed() -> None:
@@ -18,7 +18,7 @@ def test_a_deposed_controller_on_a_full_disk_waits_to_cut_what_was_never_committ
         links = ClientLinks(world.driver.runtime, [member.name for member in cluster.members.values()])
         await create(links, partitions=1, replicas=3, min_isr=2)
         old = await controller(cluster)
-        while len(parts_of(old).quorum.voters) < 3:
+        while len(services_of(old).quorum.voters) < 3:
             await asyncio.sleep(0.1)
         end = quorum_end(old)
         world.links.isolate(old.name)
@@ -34,14 +34,14 @@ def test_a_deposed_controller_on_a_full_disk_waits_to_cut_what_was_never_committ
         assert (old.up, old.endings) == (True, [])
         disk.capacity = room
         await create(links, partitions=1, replicas=3, min_isr=2, topic="later")
-        while "later" not in parts_of(old).image().topics:
+        while "later" not in services_of(old).image().topics:
             await asyncio.sleep(0.1)
 
     run_cluster(story, 3, {"broker.session.timeout.ms": "1000"}, seed=3, limit=120)
 
 
 def quorum_end(member: SimulatedMember) -> int:
-    (log,) = (each for each in parts_of(member).logs.logs if each.topic == "__cluster_metadata")
+    (log,) = (each for each in services_of(member).logs.logs if each.topic == "__cluster_metadata")
     return log.log_end_offset
 
 

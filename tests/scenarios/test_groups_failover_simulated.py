@@ -15,10 +15,10 @@ from sprawl_protocol.messages import (
 from tests.scenarios.group_scene import (
     Consumer,
     Scene,
-    error_of,
     run_group_scene,
 )
 from tools.simulate.clients import ClientLinks
+from tools.simulate.group_link import error_of
 
 
 @pytest.mark.parametrize("routing", ["direct", "any"])

@@ -18,7 +18,7 @@ from tests.scenarios.cluster_state import is_ready, quorum_of
 from tests.simulated_cluster import run_cluster
 from tools.harness.waiting import eventually
 from tools.simulate.clients import TOPIC, ClientLinks, ProducerHistory, SimulatedProducer, check, create, read_whole
-from tools.simulate.cluster import DIRECTORY, SimulatedCluster
+from tools.simulate.cluster import DIRECTORY, SimulatedCluster, services_of
 from tools.simulate.planting import Mutant, planted
 from tools.simulated_runtime.tripwire import Tripwire
 
@@ -95,8 +95,7 @@ def test_writes_need_a_second_copy_only_once_there_is_a_third_replica() -> None:
         await eventually(lambda: fewest_replicas(quorum.image.topics[TOPIC]) == 2)
         second.kill()
         await young.until_more_is_acknowledged()
-        assert young.first.node is not None and young.first.node.services is not None
-        services = young.first.node.services
+        services = services_of(young.first)
         assert [entry.value for entry in describe_growth_minimum(services.settings, quorum.image, TOPIC)] == ["1"]
         second.start()
         young.cluster.join().start()

@@ -19,10 +19,10 @@ from tests.node.alerts.staged import holding
 from tests.scenarios.busy_cluster import (
     patient_connections,  # noqa: F401
     play,
-    services_of,
 )
 from tools.harness.waiting import eventually
 from tools.simulate.clients import TOPIC, ClientLinks
+from tools.simulate.cluster import services_of
 from tools.simulate.firewalls import Firewalls
 
 GROUP, TRANSACTION = range(2)

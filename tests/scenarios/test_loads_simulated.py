@@ -37,7 +37,7 @@ from sprawl_protocol.records import Record, build_batch, records_of
 from tests.scenarios.operating import Operator
 from tests.simulated_cluster import run_cluster
 from tools.simulate.clients import TOPIC
-from tools.simulate.cluster import DIRECTORY, SimulatedCluster
+from tools.simulate.cluster import DIRECTORY, SimulatedCluster, services_of
 
 SIZE = 6000
 """Bytes that are produced a second; two followers fetch them."""
@@ -145,8 +145,7 @@ def test_the_controller_knows_what_all_carry_and_so_does_the_next() -> None:
                 await busiest(cluster, lambda load: load == 0.0)
         for number, member in cluster.members.items():
             if member.up and number != controller(cluster):
-                assert member.node is not None and member.node.services is not None
-                assert member.node.services.feature(IntelligenceFeature).load_monitor is not None
+                assert services_of(member).feature(IntelligenceFeature).load_monitor is not None
                 assert member.node.services.feature(IntelligenceFeature).load_monitor.outlook() is None, (
                     "only the controller looks ahead"
                 )
@@ -200,8 +199,7 @@ def test_a_node_alone_knows_its_load_after_a_restart_and_brings_it_into_a_cluste
         alone.restart()
         async with asyncio.timeout(20):  # its first own report takes a minute and more
             await busiest(cluster, lambda load: load > 0.5 * SIZE)
-        assert alone.node is not None and alone.node.services is not None
-        assert LOAD_TOPIC not in alone.node.services.image().topics
+        assert LOAD_TOPIC not in services_of(alone).image().topics
         load = asyncio.create_task(produce(operator))
         cluster.join().start()
         async with asyncio.timeout(300):

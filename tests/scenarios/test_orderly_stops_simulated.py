@@ -6,16 +6,16 @@ import asyncio
 
 import pytest
 
-from tests.scenarios.cluster_state import controller, parts_of
+from tests.scenarios.cluster_state import controller
 from tests.simulated_cluster import run_cluster
 from tools.simulate.clients import ClientLinks, create
-from tools.simulate.cluster import SimulatedCluster
+from tools.simulate.cluster import SimulatedCluster, services_of
 
 
 def test_two_of_four_nodes_that_stop_shortly_after_each_other_leave_a_controller() -> None:
     async def story(cluster: SimulatedCluster) -> None:
         leader = await controller(cluster)
-        quorum = parts_of(leader).quorum
+        quorum = services_of(leader).quorum
         while len(quorum.voters) < 3 or sum(each.active for each in quorum.image.brokers.values()) < 4:
             await asyncio.sleep(0.1)
         voters = quorum.voters.ids
@@ -38,12 +38,12 @@ def test_controllers_that_stop_as_soon_as_they_lead_leave_a_controller(seed: int
     """A new controller does not know yet which nodes have all metadata, and has to wait for their fetches."""
 
     async def story(cluster: SimulatedCluster) -> None:
-        quorum = parts_of(await controller(cluster)).quorum
+        quorum = services_of(await controller(cluster)).quorum
         while len(quorum.voters) < 3 or sum(each.active for each in quorum.image.brokers.values()) < 6:
             await asyncio.sleep(0.1)
         running = list(cluster.members.values())
         for _ in range(3):
-            while not (leaders := [each for each in running if parts_of(each).quorum.leading]):
+            while not (leaders := [each for each in running if services_of(each).quorum.leading]):
                 await asyncio.sleep(0.001)
             running.remove(leaders[0])
             assert leaders[0].node is not None
@@ -57,7 +57,7 @@ def test_controllers_that_stop_as_soon_as_they_lead_leave_a_controller(seed: int
 def test_the_controller_of_two_nodes_leaves_the_other_one_in_charge() -> None:
     async def story(cluster: SimulatedCluster) -> None:
         leader = await controller(cluster)
-        while sum(each.active for each in parts_of(leader).quorum.image.brokers.values()) < 2:
+        while sum(each.active for each in services_of(leader).quorum.image.brokers.values()) < 2:
             await asyncio.sleep(0.1)
         assert leader.node is not None
         leader.machine.run(leader.node.stop())

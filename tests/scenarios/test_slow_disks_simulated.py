@@ -10,10 +10,11 @@ from sprawl.cluster.controller.elections import Election, ElectionType, Reassign
 from sprawl.cluster.gossip.probation import FIRST_PROBATION
 from sprawl.cluster.metadata.image import ConfigKind
 from sprawl_protocol.errors import ErrorCode
-from tests.scenarios.busy_cluster import BusyCluster, play, services_of
+from tests.scenarios.busy_cluster import BusyCluster, play
 from tests.scenarios.busy_cluster import patient_connections as patient_connections
 from tools.harness.waiting import eventually
 from tools.simulate.clients import TOPIC, create
+from tools.simulate.cluster import services_of
 from tools.simulate.limping import hang, slow_down
 
 pytestmark = pytest.mark.long

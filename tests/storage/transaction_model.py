@@ -15,7 +15,7 @@ from sprawl.storage.log.log import Log
 from sprawl_protocol.records import Record, build_batch, headers, records_of
 from sprawl_protocol.transaction_markers import TransactionMarker, build_marker
 
-Seen = tuple[int, bytes, bytes | None]
+ConsumedRecord = tuple[int, bytes, bytes | None]
 """Offset, key, value."""
 
 
@@ -23,11 +23,13 @@ def marker(producer_id: int, epoch: int, *, commit: bool) -> bytearray:
     return build_marker(TransactionMarker(commit, coordinator_epoch=0), producer_id, epoch, timestamp_ms=1_000)
 
 
-def visible(batches: Iterable[bytes | bytearray | memoryview], aborted: Iterable[TransactionIndexEntry]) -> list[Seen]:
+def visible(
+    batches: Iterable[bytes | bytearray | memoryview], aborted: Iterable[TransactionIndexEntry]
+) -> list[ConsumedRecord]:
     """Returns the records that a read_committed application gets. `aborted`: the list that came with the batches."""
     coming = sorted(((each.first_offset, each.producer_id) for each in aborted), reverse=True)
     skipped: set[int] = set()
-    seen: list[Seen] = []
+    seen: list[ConsumedRecord] = []
     for buffer in batches:
         for position, header in headers(buffer):
             while coming and coming[-1][0] <= header.last_offset:
@@ -43,9 +45,9 @@ def visible(batches: Iterable[bytes | bytearray | memoryview], aborted: Iterable
     return seen
 
 
-async def read_committed(log: Log, until: int, max_bytes: int = 1_000) -> list[Seen]:
+async def read_committed(log: Log, until: int, max_bytes: int = 1_000) -> list[ConsumedRecord]:
     """Returns the log's records below `until`, the last stable offset, as an application gets them."""
-    seen: list[Seen] = []
+    seen: list[ConsumedRecord] = []
     offset = log.log_start_offset
     while offset < until:
         read = await log.reader.read(offset, max_bytes, until)
@@ -56,7 +58,7 @@ async def read_committed(log: Log, until: int, max_bytes: int = 1_000) -> list[S
     return seen
 
 
-def table(seen: Iterable[Seen]) -> dict[bytes, bytes]:
+def table(seen: Iterable[ConsumedRecord]) -> dict[bytes, bytes]:
     """Returns the newest value of each key, as an application reads a changelog."""
     found: dict[bytes, bytes] = {}
     for _, key, value in seen:
@@ -66,7 +68,9 @@ def table(seen: Iterable[Seen]) -> dict[bytes, bytes]:
     return found
 
 
-def check_compacted(before: Sequence[Seen], after: Sequence[Seen], until: int, surely: int | None = None) -> None:
+def check_compacted(
+    before: Sequence[ConsumedRecord], after: Sequence[ConsumedRecord], until: int, surely: int | None = None
+) -> None:
     """Checks that compaction up to `until` kept the newest record of each key, except tombstones, and added none.
 
     `surely`: only up to here all older records must be gone.

@@ -25,7 +25,6 @@ _SEIZE, _INTERRUPT = 0x4206, 0x4207
 """Requests of `ptrace` that halt one thread of a process, as a lock would."""
 _WALL = 0x40000000
 """Option of `waitpid` that includes threads of other processes."""
-_SILENT = [sys.executable, "-c", "import sys; print('{}', flush=True); sys.stdin.read()"]
 
 
 pytestmark = [

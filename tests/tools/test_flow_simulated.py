@@ -18,13 +18,12 @@ from sprawl.node.services import Services
 from tests.simulated_cluster import run_cluster
 from tools.simulate.__main__ import command_of, report
 from tools.simulate.catching import caught_by, revealing_world
-from tools.simulate.cluster import PORT, SimulatedCluster
+from tools.simulate.cluster import PORT, SimulatedCluster, services_of
 from tools.simulate.flow.broker_state import relay_queues, request_memory, tracked_relays
 from tools.simulate.flow.comparison import ClientMeasurement, ClientRole, regressions
 from tools.simulate.flow.mechanisms import MECHANISMS
 from tools.simulate.flow.progress import ProgressCheck, ProgressError
 from tools.simulate.mutants import MUTANTS
-from tools.simulate.pairs.stage import services_of
 from tools.simulate.pairs.users import VERSION, produce_request
 from tools.simulate.run import WorldOutcome, compose, simulate
 from tools.simulate.world import WorldPlan

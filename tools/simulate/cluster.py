@@ -153,6 +153,11 @@ class SimulatedMember:
             self.endings.append(str(problem))
 
 
+def services_of(member: SimulatedMember) -> Services:
+    assert member.node is not None and member.node.services is not None, f"{member.name} has not started"
+    return member.node.services
+
+
 class SimulatedCluster:
     def __init__(
         self,

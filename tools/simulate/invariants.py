@@ -47,7 +47,7 @@ from sprawl.storage.wal.write_ahead_replay import WAL_DIRECTORY
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.identifiers import uuid_of
 from sprawl_protocol.records import headers, records_of
-from tools.simulate.cluster import DIRECTORY, SimulatedCluster, SimulatedMember
+from tools.simulate.cluster import DIRECTORY, SimulatedCluster, SimulatedMember, services_of
 
 _MAX_READ_BYTES: Final = 1 << 22
 _MAX_VOTERS: Final = 3
@@ -129,9 +129,7 @@ class Invariants:
 
     def _check_quorum_state(self, member: SimulatedMember) -> None:
         """Checks that a node acts on its stored epoch and vote, and that a quorum epoch has one leader."""
-        assert member.node is not None
-        assert member.node.services is not None
-        replica = member.node.services.quorum._replica
+        replica = services_of(member).quorum._replica
         if not replica.started or replica._stopped:
             return
         assert isinstance(replica._state, DeferredState), "nodes store their state in a thread"
@@ -430,9 +428,7 @@ class Invariants:
         if not leaders:
             return "the quorum has no leader"
         for leader in leaders:
-            assert leader.node is not None
-            assert leader.node.services is not None
-            if (refusal := leader.node.services.quorum._proposals.rejection) is not None:
+            if (refusal := services_of(leader).quorum._proposals.rejection) is not None:
                 return f"the controller rejects changes: {refusal}"
             voters = leader.node.services.quorum.voters
             if len(voters) < wanted_size(len(self._cluster.members), _MAX_VOTERS):

@@ -163,13 +163,16 @@ class ConsumerReader(Reader):
                 continue
             assert answer.member_epoch > 0, "a client cannot go on with epoch 0"
             self.epoch = answer.member_epoch
-            if answer.assignment is not None:
-                topics = answer.assignment.topic_partitions
-                await self._follow(index for topic in topics for index in topic.partitions)
+            if (assigned := self._assigned(answer)) is not None:
+                await self._follow(assigned)
             await self._read()
         await self._ask(self._heartbeat(_LEAVING), 1)
 
-    def _heartbeat(self, epoch: int) -> ConsumerGroupHeartbeatRequest:
+    def _assigned(self, answer: Any) -> list[int] | None:
+        topics = None if answer.assignment is None else answer.assignment.topic_partitions
+        return None if topics is None else [index for topic in topics for index in topic.partitions]
+
+    def _heartbeat(self, epoch: int) -> Any:
         owned = [TopicPartitions(topic_id=self._topic_id, partitions=sorted(self.positions))]
         request = ConsumerGroupHeartbeatRequest(
             group_id=self._group_id,
@@ -182,27 +185,12 @@ class ConsumerReader(Reader):
         return request
 
 
-class StreamsReader(Reader):
+class StreamsReader(ConsumerReader):
     """A thread of a Kafka Streams application with `group.protocol=streams`, which keeps the state of its tasks."""
 
-    commit_version = 9
-
-    def __init__(self, *args: Any, member_id: str) -> None:
-        super().__init__(*args)
-        self.member_id = member_id
-
-    async def _run(self) -> None:
-        while not self._stopping:
-            answer = await self._ask(self._heartbeat(self.epoch), 1)
-            if answer.error_code:
-                self.epoch, self.positions = 0, {}
-                continue
-            assert answer.member_epoch > 0, "a client cannot go on with epoch 0"
-            self.epoch = answer.member_epoch
-            if answer.active_tasks is not None:
-                await self._follow(partition for each in answer.active_tasks for partition in each.partitions)
-            await self._read()
-        await self._ask(self._heartbeat(_LEAVING), 1)
+    def _assigned(self, answer: Any) -> list[int] | None:
+        tasks = answer.active_tasks
+        return None if tasks is None else [partition for each in tasks for partition in each.partitions]
 
     def _heartbeat(self, epoch: int) -> StreamsGroupHeartbeatRequest:
         tasks = TaskIds(subtopology_id="0", partitions=sorted(self.positions))

@@ -32,7 +32,7 @@ from sprawl.storage.files.volume import Volume
 from sprawl.storage.manager import LogManager, StorageSettings
 from sprawl_protocol.records import headers
 from tests import unguarded
-from tests.storage.transaction_model import Seen, visible
+from tests.storage.transaction_model import ConsumedRecord, visible
 from tools.simulate.objects import Bucket, InMemory
 
 TOPIC = UUID(int=42)
@@ -139,9 +139,9 @@ class TieredPartition:
         work = due(self.log, self.partition.last_stable_offset, self._runtime.clock.wall_ms())
         assert work is None or await cleaner.clean(work)
 
-    async def read_committed(self, reads: int = 3, max_bytes: int = 900) -> list[Seen]:
+    async def read_committed(self, reads: int = 3, max_bytes: int = 900) -> list[ConsumedRecord]:
         """Returns all records as an application gets them. Each fetch answer has the results of `reads` reads."""
-        seen: list[Seen] = []
+        seen: list[ConsumedRecord] = []
         offset, until = self.log.log_start_offset, self.partition.last_stable_offset
         while offset < until:
             begin, buffers, aborted = offset, [], {}

@@ -15,7 +15,7 @@ from sprawl_protocol.errors import ApiError
 from tests.simulated_cluster import run_cluster
 from tools.harness.waiting import eventually
 from tools.simulate.clients import ClientLinks, create
-from tools.simulate.cluster import DIRECTORY, SimulatedCluster, SimulatedMember
+from tools.simulate.cluster import DIRECTORY, SimulatedCluster, SimulatedMember, services_of
 from tools.simulated_runtime.disk import SimulatedDisk
 
 pytestmark = pytest.mark.long
@@ -31,8 +31,7 @@ HARMS: dict[str, Callable[[SimulatedDisk, str], None]] = {
 
 
 def quorum_of(member: SimulatedMember) -> MetadataQuorum:
-    assert member.node is not None and member.node.services is not None
-    return member.node.services.quorum
+    return services_of(member).quorum
 
 
 def files_of(member: SimulatedMember, suffix: str) -> list[str]:
@@ -49,8 +48,7 @@ async def has_all_topics(member: SimulatedMember) -> None:
 
 async def repaired_paths(member: SimulatedMember) -> list[str]:
     await asyncio.sleep(5)
-    assert member.node is not None and member.node.services is not None
-    return [event["path"] for event in await member.node.services.metadata.events.past(100) if "path" in event]
+    return [event["path"] for event in await services_of(member).metadata.events.past(100) if "path" in event]
 
 
 def run(story: Callable[[SimulatedCluster, SimulatedMember], Awaitable[None]], nodes: int = 1) -> None:

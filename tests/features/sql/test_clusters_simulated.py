@@ -17,7 +17,7 @@ from sprawl.node.services import Services
 from tests.features.tables.producing import produce
 from tests.simulated_cluster import run_cluster
 from tools.simulate.clients import TOPIC, ClientLinks, create
-from tools.simulate.cluster import SimulatedCluster
+from tools.simulate.cluster import SimulatedCluster, services_of
 
 
 def topics_of(services: Services) -> CallersTopics:
@@ -43,8 +43,7 @@ async def scenario(cluster: SimulatedCluster) -> None:
     leaders = await links.leaders(TOPIC)
     assert len(set(leaders.values())) == 3
     asked, lost = (next(each for at, each in cluster.members.items() if f"n{at}" == leaders[part]) for part in (0, 2))
-    assert asked.node is not None and asked.node.services is not None
-    assert await asked.machine.run(answered(asked.node.services)) == ([0, 1, 2], [])
+    assert await asked.machine.run(answered(services_of(asked))) == ([0, 1, 2], [])
     service, access = (
         await asked.machine.run(asked.node.services.feature(SqlFeature).service()),
         topics_of(asked.node.services),

@@ -38,7 +38,7 @@ from tests import unguarded
 from tests.features.tables.producing import produce
 from tests.simulated_cluster import run_cluster
 from tools.simulate.clients import TOPIC, ClientLinks, create
-from tools.simulate.cluster import SimulatedCluster
+from tools.simulate.cluster import SimulatedCluster, services_of
 from tools.simulate.objects import Bucket, Faulty, InMemory, StoreFaults
 from tools.simulate.planting import Mutant, planted
 from tools.simulate.tables import rows_of
@@ -106,8 +106,7 @@ async def queries_at_once(cluster: SimulatedCluster, store: ObjectStore, faults:
         await create(links, partitions=1, replicas=1, min_isr=1, settings={"sprawl.table.mode": "json"})
         await produce(links, 0, b'{"n": 1}')
         for each in cluster.up:
-            assert each.node is not None and each.node.services is not None
-            while TOPIC not in each.node.services.image().configs.get(ConfigKind.TOPIC, {}):
+            while TOPIC not in services_of(each).image().configs.get(ConfigKind.TOPIC, {}):
                 await asyncio.sleep(0.01)
             began = world.driver.runtime.clock.monotonic()
             await each.machine.run(_caught_up(each.node.services))

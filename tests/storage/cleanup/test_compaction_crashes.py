@@ -19,9 +19,8 @@ from sprawl.storage.log.segment_replacement import SegmentReplacement
 from sprawl.storage.manager import LogManager, StorageSettings
 from sprawl_protocol.records import Record, build_batch, headers, records_of
 from tests import unguarded
-from tests.storage.log.crashing import at_every_step
-from tools.simulated_runtime import SimulatedNode, Simulation
-from tools.simulated_runtime.node import NodeDownError
+from tests.storage.log.crashing import at_every_step, crash_and_check
+from tools.simulated_runtime import Simulation
 from tools.simulated_runtime.tripwire import Tripwire
 
 SETTINGS = StorageSettings(
@@ -124,33 +123,17 @@ async def check_contents(log: Log, book: Book) -> None:
         assert located is not None and located[0] == at
 
 
-def story(at: int, seed: int, power: bool) -> bool:
-    """Returns whether the node lived to the end of the story."""
+def story(at: int, power: bool) -> bool:
     book = Book()
-    with Simulation(seed) as world:
-        node = world.node("broker")
-        node.runtime.files.make_dirs("/data")
-        node.runtime.files.sync_dir("/")
-        wire = Tripwire(at, node.crash if power else node.kill)
-        world.run(lives(node, wire, book, power))
-    return not wire.tripped
-
-
-async def lives(node: SimulatedNode, wire: Tripwire, book: Book, power: bool) -> None:
-    try:
-        await node.run(live(wire.runtime(node.runtime), wire, book))
-    except NodeDownError:
-        assert wire.tripped
-    if not wire.tripped:
-        (node.crash if power else node.kill)()
-    node.boot()
-    await node.run(check(node.runtime, book, power))
+    return crash_and_check(
+        at, lambda runtime, wire: live(runtime, wire, book), lambda runtime: check(runtime, book, power), power=power
+    )
 
 
 @pytest.mark.long
 def test_log_recovers_from_a_crash_at_any_compaction_step() -> None:
     """Killed, or without power, in turns."""
-    steps = at_every_step(lambda at: story(at, at, power=at % 2 == 1))
+    steps = at_every_step(lambda at: story(at, power=at % 2 == 1))
     assert steps > 15, "the wire is stretched where nothing happens"
 
 

@@ -21,9 +21,7 @@ from sprawl.storage.manager import LogManager, StorageSettings
 from sprawl_protocol.records import BatchHeader, Record, build_batch, headers, read_header, stamp
 from sprawl_protocol.transaction_markers import TransactionMarker, build_marker
 from tests.storage.conftest import producer_facts
-from tests.storage.log.crashing import at_every_step
-from tools.simulated_runtime import SimulatedNode, Simulation
-from tools.simulated_runtime.node import NodeDownError
+from tests.storage.log.crashing import at_every_step, crash_and_check
 from tools.simulated_runtime.tripwire import Tripwire
 
 pytestmark = [pytest.mark.long, pytest.mark.cpu_bound]
@@ -250,35 +248,23 @@ async def check_time(log: Log, timestamp: int, batches: list[BatchHeader]) -> No
     assert due.base_offset <= found[0] <= due.last_offset
 
 
-def story(course: Course, at: int, seed: int, power: bool) -> bool:
-    """Returns whether the node lived to the end of the story."""
+def story(course: Course, at: int, power: bool) -> bool:
     book = Book()
-    with Simulation(seed) as world:
-        node = world.node("broker")
-        node.runtime.files.make_dirs("/data")
-        node.runtime.files.sync_dir("/")
-        wire = Tripwire(at, node.crash if power else node.kill, power=power)
-        world.run(lives(node, wire, book, course, power))
-    return not wire.tripped
-
-
-async def lives(node: SimulatedNode, wire: Tripwire, book: Book, course: Course, power: bool) -> None:
-    try:
-        await node.run(live(wire.runtime(node.runtime), wire, book, course))
-    except NodeDownError:
-        assert wire.tripped
-    if not wire.tripped:
-        (node.crash if power else node.kill)()
-    node.boot()
-    await node.run(check(node.runtime, book, course, power))
+    return crash_and_check(
+        at,
+        lambda runtime, wire: live(runtime, wire, book, course),
+        lambda runtime: check(runtime, book, course, power),
+        power=power,
+        counts_syncs=power,
+    )
 
 
 @pytest.mark.parametrize("course", COURSES, ids=lambda course: course.name)
 def test_log_recovers_from_a_kill_at_any_truncation_step(course: Course) -> None:
-    steps = at_every_step(lambda at: story(course, at, at, power=False))
+    steps = at_every_step(lambda at: story(course, at, power=False))
     assert steps > 20, "the wire is stretched where nothing happens"
 
 
 @pytest.mark.parametrize("course", COURSES, ids=lambda course: course.name)
 def test_log_recovers_from_a_power_failure_at_any_truncation_step(course: Course) -> None:
-    at_every_step(lambda at: story(course, at, at, power=True))
+    at_every_step(lambda at: story(course, at, power=True))

@@ -16,8 +16,7 @@ from sprawl.node.services import Services
 from sprawl.node.wiring.records_feature import RecordsFeature
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.framing import api_key_of
-from tools.simulate.cluster import SimulatedCluster, SimulatedMember
-from tools.simulate.pairs.stage import services_of
+from tools.simulate.cluster import SimulatedCluster, SimulatedMember, services_of
 
 
 @dataclass(frozen=True, slots=True)

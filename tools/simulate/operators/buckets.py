@@ -27,7 +27,7 @@ from sprawl.cluster.calls.node_calls import CallUser
 from sprawl.cluster.metadata.buckets import bucket_binding
 from sprawl_protocol.errors import ApiError
 from tools.history.ledger import HistoryError
-from tools.simulate.cluster import CLUSTER_ID, DIRECTORY, SimulatedMember
+from tools.simulate.cluster import CLUSTER_ID, DIRECTORY, SimulatedMember, services_of
 from tools.simulate.link_incidents import eventually
 from tools.simulate.objects import Bucket, InMemory
 from tools.simulate.operators.applications import INVOICES, LEDGER, ORDERS
@@ -315,9 +315,7 @@ async def order(world: OperatorWorld, action: str) -> BucketChange:
 async def _request_bucket_change(world: OperatorWorld, action: str) -> BucketChange:
     await world.until("all brokers are ready", lambda: all(member.ready for member in world.members))
     member = world.rng.choice(world.members)
-    assert member.node is not None, "it is ready"
-    assert member.node.services is not None, "it is ready"
-    carry_out = getattr(member.node.services.tiers, action)
+    carry_out = getattr(services_of(member).tiers, action)
     change: BucketChange = await member.machine.run(
         carry_out(CallUser(Principal(NODE, "1")), BucketOrder(execute=True))
     )

@@ -15,8 +15,9 @@ from sprawl.base.security.access import Operation
 from sprawl_protocol import messages
 from sprawl_protocol.asking import frame_request
 from sprawl_protocol.errors import ErrorCode
+from tools.simulate.cluster import services_of
 from tools.simulate.pairs.paused_consumers import BATCH_BYTES, TURN_BATCHES, FetchHabit, PausingConsumer
-from tools.simulate.pairs.stage import ANSWER_BYTES, REQUEST_BYTES, PairedStage, meanwhile, services_of
+from tools.simulate.pairs.stage import ANSWER_BYTES, REQUEST_BYTES, PairedStage, meanwhile
 from tools.simulate.pairs.users import VERSION, PairedUser, TopicPartition, fetch_request, produce_request
 
 Scene = Callable[[PairedStage, Random], Awaitable[None]]

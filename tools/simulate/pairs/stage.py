@@ -11,9 +11,8 @@ from typing import Any, Final, TypeVar
 
 from sprawl.base.runtime.tasks import cancel_all
 from sprawl.base.security.access import Operation, ResourceType
-from sprawl.node.services import Services
 from sprawl_protocol import messages
-from tools.simulate.cluster import PORT, SimulatedCluster, SimulatedMember
+from tools.simulate.cluster import PORT, SimulatedCluster, SimulatedMember, services_of
 from tools.simulate.pairs.users import PASSWORD, PairedUser, TopicPartition
 from tools.simulated_runtime import Simulation
 from tools.simulated_runtime.fabric import Bottleneck
@@ -48,11 +47,6 @@ class ClientNotes:
     """Each duration, and the slack by which `any` may exceed twice the duration with direct routing."""
     shares: dict[str, list[int]] = field(default_factory=dict)
     """The number of batches that a consumer has received from each partition."""
-
-
-def services_of(member: SimulatedMember) -> Services:
-    assert member.node is not None and member.node.services is not None, f"{member.name} has not started"
-    return member.node.services
 
 
 @asynccontextmanager

@@ -26,10 +26,9 @@ from sprawl_protocol.messages import (
     ReassignablePartition,
     ReassignableTopic,
 )
-from tools.simulate.cluster import SimulatedCluster, SimulatedMember
+from tools.simulate.cluster import SimulatedCluster, SimulatedMember, services_of
 from tools.simulate.links import names_of
 from tools.simulate.paces import ClientPace
-from tools.simulate.pairs.stage import services_of
 from tools.simulate.reading import read_numbers
 from tools.simulate.single_attempt import SingleAttemptProducer
 from tools.simulate.story import Story

@@ -21,10 +21,9 @@ from sprawl.cluster.controller.demotion import demoted_brokers
 from sprawl.cluster.gossip.digest import LinkFault
 from sprawl.cluster.gossip.probation import FIRST_PROBATION, LONGEST_PROBATION
 from sprawl.cluster.metadata.image import MetadataImage
-from sprawl.node.services import Services
 from tools.history.availability import RECOVERY_SECONDS
 from tools.history.availability_probes import TOPIC, AvailabilityProbes
-from tools.simulate.cluster import SimulatedCluster, SimulatedMember
+from tools.simulate.cluster import SimulatedCluster, SimulatedMember, services_of
 from tools.simulate.links import names_of
 from tools.simulate.machines import MachineLayout, members_by, until_spread
 from tools.simulate.paces import ClientPace
@@ -194,7 +193,7 @@ class NetworkStory(Story):
             link.syn_blocked = True
         await asyncio.sleep(5)
         for member in self._cluster.members.values():
-            await member.machine.run(_services(member).metadata.calls.ask(DISK, NoQuery()))
+            await member.machine.run(services_of(member).metadata.calls.ask(DISK, NoQuery()))
 
     # -- narrow links -----------------------------------------------------------------------------------------------
 
@@ -252,7 +251,7 @@ class NetworkStory(Story):
 
     async def _cut_controller_from_two_hosts(self) -> None:
         """Cuts the controller off from the two hosts with the fewest voters."""
-        voters = set(_services(self._cluster.members[self._image().controller_id]).quorum.voters.ids)
+        voters = set(services_of(self._cluster.members[self._image().controller_id]).quorum.voters.ids)
         others = [host for host in (self._victim, *self._other_hosts) if host is not self._controller_host]
         others.sort(key=lambda host: len(voters.intersection(_ids(host))))
         _set_blocked(self._both_ways(self._controller_host, [*others[0], *others[1]]), True)
@@ -351,7 +350,7 @@ class NetworkStory(Story):
     async def _check_healthy_at_end(self, failure: str) -> None:
         await asyncio.sleep(self._started_at + _FAULT_SECONDS - 1 - self._now())
         assert not (problem := self.stage.invariants.unhealthy_reason()), f"{failure}: {problem}"
-        links = _services(self._cluster.members[self._image().controller_id]).link_health.table.impaired()
+        links = services_of(self._cluster.members[self._image().controller_id]).link_health.table.impaired()
         assert not (down := [link.ends for link in links if LinkFault.DOWN in link.fault]), (
             f"{failure}: {down} are down"
         )
@@ -416,7 +415,7 @@ def _log_ends(members: Sequence[SimulatedMember]) -> dict[int, int]:
     """Returns the lowest log end offset of each partition of the probes' topic that these brokers have."""
     ends: dict[int, int] = {}
     for member in members:
-        services = _services(member)
+        services = services_of(member)
         for state in services.image().topics[TOPIC].partitions:
             if (partition := services.records.partitions.find(TOPIC, state.index)) is not None:
                 end = partition.log.log_end_offset
@@ -427,9 +426,3 @@ def _log_ends(members: Sequence[SimulatedMember]) -> dict[int, int]:
 def _set_blocked(links: Sequence[Link], is_blocked: bool) -> None:
     for link in links:
         link.tcp_blocked = link.udp_blocked = is_blocked
-
-
-def _services(member: SimulatedMember) -> Services:
-    assert member.node is not None
-    assert member.node.services is not None
-    return member.node.services

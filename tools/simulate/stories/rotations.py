@@ -19,10 +19,9 @@ from sprawl.cluster.metadata.link_settings import stored_link
 from sprawl.features.links.changes import create_link
 from sprawl.features.links.feature import LinksFeature
 from sprawl_protocol.messages import ApiVersionsRequest, ApiVersionsResponse
-from tools.simulate.cluster import CLUSTER_ID, DIRECTORY, PORT, SimulatedCluster, SimulatedMember
+from tools.simulate.cluster import CLUSTER_ID, DIRECTORY, PORT, SimulatedCluster, SimulatedMember, services_of
 from tools.simulate.links import names_of
 from tools.simulate.paces import ClientPace
-from tools.simulate.pairs.stage import services_of
 from tools.simulate.story import Story
 from tools.simulate.workload import ClientStage, RunningWorkloads
 from tools.simulate.workloads.streams_group import streams_settings

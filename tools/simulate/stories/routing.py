@@ -10,11 +10,11 @@ from typing import Final
 
 from sprawl.base.wire.sasl import Credentials
 from tools.simulate.clients import NamesWithLogin
-from tools.simulate.cluster import SimulatedMember
+from tools.simulate.cluster import SimulatedMember, services_of
 from tools.simulate.links import names_of
 from tools.simulate.paces import ClientPace
 from tools.simulate.pairs.scenes import FAULTS, LOADS
-from tools.simulate.pairs.stage import PairedStage, services_of
+from tools.simulate.pairs.stage import PairedStage
 from tools.simulate.pairs.users import PASSWORD
 from tools.simulate.story import Story
 from tools.simulate.workload import ClientStage, RunningWorkloads

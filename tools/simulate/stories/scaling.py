@@ -15,10 +15,9 @@ from sprawl.base.wire.client import ClientError
 from sprawl.cluster.controller.brokers import weight_of
 from sprawl.cluster.metadata.image import ConfigKind, MetadataImage
 from sprawl_protocol.errors import ApiError
-from tools.simulate.cluster import SimulatedCluster, SimulatedMember
+from tools.simulate.cluster import SimulatedCluster, SimulatedMember, services_of
 from tools.simulate.links import names_of
 from tools.simulate.paces import ClientPace
-from tools.simulate.pairs.stage import services_of
 from tools.simulate.stories.rotations import RotationStory
 from tools.simulate.workload import ClientStage, RunningWorkloads
 from tools.simulate.workloads.streams_group import streams_settings

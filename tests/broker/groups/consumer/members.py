@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field, replace
+from typing import Any
 from uuid import UUID
 
 from sprawl.broker.groups.consumer.group import ConsumerGroup
@@ -121,8 +122,8 @@ class Member:
         self.epoch, self.owned, self.assigned = JOIN_EPOCH, frozenset(), frozenset()
 
 
-def run_until_stable(members: Collection[Member], rounds: int = 12) -> None:
-    """Heartbeats of all members until nothing changes."""
+def run_until_stable(members: Collection[Any], rounds: int = 12) -> None:
+    """Sends the heartbeats of all members, or of all stream threads, until nothing changes."""
     for _ in range(rounds):
         for member in members:
             member.beat()

@@ -12,15 +12,10 @@ from sprawl.broker.groups.consumer.members import (
 )
 from sprawl.broker.groups.coordinator.coordinator_shard import OffsetReader
 from sprawl_protocol.errors import ApiError, ErrorCode
+from tests.api_errors import refusal_of
 from tests.broker.groups.consumer.coordinator import Consumers, member_of
 from tests.broker.groups.consumer.members import image_of
 from tests.broker.groups.fakes import GROUP, FakeLog, on_virtual_time, settle
-
-
-async def refusal_of(waiting: object) -> ErrorCode:
-    with pytest.raises(ApiError) as refused:
-        await waiting  # type: ignore[misc]
-    return refused.value.code
 
 
 @on_virtual_time

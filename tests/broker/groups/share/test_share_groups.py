@@ -13,6 +13,7 @@ from sprawl.broker.groups.consumer.members import JOIN_EPOCH, LEAVE_EPOCH, Consu
 from sprawl.broker.groups.share.members import ShareHeartbeat, ShareHeartbeatResult
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl_protocol.errors import ApiError, ErrorCode
+from tests.api_errors import refusal_of
 from tests.broker.groups.consumer.members import at, image_of
 from tests.broker.groups.fakes import GROUP, QUICK, Coordinating, FakeLog, on_virtual_time, settle
 from tests.broker.groups.settings import DEFAULTS
@@ -32,12 +33,6 @@ class Sharers(Coordinating):
         chosen = topics or (("t",) if epoch == JOIN_EPOCH else None)
         beat = ShareHeartbeat(member_id, epoch, "client", "/127.0.0.1", None, chosen and frozenset(chosen))
         return await self.coordinator.share_heartbeat(GROUP, beat)
-
-
-async def refusal_of(waiting: object) -> ErrorCode:
-    with pytest.raises(ApiError) as refused:
-        await waiting  # type: ignore[misc]
-    return refused.value.code
 
 
 def all_of(topic: str, image: MetadataImage = IMAGE) -> Partitions:

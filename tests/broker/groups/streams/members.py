@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
 from dataclasses import dataclass, field, replace
 
 from sprawl.broker.groups.consumer.members import JOIN_EPOCH, LEAVE_EPOCH
-from sprawl.broker.groups.requests import Instant
 from sprawl.broker.groups.streams.group import StreamsGroup
 from sprawl.broker.groups.streams.members import StreamsGroupSettings, StreamsHeartbeat, StreamsHeartbeatResult
 from sprawl.broker.groups.streams.state import StreamsGroupState
@@ -20,7 +18,7 @@ from sprawl.broker.groups.streams.topology import (
 )
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl_protocol.errors import ApiError, ErrorCode
-from tests.broker.groups.consumer.members import image_of
+from tests.broker.groups.consumer.members import Coordinated, image_of
 from tests.broker.groups.settings import DEFAULTS
 
 SETTINGS = replace(DEFAULTS.streams, assignment_interval_ms=0, initial_delay_ms=0)
@@ -29,8 +27,8 @@ COUNTING = StreamsTopology(0, (StreamsSubtopology("0", ("in",), changelogs=(Inte
 IMAGE = image_of({"in": 4, "app-count-changelog": 4})
 
 
-class Application:
-    """A group whose decisions are kept at once, with a clock that tests move."""
+class Application(Coordinated):
+    """A streams group with its topology."""
 
     def __init__(
         self,
@@ -38,28 +36,9 @@ class Application:
         settings: StreamsGroupSettings = SETTINGS,
         topology: StreamsTopology = COUNTING,
     ) -> None:
-        self.image = image
+        super().__init__(image)
         self.topology = topology
         self.group = StreamsGroup.of(StreamsGroupState("g"), settings)
-        self.now = Instant(0.0, 1_000_000)
-
-    def later(self, ms: int) -> None:
-        self.now = Instant(self.now.monotonic_ms + ms, self.now.wall_ms + ms)
-        self.decide(lambda draft: draft.membership.expire(self.now, self.image))
-
-    def beat(self, beat: StreamsHeartbeat) -> StreamsHeartbeatResult:
-        """Raises `ApiError`."""
-        quiet = self.group.respond_if_unchanged(beat, self.now, self.image)
-        if quiet is not None:
-            return quiet
-        answers: list[StreamsHeartbeatResult] = []
-        self.decide(lambda draft: answers.append(draft.heartbeat(beat, self.now, self.image)))
-        return answers[0]
-
-    def decide(self, decision: Callable[[StreamsGroup], None]) -> None:
-        draft = self.group.draft()
-        decision(draft)
-        self.group = draft
 
 
 @dataclass
@@ -128,11 +107,3 @@ class StreamThread:
     def leave(self) -> None:
         self.application.beat(StreamsHeartbeat(self.member_id, LEAVE_EPOCH, "client", "", instance_id=self.instance_id))
         self.epoch, self.owned, self.assigned = JOIN_EPOCH, NO_TASKS, NO_TASKS
-
-
-def run_until_stable(members: Collection[StreamThread], rounds: int = 12) -> None:
-    """Heartbeats of all members until nothing changes."""
-    for _ in range(rounds):
-        for member in members:
-            member.beat()
-            member.settle()

@@ -22,8 +22,8 @@ from sprawl.broker.groups.streams.topology import (
 )
 from sprawl.cluster.metadata.image import CLUSTER_WIDE, ConfigKind, StoredSettings
 from sprawl_protocol.errors import ApiError, ErrorCode
-from tests.broker.groups.consumer.members import image_of
-from tests.broker.groups.streams.members import COUNTING, IMAGE, SETTINGS, Application, StreamThread, run_until_stable
+from tests.broker.groups.consumer.members import image_of, run_until_stable
+from tests.broker.groups.streams.members import COUNTING, IMAGE, SETTINGS, Application, StreamThread
 
 
 def tasks(*partitions: int) -> TaskIds:

@@ -5,8 +5,6 @@ from __future__ import annotations
 import asyncio
 from dataclasses import replace
 
-import pytest
-
 from sprawl.broker.groups.consumer.members import JOIN_EPOCH, LEAVE_EPOCH
 from sprawl.broker.groups.coordinator.coordinator_shard import OffsetReader
 from sprawl.broker.groups.offsets import TopicNamePartition
@@ -14,7 +12,7 @@ from sprawl.broker.groups.requests import JoinResult
 from sprawl.broker.groups.streams.members import StreamsHeartbeat, StreamsHeartbeatResult
 from sprawl.broker.groups.streams.topology import NO_TASKS
 from sprawl_protocol.errors import ApiError, ErrorCode
-from tests.api_errors import raises_code
+from tests.api_errors import raises_code, refusal_of
 from tests.broker.groups.consumer.members import image_of
 from tests.broker.groups.fakes import GROUP, QUICK, Coordinating, FakeLog, on_virtual_time, settle
 from tests.broker.groups.streams.members import COUNTING, IMAGE, SETTINGS
@@ -37,12 +35,6 @@ class Streaming(Coordinating):
                 client_tags=(),
             )
         return await self.coordinator.streams_heartbeat(GROUP, beat)
-
-
-async def refusal_of(waiting: object) -> ErrorCode:
-    with pytest.raises(ApiError) as refused:
-        await waiting  # type: ignore[misc]
-    return refused.value.code
 
 
 @on_virtual_time
