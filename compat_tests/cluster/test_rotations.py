@@ -14,9 +14,9 @@ import pytest
 from confluent_kafka import KafkaError, Producer
 
 from tools.harness.certificates import Authority
+from tools.harness.cluster import SPRAWL_ADMIN, RealCluster, RealNode, bootstrap_of
 from tools.harness.load import VerifiedLoad
 from tools.harness.ports import leased_port
-from tools.harness.cluster import SPRAWL_ADMIN, RealCluster, RealNode, bootstrap_of
 from tools.harness.waiting import until
 
 pytestmark = pytest.mark.long

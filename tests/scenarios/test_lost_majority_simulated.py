@@ -320,10 +320,10 @@ def test_topic_that_a_stale_survivor_lacks_needs_accept_loss_and_stays_until_its
         await eventually(lambda: len(seen.acknowledged) > 25)
         await disaster.stop_producers()
         disaster.lose_all_but(disaster.survivor)
-        tier.go_away()
+        tier.begin_outage()
         with pytest.raises(RecoveryRefusedError, match="the bucket cannot be read"):
             await disaster.command()
-        tier.come_back()
+        tier.end_outage()
         with pytest.raises(RecoveryRefusedError, match=r"loses these topics .*: late.*cluster restore"):
             await disaster.command()
         store = await tier.open("", runtime)

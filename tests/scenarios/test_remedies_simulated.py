@@ -252,9 +252,9 @@ def test_manifest_has_the_outcome_of_a_transaction_whose_marker_is_lost(commit):
         marker = partition.log.log_end_offset
         await writer.end(commit=commit)
         await until(lambda: partition.unified_log.remote_log.end_offset == marker)
-        scene.tier.go_away()
+        scene.tier.begin_outage()
         await scene.members[1].stop()
-        scene.tier.come_back()
+        scene.tier.end_outage()
         for path in (scene.segments(1)[-1], f"{DIRECTORY}/{INDEX_DIRECTORY}"):
             scene.disk(1).delete(path)
         await scene.start(1)

@@ -85,11 +85,11 @@ def test_damaged_replica_with_the_most_records_becomes_the_awaited_one(monkeypat
 
 def test_tiered_partition_stays_offline_while_the_bucket_is_unreachable(monkeypatch):
     async def steps(story):
-        story.stage.cluster.tier.go_away()
+        story.stage.cluster.tier.begin_outage()
         result = await request_election(story)
         assert (result.error_code, story.state.leader) == (ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE, -1)
         assert "cloud tier" in result.error_message
-        story.stage.cluster.tier.come_back()
+        story.stage.cluster.tier.end_outage()
 
     play(monkeypatch, "tier", steps)
 

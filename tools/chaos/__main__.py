@@ -50,7 +50,7 @@ def main(
     if not isolated and not loopback:
         obstacle = isolation.obstacle()
         if not obstacle:
-            raise typer.Exit(isolation.again_inside("tools.chaos", sys.argv[1:]))
+            raise typer.Exit(isolation.run_in_namespaces("tools.chaos", sys.argv[1:]))
         console.print(
             f"left out: full disks, and relays on the loopback device are the network, for {obstacle}", highlight=False
         )

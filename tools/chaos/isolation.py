@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Final
 
 CLONE_NEWNET: Final = 0x40000000
-_INSIDE: Final = "CHAOS_OF_SPRAWL_INSIDE"
+_INSIDE_VARIABLE: Final = "CHAOS_OF_SPRAWL_INSIDE"
 _TUN: Final = Path("/dev/net/tun")
 _TUNSETIFF: Final = 0x400454CA
 _IFF_TUN: Final = 0x0001
@@ -27,7 +27,7 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 def inside() -> bool:
     """Returns True if this process runs in namespaces of its own."""
-    return os.environ.get(_INSIDE) == "1"
+    return os.environ.get(_INSIDE_VARIABLE) == "1"
 
 
 def obstacle() -> str:
@@ -48,10 +48,10 @@ def obstacle() -> str:
     return ""
 
 
-def again_inside(module: str, arguments: list[str]) -> int:
+def run_in_namespaces(module: str, arguments: list[str]) -> int:
     """Runs `python -m module` in new namespaces, and returns its exit code."""
     command = [*_unshare(), sys.executable, "-m", module, *arguments]
-    child = subprocess.Popen(command, env={**os.environ, _INSIDE: "1"}, start_new_session=True)
+    child = subprocess.Popen(command, env={**os.environ, _INSIDE_VARIABLE: "1"}, start_new_session=True)
 
     def forward_signal(number: int, _: object) -> None:
         with suppress(ProcessLookupError):

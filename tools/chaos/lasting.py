@@ -344,7 +344,7 @@ def main(
     if not isolation.inside():
         if obstacle := isolation.obstacle():
             raise typer.BadParameter(f"this trial cannot run here: {obstacle}")
-        raise typer.Exit(isolation.again_inside("tools.chaos.lasting", sys.argv[1:]))
+        raise typer.Exit(isolation.run_in_namespaces("tools.chaos.lasting", sys.argv[1:]))
 
     layout = [
         range(first, first + brokers_per_host) for first in range(1, hosts * brokers_per_host + 1, brokers_per_host)

@@ -37,8 +37,8 @@ from tools.harness.server import UnavailableError
 _SETTINGS: Final = {"log.cleaner.backoff.ms": "500", "log.retention.check.interval.ms": "2000"}
 _IN_THE_RECOVERY: Final = 0.33
 _RECORDS_BETWEEN_CUTS: Final = 400
-_PATIENCE_SECONDS: Final = 180.0
-_ALARMING: Final = re.compile(r"damage|Traceback|records may be missing")
+_TIMEOUT_SECONDS: Final = 180.0
+_ALARMING_LOG_LINE: Final = re.compile(r"damage|Traceback|records may be missing")
 _WITHOUT_POWER: Final = re.compile(r"Read-only file system|Input/output error|key-value store .*: File exists")
 """Errors that a broker may log in the moment between the loss of its disk and its own end."""
 
@@ -114,7 +114,7 @@ class PowerTrial:
         for node in self._cluster.nodes:
             lines = node.log_path.read_text(errors="replace").splitlines()
             self.counts["compactions"] += sum("compacted up to" in line for line in lines)
-            alarms = [line for line in lines if _ALARMING.search(line) and not _WITHOUT_POWER.search(line)]
+            alarms = [line for line in lines if _ALARMING_LOG_LINE.search(line) and not _WITHOUT_POWER.search(line)]
             problems += [f"node {node.number}: {line}" for line in alarms[:3]]
             if self._variant.has_small_wal:
                 waits = sum(small_wal.ROTATION_WAIT in line for line in lines)
@@ -126,8 +126,8 @@ class PowerTrial:
     def _until_progress(self) -> None:
         load = self._load
         records, commits = load.records + _RECORDS_BETWEEN_CUTS, load.commits + 1
-        if not _until(lambda: load.records >= records and load.commits >= commits, _PATIENCE_SECONDS):
-            raise NodeError(f"producers made no progress in {_PATIENCE_SECONDS:.0f} s")
+        if not _until(lambda: load.records >= records and load.commits >= commits, _TIMEOUT_SECONDS):
+            raise NodeError(f"producers made no progress in {_TIMEOUT_SECONDS:.0f} s")
         time.sleep(self._rng.choices((0, 3, 35), (12, 7, 1))[0] * self._rng.random())
 
     def _round(self) -> None:
@@ -148,7 +148,7 @@ class PowerTrial:
         for node in struck:
             node.start()
         for node in nodes:
-            if not _until(lambda node=node: not node.running or node.ready(), _PATIENCE_SECONDS) or not node.running:
+            if not _until(lambda node=node: not node.running or node.ready(), _TIMEOUT_SECONDS) or not node.running:
                 raise NodeError(f"node {node.number} is not ready; its log is {node.log_path}")
 
     def _cut(self, nodes: Sequence[ChaosNode], flushes: int, *, seconds: float) -> None:
@@ -212,7 +212,7 @@ def main(
     if not isolation.inside():
         if obstacle := _obstacle(file_system):
             raise typer.BadParameter(f"power cuts are not possible: {obstacle}")
-        raise typer.Exit(isolation.again_inside("tools.chaos.power", sys.argv[1:]))
+        raise typer.Exit(isolation.run_in_namespaces("tools.chaos.power", sys.argv[1:]))
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
     subprocess.run(["mount", "--make-rshared", "/"], check=True)  # so that an unmount reaches the nodes' namespaces
     directory = Path(tempfile.mkdtemp(prefix="sprawl-power-"))

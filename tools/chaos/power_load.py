@@ -24,14 +24,14 @@ _TOPIC_SETTINGS: Final = {
     "compacted": {"cleanup.policy": "compact", "segment.ms": "3000", "min.cleanable.dirty.ratio": "0.001"},
     "ledger": {"segment.ms": "20000", "retention.ms": "-1"},
 }
-_LARGE: Final = 0.002
+_LARGE_RECORD_RATE: Final = 0.002
 """Share of the records that are too large for the write-ahead log."""
 _REPEATED_KEYS: Final = 0.3
-_ABORTED: Final = 0.2
+_ABORT_RATE: Final = 0.2
 _FLUSH_SECONDS: Final = (0.5, 3.0, 20.0)
 """The timeouts after which a transaction with unacknowledged records is aborted."""
-_PATIENCE_SECONDS: Final = 600
-_EXAMPLES: Final = 5
+_TIMEOUT_SECONDS: Final = 600
+_MAX_EXAMPLES: Final = 5
 
 
 class PowerLoad:
@@ -84,7 +84,7 @@ class PowerLoad:
 
     def _produce(self) -> None:
         rng = random.Random(f"records {self._seed}")
-        wait_limit = {"message.timeout.ms": _PATIENCE_SECONDS * 1000}
+        wait_limit = {"message.timeout.ms": _TIMEOUT_SECONDS * 1000}
         settings = self._settings | wait_limit | {"enable.idempotence": True}
         producers = [Producer(settings) for _ in range(self._producer_count)]
 
@@ -95,7 +95,7 @@ class PowerLoad:
                 number = next(numbers)
                 topic = rng.choice(("plain", "plain", "compacted"))
                 key = b"%d" % (rng.randint(max(number - 500, 0), number) if rng.random() < _REPEATED_KEYS else number)
-                size = rng.randrange(66_000, 90_000) if rng.random() < _LARGE else rng.randrange(20, 400)
+                size = rng.randrange(66_000, 90_000) if rng.random() < _LARGE_RECORD_RATE else rng.randrange(20, 400)
                 partition = int(key) % self._partitions[topic]
                 producer = producers[partition % len(producers)]  # one per partition, which defines the order
                 self._histories[topic].send(producer, partition, key=key, size=size)
@@ -103,7 +103,7 @@ class PowerLoad:
                 producer.poll(0)
 
         for producer in producers:
-            producer.flush(_PATIENCE_SECONDS)
+            producer.flush(_TIMEOUT_SECONDS)
 
     def _transact(self) -> None:
         rng = random.Random(f"transactions {self._seed}")
@@ -126,7 +126,7 @@ class PowerLoad:
         producer.begin_transaction()
         for partition in partitions:
             producer.produce("ledger", b"%d" % number, partition=partition)
-        if producer.flush(rng.choice(_FLUSH_SECONDS)) or rng.random() < _ABORTED:
+        if producer.flush(rng.choice(_FLUSH_SECONDS)) or rng.random() < _ABORT_RATE:
             producer.abort_transaction(60)
             return
         self._transactions.request_commit(number)
@@ -145,7 +145,7 @@ class PowerLoad:
         for thread in self._threads:
             thread.join()
         self._transactional_producer()  # ends an open transaction
-        problems = self._failures[:_EXAMPLES]
+        problems = self._failures[:_MAX_EXAMPLES]
         for topic, history in self._histories.items():
             problems += history.problems(read_topic(self._bootstrap, topic, history.partitions))
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from struct import Struct
 
-_HEAD = Struct(">qi")
+_BATCH_PREFIX = Struct(">qi")
 """A batch's base offset, and the length of the rest."""
 
 
@@ -105,9 +105,9 @@ def batches(partition: Path) -> Iterator[ReplicaBatch]:
     for segment in sorted(partition.glob("*.log")):
         content = segment.read_bytes()
         position = 0
-        while position + _HEAD.size <= len(content):
-            offset, length = _HEAD.unpack_from(content, position)
-            end = position + _HEAD.size + length
+        while position + _BATCH_PREFIX.size <= len(content):
+            offset, length = _BATCH_PREFIX.unpack_from(content, position)
+            end = position + _BATCH_PREFIX.size + length
             if length <= 0 or end > len(content):
                 break
             yield ReplicaBatch(offset, content[position:end], segment, position)

@@ -15,8 +15,8 @@ from rich.text import Text
 from tools.chaos.course import Run
 from tools.chaos.nodes import ChaosNode
 
-_EVERY: Final = 0.5
-_PLAIN_EVERY: Final = 10.0
+_REFRESH_SECONDS: Final = 0.5
+_PLAIN_REFRESH_SECONDS: Final = 10.0
 
 
 class Screen:
@@ -41,12 +41,12 @@ class Screen:
 
     def _show(self) -> None:
         if not self._console.is_terminal:
-            while not self._end.wait(_PLAIN_EVERY):
+            while not self._end.wait(_PLAIN_REFRESH_SECONDS):
                 self._measure()
                 self._console.print(self._line(), highlight=False, soft_wrap=True)
             return
         with Live(console=self._console, auto_refresh=False) as live:
-            while not self._end.wait(_EVERY):
+            while not self._end.wait(_REFRESH_SECONDS):
                 self._measure()
                 live.update(self._picture(), refresh=True)
 

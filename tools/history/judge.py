@@ -127,7 +127,7 @@ class _ObservedLogs:
         )
 
     def remaining_offsets(self, partition: int, value: int) -> list[int]:
-        """Returns the offsets at which a record was read, except those at which the final reader found nothing."""
+        """Returns the offsets at which a record was read, and at which the final reader still found a record."""
         return [offset for offset in self.offsets.get((partition, value), ()) if not self._is_gone(partition, offset)]
 
     def is_compacted_away(self, partition: int, value: int) -> bool:

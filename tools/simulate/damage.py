@@ -76,7 +76,7 @@ class DiskDamage:
             await asyncio.sleep(_POLL_SECONDS)
         return False
 
-    def frail(self, member: SimulatedMember) -> bool:
+    def has_flipped_bits(self, member: SimulatedMember) -> bool:
         """Returns True if the node has unrepaired bit flips, and therefore must not lose power.
 
         Past the last checkpoint, recovery from a power failure cannot distinguish a flipped bit from a torn write, and

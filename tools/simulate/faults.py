@@ -245,7 +245,7 @@ class Nemesis:
 
     def damaged(self, member: SimulatedMember) -> bool:
         """Returns True if the node has flipped bits that are not repaired yet."""
-        return self._damage.frail(member)
+        return self._damage.has_flipped_bits(member)
 
     def attend(self) -> None:
         """Replaces the disk of a node that cannot recover by itself, as an operator would."""
@@ -321,7 +321,9 @@ class Nemesis:
         return bool(victims and gone)
 
     def _power_off(self, members: Sequence[SimulatedMember]) -> list[SimulatedMember]:
-        victims = [each for each in members if each.machine.up and not each.held and not self._damage.frail(each)]
+        victims = [
+            each for each in members if each.machine.up and not each.held and not self._damage.has_flipped_bits(each)
+        ]
         for member in victims:
             member.crash()
         return victims
@@ -528,18 +530,18 @@ class Nemesis:
         tier = self._cluster.tier
         if tier is None:
             return False
-        tier.go_away()
+        tier.begin_outage()
         await asyncio.sleep(length)
-        tier.come_back()
+        tier.end_outage()
         return True
 
     async def _store_bad(self, rng: random.Random, length: float) -> bool:
         tier = self._cluster.tier
         if tier is None:
             return False
-        tier.fail_now_and_then(rng)
+        tier.fail_intermittently(rng)
         await asyncio.sleep(length)
-        tier.work_again()
+        tier.end_transient_faults()
         return True
 
     async def _store_cut(self, rng: random.Random, length: float) -> bool:
@@ -549,7 +551,7 @@ class Nemesis:
             return False
         tier.cut_off(self._choose_victim(rng).name)
         await asyncio.sleep(length)
-        tier.work_again()
+        tier.end_transient_faults()
         return True
 
     async def _caches_lost(self, rng: random.Random, length: float) -> bool:

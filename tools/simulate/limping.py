@@ -30,7 +30,7 @@ from tools.simulate.cluster import SimulatedCluster, SimulatedMember
 from tools.simulate.invariants import InvariantError, Invariants
 from tools.simulate.workload import RECORDS
 
-LEAST_SECONDS: Final = 45.0
+MIN_SECONDS: Final = 45.0
 """The minimum duration of a world with slow disks."""
 RETURN_SECONDS: Final = LONGEST_PROBATION + 60.0
 _DEMOTION_SECONDS: Final = 20.0

@@ -38,7 +38,7 @@ from tools.simulate.transactions import TransactionWriter
 T = TypeVar("T")
 R = TypeVar("R", bound=Response)
 _WAIT_LIMIT_SECONDS: Final = 120.0
-LOOKS: Final = 16.0
+THREE_POLLS_SECONDS: Final = 16.0
 """Seconds in which a link polls the source three times."""
 _EVENTS: Final = "__sprawl_events"
 
@@ -139,7 +139,7 @@ class LinkIncidents:
         await copy_group.commit(end - 1)
         await asyncio.sleep(self._rng.uniform(0, 6))
         await copy_group.beat(-1)
-        await asyncio.sleep(LOOKS)
+        await asyncio.sleep(THREE_POLLS_SECONDS)
         assert await copy_group.offset() == end - 1, "the source's offset has replaced that of the group's member"
 
     async def recreate_topic(self, partitions: int) -> None:
@@ -149,7 +149,7 @@ class LinkIncidents:
         await (await self._at_source.any()).request(request, expect=DeleteTopicsResponse)
         await create(self._at_source, partitions=partitions, replicas=3, min_isr=1)
         await self._write()
-        await asyncio.sleep(LOOKS)
+        await asyncio.sleep(THREE_POLLS_SECONDS)
         assert (await order_until_done(self._copy, "describe"))["topics"][TOPIC], "the mirror has not stopped"
         await eventually("the same copy", lambda: log_bounds(self._at_copy, TOPIC, 0), lambda found: found == before)
         await order_until_done(self._copy, "refresh", topics=[TOPIC])

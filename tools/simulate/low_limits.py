@@ -42,7 +42,7 @@ class LowLimits:
             patch.dict(settings._FIXED_ATTRIBUTES, segment_ms=2000),  # only closed segments are compacted
             patch.multiple(copier, _FREE_SECONDS=3.0, _MOVED_AFTER_MS=2000),
             patch.object(node, "WAL_SEGMENT_BYTES", self.snapshot_bytes),
-            patch.object(copy_plan, "_SPARSE", 2),
+            patch.object(copy_plan, "_SPARSE_RATIO", 2),
             patch.object(delay_index, "_BLOCK", 4),
         ):
             yield

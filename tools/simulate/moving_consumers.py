@@ -13,7 +13,7 @@ from typing import Final
 from sprawl_protocol.messages import ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse
 from tools.simulate.clients import ClientLinks, create
 from tools.simulate.cluster import SimulatedCluster
-from tools.simulate.link_incidents import LOOKS, eventually
+from tools.simulate.link_incidents import THREE_POLLS_SECONDS, eventually
 from tools.simulate.links import clients_of, log_bounds, names_of, order_until_done, send
 from tools.simulate.transactions import (
     TransactionError,
@@ -48,7 +48,7 @@ class MovingShareGroup:
     async def run(self) -> None:
         for side in self._sides:
             await self._read_at(side)
-            await asyncio.sleep(LOOKS)
+            await asyncio.sleep(THREE_POLLS_SECONDS)
 
     async def _read_at(self, side: SimulatedCluster) -> None:
         """Consumes from one cluster until the group has received new records and has skipped none."""
@@ -104,7 +104,7 @@ class MovingApplication:
         await eventually("the copied offset", partial(self._offset_at, at_copy), lambda offset: offset == done)
         await order_until_done(self._copy, "promote", topics=[_INPUT, _OUTPUT], quiet=0, plan=False)
         await self._work_at(self._copy, at_copy)
-        await asyncio.sleep(LOOKS)
+        await asyncio.sleep(THREE_POLLS_SECONDS)
         await order_until_done(self._copy, "return", topics=[_INPUT], plan=False)
         await self._work_at(self._source, at_source)
 

@@ -58,11 +58,11 @@ class SimulatedTier:
     def faulty(self, bucket: Bucket, runtime: Runtime) -> Backend:
         return Faulty(InMemory(bucket, runtime), self._faults, runtime)
 
-    def go_away(self) -> None:
+    def begin_outage(self) -> None:
         self._outages += 1
         self._faults.down = True
 
-    def come_back(self) -> None:
+    def end_outage(self) -> None:
         self._outages -= 1
         self._faults.down = self._outages > 0
 
@@ -70,14 +70,14 @@ class SimulatedTier:
         """Makes the store unreachable for one node."""
         self._faults.cut_off = node
 
-    def fail_now_and_then(self, rng: random.Random) -> None:
+    def fail_intermittently(self, rng: random.Random) -> None:
         """Injects every kind of failure of a store."""
         faults, share = self._faults, rng.choice([0.02, 0.1, 0.3])
         faults.unavailable = faults.lost_answers = faults.late = share / 2
         faults.late_seconds = rng.choice([5.0, 60.0])
         faults.truncated = faults.flipped = faults.lost_deletes = faults.stale_lists = faults.slow = share
 
-    def work_again(self) -> None:
+    def end_transient_faults(self) -> None:
         """Ends all faults except outages."""
         self._faults.heal()
         self._faults.down = self._outages > 0

@@ -365,7 +365,9 @@ class _LogWorld:
         self._recovered_boot = runtime.boot_id
         self._has_damage = False
         self._has_started = True
-        (fault,) = rng.choices((None, self._fill_slowly, self._fill_at_once, self._fail_sync), self._fault_weights)
+        (fault,) = rng.choices(
+            (None, self._fill_slowly, self._fill_disk_during_writes, self._fail_sync), self._fault_weights
+        )
         only_appends = rng.random() < 0.3  # so that WAL segments fill up, and no change of a log syncs it
         await asyncio.gather(*(user.work(steps // 2 if fault else steps, only_appends=only_appends) for user in users))
         if fault is not None and steps:
@@ -389,7 +391,7 @@ class _LogWorld:
         for log in (user.log for user in users if not user.log.closed):
             assert log.written_offset >= log.durable_offset, f"W8: no room to move the records of {log} to a segment"
 
-    async def _fill_at_once(self, users: list[_LogDriver]) -> None:
+    async def _fill_disk_during_writes(self, users: list[_LogDriver]) -> None:
         disk = self._node.disk
         disk.capacity = disk.used + self._rng.randrange(2000)
         self.counts["full disks"] += 1

@@ -171,7 +171,7 @@ class SimulatedTransport:
         scheduler, size = self._fabric.scheduler, len(segment)
         scheduler.trace.add(scheduler.now, _SEGMENT, self._number, size, crc32(segment))
         if self._is_lost:
-            self._peer.refuse_further()
+            self._peer.reset_by_peer()
             return
         self._unread.append(segment)
         self._unread_size += size
@@ -189,7 +189,7 @@ class SimulatedTransport:
             self._has_received_fin = True
             self._want_read()
 
-    def refuse_further(self) -> None:
+    def reset_by_peer(self) -> None:
         """Resets the connection, because the peer's socket is closed and its kernel rejects further data."""
         fabric = self._fabric
         link = fabric.links.between(self._peer.node.name, self.node.name)

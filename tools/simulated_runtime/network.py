@@ -196,7 +196,7 @@ class _TcpHandshake:
 
 
 LIMIT: Final = 4096
-_LARGEST: Final = 65507
+_MAX_DATAGRAM_BYTES: Final = 65507
 
 Arrival = tuple[bytes, tuple[str, int]]
 
@@ -223,7 +223,7 @@ class SimulatedDatagram:
         self.process.check()
         if self._closed:
             raise ConnectionError(f"the UDP endpoint on port {self._port} is closed")
-        if len(payload) > _LARGEST:
+        if len(payload) > _MAX_DATAGRAM_BYTES:
             return  # as the kernel would: EMSGSIZE, which is a loss like any other
         here = self.process.node
         try:

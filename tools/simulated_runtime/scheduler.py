@@ -16,13 +16,13 @@ from enum import IntEnum
 from heapq import heapify, heappop, heappush, heappushpop
 from typing import Any, Final
 
-_COLLECT_EVERY: Final = 200_000
+_ACTIONS_PER_FULL_GC: Final = 200_000
 """The number of actions between full garbage collections.
 
 Automatic collection is disabled during a run, because its timing depends on the process's history, and finalizers would
 make the run nondeterministic.
 """
-_COLLECT_YOUNG_EVERY: Final = 2_000
+_ACTIONS_PER_YOUNG_GC: Final = 2_000
 """The number of actions between collections of young objects, whose memory is still in the CPU's caches."""
 
 MAX_CANCELLED_TIMERS: Final = 1000
@@ -123,8 +123,8 @@ class Scheduler:
             self.now = when
             action(argument)
             action_count += 1
-            if action_count % _COLLECT_YOUNG_EVERY == 0:
-                gc.collect(0 if action_count % _COLLECT_EVERY else 2)
+            if action_count % _ACTIONS_PER_YOUNG_GC == 0:
+                gc.collect(0 if action_count % _ACTIONS_PER_FULL_GC else 2)
 
 
 _PACK: Final = struct.Struct("<dBqqq").pack

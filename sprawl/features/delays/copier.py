@@ -46,14 +46,14 @@ _FEW_BYTES: Final = 8 * 1024
 """Reads up to this size are decoded on the event loop."""
 _BATCH_BYTES: Final = 512 * 1024
 _SLOW_DISK_SECONDS: Final = 10.0
-_PACE: Final = 0.05
+_MIN_TRANSACTION_INTERVAL: Final = 0.05
 """Minimum seconds between transactions, so that records due in quick succession share one."""
 _FREE_SECONDS: Final = 60.0
 """Seconds between two deletions of copied records."""
 _MOVED_AFTER_MS: Final = 12 * 3_600_000
 _RECHECK_SECONDS: Final = 30.0
 """The maximum sleep, because the wall clock may jump."""
-_PAUSES: Final = (0.1, 0.3, 1.0, 2.0)
+_BACKOFFS: Final = (0.1, 0.3, 1.0, 2.0)
 """The retry backoffs in seconds, of which the last one repeats."""
 _LATE_PART: Final = 10
 """A copy keeps its due time as its timestamp if it is late by at most the target's retention divided by this."""
@@ -141,7 +141,7 @@ class DelayCopier:
             if plan is not None and plan.early_until < until:
                 plan.early_until = until
                 self._find().watchers.changed()
-            await sleep(_PACE)
+            await sleep(_MIN_TRANSACTION_INTERVAL)
 
     def forget(self) -> None:
         """Frees the space of the index. Call it only after `run` has ended. Raises `OSError`."""
@@ -160,7 +160,7 @@ class DelayCopier:
                         failures = 0
                         self.problem = ""
             except Exception as problem:
-                pause = _PAUSES[min(failures, len(_PAUSES) - 1)]
+                pause = _BACKOFFS[min(failures, len(_BACKOFFS) - 1)]
                 failures += 1
                 is_news = str(problem) != self.problem
                 self.problem = str(problem)
@@ -171,8 +171,10 @@ class DelayCopier:
                 elif not isinstance(problem, ApiError | ClientError):
                     log.exception("%s: failed, reading its delayed records again", name)
                     self._plan = None  # the store may lack records
-                elif is_news or failures == len(_PAUSES):
-                    level = logging.INFO if failures < len(_PAUSES) else logging.WARNING  # a leader may just have moved
+                elif is_news or failures == len(_BACKOFFS):
+                    level = (
+                        logging.INFO if failures < len(_BACKOFFS) else logging.WARNING
+                    )  # a leader may just have moved
                     log.log(level, "%s: cannot deliver delayed records, retrying: %s", name, problem)
                 await sleep(pause)
 
@@ -184,7 +186,7 @@ class DelayCopier:
         sent, self._sent = self._sent, None
         self._move_until = 0
         if plan is not None and sent is not None and progress == sent.progress:
-            plan.copied(sent)
+            plan.mark_copied(sent)
         elif plan is None or progress != plan.progress:
             self._plan = await self._new_plan(partition, progress)
 
@@ -228,7 +230,7 @@ class DelayCopier:
                 self._caught_up = began
             yield
             if is_busy:
-                await sleep(max(began + _PACE - clock.monotonic(), 0))
+                await sleep(max(began + _MIN_TRANSACTION_INTERVAL - clock.monotonic(), 0))
             else:
                 wait_ms = inf if self._due_ms is None else max(self._due_ms - clock.agreed_ms(), 1)
                 await more.within(min(wait_ms / 1000, _RECHECK_SECONDS))
@@ -282,7 +284,7 @@ class DelayCopier:
         yield
         await self._producer.commit()
         self._sent = None
-        plan.copied(copies)
+        plan.mark_copied(copies)
 
     async def _copy(
         self,
@@ -297,7 +299,7 @@ class DelayCopier:
 
         Postponing comes first, because it may abort the transaction, whose copies some consumers would get twice.
         """
-        oldest_ms = now_ms - _longest_lateness_ms(config)
+        oldest_ms = now_ms - _max_lateness_ms(config)
         postponed = 0
         while records:
             try:
@@ -384,7 +386,7 @@ class DelayCopier:
                     ErrorCode.KAFKA_STORAGE_ERROR,
                     "the leader's disk is too slow to index delayed records: check the disk",
                 )
-            await sleep(_PACE)
+            await sleep(_MIN_TRANSACTION_INTERVAL)
 
     async def _read_batches(self, partition: Partition, first: int, until: int) -> tuple[int, LogRead]:
         """Returns the first offset from `first` on that the log has, and batches from there. Raises `ApiError`."""
@@ -418,8 +420,8 @@ def _max_bytes(*topics: TopicConfig) -> int:
     return min(_BATCH_BYTES, *(topic.max_batch_bytes // 2 for topic in topics))
 
 
-def _longest_lateness_ms(target: TopicConfig) -> int:
-    """Returns how late a copy may be and still have its due time as timestamp."""
+def _max_lateness_ms(target: TopicConfig) -> int:
+    """Returns the maximum delay after which a copy may still use its due time as its timestamp."""
     limits = [target.message_timestamp_before_max_ms]
     if target.deletes and target.retention_ms >= 0:
         limits.append(target.retention_ms)

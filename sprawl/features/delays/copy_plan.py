@@ -22,7 +22,7 @@ from sprawl.features.delays.delay_index import DelayedRecord, DelayIndex, DuePla
 _MAX_RECORDS: Final = 1000
 _MAX_OVERDUE_BYTES: Final = 1024 * 1024
 _NEVER_MS: Final = 2**62
-_SPARSE: Final = 10
+_SPARSE_RATIO: Final = 10
 
 
 @dataclass(frozen=True, slots=True)
@@ -139,7 +139,7 @@ class CopyPlan:
             return None
         return Copies(sorted(overdue + due), len(overdue), due, self._progress(start, self.read_until, place))
 
-    def copied(self, copies: Copies) -> None:
+    def mark_copied(self, copies: Copies) -> None:
         """Advances the plan after a transaction has been committed."""
         self.waiting.remove(copies.due)
         for record in self._overdue[: copies.overdue] if self._newest_overdue else ():
@@ -185,8 +185,8 @@ class CopyPlan:
         return Copies(first, 0, first, self._progress(start, self.read_until, place))
 
     def is_sparse(self, until: int) -> bool:
-        """Returns True if so few records before an offset are waiting that they should not keep the others on disk."""
-        return 0 < self.waiting.before(until) * _SPARSE <= until - self.start()
+        """Returns True if few of the records before `until` are still waiting, and needlessly keep the rest on disk."""
+        return 0 < self.waiting.before(until) * _SPARSE_RATIO <= until - self.start()
 
     def start(self) -> int:
         """Returns an offset before which no record waits."""

@@ -42,12 +42,12 @@ from sprawl_protocol.messages import (
 R = TypeVar("R", bound=Response)
 T = TypeVar("T")
 
-_SECONDS: Final = 10.0
+_REQUEST_TIMEOUT_SECONDS: Final = 10.0
 _TRANSACTION_MS: Final = 60_000
 _RETRY_SECONDS: Final = 15.0
 """Time for which a request of a transaction is retried. All of them together must fit into `_TRANSACTION_MS`."""
 _BUSY_SECONDS: Final = 0.02
-_LONGEST_PAUSE: Final = 0.5
+_MAX_BACKOFF_SECONDS: Final = 0.5
 _RETRIABLE: Final = frozenset(
     {
         ErrorCode.CONCURRENT_TRANSACTIONS,
@@ -89,7 +89,7 @@ class CopyProducer:
     ) -> None:
         self._source = source
         self._partition = partition
-        self._cluster = NodeChannel(dependencies, "delays", _SECONDS)
+        self._cluster = NodeChannel(dependencies, "delays", _REQUEST_TIMEOUT_SECONDS)
         self._clock = dependencies.clock
         self._transactions = transactions
         self._groups = groups
@@ -170,7 +170,7 @@ class CopyProducer:
                 if not _is_retriable(problem) or self._clock.monotonic() >= deadline:
                     raise
             await sleep(pause)
-            pause = min(2 * pause, _LONGEST_PAUSE)
+            pause = min(2 * pause, _MAX_BACKOFF_SECONDS)
 
     async def _end(self) -> None:
         """Sends EndTxn, and adopts the new producer ID and epoch. Raises `ApiError`, `ClientError`."""
@@ -194,7 +194,9 @@ class CopyProducer:
             raise ApiError(ErrorCode.INVALID_TOPIC_EXCEPTION, why)
         leaders = {self._partition: Leader(present.partitions[self._partition].leader)}
         client = TopicClient(self._cluster, topic.name, topic.id, leaders)
-        answer = await client.produce(self._partition, batch, seconds=_SECONDS, transactional_id=self._name)
+        answer = await client.produce(
+            self._partition, batch, seconds=_REQUEST_TIMEOUT_SECONDS, transactional_id=self._name
+        )
         reason = answer.error_message or f"{topic.name}-{self._partition} rejected the records"
         if answer.error_code in _ABOUT_RECORDS:
             blamed = tuple(error.batch_index for error in answer.record_errors)

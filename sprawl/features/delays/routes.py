@@ -17,9 +17,9 @@ from sprawl.base.contract.plans import ActionPlan
 from sprawl.broker.quotas.long_requests import WorkKind
 from sprawl.cluster.metadata.own_settings import topic_settings
 
-_SECONDS: Final = 9.0
+_CALL_TIMEOUT_SECONDS: Final = 9.0
 """Three of these timeouts must fit into the request timeout of commands."""
-_PAUSE: Final = 0.25
+_POLL_SECONDS: Final = 0.25
 _HOURS: Final = 100
 
 
@@ -52,13 +52,13 @@ class DelayRoutes(HttpRoutes):
         target = topic_settings(cluster.services.image(), topic).delivers_to
         if not target:
             raise Problem(409, f"{topic} is not a delay topic: it has no setting {DELIVER_TO}")
-        until = cluster.runtime.clock.monotonic() + _SECONDS
+        until = cluster.runtime.clock.monotonic() + _CALL_TIMEOUT_SECONDS
         while True:  # a new topic or a new leader needs a moment
             answers = await cluster.calls.ask(DUE, DueQuery(topic, maximum, now=False), call.caller)
             counted = {partition.id for partition in answers.rows() if partition.records is not None}
             if len(counted) == count or answers.silent or cluster.runtime.clock.monotonic() >= until:
                 break
-            await sleep(_PAUSE)
+            await sleep(_POLL_SECONDS)
         if now:
             answers = await cluster.calls.ask(DUE, DueQuery(topic, maximum, now=True), call.caller)
         call.silent.update(answers.silent)

@@ -18,7 +18,7 @@ from sprawl.features.tables.iceberg.topic_table import Lake
 from sprawl_protocol.errors import ProtocolError
 
 _FUNCTION: Final = "sprawl.features.tables.converter.row_keys:RowKeyReader"
-_BYTES: Final = 1024 * 1024 * 1024
+_MEMORY_LIMIT_BYTES: Final = 1024 * 1024 * 1024
 
 
 async def search_table(
@@ -28,7 +28,7 @@ async def search_table(
     table = await lake.find(topic.name, topic.id)
     if table is None:
         return
-    worker = await runtime.start_worker(_FUNCTION, _BYTES)
+    worker = await runtime.start_worker(_FUNCTION, _MEMORY_LIMIT_BYTES)
 
     async def search(name: str) -> None:
         keys = msgspec.msgpack.decode(await worker.ask(await lake.store.get(name)), type=RowKeys)

@@ -22,7 +22,7 @@ from sprawl.cluster.metadata.records import MetadataRecord
 T = TypeVar("T")
 _SOURCE: Final = "source"
 _GAP: Final = "gap "
-_EARLIER: Final = "earlier topics "
+_EARLIER_TOPICS: Final = "earlier topics "
 _RETENTION: Final = "retention "
 _IDS_PER_FACT: Final = 500
 """Keeps a fact below 32,767 bytes, the longest string of the protocol."""
@@ -74,14 +74,14 @@ def forget_gaps(image: MetadataImage, link: str, topics: Iterable[str] | None = 
 
 def earlier_topics(image: MetadataImage, link: str) -> set[UUID]:
     """Returns the IDs of the unlinked topics that existed in this cluster before the link's first promotion."""
-    return {topic_id for ids in read_facts(image, link, _EARLIER, list[UUID]).values() for topic_id in ids}
+    return {topic_id for ids in read_facts(image, link, _EARLIER_TOPICS, list[UUID]).values() for topic_id in ids}
 
 
 def remember_earlier_topics(image: MetadataImage, link: str, topic_ids: Sequence[UUID]) -> list[MetadataRecord]:
     """Replaces the stored IDs of the topics that predate the link's first promotion."""
-    facts: dict[str, tuple[UUID, ...] | None] = dict.fromkeys(read_facts(image, link, _EARLIER, object))
+    facts: dict[str, tuple[UUID, ...] | None] = dict.fromkeys(read_facts(image, link, _EARLIER_TOPICS, object))
     for first in range(0, len(topic_ids), _IDS_PER_FACT):
-        facts[f"{_EARLIER}{first}"] = tuple(topic_ids[first : first + _IDS_PER_FACT])
+        facts[f"{_EARLIER_TOPICS}{first}"] = tuple(topic_ids[first : first + _IDS_PER_FACT])
     return [fact_record(link, name, ids) for name, ids in facts.items()]
 
 

@@ -32,7 +32,7 @@ from sprawl_protocol.errors import ApiError
 
 log = logging.getLogger("sprawl.links.follower")
 
-_PAUSE: Final = 0.5
+_LOOKUP_INTERVAL_SECONDS: Final = 0.5
 """Seconds between leader lookups at the source."""
 
 _TOPICS_PER_LOOKUP: Final = 200
@@ -63,7 +63,7 @@ class LinkFollower:
         self._source = source
         self._services = services
         self._events = MirrorEvents(
-            self.locate_again,
+            self.schedule_lookup,
             self._new_epoch,
             services.stop,
             services.note,
@@ -92,7 +92,7 @@ class LinkFollower:
         if known.epoch != partition.leader_epoch:
             known.epoch = partition.leader_epoch
             self._new_epochs.set()
-            self.locate_again(key)
+            self.schedule_lookup(key)
 
     def leave(self, key: TopicIdPartition) -> None:
         self.mirrors.pop(key, None)
@@ -108,7 +108,7 @@ class LinkFollower:
     async def run(self) -> None:
         """Follows until it is cancelled."""
         for key in self.mirrors:
-            self.locate_again(key)
+            self.schedule_lookup(key)
         try:
             while True:
                 await self._lookup_due.wait()
@@ -122,14 +122,14 @@ class LinkFollower:
                         self.mirrors[key].problem = str(problem)
                 if self._unlocated:
                     self._lookup_due.set()
-                await wait_for_event(self._new_epochs, _PAUSE)
+                await wait_for_event(self._new_epochs, _LOOKUP_INTERVAL_SECONDS)
         finally:
             tasks = [task for _, task in self._fetchers.values()]
             self._fetchers.clear()
             self._source_brokers.clear()
             await cancel_all(tasks)
 
-    def locate_again(self, key: TopicIdPartition) -> None:
+    def schedule_lookup(self, key: TopicIdPartition) -> None:
         """Schedules a new lookup of the partition's leader at the source."""
         if key in self.mirrors:
             self._unlocated.add(key)
@@ -228,7 +228,7 @@ class LinkFollower:
             del self._fetchers[broker]
             for key in [key for key, at in self._source_brokers.items() if at == broker]:
                 del self._source_brokers[key]
-                self.locate_again(key)
+                self.schedule_lookup(key)
 
     async def _new_epoch(self, partition: Partition) -> None:
         await self._services.raise_epochs({(partition.topic_id, partition.index): partition.leader_epoch + 1})

@@ -21,7 +21,7 @@ from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.primitives import Buffer
 from sprawl_protocol.records import Record, build_batch
 
-_HEAD: Final = struct.Struct(">qiIBB")
+_MESSAGE_HEADER: Final = struct.Struct(">qiIBB")
 _FORMAT_AT: Final = 16
 _CODEC_BITS: Final = 0x07
 _LOG_APPEND_TIME: Final = 0x08
@@ -79,14 +79,18 @@ def _batch(run: list[_OldMessage], leader_epoch: int) -> bytearray:
 
 def _messages(content: memoryview) -> Iterator[_OldMessage]:
     """Yields messages up to the first incomplete one, or the first batch of format 2."""
-    while len(content) >= _HEAD.size and has_old_format(content):
-        offset, size, crc, message_format, attributes = _HEAD.unpack_from(content)
+    while len(content) >= _MESSAGE_HEADER.size and has_old_format(content):
+        offset, size, crc, message_format, attributes = _MESSAGE_HEADER.unpack_from(content)
         end = LOG_OVERHEAD + size
         if end > len(content):
             return
-        if end < _HEAD.size or zlib.crc32(content[_FORMAT_AT:end]) != crc or attributes & _CODEC_BITS > Codec.LZ4:
+        if (
+            end < _MESSAGE_HEADER.size
+            or zlib.crc32(content[_FORMAT_AT:end]) != crc
+            or attributes & _CODEC_BITS > Codec.LZ4
+        ):
             raise ProtocolError(f"the record of format {message_format} at offset {offset} is damaged")
-        fields = content[_HEAD.size : end]
+        fields = content[_MESSAGE_HEADER.size : end]
         timestamp = NO_TIMESTAMP
         if message_format:
             timestamp = int.from_bytes(fields[:8], signed=True)

@@ -59,7 +59,7 @@ def with_progress(
         *dict.fromkeys(problem for problem in problems if problem and problem != link.problem),
         *(f"broker {node} does not respond" for node in silent),
     ]
-    mirrors = [_mirror(link, name, parts[name], whole=not silent) for name in sorted(link.topics)]
+    mirrors = [_mirror_progress(link, name, parts[name], whole=not silent) for name in sorted(link.topics)]
     situation = LinkSituation(
         is_paused=link.settings.get("paused") == "true",
         forwards=link.settings.get("writes") == "forward",
@@ -105,7 +105,7 @@ def _by_topic(nodes: Collection[LinkProgress]) -> Mapping[str, Sequence[Followed
     return parts
 
 
-def _mirror(link: KnownLink, name: str, parts: Sequence[FollowedPartition], *, whole: bool) -> MirrorProgress:
+def _mirror_progress(link: KnownLink, name: str, parts: Sequence[FollowedPartition], *, whole: bool) -> MirrorProgress:
     stopped = link.topics[name]
     parts = () if stopped else parts
     known = whole and bool(parts)

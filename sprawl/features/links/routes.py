@@ -58,23 +58,25 @@ class LinkRoutes(HttpRoutes):
     @route("GET", "/v1/links")
     async def list_links(self, call: ApiCall) -> list[LinkSummary]:
         """Links to other clusters."""
-        return [summary(link) for link in await self._order(call, link_calls.LIST_LINKS, NoQuery())]
+        return [summary(link) for link in await self._ask_controller(call, link_calls.LIST_LINKS, NoQuery())]
 
     @route("POST", "/v1/links", problems=(409,))
     async def create_link(self, call: ApiCall, body: NewLink) -> LinkPlan | LinkDetails:
         """Mirror topics from another cluster. Returns the plan, or the new link."""
         order = NewLinkOrder(body.name, body.settings)
-        plan = await self._order(call, link_calls.PLAN_LINK, order)
+        plan = await self._ask_controller(call, link_calls.PLAN_LINK, order)
         if body.plan:
             return plan
         if plan.problem:
             raise ApiError(ErrorCode.POLICY_VIOLATION, f"The link was not created: {plan.problem}.")
-        return with_progress(await self._order(call, link_calls.CREATE_LINK, order))
+        return with_progress(await self._ask_controller(call, link_calls.CREATE_LINK, order))
 
     @route("POST", "/v1/links/{link}/creation-plan", problems=(409,))
     async def plan_link_creation(self, call: ApiCall, link: str, body: LinkPlanRequest) -> ActionPlan:
         """What creating the link would do. Connects to the source, but changes nothing."""
-        return link_creation_plan(await self._order(call, link_calls.PLAN_LINK, NewLinkOrder(link, body.settings)))
+        return link_creation_plan(
+            await self._ask_controller(call, link_calls.PLAN_LINK, NewLinkOrder(link, body.settings))
+        )
 
     @route("POST", "/v1/links/{link}/topics-plan", problems=(409, 429))
     async def plan_mirror_action(self, call: ApiCall, link: str, body: MirrorPlanRequest) -> ActionPlan:
@@ -104,7 +106,7 @@ class LinkRoutes(HttpRoutes):
             recent = await self._verified(call, link_calls.RECENT, LinkQuery(link))
         except ClientError:
             recent = None
-        known = await self._order(call, link_calls.DESCRIBE_LINK, LinkQuery(link))
+        known = await self._ask_controller(call, link_calls.DESCRIBE_LINK, LinkQuery(link))
         nodes = await self._cluster.calls.ask(link_calls.PROGRESS, LinkQuery(link), call.caller)
         if recent is None:
             return with_progress(known, nodes.by_node.values(), nodes.silent)
@@ -130,7 +132,7 @@ class LinkRoutes(HttpRoutes):
             obstacles = obstacles_of(await self._verified(call, link_calls.VERIFY, VerifyOrder(link)), MoveStep.DELETE)
             if obstacles:
                 raise ApiError(ErrorCode.POLICY_VIOLATION, refusal_of(obstacles, "The link was not deleted"))
-        await self._order(call, link_calls.DELETE_LINK, LinkQuery(link))
+        await self._ask_controller(call, link_calls.DELETE_LINK, LinkQuery(link))
 
     @route("PATCH", "/v1/links/{link}")
     async def alter_link(self, call: ApiCall, link: str, body: LinkChanges) -> LinkDetails:
@@ -150,12 +152,14 @@ class LinkRoutes(HttpRoutes):
     @route("POST", "/v1/links/{link}/refresh")
     async def refresh_topics(self, call: ApiCall, link: str, body: TopicsToRefresh) -> list[TopicOutcome]:
         """Delete mirrors, and copy their topics again."""
-        return await self._order(call, link_calls.REFRESH, HomeOrder(link, body.topics, body.plan, force=body.force))
+        return await self._ask_controller(
+            call, link_calls.REFRESH, HomeOrder(link, body.topics, body.plan, force=body.force)
+        )
 
     @route("POST", "/v1/links/{link}/failover", problems=(409,))
     async def fail_over_topics(self, call: ApiCall, link: str, body: TopicsToFailOver) -> list[TopicOutcome]:
         """Turn mirrors into ordinary topics after losing the source. The plan shows the records that are missing."""
-        rows = await self._order(call, link_calls.FAILOVER, HomeOrder(link, body.topics, body.plan))
+        rows = await self._ask_controller(call, link_calls.FAILOVER, HomeOrder(link, body.topics, body.plan))
         if not body.plan:
             return rows
         nodes = await self._cluster.calls.ask(link_calls.PROGRESS, LinkQuery(link), call.caller)
@@ -180,13 +184,15 @@ class LinkRoutes(HttpRoutes):
         obstacles = [] if order.force else obstacles_of(verification, step, order.topics)
         if obstacles and not order.plan:
             raise ApiError(ErrorCode.POLICY_VIOLATION, refusal_of(obstacles, outcome))
-        rows = await self._order(call, link_calls.PROMOTE if step is MoveStep.PROMOTE else link_calls.RETURN, order)
+        rows = await self._ask_controller(
+            call, link_calls.PROMOTE if step is MoveStep.PROMOTE else link_calls.RETURN, order
+        )
         return with_findings(rows, verification, obstacles)
 
     async def _verified(self, call: ApiCall, node_call: NodeCall[Order, A], order: Order) -> A | LinkVerification:
         """Requests a verification. Reports an older controller or invalid link settings as a finding."""
         try:
-            return await self._order(call, node_call, order)
+            return await self._ask_controller(call, node_call, order)
         except ApiError as refusal:
             if refusal.code not in (ErrorCode.INVALID_REQUEST, ErrorCode.INVALID_CONFIG):
                 raise
@@ -194,7 +200,7 @@ class LinkRoutes(HttpRoutes):
             return LinkVerification([LinkFinding.of(FindingKind.NOT_VERIFIED, f"link {order.link_name}", reason)])
 
     async def _alter(self, call: ApiCall, order: AlterLinkOrder) -> LinkDetails:
-        return with_progress(await self._order(call, link_calls.ALTER_LINK, order))
+        return with_progress(await self._ask_controller(call, link_calls.ALTER_LINK, order))
 
-    async def _order(self, call: ApiCall, node_call: NodeCall[Q, A], order: Q) -> A:
+    async def _ask_controller(self, call: ApiCall, node_call: NodeCall[Q, A], order: Q) -> A:
         return await self._cluster.calls.ask_controller(node_call, order, call.caller, channel=node_call.full_name)

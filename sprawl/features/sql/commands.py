@@ -17,7 +17,7 @@ from sprawl.admin.output import visible
 from sprawl.admin.session import ask
 from sprawl.base.contract.sql import SqlRequest, SqlResult, SqlTopic
 
-_SECONDS: Final = 310.0
+_REQUEST_TIMEOUT_SECONDS: Final = 310.0
 """Longer than a node works on a query."""
 
 app = CommandSet()
@@ -48,7 +48,9 @@ def sql(
 
     Example: `sprawl-admin sql "SELECT customer.name, sum(amount) FROM orders GROUP BY 1"`
     """
-    answer = ask(where, "POST", "/v1/sql", SqlRequest(query, rows, records or UNSET), _SECONDS, answer=SqlResult)
+    answer = ask(
+        where, "POST", "/v1/sql", SqlRequest(query, rows, records or UNSET), _REQUEST_TIMEOUT_SECONDS, answer=SqlResult
+    )
     notes = list(zip(answer.notes, map(_has_warnings, answer.topics), strict=True))
     for note in (note for note, has_warnings in notes if has_warnings):
         click.echo(f"Warning: {visible(note)}", err=True)

@@ -21,8 +21,8 @@ from sprawl.features.sql.newest_records import HIDDEN_KEYS
 from sprawl.features.tables.conversion import TakeRecords
 from sprawl_protocol.records import Record, build_batch
 
-_BYTES_AT_ONCE: Final = 8 * 1024 * 1024
-_RECORDS_AT_ONCE: Final = 50_000
+_CHUNK_BYTES: Final = 8 * 1024 * 1024
+_CHUNK_RECORDS: Final = 50_000
 
 
 class MaskedRecords:
@@ -56,7 +56,7 @@ class MaskedRecords:
         batches = take.stored(take.batches)
         if not self._mask.hides_own_fields and not _may_have_dead_letters(batches):
             return take
-        budget = ReadBudget(_BYTES_AT_ONCE, _RECORDS_AT_ONCE)
+        budget = ReadBudget(_CHUNK_BYTES, _CHUNK_RECORDS)
         records = []
         keys = []
         end = batches.next_offset

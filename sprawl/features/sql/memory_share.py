@@ -10,7 +10,7 @@ _MIB: Final = 1024 * 1024
 _MINIMUM: Final = 256 * _MIB
 """Python, Arrow and DuckDB take 100 MB before the first record."""
 _MAXIMUM: Final = 1024 * _MIB
-_SHARE: Final = 4
+_MEMORY_DIVISOR: Final = 4
 RESERVED_BYTES: Final = 1024 * _MIB
 """Address space that threads and allocators may reserve without using it."""
 
@@ -18,7 +18,7 @@ RESERVED_BYTES: Final = 1024 * _MIB
 def memory_share(root: str = "") -> int:
     """Returns a quarter of what this machine or container has, within limits. `root` replaces the root directory in
     tests."""
-    return min(max(min(_limits(root), default=_MAXIMUM) // _SHARE, _MINIMUM), _MAXIMUM)
+    return min(max(min(_limits(root), default=_MAXIMUM) // _MEMORY_DIVISOR, _MINIMUM), _MAXIMUM)
 
 
 def record_bytes(share: int) -> int:
@@ -26,9 +26,9 @@ def record_bytes(share: int) -> int:
     return share // 4
 
 
-def queries_at_once(root: str = "") -> int:
+def max_concurrent_queries(root: str = "") -> int:
     """Returns the limit on concurrent queries, which is 1 if two minimal queries would take over half of the memory."""
-    return 2 if min(_limits(root), default=_MAXIMUM) >= _MINIMUM * _SHARE else 1
+    return 2 if min(_limits(root), default=_MAXIMUM) >= _MINIMUM * _MEMORY_DIVISOR else 1
 
 
 def _limits(root: str) -> Iterator[int]:

@@ -47,7 +47,7 @@ _RENEWAL_SECONDS: Final = 15.0
 """Time limit for migrating older files to the columns that newer records require."""
 _FILE_SHARE: Final = 8
 """Approximate memory needed to migrate a file, as a multiple of its size."""
-_FIELDS: Final = 100
+_MAX_REPORTED_FIELDS: Final = 100
 
 
 class OpenedTopic:
@@ -197,7 +197,7 @@ class OpenedTopic:
             without_fields=self._count_unstructured_values(rows) if len(schema.columns) > 1 else 0,
             has_hidden_fields=self._mask is not None and self._mask.has_hidden,
             has_unresolved_versions=self._mask is not None and len(self._mask.schemas) > 1,
-            rest=dict((+rest).most_common(_FIELDS)),
+            rest=dict((+rest).most_common(_MAX_REPORTED_FIELDS)),
             numbers_as_text={path: count for path, column, count in doubts if pa.types.is_string(column)},
             other_units={path: count for path, column, count in doubts if not pa.types.is_string(column)},
             split=list(split_fields(value_type(schema))) if self._has_schemas(schema) else [],

@@ -31,7 +31,7 @@ _WORD: Final = re.compile(rf"[uU]&\"|{_QUOTED}|[\w$\x80-\U0010ffff]+|[=<>!]+|.",
 _TEXT: Final = re.compile(r"'(?:[^']|'')*'|[eE]'(?:[^'\\]|\\.|'')*'|(\$\w*\$).*?\1", re.DOTALL)
 _NAME_PART: Final = re.compile(rf"{_QUOTED}|[\w-]+")
 _NAME: Final = re.compile(rf"(?:{_QUOTED}|[\w-]+)(?:\.(?:{_QUOTED}|[\w-]+))*")
-_BYTES: Final = re.compile(r"'(?:[ -\[\]-~]|\\x[0-9a-fA-F]{2})*'")
+_BLOB_LITERAL: Final = re.compile(r"'(?:[ -\[\]-~]|\\x[0-9a-fA-F]{2})*'")
 """Texts that DuckDB itself reads as bytes."""
 
 
@@ -160,7 +160,7 @@ def with_encoded_keys(query: str) -> str:
 
 def _needs_encoding(literal: str) -> bool:
     has_quotes = "'" in literal[1:-1] or '"' in literal
-    return bool(_TEXT.fullmatch(literal)) and (has_quotes or not _BYTES.fullmatch(literal))
+    return bool(_TEXT.fullmatch(literal)) and (has_quotes or not _BLOB_LITERAL.fullmatch(literal))
 
 
 def _listed_strings(tokens: Sequence[Token], first: int) -> Iterator[int]:

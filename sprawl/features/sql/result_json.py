@@ -18,7 +18,7 @@ from sprawl.base.schemas.avro_text import shortest_float
 from sprawl.base.schemas.exact_json import bytes_to_json
 from sprawl.features.sql.sql_text import quoted_name
 
-_PLAIN: Final = frozenset(
+_PLAIN_TYPES: Final = frozenset(
     {
         *("boolean", "varchar", "blob", "float", "double", "decimal"),
         *("tinyint", "smallint", "integer", "bigint", "hugeint"),
@@ -26,7 +26,7 @@ _PLAIN: Final = frozenset(
     }
 )
 """Types that Python has, too. DuckDB writes all others as text."""
-_EXACT: Final = 1 << 53
+_MAX_SAFE_INTEGER: Final = 1 << 53
 _ROWS_PER_FETCH: Final = 16
 _RESULT: Final = "rows of the result"
 
@@ -89,7 +89,7 @@ def _readable(kind: Any) -> str:
             return f"MAP({_readable(key)}, {_readable(value)})"
         case "list" | "array":
             return f"{_readable(kind.children[0][1])}[]"
-    return str(kind) if kind.id in _PLAIN else "VARCHAR"
+    return str(kind) if kind.id in _PLAIN_TYPES else "VARCHAR"
 
 
 def _value(value: Any) -> Any:
@@ -97,7 +97,7 @@ def _value(value: Any) -> Any:
         case bool() | None | str():
             return value
         case int():
-            return value if -_EXACT <= value <= _EXACT else str(value)
+            return value if -_MAX_SAFE_INTEGER <= value <= _MAX_SAFE_INTEGER else str(value)
         case float():
             return value if value - value == 0 else str(value)
         case Decimal() if value == int(value):

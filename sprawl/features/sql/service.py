@@ -13,7 +13,7 @@ from sprawl.base.security.access import Requester
 from sprawl.broker.quotas.long_requests import LongRequestBudget, WorkKind
 from sprawl.broker.reading.quota import ReadQuota
 from sprawl.features.sql.conversation import Conversation, QueryError
-from sprawl.features.sql.memory_share import queries_at_once, record_bytes
+from sprawl.features.sql.memory_share import max_concurrent_queries, record_bytes
 from sprawl.features.sql.messages import (
     ParsedQuery,
     ParseQuery,
@@ -67,7 +67,7 @@ class SqlService:
         self._schemas = schemas
         self._processes = QueryProcesses(runtime)
         self._budget = budget
-        budget.slots[WorkKind.SQL].total = queries_at_once()
+        budget.slots[WorkKind.SQL].total = max_concurrent_queries()
 
     async def answer(
         self,

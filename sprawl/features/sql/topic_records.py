@@ -221,9 +221,9 @@ class TopicRecords:
         offsets = dict(self._read_from)
         answers = await asyncio.gather(
             *(
-                self._request_or_mark_missing(group, lambda group=group: group.reader.since(time_ms))
+                self._request_or_mark_missing(group, lambda group=group: group.reader.since(time_ms))  # type: ignore[misc]
                 for group in self._groups
-            )  # type: ignore[misc]
+            )
         )
         for partition, offset in (pair for some in answers if some is not None for pair in some.items()):
             if offset >= 0 and partition in offsets:

@@ -97,7 +97,7 @@ def inspect_records(
     inspection = Inspection()
     for index, record in enumerate(records):
         for topic, rule in rules:
-            if fault := _fault_of(record, topic, rule, verdicts, inspection):
+            if fault := _find_violation(record, topic, rule, verdicts, inspection):
                 inspection.faults.append(RecordFault(index, rule.part, *fault))
                 break
         if inspection.is_slow or len(inspection.faults) + len(inspection.in_doubt) >= _MAX_FAULTS:
@@ -105,14 +105,14 @@ def inspect_records(
     return inspection
 
 
-def _fault_of(
+def _find_violation(
     item: Record | LeftOut,
     topic: str,
     rule: SchemaRule,
     verdicts: Mapping[SchemaUse, SchemaVerdict],
     inspection: Inspection,
 ) -> tuple[str, FaultReason] | None:
-    """Returns the subject and the reason."""
+    """Returns the subject and the reason if a record violates the rule, and None otherwise."""
     part = RecordPart(rule.part)
     record = item.beginning if isinstance(item, LeftOut) else item
     if record is None or (isinstance(item, LeftOut) and rule.checks_content and part is RecordPart.VALUE):

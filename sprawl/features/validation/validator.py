@@ -34,10 +34,10 @@ from sprawl_protocol.records import Record, content_of
 log = logging.getLogger("sprawl.validation.validator")
 
 REFRESH_SECONDS: Final = 30.0
-_BYTES_AT_ONCE: Final = 2 * 1024 * 1024
-_COMPRESSED_AT_ONCE: Final = 256 * 1024
+_MAX_INLINE_BYTES: Final = 2 * 1024 * 1024
+_MAX_INLINE_DECOMPRESSED_BYTES: Final = 256 * 1024
 """Size of records that the slowest codec decompresses in about a millisecond."""
-_RECORDS_AT_ONCE: Final = 12_000
+_RECORDS_PER_YIELD: Final = 12_000
 """Records whose ids are read before yielding to the event loop: about 2 ms in large batches."""
 _MAX_REFUSED_IDS: Final = 8
 """Maximum number of invalid IDs per batch to look up. Binary data without IDs can look like thousands of them."""
@@ -61,15 +61,15 @@ class SchemaValidator:
         """Returns True if the fast path accepts the batch. False only means that it needs the full check."""
         header = batch.header
         self._unbroken_work += header.record_count
-        if self._unbroken_work > _RECORDS_AT_ONCE or header.size > _BYTES_AT_ONCE or batch.needs_contents:
+        if self._unbroken_work > _RECORDS_PER_YIELD or header.size > _MAX_INLINE_BYTES or batch.needs_contents:
             return False
         try:
-            content = content_of(batch.data, 0, header, _COMPRESSED_AT_ONCE)
+            content = content_of(batch.data, 0, header, _MAX_INLINE_DECOMPRESSED_BYTES)
         except ProtocolError:  # larger, or damaged
-            self._unbroken_work += _RECORDS_AT_ONCE
+            self._unbroken_work += _RECORDS_PER_YIELD
             return False
         if header.codec_number:
-            self._unbroken_work += len(content) * _RECORDS_AT_ONCE // (2 * _COMPRESSED_AT_ONCE)
+            self._unbroken_work += len(content) * _RECORDS_PER_YIELD // (2 * _MAX_INLINE_DECOMPRESSED_BYTES)
         return self._has_known_ids(batch, content, header.record_count)
 
     def _has_known_ids(self, batch: ProducedBatch, content: memoryview, count: int) -> bool:
@@ -100,7 +100,7 @@ class SchemaValidator:
             if inspection.in_doubt <= fresh.keys():
                 break
             try:
-                await self._ask_about(inspection.in_doubt - fresh.keys(), fresh)
+                await self._query_registry(inspection.in_doubt - fresh.keys(), fresh)
             except RegistryError as problem:
                 message = f"{batch.topic} validates schemas, but cannot check a new ID now: {problem}"
                 self._warn(batch.topic, client, message)
@@ -121,7 +121,7 @@ class SchemaValidator:
         except ProtocolError as problem:
             raise ApiError(ErrorCode.INVALID_RECORD, f"the batch's content is not valid: {problem}") from None
 
-    async def _ask_about(self, uses: set[SchemaUse], verdicts: dict[SchemaUse, SchemaVerdict]) -> None:
+    async def _query_registry(self, uses: set[SchemaUse], verdicts: dict[SchemaUse, SchemaVerdict]) -> None:
         """Queries the registry, and adds the results. Raises `RegistryError`."""
         refused = 0
         for use in sorted(uses, key=str):

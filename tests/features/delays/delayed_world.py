@@ -84,7 +84,7 @@ class DelayedWorld:
         copies = self.next(leader)
         if copies is not None:
             self.commit(copies)
-            leader.copied(copies)
+            leader.mark_copied(copies)
         return copies is not None
 
     def clear(self, leader: CopyPlan, until: int, *, moves: bool) -> None:
@@ -100,7 +100,7 @@ class DelayedWorld:
         else:
             self.early.update(each.place.order for each in copies.records)
             self.commit(copies)
-        leader.copied(copies)
+        leader.mark_copied(copies)
 
     def commit(self, copies: Copies) -> None:
         assert copies.progress.start >= self.committed.start, "the start goes back"

@@ -72,7 +72,7 @@ async def test_a_returned_partition_is_located_without_a_pause(tmp_path: Path, m
         asked.put_nowait(None)
         return MetadataResponse()
 
-    monkeypatch.setattr("sprawl.features.links.follower._PAUSE", 3600)
+    monkeypatch.setattr("sprawl.features.links.follower._LOOKUP_INTERVAL_SECONDS", 3600)
     source: Any = SimpleNamespace(settings=LinkSettings(), metadata=metadata)
     services: Any = Mock(clock=RealRuntime().clock)
     async with partition(tmp_path) as found, asyncio.timeout(30):

@@ -29,7 +29,7 @@ from tests.features.links.verifying import (
     set_setting,
 )
 from tools.simulate.clients import TOPIC
-from tools.simulate.link_incidents import LOOKS, MovingGroup, eventually
+from tools.simulate.link_incidents import THREE_POLLS_SECONDS, MovingGroup, eventually
 from tools.simulate.links import order_until_done
 from tools.simulate.mutants.links import MUTANTS
 from tools.simulate.planting import Mutant, planted
@@ -90,7 +90,7 @@ def test_offsets_of_transactions_at_the_source() -> None:
         await writer.write(0, b"120")
         await writer.commit_offset("counter", 120, TOPIC)
         await writer.end(commit=True)
-        await asyncio.sleep(LOOKS)
+        await asyncio.sleep(THREE_POLLS_SECONDS)
         assert "way-back-broken group counter: the group's transactional offset commits" in str(await mattering(pair))
         assert await alerts(pair) == [FindingKind.WAY_BACK_BROKEN]
 
@@ -135,7 +135,7 @@ def test_a_link_follows_its_own_cluster() -> None:
             ),
         ):
             pair.source.members[1].kill()
-            await asyncio.sleep(LOOKS)
+            await asyncio.sleep(THREE_POLLS_SECONDS)
             (finding,) = await mattering(pair)
             assert "the link points to this cluster itself" in finding
             assert await is_lagging(pair)
@@ -258,7 +258,7 @@ def test_a_new_share_group_waits_while_the_source_does_not_tell_its_start_offset
             for _ in range(2):
                 with raises_code(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, "workers", "COORDINATOR_NOT_AVAILABLE"):
                     await pair.copy.up[0].machine.run(prepare())
-                await asyncio.sleep(LOOKS)
+                await asyncio.sleep(THREE_POLLS_SECONDS)
         await pair.copy.up[0].machine.run(prepare())
         assert await ShareGroup(pair.at_copy).start() == 30
 
@@ -277,7 +277,7 @@ def test_a_new_group_waits_for_its_topic() -> None:
             await pair.follow()
             await asyncio.sleep(1)
             joining = asyncio.create_task(group.beat(0))
-            await asyncio.sleep(LOOKS)
+            await asyncio.sleep(THREE_POLLS_SECONDS)
             assert not joining.done()
         await create_topic(pair.at_source, "news")
         await joining

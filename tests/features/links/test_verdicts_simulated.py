@@ -33,7 +33,7 @@ from tests.features.links.verifying import (
 )
 from tests.node.alerts.staged import holding
 from tools.simulate.clients import TOPIC, ClientLinks
-from tools.simulate.link_incidents import LOOKS, MovingGroup, eventually
+from tools.simulate.link_incidents import THREE_POLLS_SECONDS, MovingGroup, eventually
 from tools.simulate.links import delete_records, log_bounds, order_until_done
 from tools.simulate.planting import Mutant, planted
 from tools.simulate.transactions import TransactionWriter
@@ -68,7 +68,7 @@ async def refuses(pair: Pair, step: MoveStep) -> bool:
 
 async def restart(pair: Pair) -> None:
     pair.copy.members[1].restart()
-    await asyncio.sleep(2 * LOOKS)
+    await asyncio.sleep(2 * THREE_POLLS_SECONDS)
 
 
 def own_settings(pair: Pair) -> dict[str, str]:
@@ -89,7 +89,7 @@ def test_groups_that_are_deleted_at_the_source_are_deleted_here_and_never_create
         await MovingGroup(pair.at_source).commit(100)
         await MovingGroup(pair.at_source, "tried").commit(100)
         await ShareGroup(pair.at_source).seek(100)
-        await asyncio.sleep(LOOKS)
+        await asyncio.sleep(THREE_POLLS_SECONDS)
         tried = MovingGroup(pair.at_copy, "tried")
         await tried.beat(0)
         await tried.beat(-1)
@@ -100,7 +100,7 @@ def test_groups_that_are_deleted_at_the_source_are_deleted_here_and_never_create
         (finding,) = await mattering(pair)
         assert finding.startswith(f"group-differs group tried: still has offsets in {TOPIC}-0 here")
         await pair.ask("alter", settings={"writes": "forward"})
-        await asyncio.sleep(LOOKS)
+        await asyncio.sleep(THREE_POLLS_SECONDS)
         for side in (pair.at_source, pair.at_copy):
             assert (await MovingGroup(side).offset(), await ShareGroup(side).start()) == (None, None)
         assert await MovingGroup(pair.at_source, "tried").offset() is None
@@ -112,12 +112,12 @@ def test_positions_stay_here_if_their_topic_is_deleted_at_the_source() -> None:
     async def story(pair: Pair) -> None:
         await MovingGroup(pair.at_source).commit(40)
         await followed(pair)
-        await asyncio.sleep(LOOKS)
+        await asyncio.sleep(THREE_POLLS_SECONDS)
         with planted(
             Mutant("", "sprawl.features.links.changes:stop_unfollowed_mirrors", "elif name not in known", "elif False")
         ):  # the watcher is late
             await delete_topic(pair.at_source)
-            await asyncio.sleep(LOOKS)
+            await asyncio.sleep(THREE_POLLS_SECONDS)
         assert await MovingGroup(pair.at_copy).offset() == 40
 
     run_linked_pair(story)
@@ -135,7 +135,7 @@ def test_no_restart_undoes_a_reset_at_the_source(goes_on_there: bool) -> None:
         await eventually("the way back", there.offset, lambda offset: offset == 50)
         if goes_on_there:
             await there.commit(100)
-        await asyncio.sleep(LOOKS)
+        await asyncio.sleep(THREE_POLLS_SECONDS)
         pair.copy.members[1].kill()
         await there.commit(0)
         await ShareGroup(pair.at_source).seek(0)
@@ -154,7 +154,7 @@ def test_the_end_of_the_way_back_sets_no_group_back_to_the_promotion() -> None:
         await MovingGroup(pair.at_copy).commit(120)
         await eventually("the way back", MovingGroup(pair.at_source).offset, lambda offset: offset == 120)
         await pair.ask("alter", settings={"writes": "refuse"})
-        await asyncio.sleep(LOOKS)
+        await asyncio.sleep(THREE_POLLS_SECONDS)
         assert await MovingGroup(pair.at_copy).offset() == 120
         assert not await mattering(pair)
 
@@ -172,7 +172,7 @@ def test_a_group_must_have_read_the_records_that_a_late_start_leaves_out(is_disk
         await ShareGroup(pair.at_source).seek(90)
         await asyncio.sleep(1)
         await pair.follow(start="latest")
-        await asyncio.sleep(LOOKS)
+        await asyncio.sleep(THREE_POLLS_SECONDS)
         await pair.until((0 if is_diskless else 100, await pair.write(pair.at_source)))
         assert sorted(finding.partition(" that only")[0] for finding in await mattering(pair)) == [
             f"records-missing group movers: has not read 60 records of {TOPIC}-0",
@@ -341,7 +341,7 @@ def test_only_a_new_copy_ends_the_difference_of_a_mirror() -> None:
         with raises_code(ErrorCode.POLICY_VIOLATION, "orders", "differ", "link refresh"):
             await pair.ask("promote", **NOW)
         await pair.ask("refresh", topics=[TOPIC])
-        await asyncio.sleep(LOOKS)
+        await asyncio.sleep(THREE_POLLS_SECONDS)
         assert not await mattering(pair)
 
     run_linked_pair(story)
@@ -382,7 +382,7 @@ def test_no_advice_and_no_refresh_deletes_the_last_copy(is_archive: bool) -> Non
             await delete_records(pair.at_source, 0, 100)
         else:
             await delete_topic(pair.at_source)
-            await asyncio.sleep(LOOKS)
+            await asyncio.sleep(THREE_POLLS_SECONDS)
             (finding,) = await mattering(pair)
             assert "link failover" in finding
             (alert,) = holding("SprawlLinkStopped", services_of(pair).feature(LinksFeature))

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from sprawl.features.sql.memory_share import memory_share, queries_at_once
+from sprawl.features.sql.memory_share import max_concurrent_queries, memory_share
 
 MIB = 1024 * 1024
 
@@ -27,4 +27,4 @@ def test_a_small_container_runs_one_query_at_a_time(tmp_path: Path) -> None:
     limit.parent.mkdir(parents=True)
     for megabytes, queries in ((512, 1), (1024, 2)):
         limit.write_text(str(megabytes << 20))
-        assert queries_at_once(str(tmp_path)) == queries
+        assert max_concurrent_queries(str(tmp_path)) == queries

@@ -43,8 +43,8 @@ LATE_UPLOADS: Final = {"sprawl.tier.backup.age.ms": "15000", "sprawl.tier.backup
 """Offsets reach the bucket much sooner than records, as with the defaults."""
 NO_TRASH: Final = {"sprawl.tier.trash.ms": "0"}
 """The trash would hide a wrong deletion until the world has ended."""
-_RECOVERY_CHANGES: Final = 170
-_RESTORE_CHANGES: Final = 350
+_RECOVERY_DISK_OPERATIONS: Final = 170
+_RESTORE_DISK_OPERATIONS: Final = 350
 """The approximate number of disk operations that a repair performs."""
 
 
@@ -255,7 +255,7 @@ async def recover_on(world: OperatorWorld, member: SimulatedMember, kept: Collec
         for _ in range(world.rng.choice([0, 0, 1, 2])):
             world.done["interrupted repair"] += 1
             with suppress(NodeDownError):
-                await run(execute=True, cut_at=world.rng.randrange(_RECOVERY_CHANGES))
+                await run(execute=True, cut_at=world.rng.randrange(_RECOVERY_DISK_OPERATIONS))
         await run(execute=True)
     world.done["recovery with --accept-loss" if accept_loss else "recovery"] += 1
     return _promise_of_recovery(world, plan, in_bucket)
@@ -346,7 +346,7 @@ async def _restore_on_new_machine(world: OperatorWorld) -> tuple[SimulatedMember
     if world.rng.random() < 0.4:
         world.done["interrupted repair"] += 1
         with suppress(NodeDownError, StoreError):
-            await run(world.rng.randrange(_RESTORE_CHANGES))
+            await run(world.rng.randrange(_RESTORE_DISK_OPERATIONS))
     report = await run()
     recent_topics = (
         f"all of topic {fleeting.TOPIC},",

@@ -36,7 +36,7 @@ from tools.simulate.faults import (
     schedule,
 )
 from tools.simulate.late_requests import LateRequests
-from tools.simulate.limping import LEAST_SECONDS, RETURN_SECONDS, Limp, LimpingDisks, draw_limps
+from tools.simulate.limping import MIN_SECONDS, RETURN_SECONDS, Limp, LimpingDisks, draw_limps
 from tools.simulate.links import names_of
 from tools.simulate.losses import CLOCKS_DIFFER_MS
 from tools.simulate.low_limits import LowLimits
@@ -158,7 +158,7 @@ def _draw_plan(
     if has_store_outage:
         seconds = max(seconds, 1.2 * _STORE_OUTAGE_SECONDS)
     if limping:
-        seconds = max(seconds, LEAST_SECONDS)
+        seconds = max(seconds, MIN_SECONDS)
     nodes = rng.choice(drawn.nodes)
     settings = {
         "replica.lag.time.max.ms": str(rng.choice([500, 1000, 3000, 10_000])),

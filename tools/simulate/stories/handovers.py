@@ -165,7 +165,7 @@ class HandoverStory(Story):
         member.start()
 
     async def _abandon_transfer(self) -> None:
-        """Drains a broker's partitions for a controller that fails before it transfers them."""
+        """Starts a handover of a broker's partitions that is never completed, as if the controller had failed."""
         leader = self._leader()
         partitions = [(self._image().topics[producer.topic].id, 0) for producer in self._producers]
         await leader.machine.run(services_of(leader).records.partitions.hand_over(partitions))

@@ -52,7 +52,7 @@ from tools.simulate.workloads.streams_group import SimulatedStreams, streams_set
 _YEAR: Final = 365 * 86_400.0
 _VISIT_SECONDS: Final = 24.0
 """The duration of a visit, in seconds."""
-_PAUSE: Final = 2.0
+_RECORD_INTERVAL_SECONDS: Final = 2.0
 """Seconds between two records of a producer."""
 _EXPIRY_VISITS: Final = 2.5
 """The number of visits after which records, offsets and IDs expire."""
@@ -134,7 +134,11 @@ class YearStory(Story):
         self._seconds_between_visits = _YEAR / max(self._visits, _CENSUS_VISITS)
         self.limit_seconds += self._visits * (self._seconds_between_visits + 600)
         self._censuses: list[Census] = []
-        pace = ClientPace(records=2 * _PAUSE) if self._has_census else ClientPace.drawn(choices.rng("pace"))
+        pace = (
+            ClientPace(records=2 * _RECORD_INTERVAL_SECONDS)
+            if self._has_census
+            else ClientPace.drawn(choices.rng("pace"))
+        )
         self._runtime = world.driver.runtime
         self._buckets = {f"s3://{name}": Bucket(name) for name in ("first", "second", "tables")}
         lifetime_ms = int(_EXPIRY_VISITS * self._seconds_between_visits * 1000)
@@ -182,7 +186,7 @@ class YearStory(Story):
     async def play(self, workloads: RunningWorkloads) -> None:
         schemas = SchemaClients(self.stage)
         if self._has_census:
-            await _run_clients([schemas], 5 * _PAUSE)
+            await _run_clients([schemas], 5 * _RECORD_INTERVAL_SECONDS)
         for number in range(self._visits):
             if number:
                 await self._suspend_machines(self._seconds_between_visits)
@@ -228,12 +232,18 @@ class YearStory(Story):
         runtime, names = self._runtime, self._names
         visitors = [
             *(
-                SimulatedProducer(runtime, names, 0, ProducerHistory(), topic=topic, pause=_PAUSE, keys=3)
+                SimulatedProducer(
+                    runtime, names, 0, ProducerHistory(), topic=topic, pause=_RECORD_INTERVAL_SECONDS, keys=3
+                )
                 for topic in self._visited_topics
             ),
             SimulatedStreams(self.stage, f"application-{number}"),
-            SimulatedProducer(runtime, ["source1"], 0, ProducerHistory(), topic=_MIRRORED, pause=_PAUSE),
-            SimulatedCommitter(runtime, ClientLinks(runtime, names), f"visit-{number}", "plain", 0, 5 * _PAUSE),
+            SimulatedProducer(
+                runtime, ["source1"], 0, ProducerHistory(), topic=_MIRRORED, pause=_RECORD_INTERVAL_SECONDS
+            ),
+            SimulatedCommitter(
+                runtime, ClientLinks(runtime, names), f"visit-{number}", "plain", 0, 5 * _RECORD_INTERVAL_SECONDS
+            ),
         ]
         await _run_clients(visitors, _VISIT_SECONDS)
 

@@ -25,7 +25,7 @@ from sprawl_protocol.messages import (
 )
 
 _TIMEOUT_SECONDS: Final = 10.0
-_PAUSE: Final = 0.1
+_BACKOFF_SECONDS: Final = 0.1
 _MAX_CONCURRENT_PARTITIONS: Final = 50
 
 
@@ -43,7 +43,7 @@ async def abort_open(
         if failed := {place: problem for place, problem in zip(places, problems, strict=True) if problem}:
             left += failed
             reasons |= {topic: problem for (topic, _), problem in failed.items()}
-            await sleep(_PAUSE)
+            await sleep(_BACKOFF_SECONDS)
     return {topic: reasons.get(topic, f"not reached within {_TIMEOUT_SECONDS:g} s") for topic, _ in left}
 
 

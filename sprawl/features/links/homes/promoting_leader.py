@@ -34,7 +34,7 @@ log = logging.getLogger("sprawl.links.homes.promoting_leader")
 
 HOLD_SECONDS: Final = 5.0
 """The maximum time for which produce requests are held."""
-_PAUSE: Final = 0.5
+_BACKOFF_SECONDS: Final = 0.5
 
 
 class _NotReadyError(Exception):
@@ -112,7 +112,7 @@ class PromotingLeader:
                         "%s: producers are still waiting for a new leader epoch, retrying: %s", partition, problem
                     )
                 reason = str(problem)
-            await sleep(_PAUSE)
+            await sleep(_BACKOFF_SECONDS)
 
     async def _catch_up(self, key: TopicIdPartition, mirror: MirrorPartition) -> int:
         """Waits until all in-sync replicas have what the source has now. Returns the high watermark."""
@@ -121,7 +121,7 @@ class PromotingLeader:
         mirror.arrivals.record_end(end, self._clock.monotonic())
         with FetchWait([partition.watchers]) as more:
             while partition.high_watermark < end:
-                await more.within(_PAUSE)
+                await more.within(_BACKOFF_SECONDS)
         return partition.high_watermark
 
     async def _source_end(self, key: TopicIdPartition, partition: Partition) -> int:
@@ -136,8 +136,8 @@ class PromotingLeader:
                 return latest.offset
             if not error.retriable:
                 raise _NotReadyError(f"the source did not report its end offset: {error.name}")
-            self._follower.locate_again(key)
-            await sleep(_PAUSE)
+            self._follower.schedule_lookup(key)
+            await sleep(_BACKOFF_SECONDS)
 
     async def _check_end(self, key: TopicIdPartition, partition: Partition, end: int) -> None:
         """Confirms that the source's log ends at `end`.

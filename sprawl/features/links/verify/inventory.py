@@ -77,7 +77,7 @@ _BROKERS: Final = "settings of brokers"
 _ANY_TIME: Final = 0
 """ListOffsets timestamp that finds the first record."""
 _PARTITIONS_PER_REQUEST: Final = 500
-_CATCH_UP_PAUSE: Final = 0.1
+_CATCH_UP_POLL_SECONDS: Final = 0.1
 _CATCH_UP_ATTEMPTS: Final = 15
 _IDLE_ATTEMPTS: Final = 8
 """The number of attempts without progress after which the inventory stops waiting for a cluster."""
@@ -316,7 +316,7 @@ class SourceInventory:
             late = {place: leaders[place] for place, goal in goals.items() if ends.get(place, goal) < goal}
             if not late or idle == _IDLE_ATTEMPTS:
                 break
-            await sleep(_CATCH_UP_PAUSE)
+            await sleep(_CATCH_UP_POLL_SECONDS)
             newer = await self._offsets(cluster, late, LATEST)
             idle = idle + 1 if all(ends[place] == end for place, end in newer.items()) else 0
             ends |= newer

@@ -45,7 +45,7 @@ class RecordMismatch(StrEnum):
     TIMESTAMP = "timestamp"
 
 
-_ONLY: Final = {LinkSide.THERE: RecordMismatch.ONLY_THERE, LinkSide.HERE: RecordMismatch.ONLY_HERE}
+_ONE_SIDED_MISMATCH: Final = {LinkSide.THERE: RecordMismatch.ONLY_THERE, LinkSide.HERE: RecordMismatch.ONLY_HERE}
 
 
 class MissingRecordsError(Exception):
@@ -197,7 +197,7 @@ class RangeComparison:
                 return mismatch
             self.equal += not first.is_control
         elif not self.compacted:
-            return _ONLY[first.side]
+            return _ONE_SIDED_MISMATCH[first.side]
         if self.compacted and all(record.counts for record in records):
             key = _digest_of(first.record)
             if len(records) == 1 and first.record.value is None:
@@ -216,7 +216,9 @@ class RangeComparison:
             self._search_offsets[side] = answer.reach
             if answer.reach >= answers[side].end:
                 del self._search_offsets[side]
-        oldest = [(next(iter(keys.values())), _ONLY[side]) for side, keys in self._unmatched.items() if keys]
+        oldest = [
+            (next(iter(keys.values())), _ONE_SIDED_MISMATCH[side]) for side, keys in self._unmatched.items() if keys
+        ]
         if not oldest:
             self._search_offsets = {}
         elif not self._search_offsets:

@@ -173,7 +173,7 @@ class BackWriter:
             producer.close()
 
     async def until_written(self, written: WrittenPartition, end: int) -> None:
-        """Returns when the former source has all records below `end`, or never will."""
+        """Waits until the former source has all records below `end`, or until the write-back has stopped."""
         while not written.stopped and (written.end is None or written.end < end):
             await self._progress.wait()
 

@@ -53,7 +53,7 @@ _MAX_BYTES: Final = 8 * 1024 * 1024
 _CHANNELS_PER_CLIENT_ID: Final = 8
 """Channels for one client id, which many producers share: librdkafka's default is `rdkafka`."""
 _MAX_CHANNELS: Final = 256
-_SHARED: Final = Sender("", 0)
+_SHARED_SENDER: Final = Sender("", 0)
 """Producers beyond `_MAX_CHANNELS` share a channel with the link's own client id."""
 
 
@@ -93,7 +93,7 @@ class WriteForwarder:
         self._latest_channels: dict[ForwardQueue[ForwardedBatch], _ProducerChannel] = {}
         """The channel that each queue used last. Its batches in flight are all on this channel."""
         self._due = asyncio.Event()
-        self._answered = asyncio.Event()
+        self._response_event = asyncio.Event()
         """Set whenever producers get responses."""
 
     def pass_on(
@@ -139,14 +139,14 @@ class WriteForwarder:
     async def answered(self, partition: Partition) -> None:
         """Waits until the source has responded to all batches of a held partition that were sent to it."""
         while partition in self._mirrors and self._mirrors[partition].has_unanswered:
-            await self._answered.wait()
+            await self._response_event.wait()
 
     async def latest_answered(self, partition: Partition) -> None:
         """Waits until the source has answered the batches of a partition that are in flight now."""
         queues = self._mirrors[partition].queues.values() if partition in self._mirrors else ()
         for queue, newest in [(queue, queue.in_flight[-1]) for queue in queues if queue.in_flight]:
             while newest in queue.in_flight:
-                await self._answered.wait()
+                await self._response_event.wait()
 
     def recheck(self) -> None:
         """Triggers a check, because partitions may have new leader epochs."""
@@ -192,10 +192,10 @@ class WriteForwarder:
         self._latest_channels.clear()
         for writes in list(self._mirrors.values()):
             writes.reject_all("the link is stopping: retry")
-        self._observe_answers()
+        self._notify_of_responses()
 
     def _end_holds(self) -> bool:
-        """Returns True if more held batches are to be appended."""
+        """Ends the holds that are due, and returns True if held batches remain to be appended."""
         more = [writes.end_hold_if_due() for writes in self._held]
         self._held = [writes for writes in self._held if writes.hold_epoch is not None]
         return any(more)
@@ -221,7 +221,7 @@ class WriteForwarder:
 
     def _channel(self, broker: int, sender: Sender) -> _ProducerChannel:
         if (broker, sender) not in self._channels and len(self._channels) >= _MAX_CHANNELS:
-            sender = _SHARED
+            sender = _SHARED_SENDER
         channel = self._channels.get((broker, sender))
         if channel is None:
             producer = SourceProducer(self._source, broker, sender.client_id, self._clock)
@@ -265,7 +265,7 @@ class WriteForwarder:
         except ClientError as problem:
             for stream in streams:
                 stream.queue.problem = str(problem)
-                self._follower.locate_again(stream.writes.key)
+                self._follower.schedule_lookup(stream.writes.key)
             await sleep(_CHECK_INTERVAL_SECONDS)
         finally:
             channel.is_opening = False
@@ -279,7 +279,7 @@ class WriteForwarder:
             answers = await channel.producer.produce(batches, _ACK_MS)
         except ClientError as problem:
             for writes, (stream, batch) in chosen.items():
-                self._follower.locate_again(writes.key)
+                self._follower.schedule_lookup(writes.key)
                 writes.reject(stream.queue.lost(batch, str(problem), was_sent=not problem.not_done))
         else:
             for writes, (stream, batch) in chosen.items():
@@ -289,7 +289,7 @@ class WriteForwarder:
         channel.active_at = self._clock.monotonic()
         if self._waiting:
             self._due.set()
-        self._observe_answers()
+        self._notify_of_responses()
 
     def _handle_response(self, stream: _Stream, batch: ForwardedBatch, answer: PartitionProduceResponse) -> None:
         """Handles the source's response for one batch."""
@@ -297,7 +297,7 @@ class WriteForwarder:
         if answer.error_code:
             error = error_code(answer.error_code)
             if error in NOT_TAKEN:
-                self._follower.locate_again(writes.key)
+                self._follower.schedule_lookup(writes.key)
             reason = f"the source returned {error.name}: {answer.error_message or 'without a reason'}"
             writes.reject(stream.queue.refused(batch, error, reason))
             return
@@ -311,8 +311,8 @@ class WriteForwarder:
         writes.confirmed.append(batch)
         writes.answer_confirmed()
 
-    def _observe_answers(self) -> None:
-        answered, self._answered = self._answered, asyncio.Event()
+    def _notify_of_responses(self) -> None:
+        answered, self._response_event = self._response_event, asyncio.Event()
         answered.set()
 
     # -- timeouts ---------------------------------------------------------------------------------------------------
@@ -331,7 +331,7 @@ class WriteForwarder:
                     self._latest_channels.pop(queue, None)
             if writes.is_idle:
                 del self._mirrors[partition]
-        self._observe_answers()
+        self._notify_of_responses()
 
     def _extend_deadlines(self, queue: ForwardQueue[ForwardedBatch], now: float) -> None:
         """Extends the wait for a busy or throttled channel, as a direct connection to the source would."""

@@ -240,12 +240,12 @@ def _fit_collection(items: list[Any], rests: list[Any], value: Any) -> tuple[Any
     left = [None if rest is NOTHING else rest for rest in rests]
     if not has_content(left):
         return items, left
-    return (items, Narrowed(items, value)) if _is_only_narrowed(left) else (None, value)
+    return (items, Narrowed(items, value)) if _has_only_narrowed_values(left) else (None, value)
 
 
-def _is_only_narrowed(left: Any) -> bool:
+def _has_only_narrowed_values(left: Any) -> bool:
     if isinstance(left, (dict, list)):
-        return all(map(_is_only_narrowed, left.values() if isinstance(left, dict) else left))
+        return all(map(_has_only_narrowed_values, left.values() if isinstance(left, dict) else left))
     return left is None or isinstance(left, Narrowed)
 
 

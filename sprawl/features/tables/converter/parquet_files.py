@@ -18,7 +18,7 @@ from sprawl.features.tables.table_columns import KAFKA, OFFSET_ID, PARTITION_ID,
 
 _ROW_GROUP_BYTES: Final = 16 * 1024 * 1024
 """Buffered bytes per row group. Larger row groups make files hardly smaller."""
-_BOUNDED: Final = {"partition": PARTITION_ID, "offset": OFFSET_ID, "timestamp": TIMESTAMP_ID}
+_COLUMNS_WITH_BOUNDS: Final = {"partition": PARTITION_ID, "offset": OFFSET_ID, "timestamp": TIMESTAMP_ID}
 """Columns by which engines skip files. Parquet's own statistics have the others."""
 
 
@@ -133,7 +133,7 @@ class _OpenFile:
         self._writer.write_table(table)
         self._rows += table.num_rows
         kafka = table[KAFKA]
-        for name, number in _BOUNDED.items():
+        for name, number in _COLUMNS_WITH_BOUNDS.items():
             found = compute.min_max(compute.struct_field(kafka, name))
             minimum, maximum = (
                 found[each].cast(pa.int64()).as_py() for each in ("min", "max")

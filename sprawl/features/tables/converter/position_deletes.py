@@ -35,8 +35,8 @@ _COLUMNS: Final = pa.schema(
     for name, kind, number in (("file_path", pa.string(), "2147483546"), ("pos", pa.int64(), "2147483545"))
 )
 """See "Position Delete Files" in Iceberg's specification."""
-_ROWS_AT_ONCE: Final = 100_000
-_BATCHES_AT_ONCE: Final = 10
+_ROWS_PER_BATCH: Final = 100_000
+_BATCHES_PER_LOOKUP: Final = 10
 """Each lookup hashes all changed keys again, so it covers several batches."""
 
 
@@ -91,7 +91,7 @@ class DeletedRows:
         """Deletes a file's tombstones and truncated rows, and collects its versions of the changed keys."""
         changed = pa.chunked_array(self._changed_keys, pa.binary())
         candidates = self._candidates(path, content)
-        while batches := list(islice(candidates, _BATCHES_AT_ONCE)):
+        while batches := list(islice(candidates, _BATCHES_PER_LOOKUP)):
             versions = pa.Table.from_batches(batches)
             self._versions += versions.filter(compute.is_in(versions["identity"], changed)).to_batches()
 
@@ -142,8 +142,8 @@ class DeletedRows:
             for path, deleted in sorted(self._deleted.items()):
                 positions = np.flatnonzero(deleted & ~self._stored[path] if only_new else deleted)
                 count += len(positions)
-                for start in range(0, len(positions), _ROWS_AT_ONCE):
-                    part = positions[start : start + _ROWS_AT_ONCE]
+                for start in range(0, len(positions), _ROWS_PER_BATCH):
+                    part = positions[start : start + _ROWS_PER_BATCH]
                     writer.write_table(pa.table([pa.repeat(path, len(part)), part], schema=_COLUMNS))
         content = output.getvalue()
         return [WrittenFile(DataFile(count, len(content), {}, {}), content)] if count else []

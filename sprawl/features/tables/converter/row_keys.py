@@ -16,7 +16,7 @@ from sprawl.features.tables.table_columns import INVALID_RECORDS, KAFKA, NO_KEY
 from sprawl_protocol.records import Record, build_batch
 
 _COLUMNS: Final = [f"{KAFKA}.{name}" for name in ("partition", "key", "headers", "tombstone")]
-_ROWS_AT_ONCE: Final = 4096
+_ROWS_PER_BATCH: Final = 4096
 _KEPT_HEADERS: Final = {RecordPart.KEY.header, *ORIGIN_HEADERS}
 """The search needs the key's schema, and the original topic of a dead letter for its mask."""
 
@@ -36,7 +36,7 @@ def _keys_of(file: parquet.ParquetFile) -> RowKeys:
     batches: dict[int, bytearray] = defaultdict(bytearray)
     has_invalid_records = file.schema_arrow.names == [column["name"] for column in INVALID_RECORDS.columns]
     problem = ""
-    for rows in file.iter_batches(_ROWS_AT_ONCE, columns=[*_COLUMNS, "reason"]):
+    for rows in file.iter_batches(_ROWS_PER_BATCH, columns=[*_COLUMNS, "reason"]):
         by_partition: dict[int, list[Record]] = defaultdict(list)
         reasons = rows.column("reason").to_pylist() if has_invalid_records else [None] * len(rows)
         for row, reason in zip(rows.column(KAFKA).to_pylist(), reasons, strict=True):

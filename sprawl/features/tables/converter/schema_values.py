@@ -43,7 +43,7 @@ from sprawl.features.tables.converter.schema import (
 )
 from sprawl.features.tables.table_columns import EMBEDDED, TableSchema, readers_of, with_readers
 
-_MARKS: Final = (b"\0", b"\1")
+_MAGIC_BYTES: Final = (b"\0", b"\1")
 """First byte of values that name their schema."""
 _FIRST_MESSAGE: Final = b"\0"
 """Indexes of the first message of a Protobuf schema."""
@@ -145,7 +145,7 @@ class SchemaValues:
         return value if kind.fields else {WHOLE: value}, self._embedded[kind], event
 
     def view(self, writer: str, reader: str) -> SchemaView | None:
-        """Returns a view, or None if the writer's schema is unknown.
+        """Returns a writer schema's values as resolved to a reader schema, or None if the writer's is unknown.
 
         An incompatible reader leaves the values unchanged.
         """
@@ -242,7 +242,7 @@ def framed_value(records: RecordColumns, at: int, schema: int | None = None) -> 
     value = records.values[at]
     if schema is not None:
         return None if value is None else Framed(schema, value, _FIRST_MESSAGE)
-    if value is None or (at not in records.headers and value[:1] not in _MARKS):
+    if value is None or (at not in records.headers and value[:1] not in _MAGIC_BYTES):
         return None
     try:
         return unframe(RecordPart.VALUE, value, records.headers.get(at, ()))

@@ -87,7 +87,7 @@ _PARTITION_VALUES: Final = {
         _field("upper_bound", "bytes", 511, optional=True),
     ],
 }
-_LISTED: Final = fastavro.parse_schema(
+_MANIFEST_LIST_ENTRY: Final = fastavro.parse_schema(
     {
         "type": "record",
         "name": "manifest_file",
@@ -204,7 +204,7 @@ def listed(
 
 async def write_manifest_list(manifests: Sequence[Mapping[str, Any]], snapshot_id: int, sequence: int) -> bytes:
     described = {"snapshot-id": str(snapshot_id), "sequence-number": str(sequence), "format-version": "2"}
-    return await _encode_avro(_LISTED, manifests, described)
+    return await _encode_avro(_MANIFEST_LIST_ENTRY, manifests, described)
 
 
 def read_manifest_list(data: bytes) -> list[dict[str, Any]]:

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-_RANGES: Final = 100
+_PARTS_PER_RANGE: Final = 100
 """Parts into which a range is divided. Each crash costs a restart of the process."""
 
 
@@ -59,7 +59,7 @@ class FatalRecords:
         suspects = self._suspects.get(partition, range(0))
         if self._deaths < 2 or start >= suspects.stop:
             return None
-        return suspects.start if start < suspects.start else start + max(1, len(suspects) // _RANGES)
+        return suspects.start if start < suspects.start else start + max(1, len(suspects) // _PARTS_PER_RANGE)
 
     def found(self, partition: int, start: int) -> list[int]:
         """Returns the offsets of fatal records from `start` on."""

@@ -68,7 +68,7 @@ M = TypeVar("M", bound=Message)
 _POLL_SECONDS: Final = 1.0
 _IDLE_POLL_SECONDS: Final = 5.0
 """Maximum interval between polls for records, if no query is waiting."""
-_REGISTRY_PAUSE: Final = 2.0
+_REGISTRY_BACKOFF_SECONDS: Final = 2.0
 _COORDINATOR_ERRORS: Final = frozenset(
     {ErrorCode.COORDINATOR_NOT_AVAILABLE, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.NOT_COORDINATOR}
 )
@@ -426,7 +426,7 @@ class TableWriter:
                 self._registry_problem = str(problem)
                 log.warning("table of %s is waiting for a schema: %s", self._reader.topic, problem)
             batch.began = -math.inf  # the records before it need not wait
-            await sleep(_REGISTRY_PAUSE)
+            await sleep(_REGISTRY_BACKOFF_SECONDS)
 
     async def _convert_fetched(self, batch: UnwrittenBatch, fetched: Fetched, schema: int | None) -> None:
         partition, before = fetched.partition, batch.positions[fetched.partition]

@@ -33,7 +33,7 @@ from sprawl_protocol.primitives import NO_ID, Buffer
 
 _COMMIT_VERSION: Final = 9
 _PARTITION_BYTES: Final = 2 * 1024 * 1024
-_PARTITIONS_AT_ONCE: Final = 4
+_MAX_PARTITIONS_FROM_FILES: Final = 4
 """Number of partitions that are read from files at once."""
 
 
@@ -169,7 +169,7 @@ class TopicReader:
         found: list[Fetched] = []
         others = []
         for at, position in positions.items():
-            if len(found) == _PARTITIONS_AT_ONCE:
+            if len(found) == _MAX_PARTITIONS_FROM_FILES:
                 break
             leader = None if at in self._damaged else self._client.leaders.get(at)
             place = None if leader is None else self._find_in_file(self.id, at, leader, position.offset)
