@@ -158,7 +158,7 @@ def test_a_setting_is_dropped(name: str, value: str) -> None:
         Mutant(
             "",
             "sprawl.features.links.watcher:LinkWatcher._decide",
-            "settings_to_copy(settings, self._inherited(context.broker))",
+            "settings_to_copy(settings, self._default_topic_config(context.broker))",
             "{}",
         )
     ):
