@@ -27,8 +27,7 @@ from tests.features.links.verifying import (
     set_setting,
     verify,
 )
-from tests.scenarios.two_clusters import TwoClusters
-from tests.scenarios.two_clusters import run_linked_pair as tell_of_two
+from tests.scenarios.two_clusters import TwoClusters, run_two_clusters
 from tools.simulate.clients import TOPIC
 from tools.simulate.link_incidents import MovingGroup, eventually
 from tools.simulate.links import delete_records, order_until_done
@@ -219,7 +218,7 @@ def test_each_of_three_nodes_adds_its_part_and_a_dead_one_is_named() -> None:
         assert f"groups of node {dead.node_id}" in [finding.subject for finding in (await ask("verify")).findings]
         dead.restart()
 
-    tell_of_two(story)
+    run_two_clusters(story)
 
 
 def test_a_share_group_has_its_start_offsets_and_settings_here_and_can_go_back() -> None:
