@@ -101,7 +101,7 @@ def main(
 
 
 def _interrupt(number: int, frame: FrameType | None) -> None:
-    """Handles Ctrl-C once, because an orderly end follows."""
+    """Handles only the first Ctrl-C, so that the orderly shutdown is not interrupted."""
     for each in (signal.SIGINT, signal.SIGTERM):
         signal.signal(each, signal.SIG_IGN)
     raise KeyboardInterrupt

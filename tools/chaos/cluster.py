@@ -40,7 +40,7 @@ class ChaosCluster(RealCluster):
         settings: dict[str, str],
         environment: Callable[[int], dict[str, str]] = lambda _: {},
     ) -> None:
-        """`environment` returns a broker's additional environment variables."""
+        """Prepares the nodes. `environment` returns a broker's additional environment variables."""
         self.network = network
         self.died: list[str] = []
         """A description of each unexpected exit."""

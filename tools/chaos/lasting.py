@@ -140,7 +140,7 @@ class LastingFault:
     async def narrow(self) -> None:
         """Starts a host that lacks a backlog, behind a link of 20 Mbit/s."""
         self._network.set(
-            towards(self._others(self._victim), self._victim), LinkConditions(bytes_per_second=20 * _MBIT)
+            towards(self._brokers_outside(self._victim), self._victim), LinkConditions(bytes_per_second=20 * _MBIT)
         )
         for broker in self._victim:
             self._nodes[broker].start(wait=False)
@@ -155,7 +155,7 @@ class LastingFault:
         """Limits what a host sends to 200 kbit/s, which is less than its partitions receive."""
         self._probes.record_bytes = {self._brokers.index(broker): 80_000 for broker in self._victim}
         self._network.set(
-            towards(self._victim, self._others(self._victim)), LinkConditions(bytes_per_second=0.2 * _MBIT)
+            towards(self._victim, self._brokers_outside(self._victim)), LinkConditions(bytes_per_second=0.2 * _MBIT)
         )
         self._faulty = self._victim
 
@@ -188,14 +188,14 @@ class LastingFault:
     def _links_of_victim(self) -> list[tuple[int, int]]:
         self._faulty = self._victim
         self._expected_finding = f"Network of host host-{self._victim[0]} is"
-        return between(self._victim, self._others(self._victim))
+        return between(self._victim, self._brokers_outside(self._victim))
 
     def _link_to_peer(self) -> list[tuple[int, int]]:
         self._faulty = [*self._victim, *self._peer]
         self._expected_finding = "Network link between"
         return between(self._victim, self._peer)
 
-    def _others(self, host: Host) -> list[int]:
+    def _brokers_outside(self, host: Host) -> list[int]:
         return [broker for broker in self._brokers if broker not in host]
 
     # -- the course of a trial ----------------------------------------------------------------------------------------

@@ -139,7 +139,7 @@ class ChaosWriter:
 
 
 def acknowledged_offset(offset: int | None) -> int:
-    """Returns -1 for the acknowledgement of a duplicate, which may have no offset."""
+    """Returns an acknowledged record's offset, or -1 for a duplicate whose acknowledgment has none."""
     return -1 if offset is None else offset
 
 

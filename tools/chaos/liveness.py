@@ -104,7 +104,7 @@ class Observer:
         return problems
 
     def not_writable(self, topic: str, partitions: int) -> list[str]:
-        """Writes a record to each partition and waits for the answers."""
+        """Produces a record to each partition, and returns those that did not acknowledge it."""
         answers: dict[int, str] = {}
         for partition in range(partitions):
             self._probe(topic, partition, answers)

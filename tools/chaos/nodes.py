@@ -25,7 +25,7 @@ class ChaosNode(RealNode):
     own_session = True
 
     def __init__(self, directory: Path, number: int, network: ChaosNetwork, *, disk_mb: int) -> None:
-        """`disk_mb` is the size of the broker's own disk, or 0 to use the shared file system."""
+        """Creates a node with its own disk of `disk_mb`, or on the shared file system if that is 0."""
         super().__init__(directory, number, network)
         self.disk = directory / "disk"
         self.full = False
@@ -63,7 +63,7 @@ class ChaosNode(RealNode):
         self.frozen = False
 
     def stop(self, number: signal.Signals = signal.SIGTERM) -> int | None:
-        """Raises `NodeError` unless the broker exits with code 0, or by the signal if it was still starting."""
+        """Stops the broker. Raises `NodeError` unless it exits with code 0, or by the signal while still starting."""
         if self.process is None:
             return None
         self.thaw()

@@ -32,7 +32,7 @@ _RETRANSMIT_SECONDS: Final = 0.25
 
 class ChaosRelays:
     def __init__(self, ports: dict[int, tuple[int, int]], rules: LinkRules) -> None:
-        """`ports` has each broker's relay port and its own port."""
+        """Creates the relay. `ports` has each broker's relay port and its own port."""
         self._ports = ports
         self._rules = rules
         self._nodes = {own: node for node, (_, own) in ports.items()}

@@ -15,7 +15,7 @@ Listener = Callable[[str], None]
 
 class FaultTimeline:
     def __init__(self, path: Path, *, listener: Listener | None = None) -> None:
-        """`listener` receives each event as a line of text."""
+        """Starts an empty timeline, which passes each event to `listener` as a line of text."""
         self.began = time.monotonic()
         self.recent: deque[str] = deque(maxlen=8)
         self._file = path.open("a", buffering=1)

@@ -92,7 +92,7 @@ _FIXED_ANSWERS: Final = fixed_responses(_SIZE)
 
 
 def _answer(image: VolatileImage, opcode: int, body: bytes) -> bytes:
-    """Raises `OSError` with the error for the kernel."""
+    """Handles one FUSE request. Raises `OSError` with the error for the kernel."""
     if opcode in _FIXED_ANSWERS:
         return _FIXED_ANSWERS[opcode]
     if opcode == FuseOpcode.READ:

@@ -66,7 +66,7 @@ class BrokerConnections:
 
 class AvailabilityProbes:
     def __init__(self, runtime: Runtime, hosts: Sequence[str], partitions: int) -> None:
-        """The caller creates `TOPIC` with this number of partitions."""
+        """Prepares the probes. The caller must create `TOPIC` with this number of partitions."""
         self._runtime = runtime
         self._hosts = hosts
         self._partitions = partitions
@@ -131,7 +131,10 @@ def _is_success(response: ProduceResponse | OffsetCommitResponse | None) -> bool
 
 
 def _commit(coordinator: int) -> OffsetCommitRequest:
-    """Returns a commit for a group in this partition of the offsets topic. A one-character ID is its own hash."""
+    """Returns a commit for a group that maps to this partition of the offsets topic.
+
+    The group ID is one character, whose code point is its hash.
+    """
     group = next(chr(code) for code in itertools.count(ord("a")) if code % COORDINATORS == coordinator)
     offset = OffsetCommitRequestPartition(partition_index=0, committed_offset=1)
     return OffsetCommitRequest(group_id=group, topics=[OffsetCommitRequestTopic(name=TOPIC, partitions=[offset])])

@@ -141,7 +141,7 @@ class _ObservedLogs:
         yield from describe_problem("records were never sent, by partition and value", unknown)
 
     def check_read_records_remain(self) -> Iterator[str]:
-        """Covers unacknowledged records. The loss of an acknowledged one is reported with its producer."""
+        """Checks that records which were read still exist. Acknowledged ones are checked with their producer."""
         missing = sorted(
             (partition, offset)
             for partition, log in self.values.items()
@@ -219,7 +219,7 @@ class _ProducerHistory:
         yield from describe_problem(f"{self._name}: records are not at their acknowledged offsets", moved)
 
     def _reordered(self, logs: _ObservedLogs) -> Iterator[str]:
-        """Compares records only within an instance, because a failed instance's requests may still arrive later."""
+        """Finds reordered records within each producer instance. A failed instance's requests may arrive later."""
         stored: dict[tuple[int, int], list[tuple[int, int]]] = defaultdict(list)
         for (partition, value), instance in self._instances.items():
             if offsets := logs.offsets.get((partition, value)):
@@ -232,7 +232,7 @@ class _ProducerHistory:
 
 
 def _check_real_time_order(journals: Mapping[str, list[Entry]], logs: _ObservedLogs) -> Iterator[str]:
-    """A record that was sent after another one was acknowledged must be stored after it."""
+    """Checks that a record sent after another's acknowledgment is stored after it."""
     events: dict[int, list[tuple[float, int, int, int]]] = defaultdict(list)
     for entries in journals.values():
         for entry in entries:
@@ -257,7 +257,7 @@ def _check_real_time_order(journals: Mapping[str, list[Entry]], logs: _ObservedL
 
 
 def _check_read_order(name: str, entries: list[Entry], logs: _ObservedLogs) -> Iterator[str]:
-    """A consumer's offsets must increase without gaps, except after a seek or a change of its assignment."""
+    """Checks that a consumer's offsets increase without gaps, except after a seek or a new assignment."""
     last_offsets: dict[int, int] = {}
     rewinds = []
     skips = []
@@ -282,7 +282,7 @@ def _check_read_order(name: str, entries: list[Entry], logs: _ObservedLogs) -> I
 
 
 def _check_groups(journals: Mapping[str, list[Entry]], logs: _ObservedLogs) -> Iterator[str]:
-    """A group must read every record, and must not restart below a committed offset."""
+    """Checks that each group reads every record, and never restarts below a committed offset."""
     groups: dict[str, list[list[Entry]]] = defaultdict(list)
     for entries in journals.values():
         if "group" in entries[0][2]:

@@ -33,7 +33,7 @@ class Ledger:
     """Value to offset."""
 
     def record_read(self, offset: int, value: int) -> None:
-        """Raises `HistoryError` if an earlier read had another value at this offset, or this value elsewhere."""
+        """Records a read. Raises `HistoryError` if an earlier one had another value here, or this value elsewhere."""
         known_value = self.values.setdefault(offset, value)
         if known_value != value:
             raise HistoryError(f"{self.name}: at offset {offset} there was {known_value}, now there is {value}")

@@ -48,7 +48,7 @@ class TransactionHistory:
         return sum(partition in self._partitions[number] for number in self._committed)
 
     def check(self, partition: int, numbers: Sequence[int]) -> None:
-        """Raises `HistoryError` if the records that a consumer has read so far are uncommitted or duplicated."""
+        """Checks that the records which a consumer has read so far are committed and unique. Raises `HistoryError`."""
         problems = [*self._check_only_committed(partition, numbers), *_check_no_duplicates(partition, numbers)]
         if problems:
             raise HistoryError("; ".join(problems))

@@ -298,7 +298,7 @@ async def read_whole(links: ClientLinks, partition: int, until: int, *, topic: s
 
 
 def last_reading(time: float, found: dict[int, list[tuple[int, int]]]) -> list[Entry]:
-    """Returns the history of a consumer that has read whole partitions. `found` has their offsets and values."""
+    """Builds the history of a final consumer from the offsets and values that it has `found`."""
     journal: list[Entry] = [["client", "reader", {"kind": "reader"}]]
     for index, places in found.items():
         journal.append(["poll", time, [(index, *place) for place in places]])

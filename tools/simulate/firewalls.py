@@ -24,7 +24,7 @@ class Firewalls:
         choose: Callable[[random.Random], SimulatedMember],
         move_coordinators: Callable[[random.Random, Callable[[int], None]], Awaitable[bool]],
     ) -> None:
-        """`choose` picks the target node, and `move_coordinators` is the method of `VoterMembership`."""
+        """Prepares the faults. `choose` picks the target node, and `move_coordinators` reassigns its coordinators."""
         self._cluster = cluster
         self._choose = choose
         self._move_coordinators = move_coordinators
@@ -46,8 +46,11 @@ class Firewalls:
         return await _apply_temporarily(links, _DURATION_FACTOR * length, tcp_blocked=True, udp_blocked=True)
 
     async def move_coordinators(self, rng: random.Random, length: float) -> bool:
-        """Moves the coordinators away from a node. Half of the time, the controller's packets to this node are lost
-        soon after the request, so that the node neither hands over nor learns of the move."""
+        """Moves the coordinators away from a node.
+
+        Half of the time, the controller's packets to this node are lost soon after the request, so that the node
+        neither hands over nor learns of the move.
+        """
         links, is_deaf = self._cluster.world.links, rng.random() < 0.5
         async with asyncio.TaskGroup() as group:
 

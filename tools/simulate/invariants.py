@@ -321,7 +321,10 @@ class Invariants:
             self._watermarks[partition] = partition.high_watermark
 
     def check_undamaged(self, member: SimulatedMember, *, allows_disputes: bool = False) -> None:
-        """Raises `InvariantError` if a broker with intact files reports damage, or a leader that lacks records."""
+        """Checks that a broker with intact files reports neither damage nor a leader that lacks records.
+
+        Raises `InvariantError`.
+        """
         services = member.node.services if member.up and member.node is not None else None
         for partition in () if services is None else services.records.partitions:
             if partition.log.damaged is not None:

@@ -63,7 +63,7 @@ class Limp:
 
 
 def draw_limps(rng: random.Random, seconds: float) -> tuple[Limp, ...]:
-    """Draws limps that do not overlap and that end within `seconds`."""
+    """Draws periods of slow or hanging disks that do not overlap, and that end within `seconds`."""
     limps: list[Limp] = []
     at = rng.uniform(1.0, 10.0)
     while at < seconds - _DEMOTION_SECONDS:
@@ -113,7 +113,7 @@ class LimpingDisks:
             await create(links, partitions=len(self._cluster.members), replicas=2, min_isr=_MIN_ISR, topic=_PAIRS)
 
     async def run(self) -> None:
-        """Injects the limps one after another. Raises `InvariantError`."""
+        """Injects the disk slowdowns one after another. Raises `InvariantError`."""
         began = self._cluster.world.now
         for limp in self._limps:
             await asyncio.sleep(max(began + limp.at - self._cluster.world.now, 0.0))

@@ -73,7 +73,7 @@ def following_cluster(
     open_store: OpenStore = open_store,
     settings_of: Callable[[int], Mapping[str, str]] = lambda _: {},
 ) -> SimulatedCluster:
-    """Returns a cluster on machines of its own that follows `source` from its first start on."""
+    """Returns a second cluster, on separate hosts, that has a link to `source` from its first start."""
     brokers = ",".join(f"{member.name}:{PORT}" for member in source.members.values())
     given = {"sprawl.follow": brokers, "default.replication.factor": str(min(nodes, 3)), **(settings or {})}
     return SimulatedCluster(
@@ -173,7 +173,7 @@ def start_of(member: SimulatedMember, partition: int) -> int:
 
 
 def without_producer(batch: StoredBatch) -> tuple[int, bytes]:
-    """Returns the part of a batch that is the same if another producer writes it at the same offset."""
+    """Returns a batch without its producer fields, so that it can be compared with a copy by another producer."""
     return batch.base_offset, batch.content[_LAST_OFFSET_DELTA:_PRODUCER] + batch.content[_RECORD_COUNT:]
 
 

@@ -81,7 +81,7 @@ class VoterMembership:
         return False
 
     async def demand(self, rng: random.Random, length: float) -> bool:
-        """Sets a topic's min.insync.replicas to 2 or 3. Never to 1, because that replica's disk may be lost next."""
+        """Sets a topic's min.insync.replicas to 2 or 3, but never to 1, because that one disk may be wiped."""
         async with _Operator(self._world, self._cluster, rng) as operator:
             return await operator.demand()
         return False

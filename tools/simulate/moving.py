@@ -114,7 +114,7 @@ class SimulatedMove:
             producer.patiences_ms = (2000,)  # a repeated batch would make up for a lost one
 
     async def run(self, strike: Callable[[], Awaitable[None]]) -> None:
-        """Runs the migration during `strike`, which injects faults until they are healed. Raises `AssertionError`."""
+        """Runs the migration while `strike` injects faults and heals them. Raises `AssertionError`."""
         await order_until_done(self._copy, "alter", settings={"writes": "forward"})
         await self._until_metadata_is_applied()
         async with asyncio.TaskGroup() as tasks:

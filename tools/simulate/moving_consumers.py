@@ -114,7 +114,7 @@ class MovingApplication:
         return await stable_offset(clients, _APPLICATION, _INPUT)
 
     async def _work_at(self, side: SimulatedCluster, clients: ClientLinks) -> int:
-        """Adds input, processes all of it, and checks the results on this side. Returns the end of the input."""
+        """Produces input, processes it on one cluster, and checks the results there. Returns the input's end offset."""
         rng = self._runtime.rng
         adding = partial(send, clients, 0, self._runtime.clock.wall_ms(), rng.randint(2, 6), topic=_INPUT)
         end = await eventually("new input", adding)

@@ -22,7 +22,7 @@ from typing import Any
 
 from tools.simulate.faults import FaultKind
 
-_misfits: dict[str, str] = {}
+_name_errors: dict[str, str] = {}
 """Errors of planted functions, by their file names."""
 
 
@@ -60,7 +60,7 @@ def planted(mutant: Mutant) -> Iterator[None]:
         changed = f"from __future__ import annotations\n{source.replace(mutant.old, mutant.new)}"
         file = f"<mutant {mutant.name} of {mutant.where}>"
         linecache.cache[file] = (len(changed), None, changed.splitlines(keepends=True), file)  # for a second change
-        code = compile(_reporting_misfits(changed), file, "exec")
+        code = compile(_recording_name_errors(changed), file, "exec")
         function.__globals__.setdefault("asyncio", asyncio)  # changes use it, also in modules that do not
         function.__globals__["_record_misfit"] = _record_misfit
         exec(code, dict(function.__globals__), namespace)
@@ -69,7 +69,7 @@ def planted(mutant: Mutant) -> Iterator[None]:
             yield
         finally:
             function.__code__ = original
-            misfit = _misfits.pop(file, None)
+            misfit = _name_errors.pop(file, None)
         if misfit is not None:
             raise StaleMutantError(f"{mutant.name}: the change does not fit {mutant.where}: {misfit}")
 
@@ -95,8 +95,8 @@ def _code_only(source: str) -> str:
     return "".join(f"{line}\n" for _, line in sorted(lines.items()))
 
 
-def _reporting_misfits(source: str) -> ast.Module:
-    """Makes the function record its use of a missing name, which also fails a run but is not the planted bug."""
+def _recording_name_errors(source: str) -> ast.Module:
+    """Wraps a function to record any use of a missing name, which fails a run but is not the planted bug."""
     module = ast.parse(source)
     (guard,) = ast.parse("try: pass\nexcept (AttributeError, NameError) as _error: _record_misfit(_error); raise").body
     function = module.body[-1]
@@ -109,7 +109,7 @@ def _record_misfit(error: AttributeError | NameError) -> None:
     trace = error.__traceback__
     is_of_none = isinstance(error, AttributeError) and error.obj is None
     if trace is not None and trace.tb_next is None and not is_of_none:
-        _misfits[trace.tb_frame.f_code.co_filename] = str(error)
+        _name_errors[trace.tb_frame.f_code.co_filename] = str(error)
 
 
 def _target_function(mutant: Mutant) -> FunctionType:

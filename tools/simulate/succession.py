@@ -28,7 +28,7 @@ class Succession:
         cut: Callable[[Sequence[tuple[str, str]], float], Awaitable[bool]],
         all_names: Callable[[], list[str]],
     ) -> None:
-        """`cut` blocks links one way, for some seconds. `all_names` returns the names of nodes and clients."""
+        """Prepares the fault. `cut` blocks links one way for some seconds, and `all_names` lists nodes and clients."""
         self._cluster = cluster
         self._cut = cut
         self._all_names = all_names

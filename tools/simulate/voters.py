@@ -30,7 +30,7 @@ Loss = Callable[[SimulatedMember, random.Random, float], Awaitable[bool]]
 
 class VoterFaults:
     def __init__(self, world: Simulation, cluster: SimulatedCluster, lose_disk: Loss, lose_power: Loss) -> None:
-        """`lose_disk` must do nothing and return False if the cluster cannot tolerate the loss of a disk now."""
+        """Prepares the faults. `lose_disk` must do nothing and return False while the loss of a disk is unsafe."""
         self._world = world
         self._cluster = cluster
         self._lose_disk = lose_disk

@@ -78,7 +78,7 @@ class Inode:
 
     @property
     def intact(self) -> int:
-        """Returns the number of stable bytes before the first one that a failed sync has lost."""
+        """Returns the length of the durable prefix, which ends at the first byte that a failed fsync has lost."""
         return min([self._stable, *(start for start, _ in self._lost_ranges)])
 
     def synced_data(self) -> bytes:
@@ -225,7 +225,7 @@ class SimulatedDisk:
         self._queue_ends_at = 0.0
         self.limp: Callable[[], float] = lambda: 0.0
         """Returns the extra latency of an fsync that starts now."""
-        self.thread_limps: list[float] | None = None
+        self.thread_sync_delays: list[float] | None = None
         """Collects the extra fsync latencies while a thread runs, because they must not block the event loop."""
         self.evicted: set[str] = set()
         """Files whose last block is not in the page cache, so that an append blocks the event loop for a read."""
@@ -309,8 +309,8 @@ class SimulatedDisk:
     def sync_time(self, size: int) -> float:
         minimum, maximum = self.sync_seconds
         limp = self.limp()
-        if self.thread_limps is not None:
-            self.thread_limps.append(limp)
+        if self.thread_sync_delays is not None:
+            self.thread_sync_delays.append(limp)
             limp = 0.0
         return limp + self.slowness * (minimum + self._rng.random() * (maximum - minimum) + size * _SECONDS_PER_BYTE)
 

@@ -74,7 +74,7 @@ class _SimulatedHandle(list[Any]):
 
 
 class _SimulatedTimer(_SimulatedHandle):
-    """A handle whose fourth item is its scheduler."""
+    """A timer handle, which stores its scheduler as the fourth list item."""
 
     __slots__ = ()
 

@@ -71,7 +71,7 @@ class SimulatedNetwork:
         tls: ssl.SSLContext | None = None,
         preamble: Preamble | None = None,
     ) -> ListeningSocket:
-        """Never calls `preamble`, because simulated networks have no load balancers that send headers."""
+        """Listens on a port. It ignores `preamble`, because no simulated load balancer sends headers."""
         self._process.check()
         node = self._process.node
         loopback_only = self._fabric.check_bindable(node, host)

@@ -53,11 +53,11 @@ class SimulatedRuntime:
         disk, sync_delays = self._process.node.disk, list[float]()
 
         def in_own_thread() -> R:
-            disk.thread_limps = sync_delays
+            disk.thread_sync_delays = sync_delays
             try:
                 return work()
             finally:
-                disk.thread_limps = None
+                disk.thread_sync_delays = None
 
         result = await self._process.later(
             _MIN_THREAD_SECONDS + self.rng.random() * _THREAD_JITTER_SECONDS, in_own_thread

@@ -32,7 +32,7 @@ class UncaughtError(Exception):
 
 class Simulation:
     def __init__(self, seed: int, *, record: bool = False, strict: bool = True) -> None:
-        """With `record`, the trace keeps each event as a line. With `strict`, an unhandled error fails `run`."""
+        """Creates a simulation. `record` keeps each event in the trace, and `strict` fails on any unhandled error."""
         self.seed = seed
         self.trace = Trace(record=record)
         self._strict = strict

@@ -67,7 +67,7 @@ class _Wired:
     """A proxy for a file system, a file or a key-value store, which counts its changes."""
 
     def __init__(self, target: Any, wire: Tripwire, path: str) -> None:
-        """`path` is empty for a file system, whose methods take a path first."""
+        """Wraps `target`. `path` is empty for a file system, whose methods take a path as their first argument."""
         self._target = target
         self._wire = wire
         self._path = path

@@ -442,7 +442,7 @@ def _fetched(
             code = delivered.code if delivered.code in _KNOWN_TO_FETCHES else ErrorCode.UNKNOWN_SERVER_ERROR
             answer.error_code, answer.error_message = int(code), delivered.message
         elif delivered is not None:
-            answer.records = delivered.as_one()
+            answer.records = delivered.concatenated()
             answer.acquired_records = cast("list[AcquiredRecords]", delivered.acquired)
         if refusal is not None:
             answer.acknowledge_error_code, answer.acknowledge_error_message = (

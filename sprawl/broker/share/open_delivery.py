@@ -125,7 +125,7 @@ class FetchedRecords:
         return self.batch_ends[-1] if self.batch_ends else self.first
 
     def before(self, end: int) -> FetchedRecords:
-        """Returns these records as if the log had been read only up to `end`."""
+        """Returns a copy that is truncated at the offset `end`."""
         if end >= self.end:
             return self
         spans = [(first, min(span_end, end)) for first, span_end in self.spans if first < end]

@@ -104,7 +104,10 @@ class ShareStates:
         return StateRecord(key, replace(fresh, snapshot_epoch=state.snapshot_epoch + 1))
 
     def read(self, key: SharePartitionKey, leader_epoch: int) -> StateRecord | None:
-        """Fences earlier leaders. Returns None if the leader is known already. Raises `ApiError`."""
+        """Returns the record that fences earlier leaders, or None if this leader is already known.
+
+        Raises `ApiError`.
+        """
         state = self._state_for_leader(key, leader_epoch)
         if state.leader_epoch == leader_epoch:
             return None
@@ -158,9 +161,10 @@ def _updated(state: PartitionState, update: StateUpdate) -> PartitionState:
 
 
 def counted(state: PartitionState) -> PartitionState:
-    """Counts the finished records of a state that an earlier version has written without their number.
+    """Adds the number of finished records to a state that an earlier release wrote without it.
 
-    It stays unknown while the leader has only chosen where to begin, which is an update of an unknown start offset."""
+    It stays unknown while the leader has only chosen where to begin, which is an update of an unknown start offset.
+    """
     if state.finished_records != UNKNOWN_OFFSET or state.start_offset == UNKNOWN_OFFSET:
         return state
     finished = sum(batch.end - max(batch.first, state.start_offset) for batch in state.batches if batch.state.is_final)

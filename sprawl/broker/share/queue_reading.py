@@ -77,7 +77,7 @@ class ParsedQueueBatch:
         return len(self.whole) + (len(self.content) if self.header.codec_number else 0)
 
     def with_only(self, offsets: Sequence[int]) -> Buffer:
-        """Returns the batch, or one with only these records if they have less than half of its bytes."""
+        """Returns the batch, reduced to these records if they make up less than half of its bytes."""
         if len(offsets) == self.header.record_count or not self.content:
             return self.whole
         base, begins, content = self.header.base_offset, self.begins, self.content

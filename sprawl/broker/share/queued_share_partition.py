@@ -71,7 +71,7 @@ class KeyedRun(NamedTuple):
 
 
 class OutOfOrderError(ApiError):
-    """An acknowledgement would finish a record before an earlier one with the same key."""
+    """Raised if an acknowledgement would finish a record before an earlier one with the same key."""
 
     def __init__(self, offsets: Sequence[int], write: StateWrite | None) -> None:
         super().__init__(
@@ -106,7 +106,7 @@ class QueuedSharePartition:
         settings: Callable[[], DeliverySettings],
         now_ms: Callable[[], float],
     ) -> None:
-        """Takes over the records of `other`. The keys of its unfinished records must then be read (`learn`)."""
+        """Takes over the records of `other`. The caller must then pass the keys of the unfinished ones to `learn`."""
         self._settings = settings
         self._now_ms = now_ms
         self._unread: Final = other.states
@@ -345,7 +345,7 @@ class QueuedSharePartition:
         return self._deliverable_together(offsets, settings)
 
     def _deliverable_together(self, offsets: Sequence[int], settings: DeliverySettings) -> list[int]:
-        """Returns the first records that can be delivered together, although some were delivered before."""
+        """Returns the first records that may share one response, given that some are redeliveries."""
         states: OffsetRanges[RecordStatus] = OffsetRanges(offsets[0])
         for offset in offsets:
             if states.end < offset:
@@ -597,7 +597,7 @@ class QueuedSharePartition:
     def _without_taken_back(
         self, member_id: str, acknowledgements: Sequence[Acknowledgement], rejected: list[int]
     ) -> Sequence[Acknowledgement]:
-        """Leaves out records that were taken back from the member's open deliveries, before it could be notified.
+        """Omits the records that were revoked from the member's open deliveries before it could be notified.
 
         Adds these records to `rejected`, unless the member releases them.
         """
@@ -622,7 +622,7 @@ class QueuedSharePartition:
     def _without_out_of_order(
         self, acknowledgements: Sequence[Acknowledgement], rejected: list[int]
     ) -> list[Acknowledgement]:
-        """Takes back records that would end before an earlier one of their key, and leaves them out.
+        """Revokes and omits the records that would finish before an earlier one with their key.
 
         Adds these records to `rejected`, unless the member releases them.
         """
@@ -661,7 +661,7 @@ class QueuedSharePartition:
         return lock is not None and lock.write is None
 
     def _first_of_each_key(self, offsets: Iterable[int]) -> Iterator[int]:
-        """Yields the first records of their keys, and takes the others back."""
+        """Yields the records that are the first of their keys, and revokes the others."""
         for offset in offsets:
             if self.queue.order.is_waiting(offset):
                 self._take_back([offset])

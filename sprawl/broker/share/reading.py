@@ -53,7 +53,7 @@ class Delivered:
         """Returns the bytes that count against `max_bytes`."""
         return max(self.size, self.decompressed)
 
-    def as_one(self) -> Buffer:
+    def concatenated(self) -> Buffer:
         return self.buffers[0] if len(self.buffers) == 1 else b"".join(self.buffers)
 
 

@@ -46,7 +46,7 @@ class ReceiptSigner:
         return base64.urlsafe_b64encode(content + _signature(self._signing_key, content)).decode()
 
     def read(self, text: str) -> Receipt | None:
-        """Returns None unless this cluster has signed the text for this group."""
+        """Parses a receipt, or returns None unless this cluster has signed it for this group."""
         if not _TEXT.fullmatch(text):
             return None
         signed = base64.urlsafe_b64decode(text)

@@ -120,7 +120,7 @@ class SharePartition:
 
     @property
     def deleted_before(self) -> int:
-        """Retention has deleted the records below this offset."""
+        """The offset below which retention has deleted the records."""
         return self._deleted_before
 
     @property

@@ -90,7 +90,7 @@ class ShareStateClient:
         return _errors(await self._request_all(InitializeShareGroupStateRequest, group_id, requested))
 
     async def read(self, key: SharePartitionKey, leader_epoch: int) -> PartitionState:
-        """Fences earlier leaders of the partition. Raises `ApiError`."""
+        """Reads a share partition's state, which fences the partition's earlier leaders. Raises `ApiError`."""
         requested = ReadStatePartition(partition=key.partition, leader_epoch=leader_epoch)
         result = await self._request_one(ReadShareGroupStateRequest, key, requested)
         batches = batches_of(result.state_batches)
@@ -111,7 +111,7 @@ class ShareStateClient:
     async def delete(
         self, group_id: str, partitions: Iterable[TopicIdPartition]
     ) -> dict[TopicIdPartition, ApiError | None]:
-        """Returns the result for each share partition."""
+        """Deletes the states of share partitions, and returns the result for each."""
         requested = {
             partition: DeleteShareGroupStateRequestPartitionData(partition=partition[1]) for partition in partitions
         }

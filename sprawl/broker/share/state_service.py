@@ -139,7 +139,7 @@ class ShareStateShard:
         return decoded is not None
 
     async def loaded(self) -> None:
-        """Needs no preparation: there are no timers."""
+        """Does nothing, because the shard has no timers to start."""
 
     def snapshot(self) -> Iterator[Sequence[KeyValue]]:
         return ([record] for record in self._records())
@@ -163,7 +163,7 @@ class ShareStateShard:
         await self._write_in_order(key, lambda: self._states.initialize(key, state_epoch, start_offset, self._now_ms()))
 
     async def read(self, key: SharePartitionKey, leader_epoch: int) -> PartitionState:
-        """Fences earlier leaders of the partition. Raises `ApiError`."""
+        """Returns a share partition's state, and fences the partition's earlier leaders. Raises `ApiError`."""
         await self._write_in_order(key, lambda: self._states.read(key, leader_epoch))
         state = self._states.get(key)
         assert state is not None, "the state was read"

@@ -143,7 +143,7 @@ def _original(rest: bytes) -> tuple[int | None, bytes]:
 
 
 def waiting_in(read: LogRead, offset: int, after_ms: int, copied_until: DuePlace) -> list[tuple[DelayedRecord, Record]]:
-    """Returns the undelivered records from `offset` on, together with the form in which they would be re-appended."""
+    """Returns the undelivered records from `offset` onward, each with the form in which it would be re-appended."""
     waiting = {
         delayed.offset: delayed for delayed in delayed_in(read, offset, after_ms) if delayed.place > copied_until
     }

@@ -246,8 +246,10 @@ class DelayCopier:
         return copies is not None
 
     async def _deliver_early(self, partition: Partition, plan: CopyPlan, now_ms: int) -> bool:
-        """Copies the first waiting records for `deliver_now`. Returns False if other work must come first. Raises
-        `ApiError`, `ClientError`."""
+        """Copies the first waiting records for `deliver_now`. Returns False if other work must come first.
+
+        Raises `ApiError`, `ClientError`.
+        """
         if not plan.may_clear(plan.early_until):
             return False
         target, config = self._target()

@@ -83,7 +83,7 @@ class CopyPlan:
 
     @property
     def may_read(self) -> bool:
-        """Returns False while enough overdue records wait in memory."""
+        """Returns True unless the overdue records in memory have reached their limit."""
         overdue = self._overdue
         return len(overdue) < _MAX_RECORDS and sum(len(record.rest) for record in overdue) < _MAX_OVERDUE_BYTES
 
@@ -166,7 +166,7 @@ class CopyPlan:
         return None if first is None else first.place.due_ms
 
     def may_clear(self, until: int) -> bool:
-        """Returns True if records before an offset may wait, and the index has all of them."""
+        """Returns True if records before `until` may still be waiting, and the index has all of them."""
         return not self._overdue and self.progress.read <= self.read_until and self.start() < until <= self.read_until
 
     def clear(self, records: Iterable[DelayedRecord], next_offset: int, max_bytes: int) -> Copies | None:
@@ -189,7 +189,7 @@ class CopyPlan:
         return 0 < self.waiting.before(until) * _SPARSE_RATIO <= until - self.start()
 
     def start(self) -> int:
-        """Returns an offset before which no record waits."""
+        """Returns a lower bound for the offsets of the waiting records."""
         first = self.waiting.first_offset()
         offsets = [self.read_until if first is None else first, *(record.offset for record in self._overdue[:1])]
         return max(self.progress.start, self._cleared, min(offsets))

@@ -33,7 +33,7 @@ Change = tuple[bytes, bytes | None]
 
 
 class DuePlace(NamedTuple):
-    """Records are delivered in this order."""
+    """A record's position in the delivery order."""
 
     due_ms: int
     order: int

@@ -242,7 +242,7 @@ class DelayService:
 
 
 async def _deliver_now(copier: DelayCopier, described: DuePartition) -> None:
-    """Adds a failure to the description of the copier's partition, because others may succeed."""
+    """Starts an early delivery. A failure goes into the partition's description, because others may succeed."""
     try:
         await asyncio.wait_for(copier.deliver_now(), _ORDER_SECONDS)
     except (ApiError, TimeoutError) as problem:

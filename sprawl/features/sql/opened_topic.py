@@ -219,7 +219,7 @@ class OpenedTopic:
             file.close()
 
     def _has_schemas(self, schema: TableSchema) -> bool:
-        """Returns True if rows may have schemas. Tables of earlier releases have no counts that would show it."""
+        """Returns True if rows may have schemas, which is assumed for tables of earlier releases without counts."""
         return bool(readers_of(schema.columns) or (self._paths and not self._opened.table.kinds))
 
     def _renew_files(self, rest: Counter[str]) -> int:

@@ -40,7 +40,7 @@ class TableDeletions:
         self._path = f"{directory}/{TABLES_FILE}"
         self._runtime = runtime
         self._delete = delete
-        self._known: dict[UUID, str] = {}
+        self._tables: dict[UUID, str] = {}
         """Topics by id."""
         self._wanted: Collection[UUID] = ()
         """Topics with a table that are live, or can be undeleted."""
@@ -56,7 +56,7 @@ class TableDeletions:
         try:
             if files.exists(self._path):
                 found = json.loads(verified_json(await self._runtime.in_thread(lambda: files.read_bytes(self._path))))
-                self._known = {UUID(number): topic for number, topic in found["topics"].items()}
+                self._tables = {UUID(number): topic for number, topic in found["topics"].items()}
                 self._cluster, self._offset = found["cluster"], found["offset"]
         except (OSError, ValueError, LookupError, TypeError, AttributeError) as problem:
             log.warning("%s cannot be read: %s; tables of previously deleted topics may remain", self._path, problem)
@@ -67,15 +67,15 @@ class TableDeletions:
         `tables` are those that are deleted with their topics, which are live or can be undeleted.
         """
         cluster = image.cluster_id + last_recovery_id(image)
-        if self._known and cluster != self._cluster:
-            self._known = {}  # tables may be all that is left of another cluster, or of topics that a recovery lost
+        if self._tables and cluster != self._cluster:
+            self._tables = {}  # tables may be all that is left of another cluster, or of topics that a recovery lost
         elif image.offset < self._offset:
             return
         self._cluster = cluster
         self._wanted = frozenset(tables)
         gone = {
             number: topic
-            for number, topic in self._known.items()
+            for number, topic in self._tables.items()
             if number not in image.topics_by_id and number not in tables
         }
         for number, topic in gone.items():
@@ -102,15 +102,15 @@ class TableDeletions:
             except StoreError as problem:
                 pause = _RETRY_SECONDS
                 log.warning("table of %s: cannot delete it with its topic: %s; retrying", topic, problem)
-        await self._store({each: name for each, name in self._known.items() if each != number}, self._offset)
+        await self._store({each: name for each, name in self._tables.items() if each != number}, self._offset)
         del self._running[number]
 
     async def _store(self, known: dict[UUID, str], offset: int) -> None:
-        if known == self._known:
+        if known == self._tables:
             return
-        self._known, self._offset = known, offset
+        self._tables, self._offset = known, offset
         async with self._writing:
-            topics = {str(number): topic for number, topic in self._known.items()}
+            topics = {str(number): topic for number, topic in self._tables.items()}
             content = json.dumps({"cluster": self._cluster, "offset": self._offset, "topics": topics}).encode()
             try:
                 await self._runtime.in_thread(

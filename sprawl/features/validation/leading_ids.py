@@ -64,7 +64,7 @@ def _short_lengths() -> list[str]:
 
 
 def _long_lengths(below: int) -> list[str]:
-    """Does the same for varints of two bytes: the first has the length modulo 64, the second the multiples of 64."""
+    """Returns patterns for two-byte varint lengths: the first byte has the length modulo 64, the second the rest."""
     return [
         rf"\x{0x80 + 2 * rest:02x}"
         + _either(rf"\x{length // 64:02x}.{{{length}}}" for length in range(64 + rest, below, 64))

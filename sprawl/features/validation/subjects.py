@@ -48,7 +48,7 @@ class SubjectLookup:
         return SchemaVerdict(subject, codec=await self._schemas.codec(await self._schemas.newest(subject), subject))
 
     async def _on_id(self, use: SchemaUse, schema: SchemaId) -> SchemaVerdict:
-        """Checks a schema ID. An association applies under every strategy, because serializers prefer it."""
+        """Checks a schema ID. A subject association overrides every naming strategy, as it does in serializers."""
         by_topic = use.rule.strategy is SubjectStrategy.TOPIC
         own = await (self._subjects.own(use.place) if by_topic else self._subjects.associated(use.place))
         expected = own[0] if by_topic else use.subject()

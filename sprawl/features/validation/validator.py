@@ -110,7 +110,7 @@ class SchemaValidator:
             raise self._refusal(batch.topic, client, inspection.faults)
 
     def _inspect(self, batch: ProducedBatch, verdicts: Mapping[SchemaUse, SchemaVerdict]) -> Inspection:
-        """Runs in a thread. Raises `ApiError`."""
+        """Checks a batch's records against the rules. It runs in a thread. Raises `ApiError`."""
         try:
             if not batch.needs_contents and all(
                 isinstance(piece, BatchPiece) and self._has_known_ids(batch, piece.content, piece.count)

@@ -24,7 +24,7 @@ _MAX_IN_FLIGHT: Final = 1_000_000
 
 
 class LeaderConnection:
-    """Requests have no timeout, because a reconnect could hide a stall."""
+    """A connection to a topic's leader. Requests have no timeout, because a reconnect could hide a stall."""
 
     _leader: KafkaClient
 

@@ -54,7 +54,7 @@ class FlowMechanism:
 
 
 def _is_pacer_idle(broker: Services) -> bool:
-    """The pacer has no queue and no timer, so it is idle once the last slot that it assigned has passed."""
+    """Returns True once the last slot that the pacer assigned has passed. It has no queue or timer to inspect."""
     return broker.listeners.flow.pacer._last_slot <= broker.runtime.clock.monotonic()
 
 
@@ -64,7 +64,7 @@ def _is_memory_active(broker: Services) -> bool:
 
 
 def _is_memory_idle(broker: Services) -> bool:
-    """Followers always have a fetch open, so the request budget must hold exactly the bytes of the open requests."""
+    """Returns True if the request budget holds exactly the open requests, which include the followers' fetches."""
     requests = request_memory(broker)
     open_bytes = sum(request.size for request in open_requests(broker))
     return requests.taken == open_bytes and not requests.contended and broker.listeners.answers.is_idle
@@ -83,7 +83,7 @@ async def _read_immediately(scheduler: ReadScheduler) -> None:
 
 
 def _start_immediately(volume: Volume, waiter: _Waiter) -> None:
-    """Starts background I/O in a slice of its own, which the volume does not track."""
+    """Starts background I/O without waiting, in an unlimited slice that the volume does not track."""
     waiter.start(_Slice(started_at=0.0, remaining_bytes=_UNLIMITED, deadline=None))
 
 

@@ -15,7 +15,7 @@ from tools.simulate.workload import run_all
 
 @dataclass
 class SearchingUser(LoadClient):
-    """Has a host of its own, because the broker counts unauthenticated users by address."""
+    """A user who searches records. Each has its own host, because the broker limits anonymous users by address."""
 
     concurrency: int
     pause_seconds: float

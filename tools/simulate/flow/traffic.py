@@ -62,7 +62,7 @@ class FlowTraffic:
 
     @property
     def margin_seconds(self) -> float:
-        """The margin of the p99. It includes a slow disk's time for two full requests, which cannot be preempted."""
+        """Returns the allowed increase of the p99, which covers two full requests that a slow disk cannot preempt."""
         if self.disk_bytes_per_second is None:
             return _BASE_MARGIN_SECONDS
         return _BASE_MARGIN_SECONDS + 2 * MAX_REQUEST_BYTES / self.disk_bytes_per_second
@@ -93,7 +93,7 @@ def backfills(rng: Random, seconds: float) -> FlowTraffic:
 
 
 def bulk_transfers(rng: Random, seconds: float) -> FlowTraffic:
-    """Either imports or backfills. Together they would trade throughput on the disk, so neither has a fixed share."""
+    """Runs either imports or backfills. Together they would compete for the disk, with no fixed shares to check."""
     return rng.choice([imports, backfills])(rng, seconds)
 
 

@@ -47,7 +47,7 @@ class AcknowledgedSchema(NamedTuple):
 
 class Applications:
     def __init__(self, cluster: SimulatedCluster, names: list[str]) -> None:
-        """`names` are the clients' bootstrap servers. The caller may change the list later."""
+        """Prepares the applications. `names` are their bootstrap servers, which the caller may change later."""
         self._cluster = cluster
         self._world = cluster.world
         self._runtime = cluster.world.driver.runtime
@@ -106,7 +106,7 @@ class Applications:
             await self._pause(2)
 
     async def bill(self) -> None:
-        """Writes some orders. Then writes the invoice of each, and commits the order's offset after that."""
+        """Produces some orders, and then an invoice for each, after which it commits the order's offset."""
         links = self.links()
         while True:
             orders = [await self.write(links, ValuePlace(ORDERS, 0)) for _ in range(self._runtime.rng.randint(1, 6))]

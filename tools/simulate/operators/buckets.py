@@ -207,7 +207,7 @@ class BucketStory(OperatorWorld):
 
 
 async def swap_stores(world: OperatorWorld) -> None:
-    """Machines get another store for a while, either under the running broker or across a restart."""
+    """Temporarily mounts another store on some hosts, either while the broker runs or across a restart."""
     assert isinstance(world, BucketStory), "its step"
     rng = world.rng
 
@@ -230,7 +230,7 @@ async def swap_stores(world: OperatorWorld) -> None:
 
 
 async def start_over(world: OperatorWorld) -> None:
-    """The bucket is lost. The disks must keep what they have, and a reset must lose exactly what its plan lists."""
+    """Loses the bucket, and checks that the disks keep their records, and that a reset loses only what it lists."""
     assert isinstance(world, BucketStory), "its step"
     settings = {"internal.segment.bytes": "300", "local.retention.bytes": "-1", "local.retention.ms": str(_ON_DISK_MS)}
     async with world.calm:
@@ -275,7 +275,7 @@ async def start_over(world: OperatorWorld) -> None:
 
 
 async def restore_as_drill(world: OperatorWorld) -> None:
-    """A restore of the running cluster is rejected. A forced one takes the bucket, until the cluster reclaims it."""
+    """Checks that a restore of a running cluster is rejected, and that it reclaims the bucket after a forced one."""
     assert isinstance(world, BucketStory), "its step"
     machine = world.simulation.node("drill")
 

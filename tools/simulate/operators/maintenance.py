@@ -162,7 +162,7 @@ async def update_beside_a_dead_machine(world: OperatorWorld) -> None:
 
 
 async def abandon_a_stop(world: OperatorWorld) -> None:
-    """Checks that a machine still gets a grant after another has got one but keeps running."""
+    """Checks that a host may stop after another host was granted a stop but kept running."""
     hooks = StopHooks(world)
     first, second = world.rng.sample(world.members, 2)
     await world.running.calm_down()  # this step waits for minutes

@@ -270,7 +270,7 @@ async def recover_behind_groups(world: OperatorWorld) -> None:
 
 
 async def delete_by_a_bug(world: OperatorWorld) -> None:
-    """A bug deletes all segments of a topic. The trash must have each record."""
+    """Deletes all segments of a topic, as a bug might, and checks that the trash has every record."""
     values = await fill_archive(world, {**TOPIC_SETTINGS, "internal.segment.bytes": "300"})
     await until_backed_up(world)
     await asyncio.sleep(10)

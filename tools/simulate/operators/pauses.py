@@ -161,7 +161,7 @@ class PauseStory(OperatorWorld):
 
 
 async def _orders_end_offset(links: ClientLinks) -> tuple[int] | None:
-    """Returns the end offset of `ORDERS` in a tuple, or None after an error."""
+    """Returns the end offset of `ORDERS` as a one-element tuple, or None after an error."""
     topic = ListOffsetsTopic(name=ORDERS, partitions=[ListOffsetsPartition(partition_index=0, timestamp=LATEST)])
     with suppress(ClientError, OSError):
         if leader := (await links.leaders(ORDERS)).get(0):

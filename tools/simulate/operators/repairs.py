@@ -97,7 +97,7 @@ async def recover_again(world: OperatorWorld) -> None:
 
 
 async def recover_two(world: OperatorWorld) -> None:
-    """Two of four machines survive. The operator recovers any of them and keeps the other, or recovers both."""
+    """Recovers from two survivors of four hosts, either from one while keeping the other, or from both."""
     voters = await until_three_voters(world)
     lost = world.rng.sample(voters, 2)
     survivors = [member for member in world.members if member.node_id not in lost]

@@ -147,7 +147,7 @@ async def quota(stage: PairedStage, rng: Random) -> None:
 
 
 async def named_brokers(stage: PairedStage, rng: Random) -> None:
-    """Every broker ID in a response must also be in Metadata, where admin clients look up its address."""
+    """Checks that Metadata lists every broker ID in any response, because admin clients look up addresses there."""
     ((name, _),) = await stage.topic([stage.far])
     for software in ("apache-kafka-java", "librdkafka"):
         user = await stage.user()
@@ -182,7 +182,7 @@ async def lost_leader(stage: PairedStage, rng: Random) -> None:
 
 
 async def revoked_right(stage: PairedStage, rng: Random) -> None:
-    """READ is revoked while a node is isolated that follows one partition, and is the only replica of another."""
+    """Revokes READ while a node is isolated. The node follows one partition, and is the only replica of another."""
     partitions = followed, own = await stage.topic([stage.far, stage.entry]) + await stage.topic([stage.entry])
     producers = {followed: await stage.user(at=stage.far), own: await stage.user()}
     readers = [await stage.user("revoked") for _ in range(2)]
@@ -205,7 +205,7 @@ async def revoked_right(stage: PairedStage, rng: Random) -> None:
 
 
 async def no_controller(stage: PairedStage, rng: Random) -> None:
-    """Two of three nodes stop. No ACL can change then, so the third must keep serving new records."""
+    """Stops two of three nodes, and checks that the third keeps serving, because no ACL can have changed."""
     partitions = await stage.topic([stage.entry])
     producer, consumer = await stage.user(), await stage.user()
     async with stage.traffic("a record without a controller", 0.25, producer, consumer, partitions):

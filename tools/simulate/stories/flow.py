@@ -51,7 +51,10 @@ _SETTINGS: Final = {
 
 
 class FlowStory(Story):
-    """The seed or the option `mechanism` selects the mechanism. Other options replace fields of `FlowTraffic`."""
+    """Compares clients with a flow control mechanism on and off.
+
+    The seed or the option `mechanism` selects the mechanism. Other options replace fields of `FlowTraffic`.
+    """
 
     name = "flow"
     variants = 2

@@ -53,7 +53,10 @@ class _PlannedStep:
 
 
 class HandoverStory(Story):
-    """With the option `graceful=false`, brokers neither hold nor forward batches, and failures are only counted."""
+    """Moves leaders under load.
+
+    With the option `graceful=false`, brokers neither hold nor forward batches, and failures are only counted.
+    """
 
     name = "handovers"
 

@@ -44,7 +44,10 @@ _MAX_ELECTIONS: Final = 2
 
 
 class NetworkStory(Story):
-    """The options `fault`, `scope` ("host" or "link") and `victim` ("controller" or "other") select the fault."""
+    """Injects one lasting network fault.
+
+    The options `fault`, `scope` ("host" or "link") and `victim` ("controller" or "other") select it.
+    """
 
     name = "network"
 
@@ -160,7 +163,7 @@ class NetworkStory(Story):
         await self._check_healthy_at_end("a restarted broker does not rejoin")
 
     async def _silent_dns(self) -> None:
-        """Makes each lookup fail, and kills a host, whose refusals then prove nothing."""
+        """Makes each DNS lookup fail, and kills a host, so that refused connections cannot reveal its death."""
         for member in self._cluster.members.values():
             name_server = self.simulation.network.name_server_of(member.name)
             name_server.delay, name_server.is_silent = 10.0, True

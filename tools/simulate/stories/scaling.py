@@ -63,7 +63,7 @@ class ScalingStory(RotationStory):
         return {*drawn, "records"}
 
     def patched(self) -> AbstractContextManager[object]:
-        """Simulated nodes take no CPU time, so they report a load of 10%."""
+        """Makes the nodes report a CPU load of 10%, because simulated nodes use no CPU time."""
         return patch.object(UsedCapacity, "seconds", lambda _: 0.1 * self.simulation.now)
 
     def _add_pod(self, member: SimulatedMember) -> None:

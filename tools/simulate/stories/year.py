@@ -248,7 +248,7 @@ class YearStory(Story):
         await _run_clients(visitors, _VISIT_SECONDS)
 
     async def _take_census(self) -> None:
-        """Takes a census, which excludes the objects of the records that have unlimited retention."""
+        """Counts the objects in memory, except those for records with unlimited retention."""
         census = sum(map(count_node, self._cluster.members.values()), Census())
         buckets = [replace(bucket, objects=dict(bucket.objects)) for bucket in self._buckets.values()]
         services = self._cluster.members[1].node.services

@@ -72,9 +72,7 @@ class StaleAnswers(Workload):
                 await self._check_producer_epochs(name, client)
 
     async def _repeat(self, name: str, ask: Callable[[str, KafkaClient], Awaitable[None]]) -> None:
-        """Repeats a request on a separate connection, so that a response which awaits proof of leadership delays no
-        other.
-        """
+        """Repeats a request on its own connection, because its response may wait for a proof of leadership."""
         links = self._stage.links()
         while True:
             with suppress(ClientError):

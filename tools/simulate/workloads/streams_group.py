@@ -98,10 +98,10 @@ class SimulatedStreams(Workload):
         for thread in self._threads:
             thread.may_depart = False
         commits = self.acknowledged
-        await self._run_until("each task runs, and commits", lambda: self.together and self.acknowledged > commits)
+        await self._run_until("each task runs, and commits", lambda: self.is_stable and self.acknowledged > commits)
 
     @property
-    def together(self) -> bool:
+    def is_stable(self) -> bool:
         """Returns True if all threads are at one epoch and every task has a thread."""
         running = sorted(task for thread in self._threads for task in thread.positions)
         return len({thread.epoch for thread in self._threads}) == 1 and running == list(range(self._tasks))

@@ -299,7 +299,10 @@ class UndoneTopic(Workload):
         return None if data.error_code else data
 
     async def _read(self, offset: int, values: dict[int, bytes]) -> int | None:
-        """Adds to `values`, and returns the next offset. Compaction leaves empty batches of aborted transactions."""
+        """Fetches records into `values`, and returns the next offset.
+
+        That offset comes from the batch headers, because compaction leaves empty batches of aborted transactions.
+        """
         data = await self._fetch(offset, _READ_UNCOMMITTED)
         batches = b"" if data is None else bytes(data.records or b"")
         records = (record for position, _ in headers(batches) for record in records_of(batches, position))

@@ -70,8 +70,9 @@ class UndoneTransactions:
         )
 
     async def _produce_loop(self, version: int) -> None:
-        """Runs transactions, and restarts after each error: a recreated topic breaks the sequence, and a timeout
-        fences.
+        """Runs transactions, and restarts the producer after each error.
+
+        A re-created topic breaks its sequence numbers, and a transaction timeout fences it.
         """
         while True:
             producer = self._producer(version)

@@ -63,7 +63,7 @@ def change_differences(
 
 
 def mark_differing(image: MetadataImage, link: str) -> list[MetadataRecord]:
-    """Marks mirrors with a difference as stale, because a later link can continue them when this one is deleted."""
+    """Marks differing mirrors as stale, so that the difference is still known if a new link resumes them."""
     topics = sorted({image.topics_by_id[difference.topic_id].name for difference in differences_of(image, link)})
     return [record for topic in topics for record in mark_stale(image, topic, "its records differ from the source's")]
 

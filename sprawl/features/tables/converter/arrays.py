@@ -18,7 +18,7 @@ _EMPTY: Final = {NO_FIELDS, None}
 
 
 def from_rows(rows: Sequence[Any], kind: pa.StructType) -> pa.StructArray:
-    """Converts dicts to an array. Arrow builds only bytes from them, not UUIDs."""
+    """Converts dicts to an array. UUID columns are built as bytes and then cast, because Arrow cannot build them."""
     return projected(pa.array(rows, _without_uuids(kind)), kind)
 
 

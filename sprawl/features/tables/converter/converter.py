@@ -413,7 +413,7 @@ class Converter:
         return SeenFile()
 
     def renewed_contents(self) -> tuple[list[bytes], Mapping[str, int]]:
-        """Returns the files with the rows of `renew`, and the change of the number of values in `rest`."""
+        """Returns the files that `renew` has rewritten, and the change in the number of values in `rest`."""
         changes = dict(self._merged_rest)
         self._merged_rest.clear()
         return [file.content for file in self._merged.finish(self._merge_schema)], changes

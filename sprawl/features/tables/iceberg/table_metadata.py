@@ -224,7 +224,7 @@ class TableVersion:
         return int(self.content["properties"].get(SWEEPS, 0))
 
     def before_sweep(self) -> TableVersion:
-        """Returns the next version, with the same snapshots."""
+        """Returns the version that announces a sweep, which has the same snapshots as this one."""
         properties = {**self.content["properties"], SWEEPS: str(self.sweeps + 1)}
         return TableVersion(self.number + 1, {**self.content, "properties": properties})
 

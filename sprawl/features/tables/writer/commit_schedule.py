@@ -92,7 +92,10 @@ class CommitSchedule(Generic[Q]):
             self._last_for_query = now
 
     def expect_duration(self, seconds: float) -> None:
-        """Starts slow commits early. A record that arrives during one commit also waits for the end of the next."""
+        """Records a commit's expected duration, so that slow commits start early enough to meet the target lag.
+
+        A record that arrives during one commit also waits for the end of the next.
+        """
         self._lead_seconds = min(_IDLE_SHARE * self._lag_seconds + 3 * seconds, self._lag_seconds / 2)
 
     def answered(self, committed: Positions) -> list[Q]:
