@@ -228,7 +228,9 @@ def test_the_requests_of_all_clients_in_one_turn_are_written_together(monkeypatc
     async def story(through: ThroughOneAddress) -> None:
         clients = [await through.connect() for _ in range(5)]
         await through.send(clients[0], 0)
-        monkeypatch.setattr("tools.simulated_runtime.connections._READ_SHORT", 0.0)  # or a request takes two turns
+        monkeypatch.setattr(
+            "tools.simulated_runtime.connections._SHORT_READ_FRACTION", 0.0
+        )  # or a request takes two turns
         writes: list[object] = []
         write = KafkaClient.write_frames
         monkeypatch.setattr(KafkaClient, "write_frames", lambda *given: writes.append(write(*given)))
