@@ -8,7 +8,6 @@ import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Any
 
 import pytest
 from confluent_kafka import Producer
@@ -17,8 +16,8 @@ from sprawl_protocol.asking import frame_request
 from sprawl_protocol.messages import ApiVersionsRequest
 from tools.fuzz.targets.proxy_headers import proxy_header
 from tools.harness.certificates import Authority, trusting
-from tools.harness.ports import leased_ports
 from tools.harness.cluster import SPRAWL_ADMIN, RealCluster, RealNode
+from tools.harness.ports import leased_ports
 from tools.harness.waiting import until
 
 ROOT = Path(__file__).parents[2]
