@@ -76,7 +76,7 @@ async def test_key_stays_blocked_until_its_acknowledgement_is_persisted(tmp_path
 
 @on_virtual_time
 async def test_reaching_the_delivery_limit_unblocks_the_key(tmp_path: Path) -> None:
-    settings = DeliverySettings(delivery_limit=2, lock_ms=20)
+    settings = DeliverySettings(delivery_limit=2, lock_ms=10)  # expires before a lock holder's fetch ends, at 20 ms
     async with ordered(tmp_path, settings=settings) as node:
         await produce(node.led, "a", "a")
         member = Member(node)
