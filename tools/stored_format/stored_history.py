@@ -47,7 +47,7 @@ def check_upsert_table(server: SprawlServer) -> None:
 
 
 def _change_table(server: SprawlServer, changes: TableChanges) -> None:
-    """Produces one batch, waits for the table's commit, and then deletes the records, so that queries need the table."""
+    """Produces one batch, and deletes it from the log after the table's commit, so that queries need the table."""
     commits = _table_commits(server)
     producer = Producer({"bootstrap.servers": server.bootstrap, "linger.ms": 1000})
     for customer, name in changes.items():
