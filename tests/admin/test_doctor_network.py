@@ -52,6 +52,14 @@ def test_broker_that_has_stopped_is_reported_despite_its_unstable_links():
     assert "broker-down" in kinds(facts)
 
 
+def test_demotion_explains_missing_replicas_after_the_links_have_recovered():
+    placed = [replace(place, leader=1, replicas=(1, 2, 3), in_sync=(1, 2)) for place in WELL.placed]
+    facts = replace(WELL, placed=placed, network=NetworkHealth(1, [], [3], [], 0))
+    (incident,) = (incident for incident in incidents_of(diagnose(facts)) if incident.level is Level.CRITICAL)
+    assert incident.kind == "network-probation"
+    assert "rejoins by itself" in kinds(facts)["out-of-sync"].step
+
+
 def doctor(*addresses):
     result = CliRunner().invoke(cli.app, ["cluster", "doctor", "-o", "json", "-b", ",".join(addresses)])
     return {row["kind"]: row for row in json.loads(result.stdout) if row["level"] != "ok"}
@@ -59,7 +67,7 @@ def doctor(*addresses):
 
 @pytest.mark.long
 def test_doctor_leaves_an_isolated_broker_for_one_that_has_a_controller():
-    with Cluster(3, {"broker.session.timeout.ms": "3000"}, in_memory=True, timeout=120) as cluster:
+    with Cluster(3, {"broker.session.timeout.ms": "3000"}, in_memory=True, console=True, timeout=120) as cluster:
         cluster.create_topic("orders", partitions=3, replication_factor=3)
         isolated, other, _ = cluster.nodes
         isolated.cut_off()
@@ -69,6 +77,9 @@ def test_doctor_leaves_an_isolated_broker_for_one_that_has_a_controller():
         assert findings["broker-isolated"]["subject"] == str(isolated.id)
         assert findings["other-view"]["subject"] != str(isolated.id)
         assert not [row for row in findings.values() if row["check"] == "offline" or row["kind"] == "no-majority"]
+
+        listed = CliRunner().invoke(cli.app, ["broker", "network", "-o", "json", "-b", isolated.address])
+        assert json.loads(listed.stdout)["node"] != isolated.id
 
 
 @pytest.mark.long

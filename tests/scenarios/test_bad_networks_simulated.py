@@ -21,7 +21,7 @@ pytestmark = pytest.mark.long
 
 
 def world(fault, **options):
-    defaults = {"scope": "host", "victim": "other", "rhythm": (6, 6), "layout": (1,) * 5}
+    defaults = {"scope": "host", "victim": "other", "rhythm": (6, 6), "layout": (1,) * 5, "earlier_outage": False}
     outcome = simulate(WorldPlan("network", 1, workloads=["records"], options=defaults | {"fault": fault} | options))
     assert not outcome.problems
     return outcome.done
@@ -37,6 +37,7 @@ def world(fault, **options):
         ("controller-cut", {}),
         ("udp-only", {}),
         ("outages", {"layout": (2, 2, 1), "victim": "controller"}),
+        ("outages", {"earlier_outage": True}),
         ("outages-everywhere", {}),
         ("overloads", {"latency": 0.03}),
         ("restarts", {}),

@@ -109,8 +109,17 @@ def broker_network(where: NodeTarget, output: OutputOption = None) -> None:
 
     Example: `sprawl-admin broker network`
     """
-    health = ask(where, "GET", NETWORK_ROUTE, answer=NetworkHealth)
-    details = {"demoted": health.demoted and brokers_named(health.demoted), "incomplete": health.caveat}
+
+    async def from_connected_broker(session: Session) -> NetworkHealth:
+        await session.prefer_broker_with_controller()  # an isolated broker would report all others as missing
+        return await session.http("GET", NETWORK_ROUTE, answer=NetworkHealth)
+
+    health = ask(where, "GET", NETWORK_ROUTE, answer=NetworkHealth) if where.http else run(where, from_connected_broker)
+    details = {
+        "demoted": health.demoted and brokers_named(health.demoted),
+        "incomplete": health.caveat,
+        "next step": health.unreported and "`sprawl-admin cluster doctor` shows whether they are stopped or isolated",
+    }
     facts = {"view of broker": health.node} | {name: value for name, value in details.items() if value}
     show(health, output, health.links, facts=facts, columns=_link_cells, if_empty="No impaired link is reported.")
 

@@ -25,6 +25,7 @@ _DISK_UNIT: Final = 1024 * 1024
 _SYNC_UNIT_MS: Final = 0.01
 _UNKNOWN_16: Final = 2**16 - 1
 _UNKNOWN_32: Final = 2**32 - 1
+_MAX_8: Final = 127
 _MAX_16: Final = _UNKNOWN_16 - 1
 _MAX_32: Final = _UNKNOWN_32 - 1
 _NO_TIME: Final = -1
@@ -59,6 +60,8 @@ class LinkReport:
     stalled_seconds: float
     """The total of the last minute's stalls."""
     age_seconds: float
+    calm_seconds: float = 0.0
+    """The time since the end of the latest stall."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,6 +101,7 @@ class _LinkReportEntry(Struct):
     fault: int = field(int8, default=0)
     stalled_time: int = field(uint16, default=0)
     age_seconds: int = field(uint32, default=0)
+    calm_seconds: int = field(int8, default=0)
 
 
 class _Digest(Struct, versions="0", flexible="0+"):
@@ -140,6 +144,7 @@ def encode(digest: Digest) -> bytes:
                 fault=int(link.fault),
                 stalled_time=_quantize(link.stalled_seconds, _STALL_UNIT, _MAX_16, _UNKNOWN_16),
                 age_seconds=_quantize(link.age_seconds, 1, _MAX_32, _UNKNOWN_32),
+                calm_seconds=round(min(link.calm_seconds, _MAX_8)),
             )
             for link in digest.links[:MAX_LINKS]
         ],
@@ -169,7 +174,13 @@ def decode(data: Buffer) -> Digest:
         wall_ms=None if decoded.wall_ms == _NO_TIME else decoded.wall_ms,
         sync_ms=_dequantize(decoded.sync_time, _SYNC_UNIT_MS, _UNKNOWN_32),
         links=tuple(
-            LinkReport(link.peer, LinkFault(link.fault & 0x7F), link.stalled_time * _STALL_UNIT, link.age_seconds)
+            LinkReport(
+                link.peer,
+                LinkFault(link.fault & 0x7F),
+                link.stalled_time * _STALL_UNIT,
+                link.age_seconds,
+                link.calm_seconds,
+            )
             for link in decoded.links
         ),
         omitted_links=decoded.omitted_links,

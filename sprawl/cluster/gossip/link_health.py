@@ -27,6 +27,8 @@ CONFIRM_SECONDS: Final = 2.0
 """The time for which evidence must hold, so that the reports of other brokers can arrive."""
 _SINGLE_LINK_AGE_SECONDS: Final = 15.0
 """Either end explains a single unstable link, so it counts only after a second link has had time to tell them apart."""
+_INCIDENT_SECONDS: Final = 10.0
+"""Stalls that end further apart than this have different causes."""
 _NEW_SECONDS: Final = 10.0
 _UNCONFIRMED_FAULTS: Final = LinkFault.DOWN | LinkFault.NO_NEW_CONNECTIONS
 
@@ -39,6 +41,8 @@ class ImpairedLink:
     """Empty for a link with brief stalls."""
     stalled_seconds: float
     since: float
+    until: float
+    """The end of the latest stall, or the time of the report if the stall continues."""
 
     @property
     def ends(self) -> tuple[int, int]:
@@ -69,8 +73,8 @@ class LinkTable:
 
         for source, (digest, received_at) in self._digests.items():
             for report in digest.links:
-                since = received_at - report.age_seconds
-                link = ImpairedLink(source, report.peer, report.fault, report.stalled_seconds, since)
+                since, until = received_at - report.age_seconds, received_at - report.calm_seconds
+                link = ImpairedLink(source, report.peer, report.fault, report.stalled_seconds, since, until)
                 entry = previous_entries.get(link.ends)
                 if entry is None or entry.link.fault != link.fault:
                     entry = _LinkEntry(link, now)
@@ -103,10 +107,13 @@ class LinkTable:
         return [entry.link for entry in self._entries.values() if now - entry.changed_at < _NEW_SECONDS]
 
     def stalled_seconds(self) -> Counter[int]:
-        """Returns, for each broker, the total of the stalls on the links from and to it."""
+        """Returns, for each broker, the total of the stalls on its links, except those of an earlier incident."""
         totals = Counter[int]()
-        for link in self.reported():
-            totals.update(dict.fromkeys(link.ends, round(link.stalled_seconds)))
+        links = self.reported()
+        latest = max((link.until for link in links), default=0.0)
+        for link in links:
+            if latest - link.until < _INCIDENT_SECONDS:
+                totals.update(dict.fromkeys(link.ends, round(link.stalled_seconds)))
         return totals
 
     def omitted_links(self) -> int:
@@ -140,10 +147,10 @@ class HostDemotion:
             self._suspect, self._suspected_at = suspect, now
 
         suspects = frozenset(broker for broker, host in hosts.items() if host == suspect)
+        is_confirmed = now - self._suspected_at >= CONFIRM_SECONDS and (
+            len(pairs) > 1 or any(now - link.since >= _SINGLE_LINK_AGE_SECONDS for link in unstable)
+        )
         if not demoted:
-            is_confirmed = now - self._suspected_at >= CONFIRM_SECONDS and (
-                len(pairs) > 1 or any(now - link.since >= _SINGLE_LINK_AGE_SECONDS for link in unstable)
-            )
             self.wanted = suspects if is_confirmed else frozenset()
             self._healthy_since = None
         elif suspect in demoted_hosts:
@@ -152,7 +159,9 @@ class HostDemotion:
         else:
             self._healthy_since = now if self._healthy_since is None else self._healthy_since
             has_recovered = now - self._healthy_since >= max(map(self._probation.seconds, demoted))
-            self.wanted = frozenset() if has_recovered else frozenset(demoted)
+            own_pairs = [pair for pair in pairs if not demoted_hosts.isdisjoint(pair)]
+            was_blamed_wrongly = is_confirmed and bool(own_pairs) and all(suspect in pair for pair in own_pairs)
+            self.wanted = frozenset() if has_recovered or was_blamed_wrongly else frozenset(demoted)
 
 
 def _host_that_explains(

@@ -124,6 +124,8 @@ def _report(peer: int, link: _LinkHistory, now: float) -> LinkReport:
     durations = [seconds for _, seconds in link.stalls]
     is_unstable = sum(durations) - max(durations, default=0.0) >= UNSTABLE_SECONDS
     fault = link.fault | (LinkFault.UNSTABLE if is_unstable else LinkFault.NONE)
+    calm_seconds = now - link.stalls[-1][0] if link.stalls else 0.0
     if LinkFault.DOWN in fault and link.stalled_at is not None:
         durations.append(now - link.stalled_at)
-    return LinkReport(peer, fault, min(sum(durations), WINDOW_SECONDS), now - link.since)
+        calm_seconds = 0.0
+    return LinkReport(peer, fault, min(sum(durations), WINDOW_SECONDS), now - link.since, calm_seconds)

@@ -131,6 +131,13 @@ def test_second_host_is_demoted_only_after_the_first_is_restored():
     assert max(map(len, observed.history)) == 1
 
 
+def test_demotion_moves_without_probation_once_another_host_explains_the_links():
+    observed = Observed(hosts_of(5))
+    assert observed.run(5, pairs=[(1, 2)]) == {2}
+    assert observed.run(5, pairs=[(1, 2), (1, 3)]) == {1}
+    assert max(map(len, observed.history)) == 1
+
+
 def test_probation_doubles_after_a_relapse():
     observed = Observed(hosts_of(3))
     for probation in (int(FIRST_PROBATION), 2 * int(FIRST_PROBATION)):

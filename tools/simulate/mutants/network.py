@@ -14,6 +14,7 @@ _FEATURE: Final = "sprawl.node.wiring.link_health_feature:LinkHealthFeature"
 
 def _bug(name: str, where: str, old: str, new: str, fault: str, also: Mutant | None = None, **options: Any) -> Mutant:
     world = {"fault": fault, "scope": "host", "victim": "other", "rhythm": (6, 6), "layout": (1,) * 5, "workloads": ()}
+    world["earlier_outage"] = False
     return Mutant(name, where, old, new, world=world | options, also=also, story="network")
 
 
@@ -127,6 +128,14 @@ MUTANTS: Final = (
         "frozenset() if has_recovered else ",
         "",
         "outages",
+    ),
+    _bug(
+        "earlier-outage-takes-the-blame",
+        f"{_TABLE}:LinkTable.stalled_seconds",
+        "latest - link.until < _INCIDENT_SECONDS",
+        "True",
+        "outages",
+        earlier_outage=True,
     ),
     _bug(
         "demotion-ignores-its-switch",

@@ -79,6 +79,8 @@ class NetworkStory(Story):
         layout = MachineLayout(tuple(choices.option("layout", rng.choice(_LAYOUTS))))
         self.simulation.links.default.latency = choices.option("latency", rng.choice([0.0003, 0.0003, 0.003, 0.03]))
         self.simulation.network.has_dns = True
+        has_earlier_outage = self._fault == "outages" and choices.rng("earlier outage").random() < 0.3
+        self._has_earlier_outage = choices.option("earlier_outage", has_earlier_outage)
 
         self._is_available = True
         """False for a fault that leaves too few brokers which reach each other."""
@@ -124,6 +126,8 @@ class NetworkStory(Story):
         probing = self.spawn(self._probes.run())
         await asyncio.sleep(3)
         self._choose_hosts()
+        if self._has_earlier_outage:
+            await self._isolate_peer_once()
 
         log.info("fault: %s of a %s, at %s and %s", self._fault, self._scope, _ids(self._victim), _ids(self._peer))
         self.done[self._fault] += 1
@@ -243,6 +247,15 @@ class NetworkStory(Story):
         for link in self._faulty_links():
             link.packet_loss = link.udp_loss = 0.2
         self._faulty_hosts = [self._victim] if self._scope == "host" else [self._victim, self._peer]
+
+    async def _isolate_peer_once(self) -> None:
+        """Leaves one long stall on the links of a healthy host, which must not be blamed for the next fault."""
+        self._started_at = self._now()
+        links = self._both_ways(self._peer, list(self._cluster.members.values()))
+        _set_blocked(links, True)
+        await asyncio.sleep(35)
+        _set_blocked(links, False)
+        await asyncio.sleep(18)
 
     async def _cut(self) -> None:
         _set_blocked(self._faulty_links(), True)

@@ -15,6 +15,12 @@ _PAGE: Final = "cluster.md#bad-networks"
 NETWORK_IMPAIRED: Final = ProblemKind(
     "network-impaired", DoctorCheck.BROKERS, Level.WARNING, _PAGE, "Network of {title} is impaired"
 )
+NETWORK_PROBATION: Final = ProblemKind(
+    "network-probation", DoctorCheck.BROKERS, Level.WARNING, _PAGE, "Broker {names} is demoted after network trouble"
+)
+PROBATION_STEP: Final = (
+    "wait: the broker rejoins by itself 30 s after its links have recovered, or within 5 min after a relapse"
+)
 BROKER_ISOLATED: Final = ProblemKind(
     "broker-isolated", DoctorCheck.BROKERS, Level.CRITICAL, _PAGE, "Broker {names} cannot reach the controller"
 )
@@ -31,6 +37,9 @@ OTHER_VIEW: Final = ProblemKind(
 def check_network(facts: Facts) -> Iterator[Finding]:
     for problem in () if facts.network is None else facts.network.problems():
         yield _impaired_link(facts, problem)
+    for broker in sorted(on_probation(facts)):
+        cause = "its links stalled repeatedly and have recovered, but other replicas still lead its partitions"
+        yield NETWORK_PROBATION.about([Subject.broker(broker)], cause, PROBATION_STEP)
     for broker in sorted(facts.vantage.serving_fenced - facts.impaired):
         cause = "the broker is running and responds to this command, but it is fenced, because no heartbeat arrives"
         step = f"repair the network between broker {broker} and the other brokers. Its log shows what fails"
@@ -40,6 +49,11 @@ def check_network(facts: Facts) -> Iterator[Finding]:
     if facts.vantage.passed_over and facts.vantage.broker is not None:
         cause = f"the broker at {facts.vantage.passed_over} reaches no controller, so its metadata may be stale"
         yield OTHER_VIEW.about([Subject.broker(facts.vantage.broker)], cause)
+
+
+def on_probation(facts: Facts) -> set[int]:
+    """Returns the active brokers that are still demoted, although none of their links is impaired."""
+    return set() if facts.network is None else set(facts.network.demoted).intersection(facts.active) - facts.impaired
 
 
 def network_causes(facts: Facts, brokers: set[int]) -> tuple[ProblemId, ...]:

@@ -13,6 +13,7 @@ from sprawl.admin.operations.doctor.kinds import (
     partitions_counted,
     partitions_of,
 )
+from sprawl.admin.operations.doctor.network import NETWORK_PROBATION, PROBATION_STEP, on_probation
 from sprawl.admin.operations.doctor.offline import DAMAGED
 from sprawl.admin.operations.layout import Placed
 from sprawl.base.contract.diagnosis import (
@@ -75,6 +76,8 @@ def _back_in_sync(facts: Facts, missing: set[int]) -> Recovery:
     if missing <= slow_disk_alerts(facts).keys() - {*facts.fenced}:
         step = f"check the slow disk of {named}; the replicas rejoin once the disk recovers"
         return Recovery(step, DISK_SLOW.of_brokers(missing))
+    if missing <= on_probation(facts):
+        return Recovery(PROBATION_STEP, NETWORK_PROBATION.of_brokers(missing))
     if missing <= facts.impaired:
         return bring_back(facts, missing)
     if missing & facts.away:
