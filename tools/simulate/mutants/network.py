@@ -125,7 +125,7 @@ MUTANTS: Final = (
     _bug(
         "unstable-host-never-returns",
         f"{_TABLE}:HostDemotion.update",
-        "frozenset() if has_recovered else ",
+        "frozenset() if has_recovered or was_blamed_wrongly else ",
         "",
         "outages",
     ),
