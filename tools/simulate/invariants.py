@@ -113,8 +113,8 @@ class Invariants:
                 self._check_high_watermark(member, partition)
                 self._check_durable_records_are_synced(member, partition)
                 if partition.leading:
-                    _check_last_stable_offset(member, partition)
                     key = (partition.topic_id, partition.index)
+                    _check_last_stable_offset(member, partition, self._committed.get(key, 0))
                     self._check_one_leader_per_epoch(key, partition.leader_epoch, member.node_id, partition.topic)
 
         self._check_metadata_is_on_a_majority()
@@ -587,16 +587,16 @@ async def _committed_checksums(log: Log, high_watermark: int) -> dict[int, tuple
     return found
 
 
-def _check_last_stable_offset(member: SimulatedMember, partition: Partition) -> None:
+def _check_last_stable_offset(member: SimulatedMember, partition: Partition, committed: int) -> None:
     """Checks that the last stable offset does not pass an aborted transaction until its marker is replicated.
 
-    Otherwise the next leader could lack the marker. After a restart, the high watermark starts at the first local
-    record, which may be inside a transaction whose marker was replicated earlier.
+    Otherwise the next leader could lack the marker. After a restart or an undelete, the high watermark may start inside
+    a transaction whose marker was replicated earlier. `committed` is the highest one that any leader has had.
     """
     if partition.high_watermark in (partition.log.log_end_offset, partition.log.local_start_offset):
         return
     for transaction in partition.log.aborted_transactions(partition.high_watermark, partition.log.log_end_offset):
-        if partition.last_stable_offset > transaction.first_offset:
+        if transaction.last_offset >= committed and partition.last_stable_offset > transaction.first_offset:
             raise InvariantError(
                 f"{partition} on node {member.node_id} is stable up to {partition.last_stable_offset}, but the marker "
                 f"at {transaction.last_offset}, for the transaction at {transaction.first_offset}, is not replicated"

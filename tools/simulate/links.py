@@ -96,13 +96,13 @@ def set_distance(source: SimulatedCluster, copy: SimulatedCluster, round_trip: f
             copy.world.links.between(*names).distance = round_trip / 2
 
 
-async def order(cluster: SimulatedCluster, name: str, **given: Any) -> Any:
+async def order(cluster: SimulatedCluster, name: str, *, channel: str = "", **given: Any) -> Any:
     """Sends a request about links, as `sprawl-admin link` does. Raises `ApiError`, `ClientError`."""
     for member in cluster.world.driver.runtime.rng.sample(cluster.up, len(cluster.up)):
         services = None if member.node is None else member.node.services
         if services is not None:
             call = services.metadata.calls.served[f"links {name}"]
-            asking = services.metadata.calls.ask_controller(call, call.parse_query(given))
+            asking = services.metadata.calls.ask_controller(call, call.parse_query(given), channel=channel)
             return msgspec.to_builtins(await member.machine.run(asking))
     raise NotConnectedError("no node is up")
 
