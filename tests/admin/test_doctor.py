@@ -226,6 +226,44 @@ def test_a_group_without_members_is_no_problem() -> None:
     assert (finding.check, finding.level, finding.subject) == ("lag", Level.ADVICE, "left")
 
 
+def test_merged_groups_without_members_get_an_inspecting_command() -> None:
+    lags = dict.fromkeys(["payroll", *(f"job-{number:012x}" for number in range(9))], 101)
+    (finding,) = found(replace(WELL, lags=lags, deserted=set(lags)))
+    assert finding.command == "sprawl-admin group describe payroll"
+    assert finding.subjects[0].name == "payroll"
+
+
+def test_merged_alerts_do_not_offer_the_command_of_one_subject() -> None:
+    def lost(broker: int):
+        return alert_of("SprawlBrokerLost", Subject.broker(broker), command=f"sprawl-admin broker unregister {broker}")
+
+    assert [each.command for each in found(replace(WELL, alerts=(lost(4), lost(5))))] == ["sprawl-admin alert list"]
+    assert [each.command for each in found(replace(WELL, alerts=(lost(4),)))] == [lost(4).command]
+
+
+def test_merged_alerts_name_each_subject() -> None:
+    alerts = tuple(alert_of("SprawlTableRowsDoubtful", Subject.topic(name)) for name in ("cust", "items"))
+    (finding,) = found(replace(WELL, alerts=alerts))
+    assert finding.cause == "cust: a cause; items: a cause"
+
+
+@pytest.mark.parametrize("replicas", [(1,), (1, 2)])
+@pytest.mark.parametrize("fenced", [(), (3,)])
+def test_narrow_internal_topic_is_left_to_the_cluster(replicas: tuple[int, ...], fenced: tuple[int, ...]) -> None:
+    facts = replace(
+        WELL,
+        active=(1, 2),
+        fenced=fenced,
+        machines={1: "a", 2: "b"},
+        placed=(placed("__sprawl_events", replicas=replicas),),
+        settings={"__sprawl_events": {"min.insync.replicas": "2"}},
+    )
+    remedies = [each.remedy or "" for each in found(facts) if each.check in ("settings", "machines")]
+    assert not [remedy for remedy in remedies if "sprawl-admin" in remedy]
+    step = "bring broker 3 back online" if fenced else "add brokers"
+    assert [remedy for remedy in remedies if step in remedy and "adds replicas to internal topics" in remedy]
+
+
 def test_doctor_omits_silenced_alerts_and_only_names_those_that_a_check_explains() -> None:
     lost = alert_of("SprawlBrokerLost", Subject.broker(4))
     facts = replace(WELL, fenced=(4,), alerts=(lost, alert_of(ALERT.kind, silenced_until=1)))

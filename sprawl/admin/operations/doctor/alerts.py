@@ -66,10 +66,7 @@ def _subject_name(alert: Alert) -> str | None:
 def _finding(alerts: Sequence[Alert]) -> Finding:
     problems = merge_identical(alerts)
     first = next((alert for alert in problems if alert.step), problems[0])
-    causes = [
-        f"{alert.cause} ({brokers_named(alert.brokers)})" if alert.local_problem and len(problems) > 1 else alert.cause
-        for alert in problems
-    ]
+    causes = list(map(_cause_with_subject, problems)) if len(problems) > 1 else [first.cause]
     if len(causes) > MAX_NAMED:
         causes[MAX_NAMED:] = [f"and {len(causes) - MAX_NAMED} more"]
     headline = first.headline or f"Alert {first.kind} is firing on {brokers_named(first.brokers)}"
@@ -78,7 +75,16 @@ def _finding(alerts: Sequence[Alert]) -> Finding:
     subjects = list(dict.fromkeys(subject for alert in alerts for subject in alert.subjects))
     kind = ProblemKind(first.kind, DoctorCheck.ALERTS, first.level, f"alerts.md#{first.kind.lower()}")
     step = first.step or f"follow the manual's section on {first.kind}"
+    command = first.command
+    if any(alert.command != command for alert in problems):  # one subject's command may be destructive
+        step, command = "follow the next step of each alert", "sprawl-admin alert list"
     names = (f"node {alert.node}" if alert.is_about(THIS_NODE) else alert.subject for alert in alerts)
     title = listed(list(dict.fromkeys(names)))
-    finding = kind.about(subjects, "; ".join(causes), step, first.command, headline=headline)
+    finding = kind.about(subjects, "; ".join(causes), step, command, headline=headline)
     return with_fields(finding, subject=title, title=title)
+
+
+def _cause_with_subject(alert: Alert) -> str:
+    if alert.local_problem:
+        return f"{alert.cause} ({brokers_named(alert.brokers)})"
+    return alert.cause if f" {alert.subject} " in f" {alert.cause} " else f"{alert.subject}: {alert.cause}"

@@ -19,6 +19,7 @@ from sprawl.base.contract.diagnosis import (
     Subject,
 )
 from sprawl.base.contract.verdicts import VerdictKind
+from sprawl.broker.groups.one_off_ids import has_one_off_id
 
 _PAGE: Final = "how-to/consumer-behind.md#verdicts"
 FAR_BEHIND: Final = ProblemKind("far-behind", DoctorCheck.LAG, Level.WARNING, _PAGE, "Group {names} is lagging")
@@ -58,10 +59,11 @@ def check_lags(facts: Facts, limit: int | None) -> Iterator[Finding]:
     maximum = MAX_LAG if limit is None else limit
     judged = {verdict.group for verdict in facts.verdicts} if limit is None else set()
     behind = {group: lag for group, lag in sorted(facts.lags.items()) if lag > maximum and group not in judged}
-    if deserted := [Subject.group(group) for group in behind if group in facts.deserted]:
+    if deserted := sorted((group for group in behind if group in facts.deserted), key=has_one_off_id):
         cause = f"the lag is more than {maximum:,} records, and no consumer is running"
-        command = f"sprawl-admin group delete {shlex.quote(deserted[0].name)}"
-        yield DESERTED.about(deserted, cause, "start its consumers, or delete it if it is not used", command)
+        step = "check whether each group is still needed: if so, start its consumers, and otherwise delete it"
+        command = f"sprawl-admin group describe {shlex.quote(deserted[0])}"
+        yield DESERTED.about(list(map(Subject.group, deserted)), cause, step, command)
     if facts.omitted_groups:
         cause = (
             f"the lag of {facts.omitted_groups:,} one-off groups without members was not read, because they are so many"

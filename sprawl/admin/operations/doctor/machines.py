@@ -16,7 +16,7 @@ from sprawl.admin.operations.doctor.kinds import (
     subject_text,
 )
 from sprawl.admin.operations.doctor.outages import Outage, Outages
-from sprawl.admin.operations.doctor.settings import GROW_COMMAND, growing_topics
+from sprawl.admin.operations.doctor.settings import GROW_COMMAND, INTERNAL_GROWTH, growing_topics
 from sprawl.base.contract.diagnosis import (
     DoctorCheck,
     Finding,
@@ -119,8 +119,11 @@ def _spreading(facts: Facts, outage: Outage, kind: str, places: int) -> str:
     steps = [f"add {kind}s until there are three: voters and replicas then spread automatically"] if places < 3 else []
     growing = growing_topics(facts)
     stopped = [place for place in (*outage.offline, *outage.read_only) if place.topic not in growing]
-    if narrow := sorted({place.topic for place in stopped if len(place.replicas) <= facts.min_in_sync(place)}):
-        steps.append(f"give {listed(narrow)} three replicas (`{GROW_COMMAND}`) and min.insync.replicas=2")
+    narrow = {place.topic for place in stopped if len(place.replicas) <= facts.min_in_sync(place)}
+    if names := sorted(narrow - facts.internal_topics):
+        steps.append(f"give {listed(names)} three replicas (`{GROW_COMMAND}`) and min.insync.replicas=2")
+    if names := sorted(narrow & facts.internal_topics):
+        steps.append(f"leave {listed(names)} unchanged: {INTERNAL_GROWTH}")
     if steps:
         return "; ".join(steps)
     wait = "wait while the cluster spreads voters and replicas; if none move, see the manual for the causes"

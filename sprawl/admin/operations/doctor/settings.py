@@ -20,12 +20,17 @@ from sprawl.base.contract.diagnosis import (
     Level,
     Subject,
     SubjectType,
+    brokers_named,
     some_names,
 )
+from sprawl.broker.internal_topics.replication import OWN_REPLICAS
 from sprawl.cluster.metadata.growth_minimum import GROWTH_MINIMUM
 from sprawl.cluster.metadata.image import FORMER_REPLICAS
 
 GROW_COMMAND: Final = "sprawl-admin topic grow --yes"
+INTERNAL_GROWTH: Final = (
+    "the cluster adds replicas to internal topics automatically, up to their configured replication factor"
+)
 _PAGE: Final = "operations.md#a-setting-is-at-risk"
 ONE_REPLICA: Final = ProblemKind(
     "one-replica", DoctorCheck.SETTINGS, Level.ADVICE, _PAGE, "Topics have only one replica: {names}"
@@ -150,6 +155,7 @@ def _topic_settings(facts: Facts) -> Iterator[Finding]:
         if GROWTH_MINIMUM in settings:
             continue
         minimum = int(settings.get("min.insync.replicas", "1"))
+        grows = topic in internal and width < OWN_REPLICAS
         if minimum >= width > 1:
             cause = (
                 f"min.insync.replicas={minimum} with {width} replicas: when one broker is down, producers with "
@@ -158,13 +164,15 @@ def _topic_settings(facts: Facts) -> Iterator[Finding]:
             command = f"sprawl-admin config alter topic {topic} --set min.insync.replicas={width - 1}"
             if minimum == width == 2 < len(facts.active):  # with min.insync.replicas=1, records may have only one copy
                 command = f"sprawl-admin topic alter {topic} --replicas 3"
-            yield NO_SPARE_REPLICA.about([Subject.topic(topic)], cause, command=command)
+            action = (_internal_growth_step(facts), None) if grows else (None, command)
+            yield NO_SPARE_REPLICA.about([Subject.topic(topic)], cause, *action)
         elif minimum > width == 1 and not is_one_machine:  # a single host has this setting for when the cluster grows
             cause = f"min.insync.replicas={minimum} with 1 replica: acknowledged records have only one copy"
             command = f"sprawl-admin topic alter {topic} --replicas {minimum + 1}"
             if minimum >= len(facts.active):
                 command = f"sprawl-admin config alter topic {topic} --set min.insync.replicas=1"
-            yield ONE_COPY.about([Subject.topic(topic)], cause, command=command)
+            action = (_internal_growth_step(facts), None) if grows else (None, command)
+            yield ONE_COPY.about([Subject.topic(topic)], cause, *action)
     risky = sorted(
         topic
         for topic, settings in facts.settings.items()
@@ -175,6 +183,15 @@ def _topic_settings(facts: Facts) -> Iterator[Finding]:
         command = f"sprawl-admin config alter topic {risky[0]} --set min.insync.replicas=2"
         step = 'change the default with `config alter broker ""`, or run this for each of these topics'
         yield ONE_COPY.about(topics_of(risky), cause, step if len(risky) > 1 else None, command)
+
+
+def _internal_growth_step(facts: Facts) -> str:
+    """Returns the step for an internal topic with too few replicas, whose settings need no change."""
+    if len(set(facts.active) - facts.away) >= OWN_REPLICAS:
+        return f"wait: {INTERNAL_GROWTH}"
+    if facts.away:
+        return f"bring {brokers_named(facts.away)} back online: {INTERNAL_GROWTH}"
+    return f"add brokers until there are {OWN_REPLICAS}: {INTERNAL_GROWTH}"
 
 
 def _more_replicas(facts: Facts, topics: Iterable[str], cause: str) -> Iterator[Finding]:
