@@ -42,6 +42,9 @@ class KeyInFiles(Struct):
     removed_versions: Annotated[int, "Old versions of segments that the search has permanently deleted."] = 0
     compares_json_keys: Annotated[bool, "The responding broker recognizes other spellings of a JSON key."] = False
     damaged: Annotated[list[DamagedStrayFile], "Set-aside files whose damaged bytes an erasure removes."] = []
+    deleted_topics: Annotated[
+        list[UUID], "IDs of the deleted topics of this name that can be undeleted. They are not searched."
+    ] = []
 
 
 class SetAsideAction(StrEnum):

@@ -67,7 +67,8 @@ class KeyEvidence:
         self.unknown: set[SchemaId] = set()
         """IDs for which the registry has no usable schema."""
         self.has_unframed_keys = False
-        self._are_all_longs = True
+        self.are_all_longs = True
+        """All keys that begin like a schema ID have the length of a 64-bit number."""
         self._has_json = False
         self._has_envelopes = False
         self._pending: list[tuple[SchemaId, bool]] = []
@@ -96,8 +97,8 @@ class KeyEvidence:
 
     def add(self, prefixes: Iterable[bytes], headers: Iterable[bytes], *, are_longs: bool = True) -> None:
         """Takes the schema references of keys. `are_longs` describes the keys that have the `prefixes`."""
-        if self._are_all_longs and not are_longs:
-            self._are_all_longs = False
+        if self.are_all_longs and not are_longs:
+            self.are_all_longs = False
             self._resolved = None
         for seen, references in ((self.prefixes, prefixes), (self.headers, headers)):
             for reference in sorted(set(references) - seen)[: _MAX_PREFIXES - len(seen)]:
@@ -162,7 +163,7 @@ class KeyEvidence:
 
     @property
     def _are_plausible(self) -> bool:
-        return not self._are_all_longs and not self.unknown
+        return not self.are_all_longs and not self.unknown
 
     def _evidence_for(self, schema: SchemaId) -> str:
         """Returns the reason why keys that begin with this ID have the schema, or an empty string."""

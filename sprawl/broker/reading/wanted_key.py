@@ -21,7 +21,7 @@ from sprawl.base.contract.formats import ResolvedFormat
 from sprawl.base.schemas.compiled import SchemaCodec
 from sprawl.base.schemas.connect import SCHEMALESS, ConnectType
 from sprawl.base.schemas.errors import SchemaError
-from sprawl.base.schemas.exact_json import exact_number
+from sprawl.base.schemas.exact_json import COMPACT, exact_number, write_json
 from sprawl.base.schemas.framing import RecordPart, SchemaId
 from sprawl.broker.reading.batches import BatchPiece
 from sprawl.broker.reading.key_format import (
@@ -199,12 +199,13 @@ class WantedKey:
         for stored in self._unmatched_values():
             content = self._certain.identities.content_of(*stored)
             if content is not None and self._certain.may_be_changed_to(content.shape):
-                examples[content.shape] = stored
-        for shape, stored in examples.items():
+                examples[content.shape.encoding, content.shape.name, content.shape.label] = stored, content
+        for stored, content in examples.values():
+            readable = write_json(content.displayed, COMPACT, default=str)
             silencer = f", or else set {KEY_FORMAT}=json" if read_json_key(stored.key) else ""
             yield (
-                f"a key with the fields ({shape.label}) has the same values, and may be this key: if so, erase it "
-                f"with --base64 --key {stored.exact_spelling}{silencer}"
+                f"the key {readable} has the same values in the fields ({content.shape.label}), and may be this key: "
+                f"if so, erase it with --base64 --key {stored.exact_spelling}{silencer}"
             )
 
     def doubts(self) -> Iterator[str]:
@@ -219,7 +220,10 @@ class WantedKey:
         yield from self.changed_matches()
         known = {int.from_bytes(form[:_ID_BYTES]) for form in self._forms}
         is_text = self.typed.decode(errors="surrogateescape").isprintable()
-        if is_text and (unknown := self._evidence.unknown - known):
+        unknown = self._evidence.unknown - known if is_text else set()
+        if unknown and self._evidence.are_all_longs:
+            yield "some keys look like binary 64-bit numbers, which text cannot match: specify the key in base64"
+        elif unknown:
             yield (
                 f"some keys are binary, or use schema {min(map(str, unknown))}, which the brokers cannot resolve: "
                 "specify the key in base64, or set sprawl.schema.registry.url"

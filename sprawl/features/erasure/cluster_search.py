@@ -15,15 +15,18 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Final
+from uuid import UUID
 
 from sprawl.base.contract.fields import with_fields
 from sprawl.base.contract.stored_keys import SEARCH_KEY, KeyInFiles, KeySearchOrder, KeySearchStep, StoredKeyQuery
 from sprawl.base.runtime import Clock
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.runtime.tasks import cancel_all
 from sprawl.base.security.access import Requester
 from sprawl.base.wire.client import ClientError
 from sprawl.cluster.calls.node_calls import NodeCalls
 from sprawl.cluster.metadata.capabilities import Capability, upgrade_advice
+from sprawl.cluster.metadata.deleted_topics import deleted_topics
 from sprawl.cluster.metadata.image import MetadataImage, TopicImage
 from sprawl_protocol.errors import ApiError, ErrorCode
 
@@ -48,6 +51,15 @@ def search_steps(topic: TopicImage, nodes: list[int]) -> Iterator[tuple[KeySearc
     yield KeySearchStep.BUFFERS, dict.fromkeys(nodes, numbers)
     yield KeySearchStep.SEGMENT_VERSIONS, led
     yield KeySearchStep.SHARED_VERSIONS, first_leader
+
+
+def deleted_topic_warnings(name: str, topic_ids: Iterable[UUID]) -> list[str]:
+    """The command specifies the ID, because the name would purge the live topic."""
+    return [
+        f"a deleted topic named {name} was not searched, and an undelete would restore its records: to purge it, run "
+        f"`sprawl-admin topic delete {topic_id} --purge`, and then add --yes"
+        for topic_id in topic_ids
+    ]
 
 
 class ClusterKeySearch:
@@ -80,6 +92,13 @@ class ClusterKeySearch:
         if self._query.has_json_key and (advice := upgrade_advice(self._image(), Capability.JSON_KEYS)):
             result.unsearched.append(advice.rstrip("."))
         is_check = not self._query.only_table and self._query.set_aside is None
+        result.deleted_topics = [
+            deleted.id
+            async for deleted in cooperatively(deleted_topics(self._image()))
+            if deleted.name == topic.name and not deleted.obstacle
+        ]
+        if is_check:
+            result.unsearched += deleted_topic_warnings(topic.name, result.deleted_topics)
         may_have_fields = self._query.has_json_key or self._query.forms
         if is_check and may_have_fields and (advice := upgrade_advice(self._image(), Capability.RECORD_FORMATS)):
             result.unsearched.append(advice.rstrip("."))

@@ -86,19 +86,24 @@ def topic_erase(
     if (compared := erasure.key_format) and compared.format:
         click.echo(f"Key format: {compared.format} ({compared.evidence}).", err=True)
     for warning in (*erasure.gaps, *erasure.notes):
-        click.echo(f"Warning: {warning}.", err=True)
+        click.echo(f"Warning: {visible(warning)}.", err=True)
+    is_stored = any(copy.records or copy.tombstone for copy in erasure.copies)
+    hint = "" if is_base64 or is_stored else encoding_hint(key)
+    if hint and (check or erasure.gaps):
+        click.echo(f"Warning: neither a value nor a tombstone was found for this key in {topic}.{hint}", err=True)
     if check:
         verdict, code = _CHECKED[erasure.readable]
-        if not erasure.copies and not is_base64 and (hint := encoding_hint(key)):
-            click.echo(f"Warning: {topic} has neither a value nor a tombstone for this key.{hint}", err=True)
         click.echo(verdict, err=True)
         raise CommandExit(code)
+    has_tombstones = any(copy.tombstone for copy in erasure.copies)
     if erasure.gaps:
-        fail("the search was incomplete, so the key may have further records: repeat the command later.", PARTIAL)
+        outcome = "the tombstones were written" if has_tombstones else "no tombstone was written"
+        outcome = outcome if yes else "nothing was changed"
+        fail(f"{outcome}, and the key may have records that were not found: see the warnings above.", PARTIAL)
     if not erasure.copies:
-        fail(f"{topic} has no record with the key {visible(key)}.{'' if is_base64 else encoding_hint(key)}", NOT_FOUND)
+        fail(f"{topic} has no record with the key {visible(key)}.{hint}", NOT_FOUND)
     done = "the tombstones were written; use --check to see when compaction has removed the values"
-    if not any(copy.tombstone for copy in erasure.copies):
+    if not has_tombstones:
         done = "only set-aside copies were changed, so no tombstone was needed; use --check to confirm the erasure"
     click.echo(done if yes else "nothing was changed; add --yes to proceed", err=True)
 

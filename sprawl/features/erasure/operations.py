@@ -10,6 +10,7 @@ from base64 import b64decode, b64encode
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from enum import Enum, auto
 from typing import Final, Literal
+from uuid import UUID
 
 from sprawl.admin.operations.cluster_queries import ClusterQueries
 from sprawl.admin.operations.configs import topic_config_of
@@ -33,6 +34,7 @@ from sprawl.base.contract.stored_keys import (
 from sprawl.base.schemas.framing import RecordPart
 from sprawl.broker.reading.reader import RecordReader
 from sprawl.cluster.metadata.capabilities import Capability
+from sprawl.features.erasure.cluster_search import deleted_topic_warnings
 from sprawl.features.erasure.file_kinds import is_kept_by_repair, is_set_aside, listed_separately
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.records import Record
@@ -42,6 +44,9 @@ _ROUNDS_MS: Final = 300_000
 _OLDER_BROKER_GAP: Final = (
     f"a broker runs an older version, which {Capability.JSON_KEYS.older_behavior}: upgrade all brokers to "
     f"{Capability.JSON_KEYS.release} or newer first"
+)
+_FITS_NO_SCHEMA: Final = (
+    "the key matches no key schema of {}: enter the key in the format that `topic consume -f json` prints"
 )
 
 FileSearch = Callable[[StoredKeyQuery], Awaitable[KeyInFiles | None]]
@@ -83,7 +88,7 @@ async def erase_key(
     if search.held_back:
         gaps.append(
             f"partitions {', '.join(map(str, search.held_back))} have records after an open transaction, which cannot "
-            "be read yet"
+            "be read yet: try again when the transaction has ended"
         )
     notes = list(_notes(topic, config))
     is_check = step is ErasureStep.CHECK
@@ -98,11 +103,13 @@ async def erase_key(
     if is_check and config.sprawl_deliver_to:
         gaps.append("the index of a delay topic cannot be searched")
     may_be_mistyped = not stored and not in_files.values and survey.key.fits_no_key
-    if may_be_mistyped and not (await _search_set_aside(search_files, query, SetAsideAction.SEARCH, notes)).values:
-        reason = (
-            f"the key matches no key schema of {topic}: enter the key in the format that `topic consume -f json` prints"
-        )
-        raise ClusterRefusedError("; ".join([reason, *survey.key.changed_matches()]), NOT_FOUND)
+    if may_be_mistyped:
+        set_aside = await _search_set_aside(search_files, query, SetAsideAction.SEARCH, notes)
+        if not set_aside.values:
+            reason = _FITS_NO_SCHEMA.format(topic)
+            if not set_aside.deleted_topics:  # their keys may have other schemas
+                raise ClusterRefusedError("; ".join([reason, *survey.key.changed_matches()]), NOT_FOUND)
+            notes.append(reason)
     if not is_check:
         in_files = await _only_certain_matches(survey, reader, in_files)
     only_in_table = _only_in_table(stored, in_files)
@@ -122,11 +129,14 @@ async def erase_key(
         is_write = step is ErasureStep.WRITE
         action = SetAsideAction.ERASE if is_write else SetAsideAction.SEARCH
         set_aside = await _search_set_aside(search_files, query, action, notes)
-        (notes if stored else gaps).extend(set_aside.unsearched)
+        (notes if stored else gaps).extend(
+            [*set_aside.unsearched, *deleted_topic_warnings(topic, set_aside.deleted_topics)]
+        )
         notes += _set_aside_notes(set_aside, step)
         copies += _set_aside_copies(set_aside, cluster.now_ms())
         has_values |= bool(set_aside.values) and not is_write
     gaps = [gap for index, gap in enumerate(gaps) if not any(gap in earlier for earlier in gaps[:index])]
+    notes = [note for note in dict.fromkeys(notes) if not any(note in gap for gap in gaps)]
     is_readable = has_values or (None if gaps or not is_check else False)
     return KeyErasure(copies, is_readable, gaps, notes, survey.key.format)
 
@@ -180,6 +190,7 @@ async def _search_files(search: FileSearch, query: StoredKeyQuery) -> KeyInFiles
     values: dict[tuple[object, ...], StoredValues] = {}
     damaged: dict[tuple[int, str], DamagedStrayFile] = {}
     unsearched: list[str] = []
+    deleted_topics: list[UUID] = []
     removed_versions = 0
     batch_size = MAX_SEARCHED_KEYS - 1
     for start in range(0, max(len(query.forms), 1), batch_size):
@@ -188,9 +199,14 @@ async def _search_files(search: FileSearch, query: StoredKeyQuery) -> KeyInFiles
             values[row.place, row.partition, row.node, row.key, row.schema_header, listed_separately(row.file)] = row
         damaged |= {(row.node, row.file): row for row in result.damaged}
         unsearched += result.unsearched
+        deleted_topics = result.deleted_topics
         removed_versions += result.removed_versions
     return KeyInFiles(
-        list(values.values()), list(dict.fromkeys(unsearched)), removed_versions, damaged=list(damaged.values())
+        list(values.values()),
+        list(dict.fromkeys(unsearched)),
+        removed_versions,
+        damaged=list(damaged.values()),
+        deleted_topics=deleted_topics,
     )
 
 

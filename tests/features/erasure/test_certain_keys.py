@@ -78,3 +78,52 @@ async def test_check_fails_while_a_key_with_other_field_names_has_a_value(tmp_pa
         assert (await erase(api, "--base64", "--key", advised, "--check")).exit_code == UNHEALTHY
         await api.ask("PATCH", "/v1/topics/t/configs", {"sprawl.key.format": "json"})
         assert (await erase(api, *check)).exit_code == 0
+
+
+async def test_possibly_equal_key_is_reported_once_and_readably(tmp_path):
+    schema = {"type": "struct", "name": "t.Key", "fields": [{"field": "id", "type": "int32"}]}
+    renamed = {**schema, "fields": [{"field": "cid", "type": "int32"}]}
+    keys = [{"schema": schema, "payload": {"id": 1}}, {"schema": renamed, "payload": {"cid": 1}}]
+    async with asked(tmp_path) as api:
+        await command(api, *CREATE, "--set", "sprawl.table.mode=upsert")
+        await send(api, "t", *((json.dumps(key).encode(), b'{"n": 1}') for key in keys))
+        result = await erase(api, "--key", '{"cid":1}', "--yes")
+        assert result.exit_code == PARTIAL
+        assert result.stderr.count("may be this key") == 1
+        assert 'the key {"id":1} ' in result.stderr
+        assert "the tombstones were written" in result.stderr
+        assert "later" not in result.stderr
+
+
+async def test_number_in_text_gets_the_encodings_of_binary_keys(tmp_path):
+    async with asked(tmp_path) as api:
+        await command(api, *CREATE, "--set", "sprawl.table.mode=auto")
+        await send(api, "t", ((16908289).to_bytes(8), b'{"n": 1}'))
+        for step in ("--yes", "--check"):
+            result = await erase(api, "--key", "16908289", step)
+            assert result.exit_code == PARTIAL
+            assert "AAAAAAECAAE= (long)" in result.stderr
+            assert not re.search("registry|later", result.stderr)
+
+
+async def test_deleted_topic_of_the_same_name_is_reported_until_it_is_purged(tmp_path):
+    async with asked(tmp_path) as api:
+        await command(api, *CREATE)
+        await send(api, "t", (b"k", b"{}"))
+        await api.ask("DELETE", "/v1/topics/t")
+        await command(api, *CREATE)
+        [deleted] = await api.get("/v1/deleted-topics")
+        purge = f"sprawl-admin topic delete {deleted['id']} --purge"
+        for step in ((), ("--check",)):
+            result = await erase(api, "--key", "k", *step)
+            assert (result.exit_code, result.stderr.count(purge)) == (PARTIAL, 1)
+        assert (await api.get("/v1/topics/t/keys/k/copies"))["readable"] is None
+
+        schema, _ = await register(api, "t-key", avro_record("Key", ID))
+        await send(api, "t", (framed(schema, b"\x0e"), b"{}"))
+        for words, code in ((['{"id":7}'], 0), (["k", "--check"], PARTIAL)):
+            result = await erase(api, "--key", *words)
+            assert (result.exit_code, result.stderr.count(purge)) == (code, 1)
+
+        await api.ask("DELETE", f"/v1/deleted-topics/{deleted['id']}")
+        assert (await erase(api, "--key", '{"id":8}', "--check")).exit_code == 0

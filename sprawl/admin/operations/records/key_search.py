@@ -67,7 +67,7 @@ class KeyRecords:
         """Yields the reasons why the search may have missed records of the key."""
         if self.unavailable:
             partitions = ", ".join(map(str, self.unavailable))
-            yield f"partitions {partitions} do not respond, and may have newer records of the key"
+            yield f"partitions {partitions} do not respond, and may have newer records of the key: try again later"
         for partition, record in self.unreadable:
             yield f"{topic}-{partition}@{record.offset} may have the key: {record.problem}"
         if self.schema_problem:
