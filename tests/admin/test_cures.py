@@ -13,6 +13,7 @@ from contextlib import closing
 from itertools import count
 from pathlib import Path
 from time import monotonic
+from urllib.request import urlopen
 
 import pytest
 from click.testing import CliRunner, Result
@@ -198,6 +199,23 @@ def test_a_cure_with_wrong_options_or_for_a_share_group_is_refused(shop: Shop) -
     shop.run("group cure billing keep --topic orders --yes", CONFLICT)
     for words in ("rejoin", "rewind", "rewind --skipped 5", "resume --partition 0"):
         shop.run(f"group cure billing {words} --topic orders", USAGE)
+
+
+def test_plans_summarize_many_groups_and_list_active_and_named_ones_first(shop: Shop) -> None:
+    for group in ("payroll", *(f"job-{number:012x}" for number in range(8))):
+        shop.commit(5, group=group)
+    shop.group = "worker-0123456789ab"
+    shop.commit(5)
+    with shop.consumer() as consumer:
+        consumer.subscribe([shop.topic])
+        assert consumer.poll(60) is not None
+        for command in ("topic trim orders", "topic delete orders"):
+            *listed, rest = [line for line in shop.run(command).stderr.splitlines() if line.startswith("warning")]
+            assert [line.split()[2] for line in listed][:3] == [shop.group, "payroll", "job-000000000000"]
+            assert len(listed) == 5
+            assert rest.startswith("warning: 5 more groups (0 with members)")
+    with urlopen(f"{shop.cluster.http_url}/v1/topics/{shop.topic}/unread") as response:
+        assert len(json.load(response)) == 10
 
 
 def test_wording_of_plans_names_each_group_with_its_unread_records(shop: Shop, tmp_path: Path) -> None:

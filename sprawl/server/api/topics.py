@@ -133,7 +133,7 @@ class TopicRoutes(HttpRoutes):
     ) -> list[UnreadWarning]:
         """Groups that have not read records which deleting the topic, or a new setting, would delete."""
         self._cluster.visible.one(call.caller, topic)  # raises a problem if the caller may not see the topic
-        readers = TopicReaders(self._cluster.of(call.caller))
+        readers = TopicReaders(self._cluster.of(call.caller), complete=True)
         if not setting:
             return await readers.before_deletion(topic)
         key, is_set, value = setting.partition("=")

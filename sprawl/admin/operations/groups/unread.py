@@ -6,21 +6,24 @@ losses that retention causes over time, and reports them.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from math import inf
+from operator import itemgetter
 from typing import Final
 
 from sprawl.admin.operations.cluster_queries import ClusterQueries
 from sprawl.admin.operations.configs import settings_of, topic_settings, value_without_own
 from sprawl.admin.operations.errors import NOT_FOUND, ClusterRefusedError
 from sprawl.admin.operations.groups.group_lags import Read, known_verdicts, read_by_groups
-from sprawl.admin.operations.groups.groups import MarkerEnds, marker_ends
+from sprawl.admin.operations.groups.groups import DEAD, EMPTY, MarkerEnds, marker_ends
 from sprawl.admin.operations.offsets import EARLIEST, LATEST, Partition, by_topic, leaders_of, offsets_at
 from sprawl.base.config.definitions import split_list
 from sprawl.base.config.topics import WAIT_BYTES, WAIT_GROUPS
 from sprawl.base.contract.cures import UnreadWarning
 from sprawl.base.runtime.cooperative import cooperatively
+from sprawl.broker.groups.one_off_ids import has_one_off_id
 
+_MAX_LISTED: Final = 5
 _AGE: Final = "retention.ms"
 _POLICY: Final = "cleanup.policy"
 _LIMITS: Final = {_AGE: "delete", "retention.bytes": "delete", "delete.retention.ms": "compact"}
@@ -34,8 +37,10 @@ class TopicReaders:
     It fetches the groups only once, so use one instance per plan. A rejected request becomes a warning.
     """
 
-    def __init__(self, cluster: ClusterQueries) -> None:
+    def __init__(self, cluster: ClusterQueries, *, complete: bool = False) -> None:
+        """Unless `complete`, one warning summarizes a topic's groups beyond the first few."""
         self._cluster = cluster
+        self._is_complete = complete
         self._groups: list[Read] | None = None
         self._markers: MarkerEnds | None = None
 
@@ -49,12 +54,12 @@ class TopicReaders:
 
         warnings = []
         for topic in topics:
-            warnings += await _or_unknown(topic, self._warnings(topic, " that this deletes", deleted_until))
+            warnings += await self._reported(topic, self._warnings(topic, " that this deletes", deleted_until))
         return warnings
 
     async def before_more_partitions(self, topic: str) -> list[UnreadWarning]:
         effect = ": keys will map to different partitions, so newer records of a key may be consumed before these"
-        warnings = await _or_unknown(topic, self._warnings(topic, effect))
+        warnings = await self._reported(topic, self._warnings(topic, effect))
         settings = (await topic_settings(self._cluster, [topic], [_POLICY])).get(topic, {})
         if "compact" in split_list(settings.get(_POLICY, "")):
             message = (
@@ -67,7 +72,19 @@ class TopicReaders:
     async def before_settings(self, topic: str, changes: Mapping[str, str | None]) -> list[UnreadWarning]:
         """Warns of settings that delete records sooner. None restores a default."""
         deleting = {key: value for key, value in changes.items() if key in DELETING_SETTINGS}
-        return await _or_unknown(topic, self._of_settings(topic, deleting)) if deleting else []
+        return await self._reported(topic, self._of_settings(topic, deleting)) if deleting else []
+
+    async def _reported(self, topic: str, check: Awaitable[list[UnreadWarning]]) -> list[UnreadWarning]:
+        warnings = await _or_unknown(topic, check)
+        if self._is_complete or len(warnings) <= _MAX_LISTED + 1:
+            return warnings
+        others = {warning.group: warning.records or 0 for warning in warnings[_MAX_LISTED:]}
+        active = sum(group.name in others for group in self._groups or () if _is_active(group))
+        message = (
+            f"{len(others):,} more groups ({active:,} with members) have not read up to {max(others.values()):,} such "
+            f"records of {topic} each. `GET /v1/topics/{topic}/unread` lists all groups with unread records"
+        )
+        return [*warnings[:_MAX_LISTED], UnreadWarning(None, None, message)]
 
     async def _of_settings(self, topic: str, changes: Mapping[str, str | None]) -> list[UnreadWarning]:
         present: dict[str, str] = {}
@@ -101,7 +118,7 @@ class TopicReaders:
         """Counts the unread offsets below `until`. Raises `ClusterRefusedError`."""
         cluster = self._cluster
         if self._groups is None:
-            self._groups = await read_by_groups(cluster)
+            self._groups = await _by_importance(await read_by_groups(cluster))
         parts = [part for part in await leaders_of(cluster, [topic], all_there=False) if until(part)]
         starts, ends = await offsets_at(cluster, parts, EARLIEST), await offsets_at(cluster, parts, LATEST)
         indexes = by_topic(parts)
@@ -123,6 +140,16 @@ class TopicReaders:
         if self._markers is None:
             self._markers = marker_ends(await known_verdicts(self._cluster))
         return self._markers.get((group, part, offset), offset)
+
+
+def _is_active(group: Read) -> bool:
+    return group.state not in (EMPTY, DEAD)
+
+
+async def _by_importance(groups: Iterable[Read]) -> list[Read]:
+    """Puts the groups with members first, and the one-off groups last."""
+    ranked = [((not _is_active(group), has_one_off_id(group.name)), group) async for group in cooperatively(groups)]
+    return [group for _, group in sorted(ranked, key=itemgetter(0))]
 
 
 async def _or_unknown(topic: str, warnings: Awaitable[list[UnreadWarning]]) -> list[UnreadWarning]:
