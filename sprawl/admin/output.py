@@ -124,22 +124,28 @@ def _print_facts(facts: Cells, *, wide: bool) -> None:
 
         print_terminal_facts(
             {
-                name: {visible(key): visible(text) for key, text in value.items()}
+                name: {visible(key): visible(_nested_text(text)) for key, text in value.items()}
                 if isinstance(value, dict)
                 else _escaped(value)
                 for name, value in _joined(facts).items()
             }
         )
         return
-    for name, value in facts.items():
+    for name, value in _joined(facts).items():
         lines = {name: value}
         if isinstance(value, dict) and value and all(isinstance(inner, dict) for inner in value.values()):
             lines = {f"{name} ({part})": inner for part, inner in value.items()}
         for label, line in lines.items():
-            if isinstance(line, dict):
-                line = ", ".join(f"{key}={text}" for key, text in line.items()) or "-"
-            say(f"{label.replace('_', ' ')}: {visible(line) or '-'}")
+            say(f"{label.replace('_', ' ')}: {visible(_nested_text(line)) or '-'}")
     say("")
+
+
+def _nested_text(value: object) -> str:
+    if isinstance(value, dict):
+        return ", ".join(f"{key}={_nested_text(inner)}" for key, inner in value.items()) or "-"
+    if isinstance(value, _LISTS):
+        return "; ".join(map(_nested_text, value)) or "-"
+    return "-" if value is None else str(value)
 
 
 def _joined(cells: Cells) -> Cells:
