@@ -29,6 +29,11 @@ class KeySettings(NamedTuple):
     strategy: SubjectStrategy = SubjectStrategy.TOPIC
 
     @property
+    def reports_changes(self) -> bool:
+        """Returns True if keys with other fields may be a changed key, rather than different keys."""
+        return self.format not in (KeyFormat.BYTES, KeyFormat.JSON)
+
+    @property
     def may_have_schemas(self) -> bool:
         return self.format in (KeyFormat.AUTO, KeyFormat.SCHEMA)
 

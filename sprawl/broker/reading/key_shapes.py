@@ -65,8 +65,8 @@ class KeyShape(NamedTuple):
 
     @property
     def label(self) -> str:
-        """Lists the fields for people. Tables store it to recognize the shape."""
-        return ", ".join(f"{field.name} {self._type_of(field)}".strip() for field in self.fields)
+        """Lists the fields for people. Tables store it to recognize the shape. Null fields do not count."""
+        return ", ".join(f"{field.name} {self._type_of(field)}".strip() for field in self.fields if field.kind)
 
     def _type_of(self, field: KeyField) -> str:
         if self.encoding is KeyEncoding.JSON and field.kind == NUMBER and field.digits:
@@ -212,9 +212,10 @@ class ShapeRules:
         if family != self._family(second):
             return False
         ours, theirs = self.fields(first), self.fields(second)
-        is_renamed = ours.keys() - theirs.keys() and theirs.keys() - ours.keys()
-        lacks_default = any((family, name) not in self._with_defaults for name in ours.keys() ^ theirs.keys())
-        return bool(is_renamed) or lacks_default or any(self._changed_types(first, ours, theirs))
+        removed, added = ours.keys() - theirs.keys(), theirs.keys() - ours.keys()
+        is_renamed = any(ours[name].kind for name in removed) and any(theirs[name].kind for name in added)
+        lacks_default = any((family, name) not in self._with_defaults for name in removed | added)
+        return is_renamed or lacks_default or any(self._changed_types(first, ours, theirs))
 
     def _changed_types(
         self, shape: KeyShape, ours: Mapping[str, KeyField], theirs: Mapping[str, KeyField]

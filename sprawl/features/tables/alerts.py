@@ -65,8 +65,8 @@ def table_rows_doubtful(feature: TablesFeature) -> Conditions:
 
     - **Take a snapshot into a new topic**, and use that topic's table. The alert also resolves once the affected rows
       are deleted or truncated.
-    - **If the topic's JSON keys are meant to have different fields**, set `sprawl.key.format=json` on the topic. The
-      alert resolves with the table's next change.
+    - **If the topic's JSON keys are meant to have different fields**, set `sprawl.key.format=json` on the topic, which
+      resolves the alert.
     """
     for topic, writer in () if feature.service is None else feature.service.writers.items():
         changes = writer.source_changes

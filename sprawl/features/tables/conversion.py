@@ -58,6 +58,8 @@ class KeyChange(NamedTuple):
     """Both are a `KeyShape.label`."""
     rows: int
     """Number of current rows with the old key."""
+    is_ordered: bool = True
+    """False if the records do not show which of the two keys is the old one."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,6 +77,10 @@ class SourceChanges:
         truncations = [TruncateEvent(*event) for event in fields["truncations"]]
         return cls(truncations, [KeyChange(*change) for change in fields["key_changes"]], fields["untruncated_rows"])
 
+    def with_key_settings(self, keys: KeySettings) -> SourceChanges:
+        """Applies the topic's current key format, which may have changed since the table's last commit."""
+        return self if keys.reports_changes else SourceChanges(self.truncations, (), self.untruncated_rows)
+
     @property
     def doubtful_rows(self) -> int:
         return self.untruncated_rows + sum(change.rows for change in self.key_changes)
@@ -82,7 +88,12 @@ class SourceChanges:
     def problems(self) -> Iterator[str]:
         """Yields the reasons why rows may be outdated. `SNAPSHOT_ADVICE` is the remedy."""
         for change in self.key_changes:
-            if change.rows:
+            if change.rows and not change.is_ordered:
+                yield (
+                    f"keys have had the fields ({change.old}) and ({change.new}) in an unknown order, so updates and "
+                    f"deletes with one key miss the rows with the other ({change.rows:,} have the first)"
+                )
+            elif change.rows:
                 yield (
                     f"the key has changed from ({change.old}) to ({change.new}), so updates and deletes miss the rows "
                     f"with the old key ({change.rows:,})"

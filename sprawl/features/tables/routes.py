@@ -50,7 +50,7 @@ class TableRoutes(HttpRoutes):
             query=f"SELECT kafka.offset, * EXCLUDE (kafka) FROM iceberg_scan('{quoted}') "  # noqa: S608 - to copy
             "ORDER BY kafka.timestamp DESC LIMIT 20;",
             rest=[RestField(name, count) for name, count in version.rest.items()],
-            problems=[f"{problem}: {SNAPSHOT_ADVICE}" for problem in _problems(version)],
+            problems=[f"{problem}: {SNAPSHOT_ADVICE}" for problem in _problems(version, config)],
             formats=await self._formats(call, topic, config),
         )
 
@@ -63,7 +63,7 @@ class TableRoutes(HttpRoutes):
         return await topic_formats(self._cluster.of(call.caller), reader, config)
 
 
-def _problems(version: TableVersion) -> Iterator[str]:
-    yield from version.source_changes.problems()
+def _problems(version: TableVersion, config: TopicConfig) -> Iterator[str]:
+    yield from version.source_changes.with_key_settings(config.key_settings).problems()
     if version.layout is TableLayout.CURRENT_ROWS and (lost := version.missed_offsets + version.skipped_offsets):
         yield f"records left the topic before they reached the table (up to {lost:,})"

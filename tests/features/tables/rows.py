@@ -33,8 +33,8 @@ async def write(topic, directory, settings=UPSERT, schemas=None):
     lake = unguarded.lake(store, location(store.url), runtime)
     registry = schemas_here(schemas or {}, runtime)
     try:
-        await TableWriter(TopicReader(topic, "orders"), lake, ConverterHere(), runtime, settings, registry).run(
-            once=True
-        )
+        writer = TableWriter(TopicReader(topic, "orders"), lake, ConverterHere(), runtime, settings, registry)
+        await writer.run(once=True)
+        return writer
     finally:
         runtime.close()

@@ -24,7 +24,7 @@ from tests.features.tables.rows import write
 from tests.features.tables.writing import written
 
 
-async def answer(lake: Path, mode: str) -> dict[str, Any]:
+async def answer(lake: Path, mode: str, key_format: str = "auto") -> dict[str, Any]:
     runtime = RealRuntime()
 
     async def table(topic: str) -> TopicTable:
@@ -32,7 +32,9 @@ async def answer(lake: Path, mode: str) -> dict[str, Any]:
 
     services = SimpleNamespace(
         image=lambda: None,
-        settings=SimpleNamespace(topic=lambda image, name: TopicConfig.of({"sprawl.table.mode": mode})),
+        settings=SimpleNamespace(
+            topic=lambda image, name: TopicConfig.of({"sprawl.table.mode": mode, "sprawl.key.format": key_format})
+        ),
         present=lambda: BrokerConfig.of({}),
         feature=lambda _: SimpleNamespace(service=SimpleNamespace(table=table)),
     )
@@ -56,8 +58,9 @@ async def test_status_reports_a_changed_key_with_its_remedy(tmp_path: Path) -> N
         topic.partitions[0].append([b'{"n": 1}'], key=key)
     await write(topic, tmp_path)
     [problem] = (await answer(tmp_path, "upsert"))["problems"]
-    assert "customer_id" in problem
+    assert "from (id number) to (customer_id number)" in problem, "the offsets decide if the timestamps are equal"
     assert SNAPSHOT_ADVICE in problem
+    assert (await answer(tmp_path, "upsert", key_format="json"))["problems"] == [], "also without a new commit"
 
 
 async def test_a_topic_without_a_table_has_no_query(tmp_path: Path) -> None:

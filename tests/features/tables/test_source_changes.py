@@ -10,7 +10,7 @@ import fastavro
 import pyarrow as pa
 import pytest
 
-from sprawl.base.config.formats import KeyFormat, ValueFormat
+from sprawl.base.config.formats import KeyFormat, KeySettings, ValueFormat
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.base.schemas.topic_subjects import SchemaRelation
 from sprawl.features.tables.converter.schema import extended, value_type
@@ -203,6 +203,28 @@ async def test_changed_key_is_applied_or_reported_until_its_rows_are_gone(tmp_pa
     await topic.assert_rows([2])
 
 
+async def test_null_fields_are_no_change_of_the_key(tmp_path):
+    topic = UpsertTopic(tmp_path)
+    for number, key in enumerate(({"id": 1}, {"id": 2, "r": None}, {"id": 3, "s": None}, {"cid": 1})):
+        topic.send(key, {"n": number})
+    await topic.commit()
+    [problem] = (await topic.version()).source_changes.problems()
+    assert "from (id number) to (cid number)" in problem
+    assert problem.endswith("(3)")
+
+
+@pytest.mark.parametrize("fields", [("id", "cid"), ("cid", "id")])
+async def test_keys_with_equal_timestamps_are_reported_without_a_direction(tmp_path, fields):
+    topic = UpsertTopic(tmp_path)
+    for partition, field in zip(topic.log.partitions, fields, strict=True):
+        partition.append([b'{"n": 1}'], key=json.dumps({field: 1}).encode(), timestamp=1000)
+    for _ in range(2):
+        await topic.commit()
+        [problem] = (await topic.version()).source_changes.problems()
+        assert "in an unknown order" in problem
+        topic.send({"cid": 2}, {"n": 2})
+
+
 async def test_json_keys_may_differ_on_request_and_outside_of_upsert_tables(tmp_path):
     topic = UpsertTopic(tmp_path, sprawl_key_format=KeyFormat.JSON.value)
     topic.send({"order": 1}, {"n": 1})
@@ -310,3 +332,13 @@ async def test_manifests_follow_the_specification(tmp_path):
         live = {entry["data_file"]["file_path"] for entry in deletes if entry["status"] != DELETED}
         removed += len(deletes) - len(live)
     assert removed
+
+
+@pytest.mark.parametrize(("key_format", "doubtful"), [(KeyFormat.AUTO, 1), (KeyFormat.JSON, 0)])
+async def test_writer_of_a_quiet_topic_reports_a_changed_key_by_the_current_format(tmp_path, key_format, doubtful):
+    topic = UpsertTopic(tmp_path)
+    topic.send({"order": 1}, {"n": 1})
+    topic.send({"customer": 1}, {"n": 2})
+    await topic.commit()
+    writer = await write(topic.log, tmp_path, replace(UPSERT, keys=KeySettings(key_format)))
+    assert writer.source_changes.doubtful_rows == doubtful

@@ -104,7 +104,7 @@ class ColumnIdentities:
         """Starts without keys. With `are_primary_keys`, schemaless JSON keys must also have the same fields."""
         self._evidence = KeyEvidence(settings)
         self._reads_json = settings.format is not KeyFormat.BYTES
-        self.reports_changes: Final = self._reads_json and settings.format is not KeyFormat.JSON
+        self.reports_changes: Final = settings.reports_changes
         self._has_plain_shapes = are_primary_keys and self.reports_changes
         self._json_shapes: set[KeyShape] = set()
         self._references: dict[bytes, SchemaId] = {}

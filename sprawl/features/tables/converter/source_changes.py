@@ -5,6 +5,7 @@ Upsert tables and `latest()` both scan their rows with it, so that they delete a
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterator, Set
 from typing import Final
 
@@ -43,6 +44,8 @@ class SourceChangeScan:
         self._shapes: list[tuple[int, NDArray[np.int16]]] = []
         """The first row of each batch, and its rows' indexes into `ColumnIdentities.shapes`."""
         self._first_times: dict[int, int] = {}
+        self._first_offsets = defaultdict[int, dict[int, int]](dict)
+        """By shape and partition."""
 
     def add_truncations(self, kafka: pa.StructArray) -> None:
         """Collects the latest truncate event of each source table. They are tombstones without a key."""
@@ -81,8 +84,15 @@ class SourceChangeScan:
     def _record_shapes(self, first_row: int, kafka: pa.StructArray, indexes: NDArray[np.int16]) -> None:
         self._shapes.append((first_row, indexes))
         times = kafka.field("timestamp").cast(pa.int64()).fill_null(-1).to_numpy()
+        partitions, offsets = (kafka.field(name).to_numpy() for name in ("partition", "offset"))
         for index in np.unique(indexes[indexes >= 0]).tolist():
-            self._first_times[index] = min(int(times[indexes == index].min()), self._first_times.get(index, _NEVER))
+            rows = np.flatnonzero(indexes == index)
+            self._first_times[index] = min(int(times[rows].min()), self._first_times.get(index, _NEVER))
+            rows = rows[np.argsort(offsets[rows])]
+            numbers, firsts = np.unique(partitions[rows], return_index=True)
+            known = self._first_offsets[index]
+            for partition, offset in zip(numbers.tolist(), offsets[rows[firsts]].tolist(), strict=True):
+                known[partition] = min(offset, known.get(partition, _NEVER))
 
     def result(self, is_current: RowMask) -> SourceChanges:
         truncations = sorted(self._truncations.values())
@@ -100,15 +110,23 @@ class SourceChangeScan:
             rows += np.bincount(current, minlength=len(labels))
 
         times = self._first_times
-        replaced = {change.old: change.new for change in self._stored.key_changes if self._keys.reports_changes}
+        replaced = {change.old: change for change in self._stored.key_changes if self._keys.reports_changes}
         for pair in self._keys.conflicts:
             if times.keys() >= set(pair):
-                old, new = sorted(pair, key=lambda index: (times[index], bool(rows[index])))
+                ranks = {
+                    index: (times[index], bool(rows[index]), self._follows(index, other))
+                    for index, other in (pair, pair[::-1])
+                }
+                old, new = sorted(pair, key=lambda index: (ranks[index], labels[index]))
                 if labels[new] not in replaced:
-                    replaced.setdefault(labels[old], labels[new])
+                    replaced.setdefault(labels[old], KeyChange(labels[old], labels[new], 0, ranks[old] != ranks[new]))
         for label in sorted(replaced.keys() & {labels[index] for index in times}):
-            count = sum(int(rows[index]) for index in times if labels[index] == label)
-            yield KeyChange(label, replaced[label], count)
+            yield replaced[label]._replace(rows=sum(int(rows[index]) for index in times if labels[index] == label))
+
+    def _follows(self, shape: int, other: int) -> bool:
+        """Returns True if a shape first appears after the other one in some partition that has both."""
+        theirs = self._first_offsets[other]
+        return any(offset > theirs.get(partition, _NEVER) for partition, offset in self._first_offsets[shape].items())
 
 
 def _precedes(kafka: pa.StructArray, truncation: TruncateEvent) -> RowMask:

@@ -323,7 +323,7 @@ class TableWriter:
         if base.content["last-updated-ms"] // _HOUR_MS < self._clock.wall_ms() // _HOUR_MS:
             self._clean_at = -math.inf  # a command may exit within the hour, so the first one in each hour cleans up
         self.rest = base.rest
-        self.source_changes = base.source_changes
+        self.source_changes = base.source_changes.with_key_settings(self._settings.keys)
         schema, types = base.table_schema, column_types(self._settings.columns)
         begin = BeginTable(
             schema.columns,
@@ -500,7 +500,7 @@ class TableWriter:
             self.progress.commits += 1
             self.waiting_since = None
             self._record_rest(version.rest)
-            self._record_source_changes(version.source_changes)
+            self._record_source_changes(version.source_changes.with_key_settings(self._settings.keys))
             log.info("table of %s: %d more records, version %d", self._reader.topic, batch.rows, version.number)
             await self._commit_group_offsets(batch.positions)
         return version
