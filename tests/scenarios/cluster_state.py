@@ -6,6 +6,9 @@ import asyncio
 from collections.abc import Awaitable, Callable
 
 from sprawl.base.contract.nodes import StopAnswer, StopVerdict
+from sprawl.cluster.controller.demotion import demoted_brokers
+from sprawl.cluster.gossip.link_stalls import WINDOW_SECONDS
+from sprawl.cluster.gossip.probation import FIRST_PROBATION
 from sprawl.cluster.raft.quorum import MetadataQuorum
 from sprawl.node.wiring.stops_feature import StopsFeature
 from sprawl_protocol import messages
@@ -23,8 +26,14 @@ async def until_whole(world: Simulation, cluster: SimulatedCluster, seen: list[P
     """Every node and replica is back, and every producer has been answered since all trouble ended, which is now."""
     clock, invariants = world.driver.runtime.clock, Invariants(cluster)
     now = clock.monotonic()
-    while (reason := invariants.unhealthy_reason()) or any(known.last_ack <= now for known in seen):
-        assert clock.monotonic() < now + 60, reason or "nothing acknowledged once all was well"
+    while any(known.last_ack <= now for known in seen):
+        assert clock.monotonic() < now + 60, "nothing acknowledged once all was well"
+        await asyncio.sleep(0.1)
+    deadline = now + 60
+    while reason := invariants.unhealthy_reason():
+        if demoted_brokers(invariants.newest_image()):  # repeated splits make a host unstable
+            deadline = min(clock.monotonic(), now + WINDOW_SECONDS + 2 * FIRST_PROBATION) + 60
+        assert clock.monotonic() < deadline, reason
         await asyncio.sleep(0.1)
 
 

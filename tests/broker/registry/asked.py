@@ -36,7 +36,7 @@ class AskedRegistry:
 
     def get(self, target: str) -> Any:
         status, answer = self.ask("GET", target)
-        assert status == 200, answer
+        assert status == 200, str(answer)  # pytest would shorten any other type
         return answer
 
     def register(self, subject: str, schema: Any, kind: str = "AVRO", **further: Any) -> int:
@@ -44,12 +44,12 @@ class AskedRegistry:
         text = schema if isinstance(schema, str) else json.dumps(schema)
         body = {"schema": text, "schemaType": kind, **further}
         status, answer = self.ask("POST", f"/subjects/{subject}/versions", body)
-        assert status == 200, answer
+        assert status == 200, str(answer)  # pytest would shorten any other type
         return int(answer["id"])
 
     def is_compatible(self, subject: str, schema: Any, kind: str = "AVRO", version: int | str = "latest") -> bool:
         text = schema if isinstance(schema, str) else json.dumps(schema)
         body = {"schema": text, "schemaType": kind}
         status, answer = self.ask("POST", f"/compatibility/subjects/{subject}/versions/{version}", body)
-        assert status == 200, answer
+        assert status == 200, str(answer)  # pytest would shorten any other type
         return bool(answer["is_compatible"])

@@ -77,7 +77,7 @@ class SimulatedGroup(Workload):
 
     def _begin_history(self) -> None:
         self.progress = [CommitProgress() for _ in range(self.partitions)]
-        self.newest = -1
+        self.newest_generation = -1
         """The newest generation in which a member has received an assignment."""
         self.owners: dict[tuple[int, int], str] = {}
         """Owners by generation and partition."""
@@ -103,7 +103,7 @@ class SimulatedGroup(Workload):
         await self._run_until(f"{GROUP} is one group, and commits", lambda: self.is_stable and self.commits > commits)
 
     def record_assignment(self, generation: int, member: str, partitions: list[int]) -> None:
-        self.newest = max(self.newest_generation, generation)
+        self.newest_generation = max(self.newest_generation, generation)
         for partition in partitions:
             owner = self.owners.setdefault((generation, partition), member)
             if owner != member:
@@ -242,7 +242,7 @@ class _Member:
         found = await self._fetch_committed(partition, progress)
         if found is None:
             return
-        wanted, fenced = found + 1, self.generation < self._group.newest
+        wanted, fenced = found + 1, self.generation < self._group.newest_generation
         progress.unknown[wanted] = self.generation
         self._group.journals[partition].sent(wanted)
         at = OffsetCommitRequestPartition(partition_index=partition, committed_offset=wanted)
@@ -259,7 +259,8 @@ class _Member:
         if error_of(answer) is ErrorCode.NONE:
             if fenced:
                 raise HistoryError(
-                    f"{GROUP}: {self.member_id} may commit in generation {self.generation}, after {self._group.newest}"
+                    f"{GROUP}: {self.member_id} may commit in generation {self.generation}, "
+                    f"after {self._group.newest_generation}"
                 )
             self._group.commits += 1
             self._group.journals[partition].acknowledged(wanted, self._runtime.clock.monotonic())
@@ -275,7 +276,7 @@ class _Member:
         asked = OffsetFetchRequestTopics(name=RECORDS, partition_indexes=[partition])
         request = OffsetFetchRequest(groups=[OffsetFetchRequestGroup(group_id=GROUP, topics=[asked])])
         answer = await self._request(request, OffsetFetchResponse, 8)
-        if answer is None or error_of(answer) is not ErrorCode.NONE or generation < self._group.newest:
+        if answer is None or error_of(answer) is not ErrorCode.NONE or generation < self._group.newest_generation:
             return None
         found = answer.groups[0].topics[0].partitions[0].committed_offset
         if found < before and found not in progress.unknown:
