@@ -29,7 +29,12 @@ or an object or metric in the broker's JVM. Any other failure is *unexplained*, 
 first failure, so its later assertions are not checked. The adapter runs 51 of Kafka's test classes. It omits
 some of their tests, such as those of log levels, several data directories, unclean elections and epoch overflow.
 
-"""
+""",
+    EvidenceTopic.LOAD: """\
+The row of bursts fails if one ratio misses its target. These ratios vary between runs, and
+[three of the four targets are not met reliably](inside/benchmarks.md#bursts).
+
+""",
 }
 _TABLE_HEAD = "| test | outcome | summary | commit | date | command |\n|---|---|---|---|---|---|\n"
 
