@@ -6,6 +6,7 @@ import asyncio
 
 import pytest
 
+from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
     DeleteRecordsPartition,
     DeleteRecordsRequest,
@@ -23,15 +24,16 @@ from tools.simulate.cluster import SimulatedCluster
 
 _TO_THE_END = -1
 _EARLIEST = -2
+_TOPIC_RESOURCE = 2
 
 
-async def delete_all(operator: Operator, timeout_ms: int = 5000) -> int:
+async def delete_all(operator: Operator, timeout_ms: int = 5000, expected: ErrorCode = ErrorCode.NONE) -> int:
     """Returns where the log begins now."""
     part = DeleteRecordsPartition(partition_index=0, offset=_TO_THE_END)
     request = DeleteRecordsRequest(topics=[DeleteRecordsTopic(name=TOPIC, partitions=[part])], timeout_ms=timeout_ms)
     leader = (await operator.links.leaders(TOPIC))[0]
     result = (await operator.ask_of(leader, request, DeleteRecordsResponse)).topics[0].partitions[0]
-    assert result.error_code == 0
+    assert result.error_code == expected
     return result.low_watermark
 
 
@@ -60,3 +62,26 @@ def test_deleted_records_do_not_come_back_with_the_next_leader(timeout_ms: int) 
         assert await beginning(operator) == deleted
 
     run_cluster(story, 3, seed=15, limit=60)
+
+
+def test_deletion_waits_for_an_eligible_leader_outside_the_isr():
+    async def story(cluster):
+        operator, seen = Operator(cluster.world, cluster), ProducerHistory()
+        await operator.make_topic(1, 2)
+        await operator.set(_TOPIC_RESOURCE, TOPIC, "min.insync.replicas", "2")
+        await operator.until(lambda now: len(now.isr_nodes) == 2)
+        while await operator.voters() != [1, 2, 3]:
+            await asyncio.sleep(0.1)
+        producer = SimulatedProducer(cluster.world.driver.runtime, operator.names, 0, seen)
+        while len(seen.acknowledged) < 10:
+            await producer._step()
+
+        cluster.members[2].kill()
+        await operator.until(lambda now: now.eligible_leader_replicas == [2])
+        await delete_all(operator, 2000, ErrorCode.REQUEST_TIMED_OUT)
+        assert await beginning(operator) == 10, "the leader frees its own disk meanwhile"
+
+        cluster.members[2].start()
+        assert await delete_all(operator, 20_000) == 10
+
+    run_cluster(story, 3, seed=15, limit=90)

@@ -6,7 +6,7 @@ current state, 7 unhealthy, 8 partly done.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 
 from sprawl_protocol.errors import ErrorCode, UnansweredError
@@ -110,18 +110,25 @@ def must_succeed(subject: str, answer: Any) -> None:
         raise _refusal(subject, answer)
 
 
-def must_all_succeed(answers: Iterable[tuple[str, Any]], harmless: ErrorCode = ErrorCode.NONE) -> None:
-    """Checks (subject, response part) pairs. Raises a `ClusterRefusedError` that lists all rejected ones."""
+def must_all_succeed(
+    answers: Iterable[tuple[str, Any]], harmless: ErrorCode = ErrorCode.NONE, reasons: Mapping[int, str] | None = None
+) -> None:
+    """Checks (subject, response part) pairs. Raises a `ClusterRefusedError` that lists all rejected ones.
+
+    `reasons` explains error codes of responses that have no message.
+    """
     outcomes = list(answers)
     refused = [
-        _refusal(subject, answer) for subject, answer in outcomes if answer.error_code not in (ErrorCode.NONE, harmless)
+        _refusal(subject, answer, (reasons or {}).get(answer.error_code))
+        for subject, answer in outcomes
+        if answer.error_code not in (ErrorCode.NONE, harmless)
     ]
     if refused:
         raise ClusterRefusedError.of_several(refused, len(outcomes))
 
 
-def _refusal(subject: str, answer: Any) -> ClusterRefusedError:
-    return ClusterRefusedError.of(subject, answer.error_code, getattr(answer, "error_message", None))
+def _refusal(subject: str, answer: Any, reason: str | None = None) -> ClusterRefusedError:
+    return ClusterRefusedError.of(subject, answer.error_code, getattr(answer, "error_message", reason))
 
 
 class NoAnswerError(ClusterRefusedError, UnansweredError):

@@ -163,7 +163,7 @@ class InSync:
 
     def low_watermark(self, my_start: int) -> int:
         """Returns the lowest log start offset of the replicas that may lead next."""
-        members = {*self.isr, *(self.pending or ())} & self.followers.keys()
+        members = self.candidates & self.followers.keys()
         return min([my_start, *(self.followers[member].start for member in members)])
 
     def committed(self, my_durable_offset: int) -> int:

@@ -243,4 +243,5 @@ async def _delete_records(cluster: ClusterQueries, topic: str, offsets: Mapping[
     if any(result.error_code == ErrorCode.POLICY_VIOLATION for _, result in results):
         reason = "the topic has sprawl.delete.protection=true, or a cleanup.policy without delete"
         raise ClusterRefusedError.of(topic, ErrorCode.POLICY_VIOLATION, reason)  # the response has no message
-    must_all_succeed(results)
+    unconfirmed = "a leader change could still undo the deletion; check the replicas with `cluster doctor`, and retry"
+    must_all_succeed(results, reasons={ErrorCode.REQUEST_TIMED_OUT: unconfirmed})
