@@ -8,10 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
-from typing import Protocol
+from typing import Final, Protocol
 
 from sprawl.broker.partitions.unified_log import ResumePoint
 from sprawl.cluster.metadata.image import TopicIdPartition
+
+PRODUCER_RETRY_SECONDS: Final = 300.0
+"""How long clients retry an unacknowledged batch. The next leader must be able to recognize it for that long."""
 
 
 class LeaderReplaced(Exception):

@@ -34,6 +34,7 @@ from sprawl.base.runtime.pauses import backoff_delay
 from sprawl.base.runtime.tasks import cancel_all
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.diskless.catalog import (
+    PRODUCER_RETRY_SECONDS,
     FormerJournals,
     JournalFence,
     LeaderReplaced,
@@ -71,8 +72,6 @@ _MAX_BYTES: Final = 128 * 1024 * 1024
 _MAX_OBJECTS: Final = 1200
 """Limit on a journal's objects. Above it, the oldest records are uploaded as segments early."""
 _ROLLED_AT_ONCE: Final = 8
-_REPEATED_SECONDS: Final = 300.0
-"""How long clients retry an unacknowledged record."""
 _MIN_PAUSE: Final = 0.2
 _MAX_PAUSE: Final = 5.0
 _AT_ONCE: Final = 64
@@ -335,7 +334,8 @@ class DisklessPartitions:
                 log_.warning("cannot delete former journals, retrying: %s", problem)
 
     def _is_needed(self, stored: StoredObjects) -> bool:
-        journal, recent = self.writer.journal, self._runtime.clock.monotonic() - stored.stored_at < _REPEATED_SECONDS
+        journal = self.writer.journal
+        recent = self._runtime.clock.monotonic() - stored.stored_at < PRODUCER_RETRY_SECONDS
         return any(self._is_part_needed(f"{journal}/{part.section}", part, recent) for part in stored.parts.values())
 
     def _is_part_needed(self, section: str, part: JournalPart, recent: bool) -> bool:

@@ -19,7 +19,6 @@ from sprawl.broker.tiers.catalog.records import RecordKind, TierRecord
 from sprawl.broker.tiers.catalog.topic import PARTITIONS, TierTopic
 from sprawl.broker.tiers.read.reading import TieredRecords
 from sprawl.cluster.metadata.image import TopicIdPartition
-from sprawl.storage.files.producers import ProducerStates
 
 
 class JournalCatalog:
@@ -54,7 +53,7 @@ class JournalCatalog:
         if catalog.chain:
             resume_point = await self._remote_log(*key).beginning()
         else:
-            resume_point = ResumePoint(tail.tiered, (), ProducerStates())
+            resume_point = ResumePoint(tail.tiered, (), await self._remote_log(*key).producers_of_deleted(tail.tiered))
         log_start = max(tail.log_start, start if start >= 0 else tail.tiered)
         return PartitionStanding(tail.section, resume_point, log_start, tail.log_start, tail.restored)
 

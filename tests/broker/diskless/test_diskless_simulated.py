@@ -341,6 +341,36 @@ def test_a_repeated_batch_is_known_after_its_record_was_deleted_and_another_node
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("deleted_by", ["DeleteRecords", "retention"])
+def test_duplicate_batch_is_detected_after_all_segments_were_deleted(deleted_by):
+    async def story(it):
+        await it.start(configs=DISKLESS | ({"retention.ms": "10000"} if deleted_by == "retention" else {}))
+        producer = SimulatedProducer(it.world.driver.runtime, it.operator.names, 0, it.seen)
+        while len(it.seen.acknowledged) < 10:
+            await producer._step()
+        await it.until(lambda: it.tier_end() == 10 and not journal_records(it))
+        if deleted_by == "DeleteRecords":
+            await it.delete_records(-1)
+        await it.until(lambda: it.tier_end() < 0)
+        await asyncio.sleep(120)  # the default delivery.timeout.ms
+
+        it.cluster.members[1].restart()
+        offset = it.seen.acknowledged.pop(9)
+        producer.next_value = 9
+        while 9 not in it.seen.acknowledged:
+            with suppress(ClientError):
+                await producer._step()
+        assert it.seen.acknowledged[9] == offset
+        assert (await it.list_offset(EARLIEST)).offset == (await it.list_offset(LATEST)).offset == 10
+
+        await asyncio.sleep(200)
+        assert not [name for name in it.bucket.names() if "topics/" in name and name.endswith(MANIFEST)]
+
+    settings = {"diskless.segment.ms": "1000", "sprawl.tier.trash.ms": "0", "log.retention.check.interval.ms": "1000"}
+    run_tiered_cluster(9, story, settings=SETTINGS | settings, limit=500)
+
+
+@pytest.mark.long
 def test_a_restored_cluster_has_the_records_of_the_journal() -> None:
     async def story(it: TieredWorld) -> None:
         await it.start(configs=DISKLESS)

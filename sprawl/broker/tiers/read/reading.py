@@ -20,7 +20,7 @@ from crc32c import crc32c
 
 from sprawl.base.contract.replica_copies import SegmentVersion
 from sprawl.base.objects.contract import Content
-from sprawl.base.objects.errors import NotFound, StoreError
+from sprawl.base.objects.errors import Corrupt, NotFound, StoreError
 from sprawl.base.objects.streaming import list_all
 from sprawl.base.runtime import Buffer, FilePart
 from sprawl.base.runtime.tasks import for_each_concurrently
@@ -29,7 +29,7 @@ from sprawl.broker.tiers.catalog.catalog import Catalog, Entry
 from sprawl.broker.tiers.catalog.catalogs import Catalogs
 from sprawl.broker.tiers.catalog.manifest import BadSegment, Manifest
 from sprawl.broker.tiers.catalog.pages import segment_at
-from sprawl.broker.tiers.catalog.segments import LOG, MANIFEST, offset_prefix, partition_prefix
+from sprawl.broker.tiers.catalog.segments import LOG, MANIFEST, object_name, offset_prefix, partition_prefix
 from sprawl.broker.tiers.read.chunked import ChunkNotLoaded, Chunks, batches_starting_in, read_chunks
 from sprawl.broker.tiers.read.fetching import TierFetching
 from sprawl.cluster.metadata.image import TopicIdPartition
@@ -383,6 +383,19 @@ class TieredRecords:
             except BadSegment as problem:
                 raise ValueError(f"the last segment in the tier: {problem}") from problem
         return resume_point
+
+    async def producers_of_deleted(self, end_offset: int) -> ProducerStates:
+        """Returns the producer states from a segment that ends there and awaits deletion, or none if there is none.
+
+        Raises `StoreError`.
+        """
+        for entry in self._catalogs[self._key].unfinished:
+            if entry.segment.end_offset == end_offset and not entry.segment.paged:
+                with suppress(NotFound, Corrupt, BadSegment, ValueError):  # a failed upload, or already deleted
+                    raw = await self._fetching.store.get(object_name(*self._key, entry.segment) + MANIFEST)
+                    manifest = await self._fetching.in_thread(partial(Manifest.parse, raw))
+                    return ProducerStates.load(manifest.producers or b"")
+        return ProducerStates()
 
     async def _with_api_errors(self, work: Awaitable[R]) -> R:
         """Awaits `work`, and converts store errors and corruption to KAFKA_STORAGE_ERROR."""

@@ -13,6 +13,7 @@ from typing import Final
 
 from sprawl.base.config.topics import TopicConfig
 from sprawl.base.contract.tiers import TrashReason
+from sprawl.broker.diskless.catalog import PRODUCER_RETRY_SECONDS
 from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.tiers.bucket.bucket import TierBucket
 from sprawl.broker.tiers.catalog.catalog import Catalog, Entry, SegmentState
@@ -120,9 +121,15 @@ class TierTrimming:
         """Returns True if the segment's objects are to be deleted now."""
         return (
             entry.state is SegmentState.DELETE_STARTED
-            and now_ms - entry.since_ms >= self._bucket.delete_grace_ms
+            and now_ms - entry.since_ms >= self._grace_ms(entry)
             and self._clock.monotonic() >= self._next_deletion
         )
+
+    def _grace_ms(self, entry: Entry) -> float:
+        """The last segment of a diskless partition stays longer, because its manifest has the producer states."""
+        catalog, is_diskless = self._catalog, self.partition.config.diskless_enable
+        is_last = is_diskless and not catalog.length and entry.end_offset == catalog.tail.tiered
+        return max(self._bucket.delete_grace_ms, PRODUCER_RETRY_SECONDS * 1000 if is_last else 0)
 
     @property
     def _has_unrecorded_trim(self) -> bool:
