@@ -30,6 +30,8 @@ class Marker:
     """Random, and also stored in the cluster's metadata. Versions up to 0.6.0 ignore it, and write none."""
     is_pending: bool = False
     """True from a restore until the first broker of the restored cluster opens the bucket."""
+    journal_starts: tuple[tuple[str, int], ...] = ()
+    """While a restore is pending, the former start of each diskless journal that it has rewound."""
 
     def follows(self, other: Marker) -> bool:
         """Returns True if this marker's cluster was restored or recovered from that of `other`."""
@@ -47,6 +49,8 @@ class Marker:
             "bucket_id": self.bucket_id,
             "pending": self.is_pending,
         }
+        if self.journal_starts:
+            fields["journal_starts"] = self.journal_starts
         return json.dumps(fields, indent=1).encode() + b"\n"
 
     @classmethod
@@ -66,6 +70,7 @@ class Marker:
                 str(fields.get("recovery", "")),
                 str(fields.get("bucket_id", "")),
                 bool(fields.get("pending", False)),
+                tuple((str(journal), int(start)) for journal, start in fields.get("journal_starts", ())),
             )
         except MALFORMED_JSON as error:
             raise Corrupt(

@@ -91,7 +91,7 @@ class ExpectedBucket:
                 "`sprawl recover-quorum` was run on another host: stop the broker, and rejoin it with an empty "
                 "directory",
             )
-        return replace(marker, is_pending=False)
+        return replace(marker, is_pending=False, journal_starts=())
 
     def _wrong_bucket_error(self, cause: str) -> ForeignBucket:
         return ForeignBucket(

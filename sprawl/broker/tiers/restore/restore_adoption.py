@@ -19,6 +19,7 @@ from sprawl.base.objects.store import ObjectStore
 from sprawl.base.objects.streaming import list_all
 from sprawl.broker.diskless.objects import journal_in, start_key
 from sprawl.broker.diskless.tails import LeftRecords, list_journals
+from sprawl.broker.diskless.writer import first_number, raise_start
 from sprawl.broker.tiers.backup.backup import (
     BACKUP,
     CLUSTER,
@@ -60,20 +61,31 @@ async def adopt(
 
     Raises `StoreError`, or `BadBackup` if a concurrent restore won.
     """
-    await rewind_journal_starts(
-        store, (partition.left for topic in plan.topics for partition in topic.partitions if partition.left)
-    )
     for section in _sections(plan, cluster_id, node_id, groups, now_ms):
         await store.put(section_key(cluster_id, section.name), section.pack())
     owner = await read_marker(store) or Marker(plan.backup.cluster_id, 0)
     former = tuple(dict.fromkeys((plan.backup.cluster_id, owner.cluster_id, *owner.former)))
+    tails = [partition.left for topic in plan.topics for partition in topic.partitions if partition.left]
+    starts = await _journal_starts(store, tails, dict(owner.journal_starts))
     try:
-        await write_marker(store, Marker(cluster_id, now_ms, former, recovery_id, owner.bucket_id, True), etag)
+        await write_marker(store, Marker(cluster_id, now_ms, former, recovery_id, owner.bucket_id, True, starts), etag)
     except PreconditionFailed:
         raise BadBackup(
             f"{MARKER} in {store.url} was changed by another restore at the same time. First check the cluster that "
             "the other restore created"
         ) from None
+    await rewind_journal_starts(store, tails)  # only now, because the marker has what a reclaim needs to undo it
+
+
+async def _journal_starts(
+    store: ObjectStore, sections: Iterable[LeftRecords], earlier: Mapping[str, int]
+) -> tuple[tuple[str, int], ...]:
+    """Returns the starts that a rewind will lower, and those that an `earlier` restore lowered. Raises `StoreError`."""
+    starts = dict(earlier)
+    for journal, first in _first_objects(sections).items():
+        if (start := await first_number(store, journal)) > max(first, starts.get(journal, 0)):
+            starts[journal] = start
+    return tuple(starts.items())
 
 
 async def reclaim_bucket(store: ObjectStore, own: Marker, *, execute: bool) -> str:
@@ -98,6 +110,8 @@ async def reclaim_bucket(store: ObjectStore, own: Marker, *, execute: bool) -> s
             "Continue with that cluster, or give this one an empty bucket with `sprawl-admin tier reset`",
         )
     if execute:
+        for journal, start in marker.journal_starts:  # their owners will still delete the objects below
+            await raise_start(store, journal, start)
         await write_marker(store, replace(own, former=marker.former[position + 1 :]), etag)
         await delete_objects(store, unused, without_history)  # or they would count as the newest backup
     return marker.cluster_id
@@ -137,9 +151,12 @@ async def rewind_journal_starts(store: ObjectStore, sections: Iterable[LeftRecor
 
     The restored leaders need these objects, because their segments may be newer than the backup. Raises `StoreError`.
     """
-    journals = {left.section.rpartition("/")[0]: left.first for left in sections}
-    for journal, first in journals.items():
+    for journal, first in _first_objects(sections).items():
         await store.put(start_key(journal), b"%d" % first)
+
+
+def _first_objects(sections: Iterable[LeftRecords]) -> dict[str, int]:
+    return {left.section.rpartition("/")[0]: left.first for left in sections}
 
 
 def _sections(

@@ -14,6 +14,7 @@ from sprawl.base.config.definitions import ConfigError
 from sprawl.base.contract.buckets import BucketOrder, Region
 from sprawl.base.objects.marker import MARKER, read_marker
 from sprawl.base.security.access import NODE, Principal
+from sprawl.broker.diskless.objects import ROOT, number_in
 from sprawl.broker.tiers.backup.backup_reading import newest_backup_owner
 from sprawl.broker.tiers.catalog.segments import LOG
 from sprawl.cluster.calls.node_calls import CallUser
@@ -26,8 +27,11 @@ from tests.broker.tiers.world import SECOND, run_tiered_cluster, write
 from tools.simulate.clients import TOPIC, check, read_whole
 from tools.simulate.cluster import CLUSTER_ID, DIRECTORY
 from tools.simulate.objects import Bucket
+from tools.simulate.planting import Mutant, planted
+from tools.simulated_runtime.scheduler import TimeLimitError
 
 SOON = {"sprawl.tier.backup.age.ms": "4000", "broker.heartbeat.interval.ms": "2000"}
+_TOPIC_RESOURCE = 2
 WITH_SECOND = SOON | {"sprawl.tier.replica.url": SECOND}
 
 
@@ -257,6 +261,42 @@ def test_cluster_reclaims_its_bucket_from_restores_that_never_started():
         await write(world, 0, 5)
 
     run_tiered_cluster(8, story, settings=SOON | {"diskless.storage.system.enable": "true"})
+
+
+@pytest.mark.parametrize("restores", [1, 2])
+def test_reclaim_undoes_the_rewind_of_a_journal(restores):
+    """A restore rewinds the journal's start to objects that its owner has given up, and deletes after the reclaim."""
+
+    def journal_objects(world):
+        return [name for name in world.bucket.names() if ROOT in name and number_in(name) is not None]
+
+    async def story(world):
+        await world.start(configs=DISKLESS)
+        await write(world, 0, 20)
+        await world.until(lambda: not world.tiering(1).diskless.writer.kept)
+        await asyncio.sleep(5)
+        given_up = journal_objects(world)
+        assert given_up
+        await world.operator.set(_TOPIC_RESOURCE, TOPIC, "diskless.segment.ms", "3600000")
+        await write(world, 0, 5)
+
+        for _ in range(restores):
+            await drill(world, force=True)
+        await order(world, "reclaim_bucket", execute=True)
+        await world.until(lambda: not set(given_up) & set(journal_objects(world)))
+        assert journal_objects(world), "the newest records are only in the journal"
+
+        await restart_with(world, world.bucket)
+        assert len(await read_whole(world.operator.links, 0, 25)) >= 25
+
+    diskless = {"diskless.storage.system.enable": "true", "diskless.segment.ms": "1000"}
+    run_tiered_cluster(8, story, settings=SOON | diskless | {"sprawl.tier.delete.grace.ms": "60000"})
+
+
+def test_reclaim_that_keeps_the_rewind_is_detected():
+    where = "sprawl.broker.tiers.restore.restore_adoption:reclaim_bucket"
+    with planted(Mutant("", where, "in marker.journal_starts:", "in ():")), pytest.raises(TimeLimitError):
+        test_reclaim_undoes_the_rewind_of_a_journal(restores=1)
 
 
 @pytest.mark.parametrize("has_backup", [False, True])
