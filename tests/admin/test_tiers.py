@@ -405,6 +405,33 @@ def test_backup_without_a_history_names_the_groups_that_may_skip_work(place: Pla
     assert (report["moment"], report["groups_that_may_skip"]) == (None, ["audit", "billing"])
 
 
+def put_history(place, name, bodies):
+    """Stores a backup section whose content changed once a minute."""
+    history = SectionHistory()
+    for minute, body in enumerate(bodies, 1):
+        history = history.after_poll(minute * 60_000, values_in(name, body), bool)
+    section = Section(name, CLUSTER, 3, history.time_ms, bodies[-1] | {HISTORY: history.encoded})
+    place.put(section_key(CLUSTER, name), section.pack())
+
+
+def put_commits(place, commits):
+    """Stores the history of a group, and that of a partition which was last complete in the second minute."""
+    records = (encode(OffsetRecord("audit", "orders", 0, committed)) for committed in commits)
+    bodies = [GroupsBody(() if value is None else ((key, value),)).to_json() for key, value in records]
+    put_history(place, "node-1", [NodeBody((LogExtent(KEY, 2, 0, end),)).to_json() for end in (10, 20, 25)])
+    put_history(place, "groups-1", bodies)
+
+
+def test_rewind_of_only_the_metadata_is_reported(place):
+    """The copier of a delay topic keeps its progress there, while one waiting record holds its offset."""
+    put_commits(place, [CommittedOffset(8, 1, progress, 1) for progress in ("first", "second", "third")])
+    _, report, said = restore(place)
+    assert [(commit["committed"], commit["restored"]) for commit in report["commits_rewound"]] == [(8, 8)]
+    assert "group audit" in said
+    assert "0 offsets" not in said
+    assert restore(place, "--newest-offsets")[1]["groups_that_may_skip"] == ["audit"]
+
+
 @pytest.mark.parametrize(
     ("offsets", "restored"),
     [((3, 8, 15), 8), ((None, None, 15), 0), ((3, 8, 2, 15), 2), ((3, 15, 15), 15)],
@@ -413,21 +440,7 @@ def test_backup_without_a_history_names_the_groups_that_may_skip_work(place: Pla
 def test_groups_return_to_the_last_time_with_complete_logs(
     place: Place, offsets: tuple[int | None, ...], restored: int
 ) -> None:
-    def put(name: str, bodies: list[dict[str, Any]]) -> None:
-        history = SectionHistory()
-        for minute, body in enumerate(bodies, 1):
-            history = history.after_poll(minute * 60_000, values_in(name, body), bool)
-        section = Section(name, CLUSTER, 3, history.time_ms, bodies[-1] | {HISTORY: history.encoded})
-        place.put(section_key(CLUSTER, name), section.pack())
-
-    def groups(offset: int | None) -> dict[str, Any]:
-        key, value = encode(
-            OffsetRecord("audit", "orders", 0, None if offset is None else CommittedOffset(offset, 1, "", 1))
-        )
-        return GroupsBody(() if value is None else ((key, value),)).to_json()
-
-    put("node-1", [NodeBody((LogExtent(KEY, 2, 0, end),)).to_json() for end in (10, 20, 25)])
-    put("groups-1", list(map(groups, offsets)))
+    put_commits(place, [None if offset is None else CommittedOffset(offset, 1, "", 1) for offset in offsets])
     _, report, said = restore(place)
     is_rewound = restored < 15
     assert (report["moment"], report["moment_set_by"]) == ("1970-01-01T00:02:00+00:00", "orders-0")

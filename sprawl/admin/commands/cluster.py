@@ -266,7 +266,7 @@ def _moment_lines(report: RestoreReport) -> Iterator[str]:
             "--newest-offsets"
         )
     for group, count in sorted(repeated.items()):
-        yield f"group {group} will reprocess {count} offsets"
+        yield f"group {group} will " + (f"reprocess {count} offsets" if count else "repeat work at the same offsets")
     if report.groups_that_may_skip:
         yield (
             f"warning: these groups may skip records whose output was lost: {', '.join(report.groups_that_may_skip)}. "

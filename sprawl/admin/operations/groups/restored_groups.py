@@ -102,9 +102,10 @@ def _choose(
     chosen = last if newest or not log else then
     if last.offset < record.committed.offset:
         restored.drawn_back.append(DrawnBack(*place, record.committed.offset, last.offset))
-    if chosen.offset < last.offset:
+    has_other_progress = bool(log) and then.metadata != last.metadata  # a delay copier keeps its progress there
+    if chosen.offset < last.offset or (has_other_progress and not newest):
         restored.rewound.append(DrawnBack(*place, last.offset, chosen.offset))
-    if chosen.offset > (then.offset if is_known else log.start):
+    if chosen.offset > (then.offset if is_known else log.start) or (has_other_progress and newest):
         restored.may_skip.add(record.group_id)
     return chosen
 
