@@ -21,6 +21,11 @@ _LATE_VERIFICATION: Final = Mutant(
     "await asyncio.sleep(0.2); return errors",
 )
 """A harmless change: a busy leader handles the coordinator's responses late, so that markers overtake them."""
+_NEVER_DEFERRED: Final = Mutant(
+    "", "sprawl.broker.groups.coordinator.shard:Shard._has_pending_offset", "bool(pending) and", "False and"
+)
+"""Harmless to coordinators: a snapshot no longer waits for transactions that replace an offset. Otherwise only a
+group's first offset can be pending when a snapshot completes."""
 
 MUTANTS: Final = (
     Mutant(
@@ -125,6 +130,7 @@ MUTANTS: Final = (
         "self._log.end_offset(self.partition)",
         kinds=OF_COORDINATORS,
         world=_OFTEN_COMPACTED,
+        beside=_NEVER_DEFERRED,
     ),
     Mutant(
         "coordinator-log-compacted-past-its-snapshot",
