@@ -150,12 +150,6 @@ def obtain_streams(dist: KafkaDist) -> str:
     return f"{dist.classpath}:{home}/*"
 
 
-def obtain_mirror_maker() -> Path:
-    """The directory with the jars of the newest MirrorMaker 2, which may be published later than the broker."""
-    wanted = {"org.apache.kafka:connect-mirror": NEWEST, "org.apache.logging.log4j:log4j-slf4j-impl": LOG4J}
-    return built_once(CACHE / "mirror", (), lambda home: copy_dependencies(home, wanted, transitive=True)) / "libs"
-
-
 def answers_kafka(port: int) -> bool:
     """True once a broker on this port of the loopback answers an ApiVersions request."""
     with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", port), timeout=1.0) as connection:
