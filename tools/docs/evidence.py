@@ -21,14 +21,6 @@ too long for `make test`. Each result applies to the commit in its row. [Simulat
 To store the result of a trial from another repository, use `python -m tools.trial "NAME" -- COMMAND`.
 """
 _INTRODUCTIONS = {
-    EvidenceTopic.DURABILITY: """\
-Simulated clusters can fail because of two [known problems of diskless topics](how-to/diskless.md#known-problems), or
-because records that DeleteRecords removed can reappear if the only in-sync replica fails right afterwards. One world
-also delivered a delayed record twice after a cluster restore, for a reason that is not known yet. The simulator can
-miss the planted bug `offsets-of-open-transactions-trimmed`, which a model test of transactional offsets detects in
-every run.
-
-""",
     EvidenceTopic.AVAILABILITY: """\
 The simulated network faults allow no stall after 30 s, so a world also fails if it meets an [exception to that
 promise](cluster.md#bad-networks). About one in 300 does, when a host with 200 kbit/s is demoted late.
