@@ -412,6 +412,7 @@ class DisklessPartitions:
         flight.
         """
         until = await writer.settled()
+        failures = 0
         while not writer.sealed.is_set():
             try:
                 await self._catalog.leave_section(gone.key, gone.wanted.leader_epoch, section.name, until)
@@ -420,7 +421,8 @@ class DisklessPartitions:
                 log_.debug(
                     "%s: cannot record the end of section %s for the next leader yet: %s", gone, section.name, problem
                 )
-            await sleep(_MAX_PAUSE)
+            await sleep(backoff_delay(failures, _MIN_PAUSE, _MAX_PAUSE, self._runtime.rng))
+            failures += 1
 
     async def _discard(self, log: Log) -> None:
         try:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from contextlib import suppress
 from typing import Any, Final
 from unittest.mock import AsyncMock
@@ -203,7 +204,19 @@ def test_a_live_leader_whose_journal_was_sealed_takes_its_partitions_over_again(
 
 
 @pytest.mark.long
-def test_a_move_hands_the_journal_over_without_a_seal() -> None:
+@pytest.mark.parametrize("failures", [0, 2])
+def test_a_move_hands_the_journal_over_without_a_seal(failures, monkeypatch):
+    """The former leader's record is rejected at first if the leader of `__sprawl_tier` moves at the same time."""
+    leave_section, attempts = JournalCatalog.leave_section, Counter()
+
+    async def rejected_at_first(catalog, key, leader_epoch, section, until):
+        attempts[section] += 1
+        if attempts[section] <= failures:
+            raise ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, "__sprawl_tier has moved")
+        await leave_section(catalog, key, leader_epoch, section, until)
+
+    monkeypatch.setattr(JournalCatalog, "leave_section", rejected_at_first)
+
     async def story(it: TieredWorld) -> None:
         await it.start(replicas=1, configs=DISKLESS)
         it.produce()
