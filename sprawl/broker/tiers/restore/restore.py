@@ -377,7 +377,8 @@ def tier_records(
         )
 
     records: list[TierRecord] = []
-    if not partition.segments and partition.start:  # the disk does not store a diskless log's position
+    tier_start = partition.segments[0].segment.base_offset if partition.segments else 0
+    if partition.start > tier_start:  # the disk does not store a diskless log's position
         records.append(record(RecordKind.START, offset=partition.start))
     for backed in partition.segments:
         records += [record(RecordKind.COPY_STARTED, backed.segment), record(RecordKind.COPY_FINISHED, backed.segment)]

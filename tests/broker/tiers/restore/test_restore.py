@@ -165,6 +165,16 @@ def test_the_tier_topic_is_told_a_chain_that_every_node_accepts() -> None:
     assert catalog.leader_epoch < partition.leader_epoch
 
 
+@pytest.mark.parametrize("start", [0, 14, 30], ids=["untrimmed", "within a segment", "past all segments"])
+def test_catalog_has_the_restored_log_start(start):
+    """A diskless leader has no other source for it."""
+    partition = planned(backup(CHAIN, LogExtent(KEY, 3, start, 30)), sizes(*CHAIN))
+    catalog = Catalog()
+    for record in tier_records(TOPIC, partition, 1, 0, lambda: "token"):
+        assert catalog.apply(record) is None
+    assert catalog.tail.log_start == start
+
+
 def test_journal_of_a_former_leader_does_not_continue_the_segments_of_its_successor() -> None:
     chain = [BackedSegment(TierSegment("id", 0, 40, 1, -1, ((3, 0), (4, 35))), 40)]
     assert newest_section([section("has records that were never acknowledged", 30, 50, 3)], chain) is None
