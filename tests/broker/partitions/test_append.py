@@ -10,6 +10,7 @@ import pytest
 from sprawl.broker.partitions.append import ValidationBudget, check_import
 from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.partitions.waiting import Appended
+from sprawl_protocol.batches import empty_batch
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import Record, build_batch, check_crc, read_header
@@ -140,6 +141,12 @@ async def test_imported_batch_gets_corrected_max_timestamp(tmp_path: Path) -> No
         led.append_imported(buffer, batches)
         header = read_header((await led.log.reader.read(0, 1 << 20, 3)).buffers[0])
         assert (header.max_timestamp, check_crc(buffer, 0, header)) == (TIMES[1], True)
+
+
+async def test_import_accepts_the_empty_batch_of_a_compacted_log(tmp_path):
+    async with partition(tmp_path) as led:
+        led.append_imported(*checked(check_import(bytes(empty_batch(0, 5, 0)), led)))
+        assert led.log.log_end_offset == 5
 
 
 def imported(offset=0, **settings):

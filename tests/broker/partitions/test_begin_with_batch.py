@@ -6,8 +6,10 @@ from pathlib import Path
 
 from sprawl.admin.kafka_logs import examine, scan_directories
 from sprawl.broker.partitions.fetcher import ReplicaFetcher, append_fetched, begin_with_batch
+from sprawl_protocol.batches import empty_batch
 from sprawl_protocol.records import Record, build_batch, stamp
 from tests.broker.partitions.building import partition, send
+from tests.protocol.crafting import changed
 from tools.harness.waiting import eventually
 
 
@@ -20,6 +22,16 @@ async def test_follower_drops_divergent_records_below_an_unclean_leaders_log_sta
         await begin_with_batch(found, batch, leader_start=2)
         await append_fetched(found, batch)
         assert (found.log.log_start_offset, found.log.log_end_offset) == (1, 4)
+
+
+async def test_follower_restarts_at_an_emptied_batch_that_keeps_a_producer_state(tmp_path):
+    """Compaction keeps a producer's last batch without its records. Producer ID 0 is as valid as any other."""
+    async with partition(tmp_path) as found:
+        send(found)
+        send(found)
+        batch = changed(empty_batch(1, 4, found.leader_epoch), producer_id=0, producer_epoch=0, base_sequence=0)
+        await begin_with_batch(found, batch, leader_start=2)
+        assert found.log.log_end_offset == 1
 
 
 async def test_follower_saves_a_copy_of_committed_records_before_truncating_them(tmp_path):

@@ -102,6 +102,31 @@ async def test_follower_joins_the_isr_under_continuous_produce_load(tmp_path: Pa
         assert led.high_watermark == 3, "producers do not wait for a follower that has fallen silent"
 
 
+async def test_high_watermark_waits_for_a_follower_whose_admission_is_unanswered(tmp_path):
+    """The controller may have admitted it, and may elect it (KIP-497)."""
+    seconds = 0.0
+    async with partition(tmp_path, (1, FOLLOWER), (1,), lambda: seconds, sprawl_durability="disk") as led:
+        asked = asyncio.Event()
+
+        async def ask(_):
+            asked.set()
+            await asyncio.Event().wait()
+
+        led.replica.fetched_by(FOLLOWER, BROKER_EPOCH, 0)
+        keeper = IsrKeeper(1, list, ask, lambda _: BROKER_EPOCH, lag=1000.0)
+        keeper.due(led.replica)
+        running = asyncio.create_task(keeper.run())
+        await asyncio.wait_for(asked.wait(), 60)
+
+        seconds += JOIN_SECONDS
+        led.replica.expect_joining(lambda *_: True)
+        send(led)
+        await led.replica.until_durable()
+        assert led.high_watermark == 0
+        running.cancel()
+        await asyncio.gather(running, return_exceptions=True)
+
+
 async def test_rejected_isr_expansion_does_not_block_producers(tmp_path: Path) -> None:
     async with partition(tmp_path, (1, FOLLOWER), (1,), sprawl_durability="disk") as led:
         sent: asyncio.Future[Commit] = asyncio.get_running_loop().create_future()

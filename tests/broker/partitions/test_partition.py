@@ -385,6 +385,13 @@ async def test_leader_rejects_acks_all_while_the_controller_counts_too_few_in_sy
             send(led)
 
 
+async def test_imported_batch_starts_the_leader_epoch(tmp_path):
+    async with partition(tmp_path) as led:
+        led.lead(image(3, (1,), (1,), epoch=1))
+        import_batch(led)
+        assert led.log.epochs.epoch_of(0) == led.leader_epoch > 0
+
+
 async def test_import_is_rejected_if_the_log_has_grown_since_its_validation(tmp_path):
     async with partition(tmp_path) as led:
         send(led)

@@ -182,6 +182,16 @@ async def test_former_leader_truncates_its_uncommitted_voter_change(world):
 
 
 @simulated
+async def test_installed_snapshot_is_published_without_a_later_record(world):
+    (leader,) = await world.start()
+    await leader.trim_log()
+    follower = world.add_host()
+    await follower.start()
+    await asyncio.wait_for(follower.call(follower.quorum.until, lambda image: "second" in image.topics), 5)
+    assert follower.log.start_offset == follower.log.end_offset
+
+
+@simulated
 async def test_installed_snapshot_discards_uncommitted_records(world):
     former, *others = await world.start(voters=3)
     former.is_isolated = True

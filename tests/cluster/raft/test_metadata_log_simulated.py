@@ -65,6 +65,18 @@ async def test_snapshot_past_the_log_end_is_accepted_only_after_an_interrupted_i
 
 
 @simulated
+async def test_acknowledged_offset_is_lowered_before_a_truncation(world):
+    """Otherwise a start after a crash in between would take the truncated log for a damaged one."""
+    (host,) = await world.start()
+    end_offset = host.log.end_offset
+    await host.create("orders")
+    truncation = type(host.log._replica.truncation)
+    with patch.object(truncation, "truncate_to", side_effect=InterruptedError), pytest.raises(InterruptedError):
+        await host.call(host.log.truncate, end_offset)
+    assert host.log._acknowledged.last() == end_offset
+
+
+@simulated
 async def test_read_error_during_replay_fails_startup(world):
     host = await stopped_host_with_snapshots(world)
     await host.open()

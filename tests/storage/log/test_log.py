@@ -149,6 +149,24 @@ async def test_records_not_yet_written_are_found_by_time(disk: Disk) -> None:
         assert await log.reader.offset_for_timestamp(1) == (0, 7_000, 0)
 
 
+async def test_buffered_records_are_written_when_the_topic_needs_more_durability(disk):
+    async with disk.log(sprawl_durability="memory") as log:
+        append(log)
+        assert log.tail.unwritten_bytes
+        log.apply_config(config(sprawl_durability="disk"))
+        assert not log.tail.unwritten_bytes
+
+
+@pytest.mark.parametrize(("stored_epoch", "restored"), [(1, 1), (2, 0)])
+async def test_high_watermark_is_restored_if_the_record_below_it_has_the_stored_epoch(disk, stored_epoch, restored):
+    async with disk.log() as log:
+        append(log, epoch=1)
+        append(log, epoch=2)
+        await written(log)
+        log.checkpoints.restore_high_watermark(1, stored_epoch)
+        assert log.high_watermark == restored
+
+
 async def test_log_append_time_overrides_the_producer_timestamp(disk: Disk) -> None:
     async with disk.log(message_timestamp_type="LogAppendTime") as log:
         append(log, 2, timestamp=1)

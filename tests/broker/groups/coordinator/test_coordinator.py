@@ -9,6 +9,7 @@ from uuid import UUID
 
 import pytest
 
+from sprawl.base.config.delays import PROGRESS_GROUP
 from sprawl.base.runtime import Runtime
 from sprawl.broker.coordinators.writer import CoordinatorWriter
 from sprawl.broker.groups.consumer.members import ConsumerHeartbeat
@@ -255,6 +256,14 @@ async def test_member_commit_to_an_unknown_group_returns_group_id_not_found(gene
         work = it.coordinator.commit("nowhere", committer, offsets, ErrorCode.GROUP_ID_NOT_FOUND)
         assert await refusal_of(work) is ErrorCode.GROUP_ID_NOT_FOUND
         assert it.coordinator.list_groups()[0] == []
+
+
+@on_virtual_time
+async def test_client_cannot_commit_the_progress_of_a_delay_topic():
+    async with Coordinating() as it:
+        committer, offsets = Committer("", None, -1), {T0: CommittedOffset(1, -1, "", 0)}
+        work = it.coordinator.commit(f"{PROGRESS_GROUP}t", committer, offsets, ErrorCode.GROUP_ID_NOT_FOUND)
+        assert await refusal_of(work) is ErrorCode.INVALID_GROUP_ID
 
 
 @on_virtual_time
