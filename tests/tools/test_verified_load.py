@@ -5,7 +5,7 @@ import time
 import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from tools.chaos import power_load
+from tools.chaos import power, power_load
 from tools.harness import load as load_module
 from tools.harness.load import VerifiedLoad, Witness, read_topic
 from tools.harness.sprawl_server import SprawlServer
@@ -109,3 +109,9 @@ def test_power_trial_detects_each_symptom(bootstrap, monkeypatch):
     load = power_load.PowerLoad(bootstrap, 1, seed=1, plain_partitions=1, records_per_second=200, producers=2)
     until("records and commits", lambda: load.records > 100 and load.commits)
     check_each_symptom(monkeypatch, power_load, "plain", load.judge)
+
+
+def test_damage_after_a_power_cut_is_an_alarm_unless_the_lost_disk_explains_it():
+    summary = "damaged replicas, excluded until they are repaired: orders-0"
+    assert power.alarms_in(["orders-0 is damaged: [Errno 5] Input/output error", summary]) == []
+    assert power.alarms_in(["orders-0: the segment that began at offset 0 is missing", summary]) == [summary]

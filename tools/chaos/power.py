@@ -41,6 +41,16 @@ _TIMEOUT_SECONDS: Final = 180.0
 _ALARMING_LOG_LINE: Final = re.compile(r"damage|Traceback|records may be missing")
 _WITHOUT_POWER: Final = re.compile(r"Read-only file system|Input/output error|key-value store .*: File exists")
 """Errors that a broker may log in the moment between the loss of its disk and its own end."""
+_DAMAGE_SUMMARY: Final = "damaged replicas, excluded until they are repaired"
+
+
+def alarms_in(lines: list[str]) -> list[str]:
+    """Returns the log lines that report damage or a bug, unless the loss of the disk explains them."""
+    return [
+        line
+        for previous, line in zip(["", *lines], lines, strict=False)
+        if _ALARMING_LOG_LINE.search(line) and not _WITHOUT_POWER.search(previous if _DAMAGE_SUMMARY in line else line)
+    ]
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,8 +124,7 @@ class PowerTrial:
         for node in self._cluster.nodes:
             lines = node.log_path.read_text(errors="replace").splitlines()
             self.counts["compactions"] += sum("compacted up to" in line for line in lines)
-            alarms = [line for line in lines if _ALARMING_LOG_LINE.search(line) and not _WITHOUT_POWER.search(line)]
-            problems += [f"node {node.number}: {line}" for line in alarms[:3]]
+            problems += [f"node {node.number}: {line}" for line in alarms_in(lines)[:3]]
             if self._variant.has_small_wal:
                 waits = sum(small_wal.ROTATION_WAIT in line for line in lines)
                 self.counts["waits for a WAL rotation"] += waits
