@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 from uuid import UUID
 
-from sprawl.base.wire.client import ClientError, TimedOutError
+from sprawl.base.wire.client import ClientError, ConnectionLostError
 from sprawl.broker.share.partition_state import PartitionState
 from sprawl.broker.share.record_states import AcknowledgeType
 from sprawl_protocol.errors import ErrorCode
@@ -217,7 +217,7 @@ class SimulatedShareGroup(Workload):
         )
         request = IncrementalAlterConfigsRequest(resources=[resource])
         while configs:
-            with suppress(TimedOutError):  # it may wait behind the topics that other workloads create
+            with suppress(ConnectionLostError):  # it may time out behind new topics, or predate a repair
                 answer = await (await self._links.any()).request(request, expect=IncrementalAlterConfigsResponse)
                 if not answer.responses[0].error_code:
                     break
