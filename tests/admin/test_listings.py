@@ -53,13 +53,14 @@ def test_a_partition_is_described_with_each_replica(cluster: Cluster) -> None:
 
 
 def test_a_move_is_a_plan_until_told_to(cluster: Cluster) -> None:
-    (home,) = ask(cluster, "partition", "list", "orders")[0]["replicas"]
+    cluster.create_topic("moved", partitions=1, replication_factor=1)  # the move outlasts this test
+    (home,) = ask(cluster, "partition", "list", "moved")[0]["replicas"]
     other = next(row["id"] for row in ask(cluster, "broker", "list") if row["id"] != home)
-    (plan,) = ask(cluster, "partition", "move", "orders", "0", "--to", str(other))
+    (plan,) = ask(cluster, "partition", "move", "moved", "0", "--to", str(other))
     assert (plan["replicas"], plan["adding"], plan["removing"]) == ([home], [other], [home])
-    assert ask(cluster, "partition", "list", "orders")[0]["replicas"] == [home]
-    assert run(cluster, "partition", "move", "orders", "0", "--to", "99").exit_code == NOT_FOUND
-    assert run(cluster, "partition", "move", "orders", "0", "--to", str(other), "--yes").exit_code == 0
+    assert ask(cluster, "partition", "list", "moved")[0]["replicas"] == [home]
+    assert run(cluster, "partition", "move", "moved", "0", "--to", "99").exit_code == NOT_FOUND
+    assert run(cluster, "partition", "move", "moved", "0", "--to", str(other), "--yes").exit_code == 0
 
 
 def test_a_broker_is_described_with_its_directories(cluster: Cluster) -> None:

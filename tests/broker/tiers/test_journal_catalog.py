@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock
 from uuid import UUID
 
 from sprawl.broker.tiers.catalog.catalogs import Catalogs
@@ -40,7 +41,7 @@ def test_a_new_leader_knows_all_that_its_predecessor_wrote_and_voids_the_rest() 
     usable = asyncio.Event()
     usable.set()
     with Simulation(1) as world:
-        catalog = JournalCatalog(2, tier, catalogs, world.driver.runtime, lambda *_: None, usable)  # type: ignore[arg-type, return-value]
+        catalog = JournalCatalog(2, tier, catalogs, world.driver.runtime, lambda *_: AsyncMock(), usable)
         standing = world.run(catalog.claim(key, 4), limit=10)
     assert standing.section == "1-1-aa/1"
     assert catalogs[key].apply(deletion) is not None

@@ -9,6 +9,7 @@ from uuid import UUID
 import pytest
 
 from sprawl.admin.tier_undelete import offsets_in
+from sprawl.broker.diskless.catalog import PRODUCER_RETRY_SECONDS
 from sprawl.broker.tiers.audit.audit import verify
 from sprawl.broker.tiers.bucket.trash import TRASH, SegmentTrash, TrashMarker
 from sprawl.broker.tiers.catalog.segments import LOG, ROOT
@@ -96,7 +97,8 @@ def test_records_that_only_a_journal_has_reach_the_trash_after_a_mistake(mistake
         await world.until(lambda: any(name.startswith(TRASH) for name in world.bucket.names()))
         assert world.seen.acknowledged.items() <= (await in_trash(world)).items()
 
-    run_tiered_cluster(6, story, settings=WITH_TRASH | {"diskless.storage.system.enable": "true"})
+    settings = WITH_TRASH | {"diskless.storage.system.enable": "true"}
+    run_tiered_cluster(6, story, settings=settings, limit=PRODUCER_RETRY_SECONDS + 300)
 
 
 @pytest.mark.parametrize("mistake", [{"retention.ms": "7"}, {"cleanup.policy": "compact"}], ids=str)
