@@ -22,11 +22,10 @@ To store the result of a trial from another repository, use `python -m tools.tri
 """
 _INTRODUCTIONS = {
     EvidenceTopic.DURABILITY: """\
-About one simulated cluster in 125 fails with a new seed. These are the causes in the row below, and none of them lost an
-acknowledged record:
+About one simulated cluster in 125 fails with a new seed. The failures in the row below have these causes:
 
-- Two worlds met [limits of quorum recovery](operations.md#disaster-recovery): an unacknowledged schema on a survivor that
-  was cut off, and two rival recoveries that started at the same moment.
+- Two worlds met [limits of quorum recovery](operations.md#disaster-recovery): an unacknowledged schema on a survivor
+  that was cut off, and two rival recoveries that started at the same moment.
 - One client kept resending an old commit after it had rejoined. Its group had become empty and restarted its epochs, so
   the commit became valid again.
 - One check did not retry after its own connection was lost.
@@ -42,7 +41,7 @@ promise](cluster.md#bad-networks). About one in 300 does, when a host with 200 k
 """,
     EvidenceTopic.COMPATIBILITY: """\
 Of the four failed release tests, three were faults of the tests, and pass with their corrections. In the fourth,
-kafka-python 2.0.2 received one record twice during six clean stops on an overloaded host. It passed when it was repeated.
+kafka-python 2.0.2 received one record twice during six clean stops on an overloaded host. A repeat passed.
 
 Kafka's own tests run with Sprawl in place of Kafka's test cluster, through an adapter that is not in this repository.
 **The wording of error messages is ignored.** A failed test is *deliberately different* if it detects a
