@@ -35,8 +35,10 @@ failed ([limit](storage.md#damaged-disks)).
 
 """,
     EvidenceTopic.AVAILABILITY: """\
-The simulated network faults allow no stall after 30 s, so a world also fails if it meets an [exception to that
-promise](cluster.md#bad-networks). About one in 300 does, when a host with 200 kbit/s is demoted late.
+The lasting network faults allow no stall after 30 s, so a run also fails if it meets an [exception to that
+promise](cluster.md#bad-networks). With real brokers, a link with 20% loss stalled a partition until 34 s. One simulated
+world stalled until 33 s, with a host limited to 200 kbit/s. In another, one change of the controller took three epochs,
+which is more than the check allows.
 
 """,
     EvidenceTopic.COMPATIBILITY: """\
