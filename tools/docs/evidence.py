@@ -22,16 +22,18 @@ To store the result of a trial from another repository, use `python -m tools.tri
 """
 _INTRODUCTIONS = {
     EvidenceTopic.DURABILITY: """\
-About one simulated cluster in 125 fails with a new seed. The failures in the row below have these causes:
+A row shows only its latest seeds. On this product code, 5 of 1,000 simulated clusters and one of two seeds of the crash
+points have failed. One failure was a fault of the check, and these causes remain:
 
-- Two worlds met [limits of quorum recovery](operations.md#disaster-recovery): an unacknowledged schema on a survivor
-  that was cut off, and two rival recoveries that started at the same moment.
-- One client kept resending an old commit after it had rejoined. Its group had become empty and restarted its epochs, so
-  the commit became valid again.
-- One check did not retry after its own connection was lost.
-
-The failed crash points all report an unacknowledged write as damage, after a segment was put back and the power then
-failed ([limit](storage.md#damaged-disks)).
+- A new replica [did not catch up](tiers.md#limits), because its partition uploaded a segment between any two of its
+  fetches (story `maintenance`, seed 165942516).
+- A [quorum recovery](operations.md#a-majority-of-the-voters-is-lost) kept an unacknowledged schema of a survivor that
+  was cut off (`repair`, 478564641).
+- Two [rival recoveries](operations.md#if-several-hosts-survive) started at the same moment (`repair`, 478564822).
+- A client kept resending an old commit after it had rejoined. Its group had become empty and restarted its epochs, so
+  the commit became valid again (`pauses`, 478564933).
+- An unacknowledged write was [reported as damage](storage.md#damaged-disks), after a segment was put back and the power
+  then failed (crash point `restored-segment`, 561703515).
 
 """,
     EvidenceTopic.AVAILABILITY: """\
@@ -42,8 +44,8 @@ which is more than the check allows.
 
 """,
     EvidenceTopic.COMPATIBILITY: """\
-Of the four failed release tests, three were faults of the tests, and pass with their corrections. In the fourth,
-kafka-python 2.0.2 received one record twice during six clean stops on an overloaded host. A repeat passed.
+The release tests can fail on an overloaded host. In one of two runs, kafka-python 2.0.2 received one record twice
+during six clean stops.
 
 Kafka's own tests run with Sprawl in place of Kafka's test cluster, through an adapter that is not in this repository.
 **The wording of error messages is ignored.** A failed test is *deliberately different* if it detects a
