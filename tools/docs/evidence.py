@@ -44,15 +44,19 @@ which is more than the check allows.
 
 """,
     EvidenceTopic.COMPATIBILITY: """\
-The release tests can fail on an overloaded host. In one of two runs, kafka-python 2.0.2 received one record twice
-during six clean stops.
+The release tests can fail on an overloaded host. In one run on this product code, kafka-python 2.0.2 received one
+record twice during six clean stops.
 
 Kafka's own tests run with Sprawl in place of Kafka's test cluster, through an adapter that is not in this repository.
 **The wording of error messages is ignored.** A failed test is *deliberately different* if it detects a
 [documented difference](differences.md), and *not applicable* if it needs a Java plug-in, a separate controller,
-or an object or metric in the broker's JVM. Any other failure is *unexplained*, and fails the row. A test ends at its
-first failure, so its later assertions are not checked. The adapter runs 51 of Kafka's test classes. It omits
-some of their tests, such as those of log levels, several data directories, unclean elections and epoch overflow.
+or an object or metric in the broker's JVM. Any other failure is *unexplained*, and fails the row, with one exception:
+`testClassicConsumerCloseOnBrokerShutdown` *depends on timing*. If its group forms within its poll of 100 ms, the
+consumer waits for an automatic commit when it closes, and the test fails.
+
+A test ends at its first failure, so its later assertions are not checked. The adapter runs 51 of Kafka's test classes.
+It omits some of their tests, such as those of log levels, several data directories, unclean elections and epoch
+overflow.
 
 """,
     EvidenceTopic.LOAD: """\
