@@ -88,6 +88,14 @@ def test_only_trials_whose_inputs_have_changed_run_again(checkout, changed, outd
     assert stored_results(checkout.results)["First"].commit.endswith("-dirty") == ("first" in outdated)
 
 
+def test_page_of_the_manual_that_the_product_links_outdates_nothing(checkout):
+    checkout.write("docs/operations.md", "advice")
+    (checkout.top / "sprawl/operations.md").symlink_to("../docs/operations.md")
+    checkout.run()
+    checkout.write("docs/operations.md", "better advice")
+    assert checkout.run() == {}
+
+
 def test_run_resumes_with_the_trial_that_was_interrupted(checkout, monkeypatch):
     def interrupt_second(trial, *arguments):
         if trial is SECOND:

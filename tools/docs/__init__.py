@@ -5,7 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Final
 
-from tools.docs import alerts, commands, evidence, http_routes, protocol, settings
+from tools.docs import alerts, commands, http_routes, protocol, settings
+from tools.evidence import page as evidence
 
 DOCS: Final = Path(__file__).parents[2] / "docs"
 

@@ -1,4 +1,5 @@
 """Runs the long trials behind `docs/evidence.md`, and stores their results: `make evidence`.
 
-`catalog.py` lists the trials, `inputs.py` decides whether a result still applies, and `running.py` runs one trial.
+`catalog.py` lists the trials, `inputs.py` decides whether a result still applies, `running.py` runs one trial, and
+`page.py` writes the page.
 """

@@ -16,9 +16,9 @@ from typing import Annotated, Final
 
 import typer
 
-from tools.docs.evidence import page
 from tools.evidence.catalog import CATALOG, EvidenceTrial
 from tools.evidence.inputs import TrialInputs
+from tools.evidence.page import page
 from tools.evidence.results import RESULTS, TrialResult, store_result, stored_results
 from tools.evidence.running import run_trial
 from tools.harness.needs import why_missing

@@ -14,7 +14,7 @@ from typing import Final
 _PRODUCT: Final = ("sprawl/", "protocol/", "deploy/", "pyproject.toml")
 _TEST_SUITES: Final = ("tests/", "compat_tests/", "tools/", ".ci/", "Makefile")
 _OWN_FILES: Final = "tools/evidence/"
-"""Contains the results, which must not outdate themselves."""
+"""Contains the results and their explanations, which must not outdate themselves."""
 _MODULE: Final = re.compile(r"tools(\.\w+)+")
 
 
@@ -25,7 +25,7 @@ class TrialInputs:
         self._top = top
         self._command = command
         listed = self._git("ls-files", "-z", "--cached", "--others", "--exclude-standard").split("\0")
-        self._all_files = {name for name in listed if (top / name).is_file() and not name.startswith(_OWN_FILES)}
+        self._all_files = {name for name in listed if _is_code(top / name) and not name.startswith(_OWN_FILES)}
 
         prefixes = _PRODUCT + _TEST_SUITES if command.startswith("make ") else _PRODUCT
         self.files = {name for name in self._all_files if name.startswith(prefixes)}
@@ -64,6 +64,11 @@ class TrialInputs:
 
     def _git(self, *arguments: str) -> str:
         return subprocess.run(["git", *arguments], cwd=self._top, capture_output=True, text=True, check=True).stdout
+
+
+def _is_code(path: Path) -> bool:
+    """The console has symbolic links to pages of the manual, whose wording affects no trial."""
+    return path.is_file() and not path.is_symlink()
 
 
 @cache
