@@ -268,9 +268,10 @@ func staticMembership(ctx context.Context) {
 	settle(owned, shares, []int{2, 2}, "two members")
 	_, before := two.client.GroupMetadata()
 	two.leave()
-	shares["two"] = 0
+	// A queued report of the closed client must not count as its return.
+	settle(owned, shares, []int{2}, "the departure")
 	back := join(ctx, owned, "back", kgo.InstanceID("two"))
-	settle(owned, map[string]int{"one": 2}, []int{2, 2}, "the return")
+	settle(owned, shares, []int{2, 2}, "the return")
 	_, after := back.client.GroupMetadata()
 	check(before == after, "generation %d became %d", before, after)
 	back.leave()
