@@ -133,6 +133,16 @@ def test_hanging_trial_fails_and_leaves_no_process(checkout):
     until("the end of the child", lambda: not psutil.pid_exists(child) or psutil.Process(child).status() == "zombie")
 
 
+@pytest.mark.needs("make")
+def test_make_in_a_trial_does_not_inherit_the_selection_of_rows(checkout, monkeypatch):
+    checkout.write("Makefile", "start:\n\t@echo 'start$(ARGS)'\n")
+    monkeypatch.setenv("ARGS", "release")  # `make evidence ARGS=release` exports both variables
+    monkeypatch.setenv("MAKEFLAGS", " -- ARGS=release")
+    with (checkout.top / "build/log").open("w") as output:
+        result = run_trial(FIRST, ["make", "--no-print-directory"], checkout.top, output)
+    assert result.summary == "start"
+
+
 def test_words_select_rows_and_sections():
     assert evidence.select([]) == list(TRIALS)
     assert [trial.name for trial in evidence.select(["LOSS OF"])] == ["Loss of a host", "Loss of a rack"]

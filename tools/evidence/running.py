@@ -66,7 +66,8 @@ def run_trial(
 def _environment(trial: EvidenceTrial, top: Path) -> dict[str, str]:
     environment = os.environ | {
         "COLUMNS": "1000",  # so that the last line is not wrapped
-        "MAKEFLAGS": "",  # so that a nested make does not inherit ARGS
+        "ARGS": "",  # so that a nested make does not inherit the selection of rows
+        "MAKEFLAGS": "",  # also contains ARGS
         "PYTHONUNBUFFERED": "1",
     }
     if trial.is_compiled:
