@@ -83,7 +83,8 @@ test-all: ## run all CI checks; continues after a failure, and lists all failure
 test-release: export SPRAWL_COMPILE := trained
 test-release: ## before a release: all rolling upgrades, Ceph, newest libraries, new examples, and a shuffled order
 	.ci/install --release
-	seed=$$(date +%s); echo "--shuffle $$seed"; PATH="$$PATH:$(CURDIR)/.cache/programs/bin" $(MAKE) --keep-going newest search unit compat \
+	seed=$$(date +%s); echo "--shuffle $$seed"; PATH="$$PATH:$(CURDIR)/.cache/programs/bin:$(CURDIR)/.cache/kaskade/bin" \
+		$(MAKE) --keep-going newest search unit compat \
 		PYTEST_ARGS="--shuffle $$seed" MATRIX_ARGS=--write-matrix
 
 lint: export MYPY_NUM_WORKERS = $(CORES)
