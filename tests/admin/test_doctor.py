@@ -43,7 +43,6 @@ from sprawl.base.contract.diagnosis import (
 from sprawl.base.contract.loads import BackupRisk, ClusterBackup, MissingBucket
 from sprawl.base.contract.stores import StoreDescription
 from sprawl.base.contract.verdicts import VerdictKind
-from sprawl.cluster.metadata.growth_minimum import GROWTH_MINIMUM
 from sprawl.testing import Cluster
 from tests.admin.healthy_cluster import GIB, WELL, placed
 from tests.node.alerts.staged import alert_of, holding, verdict_of
@@ -137,12 +136,6 @@ LATE = VoterLag(2, 60_000)
         (replace(WELL, settings={"t": {"min.insync.replicas": "4"}}), "settings", Level.WARNING, "no-spare-replica"),
         (replace(WELL, settings={"t": {"min.insync.replicas": "3"}}), "settings", Level.WARNING, "no-spare-replica"),
         (replace(WELL, settings={"t": {"min.insync.replicas": "1"}}), "settings", Level.ADVICE, "one-copy"),
-        (
-            replace(WELL, settings={"t": {"min.insync.replicas": "3", GROWTH_MINIMUM: "1"}}),
-            "settings",
-            Level.ADVICE,
-            "one-copy",
-        ),
         (replace(WELL, unknown={DoctorCheck.DISK: "not served"}), "disk", Level.UNKNOWN, "unchecked"),
         (replace(WELL, alerts=(ALERT,)), "alerts", Level.WARNING, "SprawlCertificateExpiring"),
     ],

@@ -9,9 +9,9 @@ from contextlib import suppress
 
 import pytest
 
-from sprawl.cluster.controller.config_descriptions import describe_growth_minimum
+from sprawl.base.config.topics import MIN_IN_SYNC
+from sprawl.cluster.controller.config_descriptions import TopicDescriptions
 from sprawl.cluster.controller.wanted_replicas import all_wanted, fewest_replicas
-from sprawl.cluster.metadata.growth_minimum import GROWTH_MINIMA
 from sprawl.server.data_directory import moving_node
 from sprawl.server.first_member import move_below
 from tests.scenarios.cluster_state import is_ready, quorum_of
@@ -37,16 +37,27 @@ class YoungCluster:
     def links(self) -> ClientLinks:
         return ClientLinks(self.runtime, self.names)
 
-    async def begin(self) -> None:
+    async def begin(self, min_isr: int | None) -> None:
         self.cluster.start()
         await eventually(lambda: is_ready(self.first))
-        await create(self.links, partitions=2, replicas=-1, min_isr=2)
+        await create(self.links, partitions=2, replicas=-1, min_isr=min_isr)
         self.producer = asyncio.create_task(SimulatedProducer(self.runtime, self.names, 0, self.seen, pause=0.1).run())
         await self.until_more_is_acknowledged()
 
     async def until_more_is_acknowledged(self) -> None:
         wanted = len(self.seen.acknowledged) + 10
         await eventually(lambda: len(self.seen.acknowledged) >= wanted)
+
+    async def check_writes_are_rejected(self) -> None:
+        partitions = quorum_of(self.first).image.topics[TOPIC].partitions
+        assert {partition.isr for partition in partitions} == {(self.first.node_id,)}
+        acknowledged = len(self.seen.acknowledged)
+        await asyncio.sleep(30)
+        assert len(self.seen.acknowledged) == acknowledged
+
+    async def until_isr_has(self, size: int) -> None:
+        quorum = quorum_of(self.first)
+        await eventually(lambda: {len(partition.isr) for partition in quorum.image.topics[TOPIC].partitions} == {size})
 
     async def check_records(self) -> None:
         self.producer.cancel()
@@ -55,14 +66,13 @@ class YoungCluster:
         check(0, self.seen, await read_whole(self.links, 0, max(self.seen.acknowledged.values()) + 1))
 
 
-def run_story(story: Callable[[YoungCluster], Awaitable[None]]) -> None:
-
+def run_story(story: Callable[[YoungCluster], Awaitable[None]], min_isr: int | None = 2) -> None:
     async def scenario(cluster: SimulatedCluster) -> None:
         young = YoungCluster(cluster)
-        await young.begin()
+        await young.begin(min_isr)
         await story(young)
 
-    run_cluster(scenario, 1, limit=600, start=False)
+    run_cluster(scenario, 1, {"sprawl.quorum.voters.max": "5"}, limit=600, start=False)
 
 
 def test_topics_without_a_number_grow_with_the_machines_and_outlive_the_first() -> None:
@@ -88,21 +98,58 @@ def test_topics_without_a_number_grow_with_the_machines_and_outlive_the_first() 
     run_story(story)
 
 
-def test_writes_need_a_second_copy_only_once_there_is_a_third_replica() -> None:
+def test_default_requires_a_second_copy_once_there_is_a_third_replica() -> None:
+    async def story(young: YoungCluster) -> None:
+        quorum, second = quorum_of(young.first), young.cluster.join()
+        descriptions = TopicDescriptions(services_of(young.first).settings)
+
+        def described() -> str | None:
+            return next(
+                entry.value for entry in descriptions.of_topic(quorum.image, TOPIC) if entry.name == MIN_IN_SYNC
+            )
+
+        second.start()
+        await eventually(lambda: fewest_replicas(quorum.image.topics[TOPIC]) == 2)
+        second.kill()
+        await young.until_isr_has(1)
+        await young.until_more_is_acknowledged()
+        assert described() == "1"
+
+        second.start()
+        third = young.cluster.join()
+        third.start()
+        await eventually(lambda: fewest_replicas(quorum.image.topics[TOPIC]) == 3)
+        for voter in (young.cluster.join(), young.cluster.join()):  # the quorum must outlive two replicas
+            voter.config["sprawl.weight"] = "0"
+            voter.start()
+        await eventually(lambda: len(quorum.voters) == 5)
+        await young.until_isr_has(3)
+        assert described() == "2"
+        second.kill()
+        await young.until_isr_has(2)
+        await young.until_more_is_acknowledged()
+        third.kill()
+        await young.until_isr_has(1)
+        await young.check_writes_are_rejected()
+
+        third.start()
+        await young.until_more_is_acknowledged()
+        await young.check_records()
+
+    run_story(story, min_isr=None)
+
+
+def test_explicit_minimum_applies_as_soon_as_the_topic_has_that_many_replicas() -> None:
     async def story(young: YoungCluster) -> None:
         quorum, second = quorum_of(young.first), young.cluster.join()
         second.start()
         await eventually(lambda: fewest_replicas(quorum.image.topics[TOPIC]) == 2)
         second.kill()
-        await young.until_more_is_acknowledged()
-        services = services_of(young.first)
-        assert [entry.value for entry in describe_growth_minimum(services.settings, quorum.image, TOPIC)] == ["1"]
+        await young.until_isr_has(1)
+        await young.check_writes_are_rejected()
+
         second.start()
-        young.cluster.join().start()
-        await eventually(lambda: not GROWTH_MINIMA.read(quorum.image))
         await young.until_more_is_acknowledged()
-        logs = [partition.log for partition in services.records.partitions]
-        assert {log.config.min_insync_replicas for log in logs if log.topic == TOPIC} == {2}
         await young.check_records()
 
     run_story(story)

@@ -116,16 +116,21 @@ class ClientLinks:
         }
 
 
+def min_isr_setting(min_isr: int | None) -> dict[str, str]:
+    """Returns a topic's `min.insync.replicas`. None leaves it to the brokers."""
+    return {} if min_isr is None else {"min.insync.replicas": str(min_isr)}
+
+
 async def create(
     links: ClientLinks,
     *,
     partitions: int,
     replicas: int,
-    min_isr: int,
+    min_isr: int | None,
     topic: str = TOPIC,
     settings: Mapping[str, str] | None = None,
 ) -> None:
-    wanted = {"min.insync.replicas": str(min_isr), **(settings or {})}
+    wanted = {**min_isr_setting(min_isr), **(settings or {})}
     configs = [CreatableTopicConfig(name=name, value=value) for name, value in wanted.items()]
     while True:
         try:

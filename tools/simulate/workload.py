@@ -40,7 +40,7 @@ class ClientStage:
     partitions: int = 1
     """Partitions of `RECORDS`."""
     replicas: int = 3
-    min_isr: int = 2
+    min_isr: int | None = 2
     wrong_ms: int = CLOCKS_DIFFER_MS
     """The largest clock skew that the nodes do not detect."""
     grace: float = 4.3

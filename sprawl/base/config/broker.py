@@ -63,7 +63,7 @@ from sprawl.base.config.tables import TableConfig
 from sprawl.base.config.telemetry import TelemetryConfig
 from sprawl.base.config.tiers import WITHOUT_VOLUME, DisklessConfig, TierConfig
 from sprawl.base.config.tls import REQUIRED, TlsConfig
-from sprawl.base.config.topics import TopicDefaults
+from sprawl.base.config.topics import MIN_IN_SYNC, TopicDefaults
 from sprawl.base.config.transactions import TransactionConfig
 
 
@@ -507,6 +507,10 @@ class BrokerConfig(
     def names_replicas(self) -> bool:
         """False if the replication factor of new topics follows the number of hosts."""
         return "default.replication.factor" in self.given
+
+    @property
+    def has_explicit_min_isr(self) -> bool:
+        return MIN_IN_SYNC in self.given
 
     @property
     def data_dir(self) -> str:

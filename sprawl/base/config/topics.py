@@ -52,6 +52,7 @@ WAIT_FREE_PART: Final = 0.10
 TRAFFIC_DROP_LEVEL: Final = "sprawl.traffic.drop.level"
 WAIT_BYTES: Final = "sprawl.retention.wait.bytes"
 WAIT_GROUPS: Final = "sprawl.retention.wait.groups"
+MIN_IN_SYNC: Final = "min.insync.replicas"
 FOREVER: Final = 2**63 - 1
 _DISKLESS_SEGMENT_BYTES: Final = 64 * 1024 * 1024
 """Largest segment of a diskless topic. A new leader reads up to this many bytes per partition."""
@@ -185,8 +186,14 @@ class TopicConfig(_Derives):
         LONG, 0, "How long a new record is exempt from compaction, in ms.", at_least(0)
     )
     min_insync_replicas: int = setting(
-        INT, 1, "Minimum number of in-sync replicas for a write with `acks=all` to succeed.", at_least(1)
+        INT,
+        1,
+        "Minimum number of in-sync replicas for a write with `acks=all` to succeed. Unless the topic or the brokers "
+        "set it, a partition with three or more replicas requires 2.",
+        at_least(1),
     )
+    has_explicit_min_isr: bool = False
+    """True if the topic or the broker sets `min.insync.replicas`."""
     preallocate: bool = setting(
         BOOLEAN,
         False,
@@ -573,10 +580,21 @@ class TopicConfig(_Derives):
     def over(cls, values: Mapping[str, Any], broker: TopicDefaults | None) -> TopicConfig:
         """Puts parsed values over the broker's defaults."""
         defaults = {} if broker is None else broker.topic_defaults
-        return cls(**{**defaults, **{attribute(name): value for name, value in values.items()}})
+        own = {attribute(name): value for name, value in values.items()}
+        is_explicit = MIN_IN_SYNC in values or (broker is not None and broker.has_explicit_min_isr)
+        return cls(**{**defaults, **own}, has_explicit_min_isr=is_explicit)
+
+    def min_insync_replicas_for(self, replicas: int) -> int:
+        """Returns the `min.insync.replicas` of a partition with this many replicas."""
+        return self.min_insync_replicas if self.has_explicit_min_isr else default_min_isr(replicas)
 
     def value_of(self, name: str) -> Any:
         return getattr(self, attribute(name))
+
+
+def default_min_isr(replicas: int) -> int:
+    """Requires a second copy of each record as soon as one replica can still be offline."""
+    return 2 if replicas >= 3 else 1
 
 
 _OWN: Final = definitions_of(TopicConfig)
@@ -642,6 +660,10 @@ class TopicDefaults:
     log_roll_hours: int = _default("segment.ms", 168, INT)
     unclean_leader_election_enable: bool = _default("unclean.leader.election.enable")
     sprawl_durability: Durability = _default("sprawl.durability")
+
+    @property
+    def has_explicit_min_isr(self) -> bool:
+        return False
 
     @cached_property
     def topic_defaults(self) -> Mapping[str, Any]:

@@ -30,12 +30,10 @@ from sprawl.cluster.controller.config_descriptions import (
     describe_fenced_broker,
     describe_former_replicas,
     describe_group,
-    describe_growth_minimum,
     describe_machines,
 )
 from sprawl.cluster.controller.controller import Controller
 from sprawl.cluster.controller.topic_changes import check_topic_name
-from sprawl.cluster.metadata.growth_minimum import GROWTH_MINIMUM
 from sprawl.cluster.metadata.image import CLUSTER_WIDE, FORMER_REPLICAS, ConfigKind, MetadataImage
 from sprawl.cluster.metadata.settings import ClusterSettings
 from sprawl_protocol.api import ApiKey
@@ -132,8 +130,6 @@ class ConfigHandlers(ApiHandlers):
             entries = [*entries, *describe_machines(self._image(), frozenset(keys))]
         if keys and kind is ConfigKind.TOPIC and FORMER_REPLICAS in keys:
             entries = [*entries, *describe_former_replicas(self._image(), resource.resource_name)]
-        if keys and kind is ConfigKind.TOPIC and GROWTH_MINIMUM in keys:
-            entries = [*entries, *describe_growth_minimum(self._settings, self._image(), resource.resource_name)]
         answer.configs = [_result_of(entry, request) for entry in entries if not keys or entry.name in keys]
         return answer
 

@@ -161,7 +161,7 @@ class TopicHandlers(ApiHandlers):
                 config_source=entry.source,
                 is_sensitive=entry.sensitive,
             )
-            for entry in self._descriptions.of(image, config, own)
+            for entry in self._descriptions.of(image, config, own, answer.replication_factor)
         ]
         return answer
 

@@ -11,8 +11,7 @@ executes.
 - Replicas that needlessly share a host or a rack are spread whenever a broker joins or rejoins, and by each new
   controller. This happens if they were placed while other hosts were offline or demoted for a slow disk.
 - Internal topics get as many replicas as the brokers allow, and two of three must be in sync.
-- Topics that await more replicas get them as brokers join (`cluster/controller/wanted_replicas.py`). Their writes need
-  no additional copy until they have a spare replica (`cluster/metadata/growth_minimum.py`).
+- Topics that await more replicas get them as brokers join (`cluster/controller/wanted_replicas.py`).
 
 Nothing else here moves replicas, so manual assignments last until one of these cases applies. Only a few partitions
 move concurrently. The DHT selects the targets (`cluster/dht/dht.py`), skipping brokers whose disks are full or slow.
@@ -28,7 +27,8 @@ from typing import Final
 from uuid import UUID
 
 from sprawl.base.config.definitions import text_of
-from sprawl.broker.internal_topics.replication import MIN_IN_SYNC, OWN_REPLICAS, best_homes, fit_replicas, min_in_sync
+from sprawl.base.config.topics import MIN_IN_SYNC
+from sprawl.broker.internal_topics.replication import OWN_REPLICAS, best_homes, fit_replicas, min_in_sync
 from sprawl.cluster.controller.brokers import (
     FULL_WEIGHT_PERCENT,
     RAMP,
@@ -46,13 +46,9 @@ from sprawl.cluster.controller.wanted_replicas import (
     Shortage,
     WantedReplicas,
     all_wanted,
-    fewest_replicas,
     machine_of,
-    wanted_count,
-    wanted_of,
 )
 from sprawl.cluster.dht import dht
-from sprawl.cluster.metadata.growth_minimum import GROWTH_MINIMA, GrowthMinimum, min_isr_override
 from sprawl.cluster.metadata.image import (
     CLUSTER_WIDE,
     BrokerImage,
@@ -104,14 +100,7 @@ class EndGrowth:
     notes: tuple[WantedReplicas, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class SetGrowthMinima:
-    """Records how many copies a write needs while these topics gain replicas. None removes an entry."""
-
-    minima: Mapping[UUID, GrowthMinimum | None]
-
-
-HealingAction = MovePartition | SetRamp | SetMinInSync | EndGrowth | SetGrowthMinima
+HealingAction = MovePartition | SetRamp | SetMinInSync | EndGrowth
 
 
 class Healing:
@@ -157,33 +146,7 @@ class Healing:
         if over := tuple(islice((wanted for wanted in all_wanted(image) if wanted.is_over(image)), ENTRIES_PER_COMMIT)):
             self._settled = None
             actions.append(EndGrowth(over))
-        ended = dict.fromkeys(islice(self._outgrown_minima(image), ENTRIES_PER_COMMIT))
-        if minima := ended | dict(self._minima_before(image, actions)):
-            self._settled = None
-            actions.insert(0, SetGrowthMinima(minima))
         return actions
-
-    def _minima_before(
-        self, image: MetadataImage, actions: Iterable[HealingAction]
-    ) -> Iterator[tuple[UUID, GrowthMinimum]]:
-        """Yields a growth minimum for each topic whose writes would depend on a replica that these actions add."""
-        for move in (action for action in actions if isinstance(action, MovePartition)):
-            topic, replicas = image.topics[move.reassignment.topic], len(move.reassignment.target or ())
-            is_new = replicas > len(move.before) and GROWTH_MINIMA.get(image, topic.id) is None
-            if is_new and self._waits_for_spare(image, topic, replicas):
-                yield topic.id, GrowthMinimum(len(move.before), min_isr_override(image, topic.name))
-
-    def _outgrown_minima(self, image: MetadataImage) -> Iterator[UUID]:
-        for topic_id in GROWTH_MINIMA.read(image):
-            if (topic := image.topics_by_id.get(topic_id)) is None:
-                if not any(wanted_of(image, topic_id)):  # it can no longer be undeleted
-                    yield topic_id
-            elif not self._waits_for_spare(image, topic, fewest_replicas(topic)):
-                yield topic_id
-
-    def _waits_for_spare(self, image: MetadataImage, topic: TopicImage, replicas: int) -> bool:
-        needed = int(min_isr_override(image, topic.name) or self._default_min_in_sync(image))
-        return replicas <= needed and replicas < wanted_count(image, topic, self._own_replicas)
 
     def _default_min_in_sync(self, image: MetadataImage) -> int:
         return int(image.config(ConfigKind.BROKER, CLUSTER_WIDE).get(MIN_IN_SYNC, self._min_in_sync))

@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from sprawl.base.config.topics import MIN_IN_SYNC
 from sprawl.base.runtime import Runtime
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.events.event_log import EventLog
@@ -21,16 +22,13 @@ from sprawl.broker.healing.healing import (
     Healing,
     HealingAction,
     MovePartition,
-    SetGrowthMinima,
     SetMinInSync,
     SetRamp,
 )
 from sprawl.broker.internal_topics.common_topic import TopicDependencies
-from sprawl.broker.internal_topics.replication import MIN_IN_SYNC
 from sprawl.cluster.controller.brokers import RAMP
 from sprawl.cluster.controller.controller import Controller
 from sprawl.cluster.controller.wanted_replicas import wanted_of
-from sprawl.cluster.metadata.growth_minimum import GROWTH_MINIMA
 from sprawl.cluster.metadata.image import ConfigKind, MetadataImage
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.messages import DescribeLogDirsRequest, DescribeLogDirsResponse, TopicPartition
@@ -124,8 +122,6 @@ class HealingService:
                     await self._quorum.propose(
                         [note.end() for note in action.notes if note in wanted_of(image, note.topic_id)]
                     )
-                case SetGrowthMinima():
-                    await self._quorum.propose([GROWTH_MINIMA.put(*note) for note in action.minima.items()])
                 case SetMinInSync():
                     await self._controller.set_config(ConfigKind.TOPIC, action.topic, MIN_IN_SYNC, action.value)
                     log.info("%s: min.insync.replicas set to %s", action.topic, action.value or "the broker's default")

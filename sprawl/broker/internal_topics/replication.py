@@ -20,7 +20,6 @@ from sprawl.cluster.metadata.image import TopicImage
 
 OWN_REPLICAS: Final = 3
 """Default replication factor of internal topics."""
-MIN_IN_SYNC: Final = "min.insync.replicas"
 _WIDE: Final = 3
 _OF_WIDE: Final = "2"
 

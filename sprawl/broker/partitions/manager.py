@@ -32,7 +32,6 @@ from sprawl.broker.partitions.rejected_batches import RejectedBatches
 from sprawl.broker.partitions.replica import Replica, ReplicaEvents
 from sprawl.broker.partitions.unified_log import RemoteLog
 from sprawl.cluster.metadata.deleted_topics import find_kept
-from sprawl.cluster.metadata.growth_minimum import changed_minima
 from sprawl.cluster.metadata.image import ConfigKind, MetadataImage, PartitionImage, TopicIdPartition, TopicImage
 from sprawl.cluster.metadata.own_settings import OwnTopicSettings, topic_settings
 from sprawl.storage.files.directories import PartitionDirectory, directory_name
@@ -385,8 +384,6 @@ class PartitionManager:
         changed = image.changed_topics(before)
         if settings_changed:
             changed = dict.fromkeys([*image.topics, *changed]).keys()
-        if grown := changed_minima(before, image):
-            changed = dict.fromkeys([*changed, *grown]).keys()
 
         for name in changed:
             former = None if before is None else before.topics.get(name)
@@ -400,7 +397,7 @@ class PartitionManager:
         for topic in topics:
             self._deleted.pop(topic.id, None)  # it may have been undeleted
         diskless = {topic.name for topic in topics if self._config_of(image, topic.name).diskless_enable}
-        known = None if settings_changed or grown else before
+        known = None if settings_changed else before
         partitions = (
             (topic, partition)
             for topic in topics

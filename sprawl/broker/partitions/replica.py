@@ -284,8 +284,7 @@ class Replica(LogOwner):
         if len(self.insync.isr) < self.min_isr:
             raise ApiError(
                 ErrorCode.NOT_ENOUGH_REPLICAS,
-                f"{self} has {len(self.insync.isr)} in-sync replicas, but min.insync.replicas is "
-                f"{self.log.config.min_insync_replicas}",
+                f"{self} has {len(self.insync.isr)} in-sync replicas, but min.insync.replicas requires {self.min_isr}",
             )
         raise ApiError(
             ErrorCode.NOT_ENOUGH_REPLICAS,
@@ -318,7 +317,8 @@ class Replica(LogOwner):
     def min_isr(self) -> int:
         """min.insync.replicas, capped at the replica count before any ongoing reassignment, as in Kafka."""
         assert self.insync is not None, "only a leader asks"
-        return min(self.log.config.min_insync_replicas, len(self.insync.followers) + 1 - len(self._adding))
+        replicas = len(self.insync.followers) + 1 - len(self._adding)
+        return min(self.log.config.min_insync_replicas_for(replicas), replicas)
 
     def settle_when_safe(self, commit: Commit, *, all_replicas: bool) -> None:
         """Completes the commit of appended records once they are as durable as `acks` requires.

@@ -21,11 +21,10 @@ from sprawl.base.config.groups import GROUP_DEFINITIONS, MAX_DELAY
 from sprawl.base.config.ignored_settings import custom_definition, inert_definitions
 from sprawl.base.config.listeners import plain_key
 from sprawl.base.config.telemetry import CLIENT_METRICS_DEFINITIONS
-from sprawl.base.config.topics import TOPIC_DEFINITIONS, TopicConfig
-from sprawl.cluster.controller.wanted_replicas import former_replicas_of
+from sprawl.base.config.topics import MIN_IN_SYNC, TOPIC_DEFINITIONS, TopicConfig
+from sprawl.cluster.controller.wanted_replicas import fewest_replicas, former_replicas_of
 from sprawl.cluster.metadata.addresses import host_label, start_command
 from sprawl.cluster.metadata.cluster_state import STATE_TOPICS
-from sprawl.cluster.metadata.growth_minimum import GROWTH_MINIMUM, effective_min_isr
 from sprawl.cluster.metadata.image import CLUSTER_WIDE, FORMER_REPLICAS, BrokerImage, ConfigKind, MetadataImage
 from sprawl.cluster.metadata.machines import machine_key
 from sprawl.cluster.metadata.mirrors import LINK, RETENTION
@@ -82,13 +81,15 @@ class TopicDescriptions:
 
     def of_topic(self, image: MetadataImage, name: str) -> list[ConfigEntry]:
         overrides = image.config(ConfigKind.TOPIC, name)
-        entries = self.of(image, self._settings.topic(image, name), overrides)
+        entries = self.of(image, self._settings.topic(image, name), overrides, fewest_replicas(image.topics[name]))
         if name not in STATE_TOPICS or PROTECTION in overrides:
             return entries
         protected = _entry(TOPIC_DEFINITIONS[PROTECTION], "true", (), read_only=False)
         return [protected if entry.name == PROTECTION else entry for entry in entries]
 
-    def of(self, image: MetadataImage, config: TopicConfig, overrides: Mapping[str, str]) -> list[ConfigEntry]:
+    def of(
+        self, image: MetadataImage, config: TopicConfig, overrides: Mapping[str, str], replicas: int
+    ) -> list[ConfigEntry]:
         """Describes the settings of a topic that may not exist yet. `config` is the effect of `overrides`."""
         broker = self._settings.broker(image)
         if broker is not self._broker:
@@ -98,6 +99,9 @@ class TopicDescriptions:
         for name in RETENTION if LINK in overrides else ():  # see `OwnTopicSettings.in_force`
             unlimited = [ConfigOrigin(name, "-1", ConfigSource.DEFAULT)]
             entries[name] = _entry(TOPIC_DEFINITIONS[name], "-1", unlimited, read_only=False)
+        if (min_isr := config.min_insync_replicas_for(replicas)) != config.min_insync_replicas:
+            origins = [ConfigOrigin(MIN_IN_SYNC, str(min_isr), ConfigSource.DEFAULT)]
+            entries[MIN_IN_SYNC] = _entry(TOPIC_DEFINITIONS[MIN_IN_SYNC], str(min_isr), origins, read_only=False)
         for name in overrides:
             if name in TOPIC_DEFINITIONS:  # internal ones are described once they are set
                 value = text_of(config.value_of(name))
@@ -166,15 +170,6 @@ def describe_former_replicas(image: MetadataImage, topic: str) -> list[ConfigEnt
     return [entry] if count else []
 
 
-def describe_growth_minimum(settings: ClusterSettings, image: MetadataImage, topic: str) -> list[ConfigEntry]:
-    """Describes the lower minimum ISR of a growing topic, if any. Requests must ask for it explicitly."""
-    configured = settings.topic(image, topic).min_insync_replicas
-    min_isr = effective_min_isr(image, topic, configured)
-    text = "Number of in-sync replicas that `acks=all` requires until the topic's replicas are restored."
-    entry = ConfigEntry(GROWTH_MINIMUM, str(min_isr), ConfigSource.DEFAULT, ConfigType.INT, text, True, False, ())
-    return [entry] if min_isr < configured else []
-
-
 def describe_machines(image: MetadataImage, keys: Container[str]) -> Iterator[ConfigEntry]:
     """Describes the brokers' hosts that `keys` request, including those of offline brokers."""
     for broker in image.brokers.values():
@@ -234,7 +229,7 @@ def _cluster_wide(settings: ClusterSettings, image: MetadataImage) -> Mapping[st
     As in Kafka 4.4, they always include `min.insync.replicas`, which must be the same on all brokers (KIP-966).
     """
     overrides = image.config(ConfigKind.BROKER, CLUSTER_WIDE)
-    return {_MIN_IN_SYNC: str(settings.static.min_insync_replicas), **overrides}
+    return {MIN_IN_SYNC: str(settings.static.min_insync_replicas), **overrides}
 
 
 _ConfigLayers = Sequence[tuple[Mapping[str, str], ConfigSource]]
@@ -288,5 +283,4 @@ def _broker_synonyms() -> dict[str, list[str]]:
 _BROKER_SYNONYMS: Final = _broker_synonyms()
 _GROUP_SYNONYMS: Final = {MAX_DELAY: "sprawl.group.max.delay.ms", "streams.assignor.name": "group.streams.assignors"}
 """Group settings whose broker setting is not just the same name with the prefix `group.`."""
-_MIN_IN_SYNC: Final = "min.insync.replicas"
 _NODE_ID: Final = ("node.id", "broker.id")

@@ -21,7 +21,6 @@ from sprawl.cluster.controller.unclean_choice import UncleanChoice, no_unclean_l
 from sprawl.cluster.controller.wanted_replicas import wanted_of
 from sprawl.cluster.metadata.capabilities import Capability, supports
 from sprawl.cluster.metadata.delta import apply
-from sprawl.cluster.metadata.growth_minimum import effective_min_isr
 from sprawl.cluster.metadata.image import MetadataImage, Move, PartitionImage, TopicImage
 from sprawl.cluster.metadata.pinned_topics import pin_records
 from sprawl.cluster.metadata.records import NO_LEADER, MetadataRecord, PartitionChangeRecord
@@ -257,7 +256,7 @@ def leadership_rules(settings: ClusterSettings, image: MetadataImage) -> RulesOf
         if rules is None:  # asked for each of thousands of partitions
             config = settings.topic(image, topic.name)
             rules = cache[topic.name] = LeadershipRules(
-                effective_min_isr(image, topic.name, config.min_insync_replicas),
+                config.min_insync_replicas if config.has_explicit_min_isr else None,
                 config.unclean_leader_election_enable,
                 hosts if config.diskless_enable else None,
                 slow,

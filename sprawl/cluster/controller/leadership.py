@@ -29,6 +29,7 @@ from itertools import islice
 from typing import Final
 from uuid import UUID
 
+from sprawl.base.config.topics import default_min_isr
 from sprawl.cluster.metadata.image import (
     EVENTS_TOPIC,
     LOAD_TOPIC,
@@ -55,7 +56,8 @@ Active = Callable[[int], bool]
 class LeadershipRules:
     """The settings of a topic that affect leader election."""
 
-    min_insync_replicas: int
+    min_insync_replicas: int | None
+    """None if it is not set, so that it follows the number of replicas."""
     unclean_elections: bool
     diskless_hosts: tuple[int, ...] | None = None
     """The brokers that can lead a diskless topic, alive or not. None for a topic with replicas on disks."""
@@ -68,7 +70,7 @@ class LeadershipRules:
 
     def min_isr(self, replicas: Sequence[int]) -> int:
         """Returns min.insync.replicas, but at most the number of replicas."""
-        return min(self.min_insync_replicas, len(replicas))
+        return min(self.min_insync_replicas or default_min_isr(len(replicas)), len(replicas))
 
 
 RulesOf = Callable[[TopicImage], LeadershipRules]
@@ -115,7 +117,7 @@ def partition_change(
         active = _active_without(offline, active)
     usable = _active_without(without, active)
     in_sync = tuple(filter(usable, partition.isr if isr is None else caught_up))
-    move = move.settled(_among(in_sync, move.replicas), _active_without(rules.slow, active), rules.min_insync_replicas)
+    move = move.settled(_among(in_sync, move.replicas), _active_without(rules.slow, active), rules.min_isr(move.target))
     if rules.held is not None and move.replicas != partition.replicas:
         move = move.keeping(_among(partition.replicas, rules.held(partition.index)))
     in_sync = _among(in_sync, move.replicas)

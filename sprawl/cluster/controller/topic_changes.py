@@ -22,7 +22,6 @@ from sprawl.cluster.controller.topic_rules.outcome import Actor, CandidateTopic
 from sprawl.cluster.controller.wanted_replicas import Shortage, WantedReplicas, default_replicas
 from sprawl.cluster.metadata.cluster_state import schema_id_floor, schema_id_floor_record
 from sprawl.cluster.metadata.delta import apply, metric_name
-from sprawl.cluster.metadata.growth_minimum import effective_min_isr
 from sprawl.cluster.metadata.image import (
     INTERNAL_TOPICS,
     METADATA_TOPIC,
@@ -294,7 +293,6 @@ def _partition_records(
     """
     brokers = context.image.brokers
     slow = frozenset() if config.diskless_enable else demoted_brokers(context.image)
-    min_isr = effective_min_isr(context.image, topic.name, config.min_insync_replicas)
     records: list[MetadataRecord] = []
     for index, replicas in enumerate(assignments, first):
         isr = tuple(broker for broker in replicas if brokers[broker].active)
@@ -303,6 +301,7 @@ def _partition_records(
                 ErrorCode.INVALID_REPLICATION_FACTOR,
                 f"All brokers for partition {index} are fenced or shutting down. Try again later.",
             )
+        min_isr = config.min_insync_replicas_for(len(replicas))
         isr = without_slow(isr, slow, min_isr)
         can_commit = config.diskless_enable or len(isr) >= min(min_isr, len(replicas))
         partition = PartitionImage(

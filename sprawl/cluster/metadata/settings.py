@@ -16,7 +16,6 @@ from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.config.definitions import ConfigError, attribute
 from sprawl.base.config.topics import FOREVER, Durability, TopicConfig
 from sprawl.cluster.metadata.cluster_state import is_protected
-from sprawl.cluster.metadata.growth_minimum import effective_min_isr
 from sprawl.cluster.metadata.image import (
     CLUSTER_WIDE,
     INTERNAL_TOPICS,
@@ -98,8 +97,6 @@ class ClusterSettings:
         config = with_fixed_settings(topic, self.topic(image, topic))
         if topic not in INTERNAL_TOPICS:
             config = suspend_unconfirmed_cleanup(config, topic_settings(image, topic), self.broker(image))
-        if (min_isr := effective_min_isr(image, topic, config.min_insync_replicas)) != config.min_insync_replicas:
-            config = replace(config, min_insync_replicas=min_isr)
         if self.static.sprawl_diskless_node and topic in INTERNAL_TOPICS:
             segment_bytes = min(config.segment_bytes, _COPIED_SEGMENT_BYTES)
             return replace(config, sprawl_durability=Durability.STORE, segment_bytes=segment_bytes)

@@ -66,12 +66,7 @@ def under_min_isr(watch: WatchedNode) -> Conditions:
     sprawl-admin partition list --under-replicated
     ```
 
-    Start the missing broker. If that takes too long for your producers, lower the minimum temporarily:
-
-    ```sh
-    sprawl-admin config alter topic orders --set min.insync.replicas=1
-    sprawl-admin config alter topic orders --unset min.insync.replicas
-    ```
+    Start the missing broker. Lowering the minimum would let a single disk hold the only copy of acknowledged records.
     """
     if count := watch.ailments.under_min_isr:
         cause = f"producers with acks=all are rejected by {counted(count, 'partition')}"

@@ -20,6 +20,7 @@ from sprawl.admin.operations.doctor.incidents import incidents_of
 from sprawl.admin.operations.errors import ClusterRefusedError
 from sprawl.admin.operations.layout import Placed
 from sprawl.base.config.definitions import text_of
+from sprawl.base.config.topics import MIN_IN_SYNC
 from sprawl.base.contract.alerts import ALERTS, Alert, PastAlert, SilenceEnd, SilenceOrder
 from sprawl.base.contract.calls import NoQuery
 from sprawl.base.contract.diagnosis import Finding, Incident
@@ -30,8 +31,7 @@ from sprawl.base.contract.traffic_drops import TrafficDrop
 from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.access import CLUSTER, Operation, topic
 from sprawl.broker.quotas.long_requests import WorkKind
-from sprawl.cluster.controller.wanted_replicas import former_replicas_of
-from sprawl.cluster.metadata.growth_minimum import GROWTH_MINIMUM, effective_min_isr
+from sprawl.cluster.controller.wanted_replicas import fewest_replicas, former_replicas_of
 from sprawl.cluster.metadata.image import EVENTS_TOPIC, FORMER_REPLICAS
 
 _Checks = Annotated[
@@ -101,10 +101,9 @@ class DiagnosisRoutes(HttpRoutes):
             if may(caller, Operation.DESCRIBE_CONFIGS, topic(name), quiet=True):
                 config = services.settings.topic(image, name)
                 settings[name] = {key: text_of(config.value_of(key)) or "" for key in BEARING}
+                settings[name][MIN_IN_SYNC] = str(config.min_insync_replicas_for(fewest_replicas(health.topic)))
                 if count := former_replicas_of(image, health.topic.id):
                     settings[name][FORMER_REPLICAS] = str(count)
-                if (copies := effective_min_isr(image, name, config.min_insync_replicas)) < config.min_insync_replicas:
-                    settings[name][GROWTH_MINIMUM] = str(copies)
         return settings
 
     @route("GET", "/v1/incidents", long=LongRunning(WorkKind.REPORT))

@@ -8,8 +8,9 @@ from uuid import UUID
 
 import pytest
 
+from sprawl.base.config.topics import MIN_IN_SYNC
 from sprawl.broker.healing.healing import MovePartition, SetMinInSync
-from sprawl.broker.internal_topics.replication import MIN_IN_SYNC, fit_replicas, min_in_sync
+from sprawl.broker.internal_topics.replication import fit_replicas, min_in_sync
 from sprawl.cluster.controller.brokers import WEIGHT
 from sprawl.cluster.dht.dht import Candidate
 from sprawl.cluster.metadata.image import PartitionImage, TopicImage

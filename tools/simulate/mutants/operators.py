@@ -167,9 +167,9 @@ _OF_MAINTENANCE: Final = (
     ),
     Mutant(
         "second-machine-is-needed",
-        "sprawl.cluster.metadata.growth_minimum:effective_min_isr",
-        "min(recorded.copies, min_insync_replicas)",
-        "min_insync_replicas",
+        "sprawl.base.config.topics:default_min_isr",
+        "replicas >= 3",
+        "replicas >= 2",
         world={"steps": [maintenance.add_machine, maintenance.lose_second_machine]},
     ),
 )

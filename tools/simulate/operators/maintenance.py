@@ -41,7 +41,8 @@ class MaintenanceStory(OperatorWorld):
             nodes=1,
             replicas=-1,
             tiered=rng.random() < 0.2,
-            settings={"min.insync.replicas": "2", "sprawl.rebuild.partitions.max": str(rng.choice([1, 1, 4]))},
+            min_isr=None,
+            settings={"sprawl.rebuild.partitions.max": str(rng.choice([1, 1, 4]))},
         )
 
 

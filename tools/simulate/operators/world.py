@@ -65,7 +65,7 @@ class OperatorStory:
     nodes: int = 3
     replicas: int = 3
     """Replicas of the applications' topics; -1 for the cluster's default."""
-    min_isr: int = 2
+    min_isr: int | None = 2
     loses_replicas: bool = False
     """True if a disk is wiped while no other node runs."""
     tiered: bool = False

@@ -34,7 +34,7 @@ from sprawl_protocol.messages import (
 )
 from sprawl_protocol.records import Record, build_batch, headers, records_of
 from tools.history.ledger import HistoryError
-from tools.simulate.clients import PAUSE
+from tools.simulate.clients import PAUSE, min_isr_setting
 from tools.simulate.link_incidents import eventually
 from tools.simulate.losses import NamedLosses
 from tools.simulate.reading import read_numbers
@@ -54,7 +54,7 @@ class FleetingTopic(Workload):
     def __init__(self, stage: ClientStage) -> None:
         super().__init__(stage)
         self._interval = stage.pace.records
-        self._settings = {"min.insync.replicas": str(stage.min_isr), **stage.settings_of(TOPIC)}
+        self._settings = {**min_isr_setting(stage.min_isr), **stage.settings_of(TOPIC)}
         self._next_value = 0
         self._id = UUID(int=0)
         self._deleted_ids: set[UUID] = set()

@@ -15,7 +15,7 @@ from sprawl_protocol.records import Record, build_batch
 from tools.history.entries import Entry
 from tools.history.judge import judge
 from tools.history.ledger import HistoryError
-from tools.simulate.clients import PAUSE, last_reading
+from tools.simulate.clients import PAUSE, last_reading, min_isr_setting
 from tools.simulate.losses import NamedLosses
 from tools.simulate.reading import read_numbers
 from tools.simulate.workload import ClientStage, Workload, run_all
@@ -45,13 +45,13 @@ class LeaderAcks(Workload):
         return self._acknowledged
 
     async def begin(self) -> None:
-        """Creates the topic with Kafka's default min.insync.replicas of 1, unless disks may be lost.
+        """Creates the topic with min.insync.replicas=1, unless disks may be lost.
 
         With 1, a partition stays offline once the disk of its last in-sync replica is lost.
         """
         stage = self._stage
         min_isr = stage.min_isr if stage.loses_replicas else 1
-        await stage.create(TOPIC, _PARTITIONS, {**stage.settings_of(TOPIC), "min.insync.replicas": str(min_isr)})
+        await stage.create(TOPIC, _PARTITIONS, {**stage.settings_of(TOPIC), **min_isr_setting(min_isr)})
 
     async def run(self) -> None:
         await run_all(self._produce_loop(partition) for partition in range(_PARTITIONS) for _ in range(_MAX_IN_FLIGHT))

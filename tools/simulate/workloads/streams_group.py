@@ -27,7 +27,7 @@ from sprawl_protocol.messages import (
 )
 from sprawl_protocol.messages.streams_groups import KeyValue, Subtopology, TaskIds, TopicInfo, Topology
 from tools.history.ledger import HistoryError
-from tools.simulate.clients import create
+from tools.simulate.clients import create, min_isr_setting
 from tools.simulate.commits import CommitJournal
 from tools.simulate.group_link import GroupLink, error_of
 from tools.simulate.group_times import GroupTimes
@@ -73,8 +73,8 @@ class SimulatedStreams(Workload):
 
     def _begin_history(self) -> None:
         self._history = TaskHistory(self._group, self._tasks)
-        min_isr = KeyValue(key="min.insync.replicas", value=str(self._stage.min_isr))
-        settings = [min_isr] if self._stage.loses_replicas else []
+        min_isr = min_isr_setting(self._stage.min_isr if self._stage.loses_replicas else None)
+        settings = [KeyValue(key=key, value=value) for key, value in min_isr.items()]
         changelog = TopicInfo(name=_CHANGELOG, replication_factor=max(self._stage.replicas, 0), topic_configs=settings)
         counts = Subtopology(subtopology_id=_SUBTOPOLOGY, source_topics=[RECORDS], state_changelog_topics=[changelog])
         topology = Topology(subtopologies=[counts])

@@ -8,16 +8,15 @@ from dataclasses import dataclass
 from typing import Final
 
 from sprawl.admin.operations.layout import Placed
+from sprawl.base.config.topics import MIN_IN_SYNC
 from sprawl.cluster.controller.stops import ReplicaDemand, StopHarm, keeps_majority
-from sprawl.cluster.metadata.growth_minimum import GROWTH_MINIMUM
 
-MIN_IN_SYNC: Final = "min.insync.replicas"
 DISKLESS: Final = "diskless.enable"
 TIERED: Final = "remote.storage.enable"
 
 
 def needed_in_sync(partition: Placed, settings: Mapping[str, str]) -> int:
-    return min(int(settings.get(GROWTH_MINIMUM) or settings.get(MIN_IN_SYNC) or 1), len(partition.replicas))
+    return min(int(settings.get(MIN_IN_SYNC) or 1), len(partition.replicas))
 
 
 @dataclass(frozen=True, slots=True)

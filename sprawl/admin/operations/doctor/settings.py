@@ -24,7 +24,6 @@ from sprawl.base.contract.diagnosis import (
     some_names,
 )
 from sprawl.broker.internal_topics.replication import OWN_REPLICAS
-from sprawl.cluster.metadata.growth_minimum import GROWTH_MINIMUM
 from sprawl.cluster.metadata.image import FORMER_REPLICAS
 
 GROW_COMMAND: Final = "sprawl-admin topic grow --yes"
@@ -72,7 +71,6 @@ SHRUNK: Final = ProblemKind(
 def check_settings(facts: Facts) -> Iterator[Finding]:
     for check in (
         _missing_replicas,
-        _growth_minima,
         _topic_settings,
         _features,
         _bypassed_acls,
@@ -118,15 +116,6 @@ def _missing_replicas(facts: Facts) -> Iterator[Finding]:
     yield SHRUNK.about(topics_of(sorted(former)), cause, step, level=level)
 
 
-def _growth_minima(facts: Facts) -> Iterator[Finding]:
-    if names := sorted(topic for topic, own in facts.settings.items() if GROWTH_MINIMUM in own):
-        cause = (
-            "replicas are still being added: until then, acknowledged records may have fewer copies than "
-            "min.insync.replicas"
-        )
-        yield ONE_COPY.about(topics_of(names), cause, "add hosts until there are three, and wait for the copies")
-
-
 def _topic_settings(facts: Facts) -> Iterator[Finding]:
     growing = growing_topics(facts)
     widths: dict[str, int] = {}
@@ -152,8 +141,6 @@ def _topic_settings(facts: Facts) -> Iterator[Finding]:
             cause = "unclean.leader.election.enable=true: a leader may lack acknowledged records"
             command = f"sprawl-admin config alter topic {topic} --set unclean.leader.election.enable=false"
             yield UNCLEAN_ELECTION.about([Subject.topic(topic)], cause, command=command)
-        if GROWTH_MINIMUM in settings:
-            continue
         minimum = int(settings.get("min.insync.replicas", "1"))
         grows = topic in internal and width < OWN_REPLICAS
         if minimum >= width > 1:
