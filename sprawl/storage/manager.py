@@ -52,7 +52,7 @@ from sprawl.storage.files.disk_work import DiskWork
 from sprawl.storage.files.index import IndexStore, LogIndex, log_id
 from sprawl.storage.files.kept_logs import KEPT, find_kept_logs, is_complete, remove_kept, restore_kept, write_marker
 from sprawl.storage.files.log_bounds import BOUNDS_DIRECTORY, BoundsFile, LogBounds
-from sprawl.storage.files.reserve import RESERVE_BYTES, DiskReserve
+from sprawl.storage.files.reserve import DiskReserve
 from sprawl.storage.files.segments import Segments
 from sprawl.storage.files.stray_copies import StrayCopies
 from sprawl.storage.files.volume import Volume
@@ -562,13 +562,6 @@ class LogManager:
         """Returns True if the disk is so full that retained logs must be deleted."""
         minimum = max(_LOW_SPACE_RATIO * self._files.total_bytes(self.directory), 2 * self._settings.disk_reserve_bytes)
         return self._files.free_bytes(self.directory) < minimum
-
-    def needs_space(self) -> bool:
-        """Returns True if the disk is full, and stays full until more is freed. `full` itself lags by a tick."""
-        minimum = self._settings.disk_reserve_bytes
-        if minimum and self._reserve.is_released:
-            minimum += RESERVE_BYTES
-        return self.full and self._files.free_bytes(self.directory) <= minimum
 
     # -- other directories ----------------------------------------------------------------------------------
 

@@ -1,4 +1,4 @@
-"""Only a full disk, an erasure and a purge remove records that were set aside, and they remove no more than they must.
+"""Only an erasure and a purge remove records that were set aside, and they remove no more than they must.
 
 Each scenario also runs with the planted bugs that it must detect.
 """
@@ -205,43 +205,29 @@ def test_concurrent_erasures_of_one_file_both_take_effect():
     play(story)
 
 
-def test_full_disk_removes_deleted_topics_and_then_the_oldest_copies():
+def test_full_disk_removes_deleted_topics_but_keeps_the_copies_and_names_them():
     async def story(world):
         (member,) = world.cluster.up
         disk = member.machine.disk
         logs = member.node.services.logs
         content = batch(5, "a", "b", padding=4 * MIB)
-        oldest, older, newest = [await store(member, cut(world, time, 5), content) for time in (9, 10, 11)]
-        other = await store(member, f"{DIRECTORY}/old-0.{'A' * 22}-stray/{file_name(5)}", content)
+        paths = [await store(member, cut(world, time, 5), content) for time in (9, 10)]
         await world.make_topic(1, PLAIN, "deleted")
         await produce(world, b"a", STAYS, "deleted")
-
-        async def produce_until_full():
-            while not logs.full and disk.names.exists(oldest):
-                await produce(world, b"a", STAYS)
-            await produce(world, b"a", STAYS)
-
-        disk.capacity = disk.used + MIB
-        await asyncio.sleep(20)
-        assert logs.is_low_on_space()
-        assert len(stray_files(member)) == 4, "a nearly full disk keeps the copies"
-
-        disk.capacity = disk.used + 100 * MIB
         await world.delete_topic("deleted")
         await world.until(lambda: kept_on(member))
-        disk.capacity = disk.used
-        producing = asyncio.create_task(produce_until_full())
-        await world.until(lambda: logs.full)
-        await world.until(lambda: not disk.names.exists(oldest))
-        assert not kept_on(member)
-        await producing
-        await asyncio.sleep(20)
-        assert stray_files(member).keys() == {newest, other}
 
-        events = [event for event in await ask(world, "GET", "/v1/events") if event["kind"] == "stray-removed"]
-        assert sorted((event["broker"], event["path"], event["start"], event["end"]) for event in events) == sorted(
-            (1, path.rsplit("/", 2)[0], 5, 7) for path in (oldest, older)
-        )
+        disk.capacity = disk.used
+        producing = asyncio.create_task(produce(world, b"a", STAYS))
+        await world.until(lambda: logs.full)
+        await asyncio.sleep(30)
+        assert not kept_on(member)
+        assert stray_files(member) == dict.fromkeys(paths, content)
+        (alert,) = [alert for alert in await ask(world, "GET", "/v1/alerts") if alert["name"] == "SprawlDiskFull"]
+        assert all(path.rsplit("/", 2)[0] in json.dumps(alert) for path in paths)
+
+        disk.capacity += 100 * MIB
+        await producing
 
     play(story, **{"sprawl.disk.reserve.bytes": str(12 * MIB)})
 
@@ -259,6 +245,8 @@ def test_purge_removes_the_copies_of_its_topic_and_a_deletion_keeps_them():
         await purge(world)
         await asyncio.sleep(10)
         assert stray_files(member).keys() == {unknown}
+        (event,) = [event for event in await ask(world, "GET", "/v1/events") if event["kind"] == "stray-removed"]
+        assert (event["broker"], event["path"], event["start"], event["end"]) == (1, path.rsplit("/", 2)[0], 0, 1)
 
     play(story)
 
@@ -297,20 +285,6 @@ PLANTED_BUGS = [
     (
         Mutant("damaged bytes are kept", f"{ERASER}._visit", "(counts or is_damaged)", "counts"),
         test_erasure_removes_damaged_bytes_and_keeps_the_intact_batches_around_them,
-    ),
-    (
-        Mutant(
-            "a nearly full disk removes copies",
-            f"{DELETED_LOGS}._free_full_disk",
-            "await self._logs.until_full()",
-            "pass",
-            also=Mutant("", "sprawl.storage.manager:LogManager.needs_space", "self.full and ", ""),
-        ),
-        test_full_disk_removes_deleted_topics_and_then_the_oldest_copies,
-    ),
-    (
-        Mutant("a full disk removes all copies", f"{DELETED_LOGS}._remove_oldest_copies", "return", "pass"),
-        test_full_disk_removes_deleted_topics_and_then_the_oldest_copies,
     ),
     (
         Mutant(

@@ -1,14 +1,13 @@
 """Frees the retained logs of deleted topics, once the topics are purged or the disk is filling up.
 
 It also removes `cut.*-stray` directories. They may be the only copy of acknowledged records, so they go only with their
-topic, or as the last resort of a disk that is full.
+topic.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable
 from typing import Final
 from uuid import UUID
@@ -26,10 +25,6 @@ log = logging.getLogger("sprawl.partitions.deleted_logs")
 
 _POLL_SECONDS: Final = 0.5
 """Interval between checks of the free disk space, while logs are retained."""
-_FULL_SECONDS: Final = 5.0
-"""Time in which retention and pending deletions can free a full disk, before it costs a set-aside copy."""
-_RELEASE_SECONDS: Final = 0.1
-"""Pause after each removal, because some file systems release the space in the background."""
 
 
 class DeletedLogs:
@@ -55,8 +50,6 @@ class DeletedLogs:
         self._image = image
         self._settled = settled
         self._changed = asyncio.Event()
-        self._freeing = asyncio.Lock()
-        """Held during removals, because a retained log leaves `LogManager.kept` before its space is free."""
         self._is_registered = False
         self._deleted: set[UUID] = set()
         """Topics whose deletion or purge this broker has seen. A missing ID could also mean lost metadata."""
@@ -79,9 +72,7 @@ class DeletedLogs:
         """
         self._is_registered = True
         try:
-            async with asyncio.TaskGroup() as tasks:
-                tasks.create_task(self._follow_metadata(), name="logs of deleted topics")
-                tasks.create_task(self._free_full_disk(), name="set-aside copies on a full disk")
+            await self._follow_metadata()
         finally:
             await self._disk.ended()
 
@@ -90,24 +81,14 @@ class DeletedLogs:
             self._changed.clear()
             deleted, self._deleted = self._deleted, set()
             await self._settled(self._image().offset)
-            async with self._freeing:
-                async for topic_id in cooperatively(self._logs.kept_topics()):
-                    await self._logs.free_kept(topic_id, self._unneeded(topic_id))
-                await self._remove_purged_copies(deleted)
+            async for topic_id in cooperatively(self._logs.kept_topics()):
+                await self._logs.free_kept(topic_id, self._unneeded(topic_id))
+            await self._remove_purged_copies(deleted)
 
             is_changed = False
             while not is_changed:
                 is_changed = await wait_for_event(self._changed, _POLL_SECONDS if self._logs.kept_topics() else None)
-                async with self._freeing:
-                    await self._make_room()
-
-    async def _free_full_disk(self) -> None:
-        while True:
-            await self._logs.until_full()
-            await sleep(_FULL_SECONDS)
-            async with self._freeing:
                 await self._make_room()
-                await self._remove_oldest_copies()
 
     def _unneeded(self, topic_id: UUID) -> list[int]:
         """Returns the partitions whose retained logs can no longer be restored on this broker."""
@@ -132,19 +113,12 @@ class DeletedLogs:
                 if not self._logs.is_low_on_space():
                     return
 
-    async def _remove_oldest_copies(self) -> None:
-        for copy in await self._stray_copies():
-            if not self._logs.needs_space():
-                return
-            await self._remove_copy(copy, "the disk is full")
-            await sleep(_RELEASE_SECONDS)
-
     async def _remove_purged_copies(self, deleted: set[UUID]) -> None:
         image = self._image()
         if purged := {topic_id for topic_id in deleted if not is_live_or_kept(image, topic_id)}:
             for copy in await self._stray_copies():
                 if copy.topic_id in purged:
-                    await self._remove_copy(copy, "its topic was permanently deleted")
+                    await self._remove_copy(copy)
 
     async def _stray_copies(self) -> list[StrayCopy]:
         try:
@@ -153,15 +127,15 @@ class DeletedLogs:
             log.error("broker %d cannot list its set-aside copies, so it removes none: %s", self._node_id, error)
             return []
 
-    async def _remove_copy(self, copy: StrayCopy, cause: str) -> None:
+    async def _remove_copy(self, copy: StrayCopy) -> None:
         broker = self._node_id
         try:
             offsets = await remove_stray_copy(self._files, self._disk, copy)
         except OSError as error:
-            log.error("broker %d cannot remove %s, although %s: %s", broker, copy.path, cause, error)
+            log.error("broker %d cannot remove %s of a permanently deleted topic: %s", broker, copy.path, error)
             return
 
         content = f"offsets {offsets.start} to {offsets[-1]}" if offsets else "no intact records"
-        reason = f"removed the set-aside copy {copy.path} ({content}), because {cause}"
+        reason = f"removed the set-aside copy {copy.path} ({content}), because its topic was permanently deleted"
         log.warning("broker %d %s", broker, reason)
         self._record_removal(copy.path, offsets, reason)

@@ -281,8 +281,9 @@ class Repair:
         if not log.damage.copies.exist or log.closed or log.damaged is not None:
             return
 
-        if replica.in_isr and _may_lack_former_records(partition):
-            await log.damage.copies.set_aside()
+        if _may_lack_former_records(partition):  # the copies may be the only ones, so even a full disk keeps them
+            if replica.in_isr:
+                await log.damage.copies.set_aside()
         elif replica.in_isr:
             await log.damage.copies.remove()
         elif replica.leader != NO_LEADER and self._logs.is_low_on_space():

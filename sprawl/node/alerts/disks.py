@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from sprawl.base.contract.diagnosis import THIS_NODE, DoctorCheck, Level, Subject
+from sprawl.base.contract.diagnosis import THIS_NODE, DoctorCheck, Level, Subject, some_names
 from sprawl.base.reporting.alerts import ActiveCondition
 from sprawl.base.reporting.slow_disk import sync_time_text
 from sprawl.node.alerts.rule import AlertKind, Conditions, WatchedNode
@@ -13,6 +13,13 @@ _MIN_FREE_PART: Final = 0.05
 _FILLING_DAYS: Final = 3
 _SOON_HOURS: Final = 6
 _SLOW_SYNC_SECONDS: Final = 0.25
+
+
+def _stray_advice(watch: WatchedNode) -> str:
+    if not watch.stray_directories:
+        return ""
+    paths = some_names(watch.stray_directories)
+    return f". You can also move {paths} to another disk: set-aside records may have no other copy"
 
 
 @AlertKind(
@@ -27,7 +34,7 @@ _SLOW_SYNC_SECONDS: Final = 0.25
 def disk_full(watch: WatchedNode) -> Conditions:
     """The disk is full, and the broker rejects writes. [Free up space](operations.md#a-disk-is-full)."""
     if watch.services.logs.full:
-        step = "trim topics, shorten their retention, or enlarge the disk"
+        step = "trim topics, shorten their retention, or enlarge the disk" + _stray_advice(watch)
         yield ActiveCondition(THIS_NODE, watch.free_bytes() or 0, "writes are rejected until there is free space", step)
 
 
@@ -46,7 +53,7 @@ def disk_nearly_full(watch: WatchedNode) -> Conditions:
     writes."""
     free, total = watch.free_bytes(), watch.total_bytes()
     if free is not None and total and free < _MIN_FREE_PART * total:
-        step = "free up or add disk space before writes are rejected"
+        step = "free up or add disk space before writes are rejected" + _stray_advice(watch)
         yield ActiveCondition(THIS_NODE, free / total, f"only {free / total:.1%} of the disk is free", step)
 
 

@@ -43,6 +43,7 @@ from sprawl.node.collectors.partitions import (
 from sprawl.node.collectors.traffic import QuotaMetrics, Traffic
 from sprawl.node.collectors.unread_records import UnreadRecords
 from sprawl.node.wiring.topic_queries import leader_counts
+from sprawl.storage.files.stray_copies import stray_directories
 from sprawl_protocol.api import ApiKey
 
 if TYPE_CHECKING:
@@ -104,6 +105,8 @@ class Watch:
         self.refused_certificates = refused_certificates
         self.earliest_expiring_cas = earliest_expiring_cas
         self.filling = DiskFilling()
+        self.stray_directories: list[str] = []
+        """The set-aside directories, while the disk is full or nearly full."""
         self.alerts = Alerts()
         self.start_step = ""
         """Step for which the start of this node waits; empty once clients are served."""
@@ -263,11 +266,21 @@ class Watch:
         if self.filling.is_due(clock.monotonic()):
             logs = await limited_logs(self.services.logs.logs, clock.wall_ms())
             self.filling.observe(clock.monotonic(), self.free_bytes(), logs)
+        self.stray_directories = await self._list_strays_on_full_disk()
         changes = self._evaluate(self._rules.of_node)
         self.services.diagnosis.alerts = self.alerts.firing
         self._report(changes)
         for change in changes:
             self._record(change)
+
+    async def _list_strays_on_full_disk(self) -> list[str]:
+        logs, files = self.services.logs, self._runtime.files
+        try:
+            if logs.full or logs.is_low_on_space():
+                return await self._runtime.in_thread(lambda: stray_directories(files, files.absolute(logs.directory)))
+        except OSError as error:
+            log.warning("monitoring: cannot list the set-aside directories in %s: %s", logs.directory, error)
+        return []
 
     def _evaluate(self, holding: Callable[[int], HoldingAlerts]) -> list[AlertState]:
         node = self.services.identity.node_id if self._installed else -1

@@ -1,7 +1,7 @@
 """Sets aside the records that leave a log although no retention rule has expired them.
 
 They go to `cut.<topic ID>.<partition>.<offset>.<time>-stray/<topic>-<partition>`, in files that `sprawl-admin topic
-import` can read. Only an operator, a purge or a full disk removes such a directory, and an erasure rewrites it.
+import` can read. Only an operator or a purge removes such a directory, and an erasure rewrites it.
 """
 
 from __future__ import annotations
@@ -10,13 +10,11 @@ import itertools
 import logging
 import posixpath
 import re
-from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from collections.abc import Iterable
 from typing import Final, NamedTuple
 from uuid import UUID
 
 from sprawl.base.runtime import FileSystem
-from sprawl.base.runtime.interface import is_full
 from sprawl.storage.files.directories import STRAY, PartitionDirectory
 from sprawl.storage.files.disk_work import DiskWork
 from sprawl.storage.files.intact_runs import IntactRun, copy_run, end_of_intact_batches, scan_segment
@@ -32,17 +30,6 @@ def stray_path(directory: PartitionDirectory, offset: int, now_ms: int) -> str:
     """Returns the directory for a log's records from `offset` onward."""
     root, name = posixpath.split(directory.path)
     return f"{root}/cut.{directory.topic_id.hex}.{directory.partition}.{offset}.{now_ms}{STRAY}/{name}"
-
-
-@contextmanager
-def unless_disk_is_full(path: str) -> Iterator[None]:
-    """Abandons a copy of the records in `path` if the disk has no room for it, because the log must keep working."""
-    try:
-        yield
-    except OSError as error:
-        if not is_full(error):
-            raise
-        log.warning("%s: its removed records are not kept, because the disk is full", path)
 
 
 class StrayCopies:
@@ -117,6 +104,11 @@ class StrayCopy(NamedTuple):
     partition: int
     start: int
     path: str
+
+
+def stray_directories(files: FileSystem, root: str) -> list[str]:
+    """Returns all set-aside directories, including whole replicas. It blocks on the disk, and raises `OSError`."""
+    return sorted(f"{root}/{name}" for name in files.list(root) if name.endswith(STRAY))
 
 
 def find_stray_copies(files: FileSystem, root: str) -> list[StrayCopy]:

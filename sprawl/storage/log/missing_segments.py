@@ -16,7 +16,7 @@ from sprawl.storage.files.index import LogIndex
 from sprawl.storage.files.intact_runs import end_of_intact_batches
 from sprawl.storage.files.log_bounds import LogBounds
 from sprawl.storage.files.segment import base_offsets_in, file_name
-from sprawl.storage.files.stray_copies import StrayCopies, unless_disk_is_full
+from sprawl.storage.files.stray_copies import StrayCopies
 
 
 async def finish_deletions(
@@ -62,12 +62,11 @@ async def discard_after_end(files: FileSystem, directory: PartitionDirectory, en
 
 
 async def discard_segment(files: FileSystem, path: str, strays: StrayCopies | None) -> None:
-    """Sets a file aside, or removes it without `strays` or if the disk is full."""
-    if strays is not None:
-        with unless_disk_is_full(path):
-            await strays.move(path)
-    if files.exists(path):
+    """Sets a file aside, or removes it without `strays`. Raises `OSError`, for example on a full disk."""
+    if strays is None:
         files.remove(path)
+    else:
+        await strays.move(path)
 
 
 def replace_missing(

@@ -53,7 +53,7 @@ from sprawl.storage.files.segment import (
     checked,
     size_at,
 )
-from sprawl.storage.files.stray_copies import StrayCopies, unless_disk_is_full
+from sprawl.storage.files.stray_copies import StrayCopies
 from sprawl.storage.files.transactions import AbortedTransactions
 from sprawl.storage.log.missing_segments import discard_segment, finish_deletions, replace_missing
 from sprawl.storage.log.reading import read_segment
@@ -428,9 +428,8 @@ class _Recovery:
     async def _copy_aside(self, segment: Segment, position: int) -> None:
         """Copies the intact batches after a torn write, which only `fsync` durability has never acknowledged."""
         if self._strays is not None and await _has_batch_from(segment, position + 1):
-            with unless_disk_is_full(segment.file.path):
-                scanned = await scan_segment(self._files, segment.file.path)
-                await self._strays.copy(run for run in scanned.runs if run.position > position)
+            scanned = await scan_segment(self._files, segment.file.path)
+            await self._strays.copy(run for run in scanned.runs if run.position > position)
 
     async def _remove(self, segments: list[Segment]) -> int:
         """Discards the segments after a gap that a power failure has left."""

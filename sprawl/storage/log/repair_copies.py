@@ -15,7 +15,7 @@ from sprawl.storage.files.directories import DAMAGED_COPY
 from sprawl.storage.files.intact_runs import IntactRun, ScannedSegment, copy_run, scan_segment
 from sprawl.storage.files.log_copies import CopySources, create_copy, create_former_copy, former_copies, store_sources
 from sprawl.storage.files.segment import base_offsets_in, file_name
-from sprawl.storage.files.stray_copies import StrayCopies, unless_disk_is_full
+from sprawl.storage.files.stray_copies import StrayCopies
 from sprawl.storage.log.log_state import LogState
 from sprawl.storage.log.missing_segments import discard_segment
 
@@ -55,14 +55,13 @@ class RepairCopies:
         """Keeps the intact batches from `offset` onward, before a repair truncates them."""
         log = self._log
         log.write_pending()
-        with unless_disk_is_full(log.directory):
-            copy = await self.begin()
-            boundary = log.segments[log.segments.index_for_offset(offset)]
-            for run in (await self._scan(boundary.file.path)).runs:
-                if run.end > offset:
-                    await copy_run(self._state.files, run, f"{copy}/{file_name(max(run.start, offset))}", offset)
-            await log.generation.void()
-            await self._state.disk.run(log.segments.move_files_to, copy, boundary.base_offset + 1)
+        copy = await self.begin()
+        boundary = log.segments[log.segments.index_for_offset(offset)]
+        for run in (await self._scan(boundary.file.path)).runs:
+            if run.end > offset:
+                await copy_run(self._state.files, run, f"{copy}/{file_name(max(run.start, offset))}", offset)
+        await log.generation.void()
+        await self._state.disk.run(log.segments.move_files_to, copy, boundary.base_offset + 1)
 
     async def set_aside(self) -> None:
         """Sets aside the former segments with records that the log lacks now, and removes all other copies."""

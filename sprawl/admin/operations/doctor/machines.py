@@ -121,7 +121,7 @@ def _spreading(facts: Facts, outage: Outage, kind: str, places: int) -> str:
     stopped = [place for place in (*outage.offline, *outage.read_only) if place.topic not in growing]
     narrow = {place.topic for place in stopped if len(place.replicas) <= facts.min_in_sync(place)}
     if names := sorted(narrow - facts.internal_topics):
-        steps.append(f"give {listed(names)} three replicas (`{GROW_COMMAND}`) and min.insync.replicas=2")
+        steps.append(f"give {listed(names)} three replicas (`{GROW_COMMAND}`)")
     if names := sorted(narrow & facts.internal_topics):
         steps.append(f"leave {listed(names)} unchanged: {INTERNAL_GROWTH}")
     if steps:
