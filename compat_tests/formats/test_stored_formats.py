@@ -99,7 +99,7 @@ def test_data_of_a_killed_cluster_of_an_earlier_version_loads_completely(written
     with StoredNodes(tmp_path / "cluster", 3, expected.pop("settings"), {}) as server:
         opens_whole(server, expected)
         if int(written) >= FIRST_FORMAT:
-            check_pin_and_pause(server)
+            check_pin_and_pause(server, int(written))
 
 
 @pytest.mark.long
@@ -112,7 +112,7 @@ def test_bucket_id_trash_pins_and_start_offsets_are_kept(written: str, tmp_path:
 
     environment = s3_environment(moto_endpoint, USER, SECRET)
     with StoredNodes(tmp_path / "data", 1, expected["settings"], environment) as server:
-        check_pin_and_pause(server)
+        check_pin_and_pause(server, int(written))
         admin(server, "tier", "undelete", "tiered", "--yes")
         records = read(server.bootstrap)["records"]
 

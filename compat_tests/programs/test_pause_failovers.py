@@ -1,4 +1,4 @@
-"""On three brokers, a pause and a live seek deliver every record of partitions in which the group has no commit."""
+"""On three brokers, a pause and a live seek deliver every record of partitions that were empty and had no commit."""
 
 from contextlib import ExitStack
 
@@ -21,7 +21,6 @@ pytestmark = [
 ]
 
 OFFSETS_TOPIC = "__consumer_offsets"
-OLD_RECORDS = 2
 SOUGHT, IN_PAUSE, IN_SEEK = [0], [1, 2, 3], [4, 5]
 """Partitions, by the step in which they get their first new record."""
 ALL = SOUGHT + IN_PAUSE + IN_SEEK
@@ -67,10 +66,9 @@ class Deployment:
             until("all replicas", lambda topic=topic: in_sync(self.cluster.bootstrap, topic, 3), 90, 0.2)
 
     def until_read(self, partitions):
-        """Returns once each partition is read to its end, without a gap and without records that `latest` excludes."""
+        """Returns once each partition is read to its end, without a gap."""
         for group in self.groups:
-            first = OLD_RECORDS if group.name.endswith("latest") else 0
-            expected = {partition: set(range(first, group.ends[partition])) for partition in partitions}
+            expected = {partition: set(range(group.ends[partition])) for partition in partitions}
 
             def read(group=group):
                 return {partition: set(group.read()[partition]) for partition in partitions}
@@ -84,7 +82,6 @@ def test_a_pause_and_a_live_seek_deliver_every_record_across_failovers(tmp_path,
         groups = deployment.groups
         for group in groups:
             create_topic(cluster.bootstrap, group.name, len(ALL))
-        deployment.produce(groups, ALL * OLD_RECORDS)
         for group in groups:
             running.enter_context(group.started(COMMANDS[group.name]))
         for group in groups:
@@ -116,6 +113,6 @@ def test_a_pause_and_a_live_seek_deliver_every_record_across_failovers(tmp_path,
 
         monkeypatch.setattr(GroupControl, "_move", move_after_records)
         for group in groups:
-            group.admin("seek", "--topic", f"{group.name}:0", "--to-offset", str(OLD_RECORDS), "--live", "--yes")
+            group.admin("seek", "--topic", f"{group.name}:0", "--to-offset", "0", "--live", "--yes")
         deployment.until_read(ALL)
-        until("the replay", lambda: all(group.read()[0].count(OLD_RECORDS) > 1 for group in groups), 90, 0.1)
+        until("the replay", lambda: all(group.read()[0].count(0) > 1 for group in groups), 90, 0.1)

@@ -1,4 +1,4 @@
-"""Writes and checks the state that protects records and placement: pins, start offsets, the trash and the bucket ID.
+"""Writes and checks the state that protects records and placement: pins, pauses, the trash and the bucket ID.
 
 The archives include it from format 10 (version 0.7.0) on.
 """
@@ -12,12 +12,13 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from typing import Any, Final
 
-from confluent_kafka import Consumer, Producer
+from confluent_kafka import Consumer, Producer, TopicPartition
 
 from tools.harness.sprawl_server import SPRAWL, SprawlServer
 from tools.harness.waiting import until
 
 FIRST_FORMAT: Final = 10
+_LAST_FORMAT_WITHOUT_COMMIT: Final = 13
 TRASH_SETTINGS: Final = {"sprawl.tier.trash.ms": str(50 * 365 * 86_400_000), "sprawl.tier.delete.grace.ms": "1000"}
 STARTED_TOPIC: Final = "started"
 _PINNED_TOPIC: Final = "plain"
@@ -29,16 +30,19 @@ def admin(server: SprawlServer, *arguments: str) -> bytes:
     """Runs `sprawl-admin` against the server, and returns its output."""
     addresses = {"SPRAWL_BOOTSTRAP": server.bootstrap, "SPRAWL_HTTP": f"127.0.0.1:{server.http_port}"}
     command = [str(SPRAWL.with_name("sprawl-admin")), *arguments]
-    return subprocess.check_output(command, env={**os.environ, **server.environment, **addresses})
+    return subprocess.check_output(
+        command, stderr=subprocess.PIPE, env={**os.environ, **server.environment, **addresses}
+    )
 
 
 def write_pin_and_pause(server: SprawlServer) -> None:
-    """Pins a topic, and pauses a group that started in the middle of a partition and has never committed."""
+    """Pins a topic, and pauses a group that started in the middle of a partition."""
     admin(server, "balancer", "pin", _PINNED_TOPIC)
 
     _produce(server)
     with closing(_member(server)) as member:
         until("the member reaches the log end", lambda: member.poll(1) is not None, 60)
+        member.commit(offsets=[TopicPartition(STARTED_TOPIC, 0, _START_OFFSET)], asynchronous=False)
         _produce(server)
         with ThreadPoolExecutor() as threads:
             pause = threads.submit(admin, server, "group", "pause", _PAUSED_GROUP)
@@ -47,15 +51,32 @@ def write_pin_and_pause(server: SprawlServer) -> None:
             pause.result()
 
 
-def check_pin_and_pause(server: SprawlServer) -> None:
+def check_pin_and_pause(server: SprawlServer, stored_format: int) -> None:
     """Checks the pin, and that the resumed group returns to its start offset instead of the log end."""
     assert json.loads(admin(server, "balancer", "status", "-o", "json"))["pinned"] == [_PINNED_TOPIC]
 
     with closing(_member(server)) as member:
+        if stored_format <= _LAST_FORMAT_WITHOUT_COMMIT:
+            _seek_as_advised(server)
         admin(server, "group", "resume", _PAUSED_GROUP)
         message = member.poll(60)
     assert message is not None
     assert (message.error(), message.offset()) == (None, _START_OFFSET)
+
+
+def _seek_as_advised(server: SprawlServer) -> None:
+    """Checks that a group without a commit stays paused, and moves it to the offset in the error."""
+    try:
+        admin(server, "group", "resume", _PAUSED_GROUP)
+    except subprocess.CalledProcessError as error:
+        advice = " ".join(error.stderr.decode().split())
+    else:
+        raise AssertionError("the group resumed without a commit")
+    assert f"the log ended at {_START_OFFSET}" in advice, advice
+    place = f"{STARTED_TOPIC}:0"
+    admin(
+        server, "group", "seek", _PAUSED_GROUP, "--topic", place, "--to-offset", str(_START_OFFSET), "--live", "--yes"
+    )
 
 
 def _produce(server: SprawlServer) -> None:

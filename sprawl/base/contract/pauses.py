@@ -4,12 +4,10 @@ from __future__ import annotations
 
 from datetime import UTC, datetime
 from typing import Annotated, Final
-from uuid import UUID
 
 from msgspec import Struct
 
-from sprawl.base.contract.calls import CONTROLLER, NodeCall
-from sprawl.base.contract.client_facts import LONGEST_NAME, ClientName
+from sprawl.base.contract.calls import NodeCall
 from sprawl.base.contract.fields import INT32, INT64, OnlyPlan, Spec
 from sprawl.base.contract.groups import OneGroup, RebalanceMember
 
@@ -46,10 +44,8 @@ class PauseStatus(Struct):
     open_offsets: Annotated[int, "Number of partitions with an offset commit that is pending in an open transaction."]
     uncommitted: Annotated[
         dict[str, list[int]],
-        (
-            "Subscribed partitions without a committed offset, for the topics that the user may describe. After a "
-            "pause, the group resumes each such partition at the offset where the assigned member started."
-        ),
+        "Subscribed partitions without a committed offset, for the topics that the user may describe. A pause is "
+        "rejected unless they are empty.",
     ] = {}
 
     @property
@@ -89,53 +85,8 @@ class PausedMoveQuery(OneGroup):
     offsets: list[MovedOffset]
 
 
-class StartOffset(Struct, frozen=True, array_like=True):
-    """Where a resumed group starts in a partition without a commit. The order of its fields is stored."""
-
-    topic_id: UUID
-    partition: int
-    offset: int | None
-    """None if the log end is unknown. The leader then looks up `timestamp_ms`."""
-    timestamp_ms: int
-
-
-class ResettingClient(Struct, frozen=True):
-    """Identifies a consumer in OffsetFetch and ListOffsets requests. The names of its fields are stored."""
-
-    id: str
-    host: str
-    principal: str
-
-    @classmethod
-    def of(cls, client_id: str, host: str, principal: str) -> ResettingClient:
-        name = ClientName.of(client_id, host)
-        return cls(name.id, name.host, principal[:LONGEST_NAME])
-
-
-class LatestLimit(Struct, frozen=True):
-    """The highest offsets that a member of a resumed group gets for `latest`. The names of its fields are stored."""
-
-    group: str
-    client: ResettingClient
-    starts: list[StartOffset]
-
-
-class LatestLimitChanges(Struct, frozen=True):
-    added: dict[UUID, LatestLimit] = {}
-    remaining: dict[UUID, list[StartOffset]] = {}
-    """The starts that existing limits keep. A limit without any is removed."""
-
-
-class MetadataOffset(Struct, frozen=True):
-    offset: int
-
-
 PAUSE_STATUS: Final = NodeCall[OneGroup, PauseStatus]("pause status")
 PAUSE_GROUP: Final = NodeCall[PauseQuery, PauseStatus]("pause group", channel="pauses")
 RESUME_GROUP: Final = NodeCall[ResumeQuery, PauseStatus]("resume group", channel="pauses")
 MOVE_PAUSED: Final = NodeCall[PausedMoveQuery, PauseStatus]("move paused group", channel="pauses")
 RELOAD_SHARES: Final = NodeCall[OneGroup, None]("reload share partitions")
-CHANGE_LATEST_LIMITS: Final = NodeCall[LatestLimitChanges, MetadataOffset](
-    "change latest limits", answered_by=CONTROLLER, seconds=5.0, channel="latest limits"
-)
-AWAIT_METADATA: Final = NodeCall[MetadataOffset, None]("await metadata", channel="await metadata")

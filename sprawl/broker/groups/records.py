@@ -20,7 +20,6 @@ import msgspec
 from sprawl.base.contract.pauses import GroupPause
 from sprawl.broker.groups.consumer.records import CONSUMER_FORMATS, ConsumerGroupRecord, TargetRecord
 from sprawl.broker.groups.history import GroupHistory, HistoryRecord
-from sprawl.broker.groups.member_starts import MemberStartsRecord, decode_start_changes, encode_start_changes
 from sprawl.broker.groups.offsets import UNKNOWN_TOPIC_ID, CommittedOffset, OffsetOrigin
 from sprawl.broker.groups.requests import StoredGroup, StoredMember
 from sprawl.broker.groups.saved_offsets import SavedOffsetRecord, SavedPartition, SaveReason
@@ -89,12 +88,6 @@ class GroupPauseKey(StoredRecord, versions="1002", flexible="none"):
     group: str = field(string, default="")
 
 
-class MemberStartsKey(StoredRecord, versions="1003", flexible="none"):
-    """Sprawl's own kind of record. Its value is a `MemberStartsValue`."""
-
-    group: str = field(string, default="")
-
-
 class StoredPause(msgspec.Struct, frozen=True, omit_defaults=True):
     """A group's stored pause. `coordinator/pauses.py` describes its states."""
 
@@ -156,9 +149,7 @@ class PauseRecord:
 
 StateRecord = ConsumerGroupRecord | ShareGroupRecord | StreamsGroupRecord
 """A record with part of the state of a consumer, share or streams group."""
-GroupsRecord = (
-    OffsetRecord | SavedOffsetRecord | MemberStartsRecord | HistoryRecord | PauseRecord | GroupRecord | StateRecord
-)
+GroupsRecord = OffsetRecord | SavedOffsetRecord | HistoryRecord | PauseRecord | GroupRecord | StateRecord
 
 _STATE_FORMATS: Final = RecordFormats[StateRecord](*CONSUMER_FORMATS, *SHARE_FORMATS, *STREAMS_FORMATS)
 
@@ -167,7 +158,8 @@ _GROUP_KEY: Final = 2
 SAVED_OFFSET_KEY: Final = 1000
 HISTORY_KEY: Final = 1001
 PAUSE_KEY: Final = 1002
-MEMBER_STARTS_KEY: Final = 1003
+_MEMBER_STARTS_KEY: Final = 1003
+_MEMBER_START_REASON: Final = 2
 _OFFSET_KEY_WRITTEN: Final = 1
 _OFFSET_VALUE_WRITTEN: Final = 4
 """The first version with a topic ID; Kafka reads it since 3.5 (KIP-915)."""
@@ -189,9 +181,6 @@ def encode(record: GroupsRecord) -> KeyValue:
             group=record.group_id, reason=place.reason, topic_id=place.topic_id, partition=place.partition
         )
         return key.stored(SAVED_OFFSET_KEY), None if record.committed is None else _encode_offset(record.committed)
-    if isinstance(record, MemberStartsRecord):
-        value = None if record.changes is None else encode_start_changes(record.changes)
-        return MemberStartsKey(group=record.group_id).stored(MEMBER_STARTS_KEY), value
     if isinstance(record, HistoryRecord):
         value = None if record.history is None else msgspec.json.encode(record.history)
         return GroupHistoryKey(group=record.group_id).stored(HISTORY_KEY), value
@@ -257,14 +246,19 @@ def decode(key: bytes, value: bytes | None) -> GroupsRecord | None:
         return GroupRecord(group_key.group, None if value is None else _decode_group(value))
     if kind == SAVED_OFFSET_KEY:
         return _decode_saved(SavedOffsetKey.restore(key, kind), value)
-    if kind == MEMBER_STARTS_KEY:
-        changes = None if value is None else decode_start_changes(value)
-        return MemberStartsRecord(MemberStartsKey.restore(key, kind).group, changes)
     if kind == HISTORY_KEY:
         return HistoryRecord(GroupHistoryKey.restore(key, kind).group, _decode_json(value, GroupHistory, "history"))
     if kind == PAUSE_KEY:
         return PauseRecord(GroupPauseKey.restore(key, kind).group, _decode_json(value, StoredPause, "pause"))
     return _STATE_FORMATS.decode(kind, key, value) if kind in _STATE_FORMATS else None
+
+
+def is_obsolete(key: bytes) -> bool:
+    """Returns True for the members' start offsets in formats 10 to 13, which the next snapshot drops."""
+    kind = StoredRecord.version_of(key)
+    if kind == SAVED_OFFSET_KEY:
+        return SavedOffsetKey.restore(key, kind).reason == _MEMBER_START_REASON
+    return kind == _MEMBER_STARTS_KEY
 
 
 def _decode_json(value: bytes | None, kind: type[T], noun: str) -> T | None:

@@ -1,5 +1,4 @@
-"""Offsets that a group can restore: those before its last seek, those of deleted topics, and its members' start
-offsets.
+"""Offsets that a group can restore: those before its last seek, and those of deleted topics.
 
 They are Sprawl-specific records in `__consumer_offsets`, which Kafka's tools and earlier versions skip. They refer to
 topics by ID, because a deleted topic may be restored under another name.
@@ -23,9 +22,8 @@ class SaveReason(IntEnum):
 
     SEEK = 0
     TOPIC_DELETED = 1
-    MEMBER_START = 2
     PAUSED_START = 3
-    """`coordinator/start_offsets.py` describes both kinds of starts."""
+    """The log end at which a member without a commit started. Only formats 10 to 13 have it, for paused groups."""
 
 
 @dataclass(frozen=True, slots=True)

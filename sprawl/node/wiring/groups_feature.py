@@ -40,7 +40,6 @@ from sprawl.broker.share.settings import ResetPoint
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.wiring.group_pauses import GroupPauseCalls
 from sprawl.node.wiring.metadata_feature import MetadataFeature
-from sprawl.node.wiring.pause_starts import PauseStarts
 from sprawl.node.wiring.records_feature import RecordsFeature
 from sprawl.node.wiring.shares_feature import SharesFeature
 from sprawl.node.wiring.transactions_feature import TransactionsFeature
@@ -92,15 +91,12 @@ class GroupsFeature(NodeFeature):
         metadata.calls.serve(REBALANCES, self._rebalances)
         metadata.calls.serve(REBALANCE_NOW, self._rebalance)
         metadata.calls.serve(BEFORE_SEEK, self._before_seek)
-        self._starts = PauseStarts(node, metadata, self.service.topic.led, self.consumer_lag)
-        self.service.coordinator.before_reset = self._starts.before_reset
         self.pauses = GroupPauseCalls(
             node,
             metadata,
             self.service.topic.led,
             self.service.coordinator.activity,
             self.consumer_lag,
-            self._starts,
             shares.partitions.reload,
         )
         self.pauses.serve()
@@ -164,6 +160,5 @@ class GroupsFeature(NodeFeature):
     def tasks(self) -> Mapping[str, Coroutine[Any, Any, None]]:
         return {
             "positions in added partitions": self.service.start_added_partitions(),
-            "start offsets of resumed groups": self._starts.remove_unused_limits(),
             "retention that waits for groups": self._let_retention_wait(),
         }

@@ -36,7 +36,6 @@ from sprawl.cluster.controller.controller_client import AnyController, Controlle
 from sprawl.cluster.controller.node_ids import reserve
 from sprawl.cluster.metadata.addresses import host_label
 from sprawl.cluster.metadata.image import TopicIdPartition
-from sprawl.cluster.metadata.latest_limits import LatestLimits
 from sprawl.node.feature import NodeFeature, NodeParts
 
 log = logging.getLogger("sprawl.node.metadata_feature")
@@ -59,7 +58,6 @@ class MetadataFeature(NodeFeature):
             node.image, any_node_listeners=config.any_node_listeners, advertised=_advertised(config)
         )
         self.leader_hints = LeaderHints(node.image, self.endpoints)
-        self.latest_limits = LatestLimits(node.image)
         self.topic_dependencies = TopicDependencies(
             quorum, self.any_controller, node.peers, node.serve_here, runtime.clock
         )

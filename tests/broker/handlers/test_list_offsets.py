@@ -11,8 +11,6 @@ import pytest
 from sprawl.base.security.access import AllowAll
 from sprawl.broker.handlers.log_offsets import LogOffsetHandlers
 from sprawl.broker.partitions.partition import Partition
-from sprawl.cluster.metadata.image import MetadataImage
-from sprawl.cluster.metadata.latest_limits import LatestLimits
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from tests.broker.handlers.wired import call_handler
@@ -38,7 +36,7 @@ class Routing:
 
 
 async def told(led: Partition, timestamp: int, version: int = 9, replica_id: int = -1) -> tuple[ErrorCode, int]:
-    handlers = LogOffsetHandlers(cast(Any, Routing(led)), AllowAll(), LatestLimits(lambda: MetadataImage("")))
+    handlers = LogOffsetHandlers(cast(Any, Routing(led)), AllowAll())
     wanted = ListOffsetsPartition(partition_index=0, timestamp=timestamp)
     request = ListOffsetsRequest(replica_id=replica_id, topics=[ListOffsetsTopic(name="orders", partitions=[wanted])])
     answer = (await call_handler(handlers.list_offsets, request, version)).topics[0].partitions[0]
@@ -94,7 +92,7 @@ async def test_debugging_replica_id_returns_the_log_end_of_any_replica(tmp_path:
 
 async def test_other_tasks_run_while_the_offsets_of_many_partitions_are_found(tmp_path: Path) -> None:
     async with partition(tmp_path, (1,), (1,)) as led:
-        handlers = LogOffsetHandlers(cast(Any, Routing(led)), AllowAll(), LatestLimits(lambda: MetadataImage("")))
+        handlers = LogOffsetHandlers(cast(Any, Routing(led)), AllowAll())
         topics = [
             ListOffsetsTopic(name=f"topic-{number}", partitions=[ListOffsetsPartition(partition_index=0, timestamp=-1)])
             for number in range(1000)

@@ -14,8 +14,6 @@ from sprawl.broker.handlers.log_offsets import LogOffsetHandlers
 from sprawl.broker.handlers.producers import ProducerHandlers
 from sprawl.broker.partitions.fetch_sessions import FetchSessions
 from sprawl.broker.partitions.partition import Partition
-from sprawl.cluster.metadata.image import MetadataImage
-from sprawl.cluster.metadata.latest_limits import LatestLimits
 from sprawl.storage.files.transactions import TransactionIndexEntry
 from sprawl.storage.log.reading import LogRead
 from sprawl_protocol.messages import (
@@ -100,7 +98,7 @@ async def test_list_offsets_returns_the_last_stable_offset_for_read_committed(tm
         send(led)
         await begin(led)
         await send(led).wait()
-        handlers = LogOffsetHandlers(cast(Any, Router([led])), AllowAll(), LatestLimits(lambda: MetadataImage("")))
+        handlers = LogOffsetHandlers(cast(Any, Router([led])), AllowAll())
 
         async def latest(isolation: int) -> int:
             topic = ListOffsetsTopic(name="orders", partitions=[ListOffsetsPartition(partition_index=0, timestamp=-1)])

@@ -18,7 +18,6 @@ from sprawl.broker.handlers.log_offsets import LogOffsetHandlers
 from sprawl.broker.partitions.manager import PartitionManager
 from sprawl.broker.routing.router import Router
 from sprawl.cluster.metadata.image import MetadataImage, PartitionImage, TopicImage
-from sprawl.cluster.metadata.latest_limits import LatestLimits
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
     ListOffsetsPartition,
@@ -52,7 +51,7 @@ class Node:
         self.image = EMPTY
         router = Router(1, partitions, lambda: self.image, may_lag=lambda: True)
         self._producing = unguarded.produce_handlers(router, AllowAll(), lambda: NOW)
-        self._offsets = LogOffsetHandlers(router, AllowAll(), LatestLimits(lambda: MetadataImage("")))
+        self._offsets = LogOffsetHandlers(router, AllowAll())
 
     def learn_of_topic(self) -> None:
         self.image = CREATED

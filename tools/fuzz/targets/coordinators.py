@@ -26,7 +26,6 @@ from sprawl.broker.groups.consumer.records import (
 )
 from sprawl.broker.groups.coordinator.shard import Shard
 from sprawl.broker.groups.history import DelayPeak, GroupHistory, HistoryRecord, TopicHistory
-from sprawl.broker.groups.member_starts import MemberStart, MemberStartsRecord
 from sprawl.broker.groups.offsets import CommittedOffset
 from sprawl.broker.groups.records import GroupRecord, GroupsRecord, OffsetRecord, PauseRecord, StoredPause
 from sprawl.broker.groups.requests import Instant, StoredGroup, StoredMember
@@ -79,7 +78,7 @@ def _read_groups(data: bytes) -> None:
     if not sum([shard.replay(key, value) for key, value in _unpacked(data)]):
         raise ProtocolError("no record can be read")
     list(shard.loaded(_NOW))
-    for chunk in shard.snapshot(pack_starts=True):
+    for chunk in shard.snapshot():
         for key, value in chunk:
             assert group_records.decode(key, value) is not None
     for group_id in shard.group_ids():
@@ -113,7 +112,6 @@ def _sample_groups(rng: Random) -> bytes:
         OffsetRecord("old", "topic", 1, CommittedOffset(42, 5, "note", NOW_MS, expires_ms=NOW_MS)),
         GroupRecord("group", StoredGroup("consumer", 3, "range", "member", NOW_MS, (member,))),
         PauseRecord("group", StoredPause(GroupPause("User:ada", "why", NOW_MS, None), has_moved=True)),
-        MemberStartsRecord("group", {(topic_id, 0): MemberStart(42, "3", NOW_MS), (topic_id, 1): None}),
         HistoryRecord("group", GroupHistory({"topic": TopicHistory(NOW_MS, peaks=(DelayPeak(900, NOW_MS),))})),
         GroupEpochRecord("new", GroupEpoch(3, 99)),
         MemberRecord("new", "member", MemberDetails(topics=frozenset({"topic"}), regex="t.*", assignor="uniform")),

@@ -32,14 +32,6 @@ MUTANTS: Final = (
         story="pauses",
     ),
     Mutant(
-        "resumed-group-skips-to-latest",
-        "sprawl.broker.groups.coordinator.start_offsets:GroupStartOffsets.needs_hold",
-        "self._group is not None",
-        "False",
-        world={"workloads": ()},
-        story="pauses",
-    ),
-    Mutant(
         "abandoned-pause-never-ends",
         "sprawl.broker.groups.coordinator.pause_shell:GroupPauseShell._end_state_if_due",
         "now_ms >= stored.pause.until",

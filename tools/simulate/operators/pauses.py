@@ -1,7 +1,6 @@
 """Pauses a group, resets its offsets and resumes it, while its members join, leave and send late commits.
 
-Each reset (a move) goes to the next million, so that the offset shows whether a late commit has overwritten it. The
-members also subscribe to `ORDERS`, where they never commit, and must not skip the records of a pause.
+Each reset (a move) goes to the next million, so that the offset shows whether a late commit has overwritten it.
 """
 
 from __future__ import annotations
@@ -13,7 +12,6 @@ from contextlib import suppress
 from typing import Final, TypeVar
 
 from sprawl.admin.operations.groups.seeking import commit_request
-from sprawl.base.client.topic_client import LATEST
 from sprawl.base.contract.calls import NodeCall
 from sprawl.base.contract.groups import OneGroup
 from sprawl.base.contract.pauses import (
@@ -28,8 +26,6 @@ from sprawl.base.contract.pauses import (
     PauseStatus,
     ResumeQuery,
 )
-from sprawl.base.wire.client import ClientError
-from sprawl.broker.groups.coordinator.start_offsets import RESET_SECONDS
 from sprawl.broker.groups.records import TOPIC as GROUPS_TOPIC
 from sprawl.broker.groups.subscription import assigned_partitions
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -43,10 +39,6 @@ from sprawl_protocol.messages import (
     JoinGroupRequest,
     JoinGroupRequestProtocol,
     JoinGroupResponse,
-    ListOffsetsPartition,
-    ListOffsetsRequest,
-    ListOffsetsResponse,
-    ListOffsetsTopic,
     OffsetCommitResponse,
     OffsetFetchRequest,
     OffsetFetchRequestGroup,
@@ -61,7 +53,6 @@ from sprawl_protocol.messages.parts import TopicPartition
 from tools.harness.waiting import eventually
 from tools.simulate.clients import ClientLinks
 from tools.simulate.group_link import GroupLink, error_of
-from tools.simulate.operators.applications import ORDERS
 from tools.simulate.operators.world import NOTES, OperatorStory, OperatorWorld
 from tools.simulated_runtime import NodeDownError
 
@@ -70,7 +61,7 @@ _GROUP: Final = "paused"
 _MOVE_DISTANCE: Final = 1_000_000
 _TIMEOUT_SECONDS: Final = 150.0
 _SESSION_MS: Final = 6000
-_SUBSCRIPTION: Final = bytes(2) + ConsumerProtocolSubscription(topics=[NOTES, ORDERS]).encode(0)
+_SUBSCRIPTION: Final = bytes(2) + ConsumerProtocolSubscription(topics=[NOTES]).encode(0)
 _ASSIGNMENT: Final = bytes(2) + ConsumerProtocolAssignment(
     assigned_partitions=[TopicPartition(topic=NOTES, partitions=[0])]
 ).encode(0)
@@ -81,9 +72,6 @@ class PauseStory(OperatorWorld):
     stands_still = False
     moves = 0
     reads = 0
-    end_in_pause: int | None = None
-    """The log end offset of `ORDERS` when the group was last fully paused."""
-    resumed_at = 0.0
 
     def draw(self, rng: random.Random) -> OperatorStory:
         self._protocols = self.choices.option("protocols", rng.choices(["classic", "consumer"], k=3))
@@ -109,8 +97,6 @@ class PauseStory(OperatorWorld):
         await self._request(PAUSE_GROUP, PauseQuery(_GROUP, PauseOptions()))
         await eventually(stands_still, _TIMEOUT_SECONDS)
         self.stands_still = True
-        links = self.stage.links()
-        self.end_in_pause = (await eventually(lambda: _orders_end_offset(links), _TIMEOUT_SECONDS))[0]
         await self._request(
             MOVE_PAUSED, PausedMoveQuery(_GROUP, [MovedOffset(NOTES, 0, (self.moves + 1) * _MOVE_DISTANCE)])
         )
@@ -119,7 +105,6 @@ class PauseStory(OperatorWorld):
             await self._restart_coordinator()
         await asyncio.sleep(self.rng.uniform(0, 12))
         self.stands_still = False
-        self.resumed_at = self.simulation.now
         await self._request(RESUME_GROUP, ResumeQuery(_GROUP, ""))
         await self._until_reading()
         self.done["live move"] += 1
@@ -160,18 +145,6 @@ class PauseStory(OperatorWorld):
         return await eventually(ask, _TIMEOUT_SECONDS)
 
 
-async def _orders_end_offset(links: ClientLinks) -> tuple[int] | None:
-    """Returns the end offset of `ORDERS` as a one-element tuple, or None after an error."""
-    topic = ListOffsetsTopic(name=ORDERS, partitions=[ListOffsetsPartition(partition_index=0, timestamp=LATEST)])
-    with suppress(ClientError, OSError):
-        if leader := (await links.leaders(ORDERS)).get(0):
-            client = await links.to(leader)
-            answer = await client.request(ListOffsetsRequest(replica_id=-1, topics=[topic]), expect=ListOffsetsResponse)
-            row = answer.topics[0].partitions[0]
-            return None if row.error_code else (row.offset,)
-    return None
-
-
 class _StaleCommitMember(ABC):
     """A member that consumes one record after each heartbeat, and keeps resending a stale commit from the
     last pause.
@@ -205,26 +178,19 @@ class _StaleCommitMember(ABC):
     async def _read(self) -> None:
         world = self._world
         moves, stood_still = world.moves, world.stands_still
-        end_in_pause = world.end_in_pause
-        start = None
         if self._position is None:
-            wanted = [OffsetFetchRequestTopics(name=name, partition_indexes=[0]) for name in (NOTES, ORDERS)]
+            wanted = [OffsetFetchRequestTopics(name=NOTES, partition_indexes=[0])]
             request = OffsetFetchRequest(groups=[OffsetFetchRequestGroup(group_id=_GROUP, topics=wanted)])
             answer = await self._coordinator.ask(request, OffsetFetchResponse, 8)
             if answer is None or error_of(answer):
                 return
             self._position = answer.groups[0].topics[0].partitions[0].committed_offset
-            start = await _orders_end_offset(self._links)
         self._position += 1
         if await self._commit(self._id, self._epoch, self._position):
             assert not (stood_still and world.stands_still), f"{self._id} reads in a pause"
             assert self._position >= moves * _MOVE_DISTANCE, (
                 f"{self._id} reads offset {self._position} after move {moves}"
             )
-            if start and end_in_pause is not None and world.simulation.now < world.resumed_at + RESET_SECONDS:
-                # A lookup by time passes over the one record that may have been in flight when the pause began.
-                assert start[0] <= end_in_pause + 1, f"{self._id} skips from offset {end_in_pause} to {start[0]}"
-                world.done["reset after a pause"] += 1
             world.reads += 1
 
     async def _commit(self, member_id: str, epoch: int, offset: int) -> bool:
@@ -288,7 +254,7 @@ class _ConsumerProtocolMember(_StaleCommitMember):
             member_id=self._id,
             member_epoch=self._epoch,
             rebalance_timeout_ms=_SESSION_MS,
-            subscribed_topic_names=[NOTES, ORDERS],
+            subscribed_topic_names=[NOTES],
             topic_partitions=self._partitions if self._epoch else [],
         )
         answer = await self._coordinator.ask(request, ConsumerGroupHeartbeatResponse, 1)

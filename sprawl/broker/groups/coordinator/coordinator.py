@@ -6,14 +6,13 @@ Requests and responses are independent of wire versions, and errors are raised a
 from __future__ import annotations
 
 import logging
-from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence, Set
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Set
 from dataclasses import dataclass, replace
 from itertools import chain
 from typing import Final
 from uuid import UUID
 
 from sprawl.base.config.delays import PROGRESS_GROUP
-from sprawl.base.contract.pauses import ResettingClient
 from sprawl.base.security.reserved_names import check_group_for_applications, check_offsets_may_change
 from sprawl.broker.coordinators.led_partitions import LedPartitions
 from sprawl.broker.groups.classic.classic import ClassicGroup
@@ -74,8 +73,6 @@ class GroupCoordinator:
         """Handlers record joins and leaves here, because only they know the connections."""
         self.before_first_member: Callable[[str], Awaitable[None]] | None = None
         """A hook that runs before the first member joins an empty group. None in clusters without links."""
-        self.before_reset: Callable[[str, ResettingClient, Sequence[tuple[str, int]]], Awaitable[None]] | None = None
-        """A hook that runs before an OffsetFetch response reports partitions as uncommitted."""
 
     async def _run_first_member_hook(self, group_id: str) -> None:
         """Runs the `before_first_member` hook if the group has no members. Raises `ApiError`."""

@@ -1,8 +1,10 @@
 """Stores the pauses of the groups in one `__consumer_offsets` partition, and applies them to the groups.
 
 This is the asyncio shell around `pauses.py`. Each paused group has its own task, so a pause continues if the request
-that started it is cancelled. The task also holds the group's start offsets (`start_offsets.py`), and outlives the pause
-until it has released them.
+that started it is cancelled.
+
+A member's position in a partition without a commit exists only in its client, which discards it on revocation, and
+would skip to the log end with `auto.offset.reset=latest`. A paused group therefore has a commit in each partition.
 """
 
 from __future__ import annotations
@@ -10,32 +12,27 @@ from __future__ import annotations
 import asyncio
 import logging
 from asyncio.tasks import sleep
-from collections.abc import Awaitable, Callable, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from functools import partial
 from typing import Final
 from uuid import UUID
 
-from sprawl.base.contract.client_facts import LONGEST_NAME
 from sprawl.base.contract.fields import with_fields
 from sprawl.base.contract.pauses import GroupPause, PauseOptions, PauseStatus
 from sprawl.base.runtime import Clock
-from sprawl.base.runtime.cooperative import cooperatively
-from sprawl.broker.groups.classic.classic import ClassicGroup
 from sprawl.broker.groups.coordinator.pauses import has_resumed, holders, unpausable_reason
-from sprawl.broker.groups.coordinator.shard import AnyGroup, Shard
-from sprawl.broker.groups.coordinator.start_offsets import GroupStartOffsets, ResetTimers
-from sprawl.broker.groups.member_starts import STARTS_PER_WRITE
-from sprawl.broker.groups.records import GroupsRecord, PauseRecord, StoredPause
-from sprawl.broker.groups.saved_offsets import SaveReason
+from sprawl.broker.groups.coordinator.shard import AnyGroup, Shard, topics_of
+from sprawl.broker.groups.offsets import CommittedOffset, TopicNamePartition
+from sprawl.broker.groups.records import GroupsRecord, OffsetRecord, PauseRecord, StoredPause
+from sprawl.broker.groups.saved_offsets import NO_OFFSET, SaveReason
 from sprawl.cluster.metadata.deleted_topics import is_live_or_kept
-from sprawl.cluster.metadata.image import MetadataImage, TopicIdPartition
+from sprawl.cluster.metadata.image import MetadataImage, TopicIdPartition, TopicImage
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 log: Final = logging.getLogger("sprawl.groups.pause_shell")
 
 _POLL_SECONDS: Final = 1.0
-_MAX_GROUP_ID_LENGTH: Final = 2000
-"""The ID must fit into an entry of `cluster/metadata/latest_limits.py`, as JSON."""
+_OFFSETS_PER_WRITE: Final = 250
 
 
 class GroupPauseShell:
@@ -95,12 +92,6 @@ class GroupPauseShell:
         """Pauses a group, and returns True if its stored pause changed. Raises `ApiError`."""
 
         def decide(stored: StoredPause | None) -> StoredPause | None:
-            if len(group_id) > _MAX_GROUP_ID_LENGTH:
-                message = (
-                    f"a group with an ID longer than {_MAX_GROUP_ID_LENGTH} characters cannot be paused: stop the "
-                    "consumers instead"
-                )
-                raise ApiError(ErrorCode.INVALID_REQUEST, message)
             if reason := unpausable_reason(self._group(group_id)):
                 raise ApiError(ErrorCode.INVALID_REQUEST, f"group {group_id} cannot be paused: {reason}")
             if stored is not None and stored.is_paused and options.move_id:
@@ -126,6 +117,7 @@ class GroupPauseShell:
         def decide(stored: StoredPause | None) -> StoredPause | None:
             if stored is None or not stored.is_paused or move_id not in ("", stored.move_id):
                 return stored
+            self._check_resumable(group_id)
             return with_fields(stored, resumed_ms=self._clock.agreed_ms())
 
         return await self._change(group_id, decide)
@@ -148,47 +140,57 @@ class GroupPauseShell:
         await self._write(generate)
         return bool(records)
 
-    # Start offsets
+    # Partitions without a commit
 
-    def starts(self, group_id: str) -> GroupStartOffsets:
-        return GroupStartOffsets(self._shard, group_id, self._image())
+    async def commit_missing(self, group_id: str, offsets: Mapping[TopicIdPartition, int]) -> None:
+        """Commits these offsets in the partitions that still have no commit. Raises `ApiError`."""
 
-    def reading_clients(self, group_id: str) -> set[str]:
-        """Returns the client IDs of the members that may have partitions."""
-        group = self._shard.committing_group(group_id)
-        if group is None:
-            return set()
-        if self._shard.is_paused(group_id):
-            return {holder.client_id[:LONGEST_NAME] for holder in holders(group)}
-        members = group.members if isinstance(group, ClassicGroup) else group.members.values()
-        return {member.client_id[:LONGEST_NAME] for member in members}
+        def generate(batch: list[TopicIdPartition]) -> Iterator[OffsetRecord]:
+            for topic, index in self._uncommitted(group_id, batch):
+                start = CommittedOffset(offsets[topic.id, index], -1, "", self._clock.agreed_ms(), topic_id=topic.id)
+                yield OffsetRecord(group_id, topic.name, index, start)
 
-    async def hold_starts(self, group_id: str, partitions: Iterable[TopicIdPartition]) -> None:
-        """Holds the start offsets of a group, if it is paused or resuming. Raises `ApiError`."""
+        partitions = list(offsets)
+        for first in range(0, len(partitions), _OFFSETS_PER_WRITE):
+            await self._write(partial(generate, partitions[first : first + _OFFSETS_PER_WRITE]))
 
-        def generate(batch: list[TopicIdPartition]) -> Iterator[GroupsRecord]:
-            return self.starts(group_id).holds(batch, self._image_at_pause.get(group_id, self._image()))
+    def _uncommitted(self, group_id: str, partitions: Iterable[TopicIdPartition]) -> Iterator[tuple[TopicImage, int]]:
+        topics, offsets = self._image().topics_by_id, self._shard.offsets(group_id)
+        pending = self._shard.pending_offsets(group_id)
+        for topic_id, index in partitions:
+            topic = topics.get(topic_id)
+            if (
+                topic is not None
+                and offsets.get(topic.name, index, topic_id) is None
+                and TopicNamePartition(topic.name, index) not in pending
+            ):
+                yield topic, index
 
-        if group_id in self._shard.pauses:
-            starts = self.starts(group_id)
-            unheld = {partition: None async for partition in cooperatively(partitions) if starts.needs_hold(partition)}
-            await self._write_in_batches(generate, list(unheld))
+    async def _start_new_topics(self, group_id: str) -> None:
+        """Commits offset 0 in the subscribed topics that were created during the pause. Raises `ApiError`."""
+        group, topics = self._shard.committing_group(group_id), self._image().topics
+        subscribed = (topics[name] for name in (() if group is None else sorted(topics_of(group))) if name in topics)
+        partitions = (
+            (topic.id, partition.index)
+            for topic in subscribed
+            if self.is_created_in_pause(group_id, topic.id)
+            for partition in topic.partitions
+        )
+        starts = {(topic.id, index): 0 for topic, index in self._uncommitted(group_id, partitions)}
+        await self.commit_missing(group_id, starts)
 
-    async def _release_starts(self, group_id: str, timers: ResetTimers) -> None:
-        starts, now = self.starts(group_id), self._clock.monotonic()
-        due = [
-            partition
-            async for partition in cooperatively(starts.partitions(SaveReason.PAUSED_START))
-            if starts.is_obsolete(partition)
-            or timers.has_expired(partition, now, can_reset=starts.can_reset(partition))
-        ]
-        await self._write_in_batches(lambda batch: self.starts(group_id).releases(batch), due)
-
-    async def _write_in_batches(
-        self, generate: Callable[[list[TopicIdPartition]], Iterable[GroupsRecord]], partitions: list[TopicIdPartition]
-    ) -> None:
-        for first in range(0, len(partitions), STARTS_PER_WRITE):
-            await self._write(partial(generate, partitions[first : first + STARTS_PER_WRITE]))
+    def _check_resumable(self, group_id: str) -> None:
+        """Rejects a resume while a position is only a `PAUSED_START`, which is wrong for `earliest` as a commit."""
+        saved = self._shard.saved(group_id, SaveReason.PAUSED_START)
+        starts = {(place.topic_id, place.partition): start.offset for place, start in saved.items()}
+        for topic, index in self._uncommitted(group_id, starts):
+            offset = starts[topic.id, index]
+            started = "" if offset == NO_OFFSET else f", where its consumer started when the log ended at {offset}"
+            raise ApiError(
+                ErrorCode.INVALID_REQUEST,
+                f"group {group_id} could skip records, because it has no committed offset in {topic.name}-{index}"
+                f"{started}: set one with `group seek --topic {topic.name}:{index} --live`, and resume again",
+            )
 
     # Written records
 
@@ -199,7 +201,7 @@ class GroupPauseShell:
             self._restart_task(record.group_id)
 
     def loaded(self) -> None:
-        for group_id in dict.fromkeys([*self._shard.pauses, *self._shard.groups_with_saved(SaveReason.PAUSED_START)]):
+        for group_id in self._shard.pauses:
             self._restart_task(group_id)
 
     def _restart_task(self, group_id: str) -> None:
@@ -208,11 +210,9 @@ class GroupPauseShell:
             task.cancel()
         if group_id in self._shard.pauses:
             self._image_at_pause.setdefault(group_id, self._image())
-            work = self._run(group_id)
+            self._tasks[group_id] = asyncio.create_task(self._run(group_id), name=f"group {group_id}: pause")
         else:
             self._image_at_pause.pop(group_id, None)
-            work = self._run_after_pause(group_id)
-        self._tasks[group_id] = asyncio.create_task(work, name=f"group {group_id}: pause")
 
     async def _run(self, group_id: str) -> None:
         """Rebalances the group once, and writes the next state when that is due."""
@@ -223,21 +223,11 @@ class GroupPauseShell:
                 if not has_rebalanced and group_id in self._shard.groups:
                     await self._rebalance(group_id, reason)
                 has_rebalanced = True
-                await self.hold_starts(group_id, self.starts(group_id).partitions_to_hold())
+                await self._start_new_topics(group_id)
                 await self._end_state_if_due(group_id)
             except ApiError as error:
                 log.warning("group %s: %s, but this cannot be applied yet; retrying: %s", group_id, reason, error)
             await sleep(_POLL_SECONDS)
-
-    async def _run_after_pause(self, group_id: str) -> None:
-        timers = ResetTimers()
-        while self._shard.saved_partitions(group_id, SaveReason.PAUSED_START):
-            try:
-                await self._release_starts(group_id, timers)
-            except ApiError as error:
-                log.warning("group %s: cannot release its start offsets, retrying: %s", group_id, error)
-            await sleep(_POLL_SECONDS)
-        del self._tasks[group_id]
 
     async def _end_state_if_due(self, group_id: str) -> None:
         """Advances the pause state when it is due.
@@ -254,4 +244,6 @@ class GroupPauseShell:
             is_due = group is None or has_resumed(group) or now_ms >= stored.resumed_ms + self._retention_ms
             next_state = None
         if is_due:
+            if next_state is not None:
+                self._check_resumable(group_id)
             await self._change(group_id, lambda current: next_state if current == stored else current)

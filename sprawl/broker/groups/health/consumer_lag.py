@@ -286,11 +286,11 @@ class ConsumerLag:
         """Returns high watermarks. Omits partitions whose leader did not respond."""
         return await self._offsets(keys, LATEST)
 
-    async def stable_ends(self, keys: Iterable[PartitionKey]) -> dict[PartitionKey, int]:
-        """Returns last stable offsets. Omits partitions whose leader did not respond."""
-        return await self._offsets(keys, LATEST, stable=True)
+    async def starts(self, keys: Iterable[PartitionKey]) -> dict[PartitionKey, int]:
+        """Returns log start offsets. Omits partitions whose leader did not respond."""
+        return await self._offsets(keys, EARLIEST)
 
-    async def _offsets(self, keys: Iterable[PartitionKey], at: int, *, stable: bool = False) -> dict[PartitionKey, int]:
+    async def _offsets(self, keys: Iterable[PartitionKey], at: int) -> dict[PartitionKey, int]:
         """Returns log start or end offsets. Omits partitions whose leader did not respond."""
         offsets: dict[PartitionKey, int] = {}
         remote: dict[PartitionKey, Leader] = {}
@@ -299,11 +299,10 @@ class ConsumerLag:
             partition = self._find(topic, index)
             known = topics.get(topic)
             if partition is not None and partition.leading:
-                end = partition.last_stable_offset if stable else partition.high_watermark
-                offsets[(topic, index)] = partition.log.log_start_offset if at == EARLIEST else end
+                offsets[(topic, index)] = partition.log.log_start_offset if at == EARLIEST else partition.high_watermark
             elif known is not None and 0 <= index < len(known.partitions):
                 remote[topic, index] = Leader(known.partitions[index].leader)
-        answers = await offsets_of(self._cluster, remote, at, committed=stable, unless=(ApiError, ClientError))
+        answers = await offsets_of(self._cluster, remote, at, committed=False, unless=(ApiError, ClientError))
         offsets.update(
             (position, answer.offset)
             for position, answer in answers.items()

@@ -2,7 +2,6 @@
 
 import pytest
 
-from sprawl.base.contract.pauses import PauseOptions
 from sprawl.broker.groups.offsets import CommittedOffset, TopicNamePartition
 from sprawl_protocol.errors import ApiError, ErrorCode
 from tests.api_errors import raises_code
@@ -39,17 +38,6 @@ async def test_member_removal_reports_an_unknown_member_and_a_failed_write(proto
         it.log.refuses = [ApiError(ErrorCode.NOT_ENOUGH_REPLICAS, "one left")]
         with raises_code(ErrorCode.COORDINATOR_NOT_AVAILABLE):
             await it.coordinator.rebalance(GROUP, member.member_id)
-
-
-@on_virtual_time
-async def test_group_with_an_oversized_id_cannot_be_paused():
-    group_id = "g" * 2001
-    async with Coordinating() as it:
-        await it.join(group_id=group_id)
-        pauses = it.coordinator.shard_of(group_id).pauses
-        with raises_code(ErrorCode.INVALID_REQUEST, "2000"):
-            await pauses.pause(group_id, "User:ada", PauseOptions())
-        assert pauses.of(group_id) is None
 
 
 @on_virtual_time

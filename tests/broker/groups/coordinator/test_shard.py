@@ -53,7 +53,7 @@ def test_shard_snapshot_round_trips() -> None:
     records = [GroupRecord("g", EMPTY), *(offset("g", number, number) for number in range(50)), offset("s", 0, 7)]
     shard = shard_of(*records)
     again = Shard(DEFAULTS)
-    for chunk in shard.snapshot(pack_starts=True):
+    for chunk in shard.snapshot():
         for key, value in chunk:
             again.replay(key, value)
     list(again.loaded(NOW))
@@ -64,7 +64,7 @@ def test_shard_snapshot_round_trips() -> None:
 
 def test_offsets_deleted_during_snapshot_are_not_restored() -> None:
     shard = shard_of(*(offset("g", number, number) for number in range(12_000)))
-    chunks = shard.snapshot(pack_starts=True)
+    chunks = shard.snapshot()
     first = SnapshotChunks(chunks).take()
     for number in range(12_000):
         shard.apply(offset("g", number, None), NOW)
@@ -77,7 +77,7 @@ def test_snapshot_stays_consistent_if_the_group_changes_between_chunks() -> None
     for number in range(300):
         written += [MemberRecord("g", f"m{number}", MemberDetails()), CurrentRecord("g", f"m{number}", at_epoch(1))]
     shard = shard_of(*written)
-    chunks = shard.snapshot(pack_starts=True)
+    chunks = shard.snapshot()
     first = SnapshotChunks(chunks).take()
     draft = shard.groups["g"].draft()
     changes = [
@@ -116,7 +116,7 @@ def test_a_deleted_group_that_has_members_again_is_not_in_a_snapshot() -> None:
     shard.groups["g"].join(Ticket(1), request, NOW)
     assert shard.deleted("g", NOW) is None
     assert "g" in shard.groups
-    assert list(shard.snapshot(pack_starts=True)) == []
+    assert list(shard.snapshot()) == []
 
 
 def test_an_empty_group_expires_only_with_its_last_offset_and_without_pending_members() -> None:

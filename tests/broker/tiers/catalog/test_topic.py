@@ -15,8 +15,7 @@ from sprawl.broker.handlers.log_offsets import LogOffsetHandlers
 from sprawl.broker.internal_topics.common_topic import TopicDependencies
 from sprawl.broker.tiers.catalog.catalogs import Catalogs
 from sprawl.broker.tiers.catalog.topic import TierTopic
-from sprawl.cluster.metadata.image import TIER_TOPIC, MetadataImage, TopicImage
-from sprawl.cluster.metadata.latest_limits import LatestLimits
+from sprawl.cluster.metadata.image import TIER_TOPIC, TopicImage
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
     FetchableTopicResponse,
@@ -49,7 +48,6 @@ async def test_topic_is_not_read_to_its_end_before_new_leader_knows_high_waterma
         offsets = LogOffsetHandlers(
             cast(Any, SimpleNamespace(find_once_open=AsyncMock(return_value=led))),
             AllowAll(),
-            LatestLimits(lambda: MetadataImage("")),
         )
 
         async def serve(request: Any) -> Any:
