@@ -65,6 +65,8 @@ class Examined:
     records: int = 0
     bytes: int = 0
     newest_ms: int = -1
+    oldest_ms: int | None = None
+    """The lowest of the batches' maximum timestamps, by which retention judges them."""
     aborted: int = 0
     """Records of aborted transactions."""
     undecided: int = 0
@@ -97,6 +99,8 @@ def examine(partition: KafkaPartition, read: Callable[[int], None] = lambda _: N
                 open_.setdefault(header.producer_id, []).append((header.base_offset, header.record_count))
             found.records += header.record_count
             found.newest_ms = max(found.newest_ms, header.max_timestamp)
+            if header.max_timestamp >= 0 and (found.oldest_ms is None or header.max_timestamp < found.oldest_ms):
+                found.oldest_ms = header.max_timestamp
         found.end = max(found.end, int(partition.segments[-1].stem))
         if found.end < (partition.high_watermark or 0):
             found.damage = (

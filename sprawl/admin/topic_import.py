@@ -16,6 +16,7 @@ from typing import Final
 
 from sprawl.admin.kafka_logs import Examined, KafkaLogError, KafkaPartition, batches, examine, scan_directories
 from sprawl.admin.operations.cluster_queries import ClusterQueries
+from sprawl.admin.operations.configs import topic_config_of
 from sprawl.admin.operations.errors import CONFLICT, NOT_FOUND, ClusterRefusedError, must_succeed
 from sprawl.admin.operations.groups.groups import committed
 from sprawl.admin.operations.groups.seeking import seek
@@ -23,9 +24,11 @@ from sprawl.admin.operations.offsets import EARLIEST, LATEST, Partition, Retryin
 from sprawl.admin.operations.topics.topics import create_topic, trim
 from sprawl.admin.session import Session
 from sprawl.base.client.topic_client import Leader, TopicClient, fetch_of
+from sprawl.base.config.topics import TopicConfig
 from sprawl.base.contract.local_commands import ImportedPartition
 from sprawl.base.contract.topics import NewTopic
 from sprawl.broker.groups.records import TOPIC, OffsetRecord, decode
+from sprawl.cluster.metadata.own_settings import OwnTopicSettings
 from sprawl_protocol.errors import ErrorCode, ProtocolError
 from sprawl_protocol.produced import IMPORT
 from sprawl_protocol.records import BatchHeader, headers, read_header, records_of
@@ -48,6 +51,8 @@ _FOR_A_MOMENT: Final = frozenset(
 )
 LEFT_OUT: Final = "left out"
 """State of partitions whose topic has records of its own."""
+_KEEPING_ALL: Final = {"cleanup.policy": "delete", "retention.ms": "-1", "retention.bytes": "-1"}
+"""Settings of a new topic, unless the request has others. The source's settings are not in its log directories."""
 ShimOutput = Callable[[int], None]
 
 
@@ -102,15 +107,22 @@ async def imported(
     for each in sources:
         by_topic.setdefault(request.to or each.kafka.topic, []).append(each)
     rows, works = [], []
+    new_topics: list[NewTopic] = []
     for topic, sources_of_topic in by_topic.items():
         try:
-            works.append((topic, await _checked(session, topic, sources_of_topic, request, execute=execute)))
+            ends, new_topic = await _checked(session, topic, sources_of_topic, request)
         except ClusterRefusedError as refusal:
             if not request.skip_existing or refusal.exit_code != CONFLICT:
                 raise
             for source in sources_of_topic:
                 rows.append(_row(topic, source, 0, execute=False))
                 rows[-1].state = LEFT_OUT
+        else:
+            works.append((topic, ends))
+            new_topics += [] if new_topic is None else [new_topic]
+
+    for new_topic in new_topics if execute else ():
+        await create_topic(session, new_topic)
     for topic, some in works:
         for source, at in some:
             if execute:
@@ -120,9 +132,9 @@ async def imported(
 
 
 async def _checked(
-    session: Session, topic: str, sources: list[Source], request: ImportRequest, *, execute: bool
-) -> list[tuple[Source, int]]:
-    """Returns the present log end of each partition. Creates the topic if it is missing and `execute` is set."""
+    session: Session, topic: str, sources: list[Source], request: ImportRequest
+) -> tuple[list[tuple[Source, int]], NewTopic | None]:
+    """Returns the present log end of each partition, and the topic to create if it is missing. Changes nothing."""
     try:
         leaders = await leaders_of(session, [topic])
     except ClusterRefusedError as refusal:
@@ -133,17 +145,53 @@ async def _checked(
         if count <= last:
             told = f"partition {last} needs a topic with more than {count} partitions"
             raise ClusterRefusedError(told, CONFLICT) from None
-        if execute:
-            await create_topic(session, NewTopic(topic, count, request.replicas, request.settings))
-        return [(source, 0) for source in sources]
+        settings = _KEEPING_ALL | request.settings
+        for source in sources:
+            _check_log_start(topic, source, OwnTopicSettings.described(settings).in_force(None))
+        return [(source, 0) for source in sources], NewTopic(topic, count, request.replicas, settings)
     missing = [source.index for source in sources if (topic, source.index) not in leaders]
     if missing:
         raise ClusterRefusedError(
             f"{topic} has {len(leaders)} partitions, so partition {missing[0]} does not exist", CONFLICT
         )
-    return [
+    ends = [
         (source, await session.with_retries(partial(_begun, session, topic, source, request))) for source in sources
     ]
+    if unfinished := [source for source, end in ends if end < source.found.end]:
+        config = await topic_config_of(session, topic)
+        for source in unfinished:
+            _check_log_start(topic, source, config)
+            _check_retention(topic, source, config, request.settings, session.now_ms())
+    return ends, None
+
+
+def _check_log_start(topic: str, source: Source, config: TopicConfig) -> None:
+    """Rejects a topic that forbids the DeleteRecords request which sets its log start. Raises `ClusterRefusedError`."""
+    if source.found.start > 0 and (not config.deletes or config.sprawl_delete_protection):
+        raise ClusterRefusedError(
+            f"{topic}-{source.index} must start at offset {source.found.start}, which the topic's settings forbid. "
+            "Nothing was imported. Until the import is complete, use cleanup.policy=compact,delete with "
+            "retention.ms=-1, and no delete protection"
+        )
+
+
+def _check_retention(
+    topic: str, source: Source, config: TopicConfig, requested: Mapping[str, str], now_ms: int
+) -> None:
+    """Rejects a retention that would delete imported records, unless the request repeats it.
+
+    Raises `ClusterRefusedError`.
+    """
+    oldest_ms = source.found.oldest_ms
+    needed = {"retention.ms": 0 if oldest_ms is None else now_ms - oldest_ms, "retention.bytes": source.found.bytes}
+    for name, amount in needed.items():
+        limit = config.value_of(name)
+        if config.deletes and 0 <= limit < amount and requested.get(name) != str(limit):
+            raise ClusterRefusedError(
+                f"{topic} has {name}={limit}, which would delete imported records of partition {source.index}. "
+                f"Nothing was imported. Run `sprawl-admin config alter topic {topic} --set {name}=-1`, or add "
+                f"`--set {name}={limit}` to let them expire"
+            )
 
 
 async def _begun(session: Session, topic: str, source: Source, request: ImportRequest) -> int:
@@ -200,20 +248,8 @@ class _Import:
             await self._send(chunk)
             self._sent(len(chunk))
         if self._source.found.start > 0:
-            await self._move_start(self._source.found.start)
-
-    async def _move_start(self, start: int) -> None:
-        topic, index = self._client.name, self._source.index
-        try:
+            topic, index, start = self._client.name, self._source.index, self._source.found.start
             await self._session.with_retries(partial(trim, self._session, topic, index, start, execute=True))
-        except ClusterRefusedError as refusal:
-            if refusal.code is not ErrorCode.POLICY_VIOLATION:
-                raise
-            raise ClusterRefusedError(
-                f"{topic}-{index} must start at offset {start}, but {refusal.reason}. Temporarily set "
-                "cleanup.policy=compact,delete and retention.ms=-1 on the topic, or disable its delete protection, "
-                "and repeat the import"
-            ) from None
 
     async def _send(self, chunk: bytes) -> None:
         part, client = (self._client.name, self._source.index), self._client

@@ -182,8 +182,8 @@ MINIMA = {
     ),
     "import": Minimum(
         "import.md",
-        "`WRITE` on the topic and `ALTER` on the cluster. A new topic also requires `CREATE`, and a log that starts "
-        "above offset 0 requires `DELETE`",
+        "`WRITE` on the topic and `ALTER` on the cluster. A new topic also requires `CREATE`, an existing one "
+        "`DESCRIBE_CONFIGS`, and a log that starts above offset 0 requires `DELETE`",
         ("write,create,delete --topic {name}", "alter --cluster"),
         ("topic import --kafka-log-dir {log_dir} --yes",),
         (),

@@ -128,12 +128,41 @@ def test_a_compacted_topic_gets_its_start_by_the_advice(cluster: Cluster, tmp_pa
     words = ["--kafka-log-dir", str(kafka(tmp_path / "keyed-0", s100=batch(100, "a"))), "--yes"]
     refused = ask(cluster, *words, "--set", "cleanup.policy=compact")
     assert refused.exit_code == REFUSED and "cleanup.policy=compact,delete" in refused.output
-    advice = ["--set", "cleanup.policy=compact,delete", "--set", "retention.ms=-1"]
-    alter = ["config", "alter", "topic", "keyed", *advice, "--bootstrap-server", cluster.bootstrap_servers]
-    altered = CliRunner().invoke(cli.app, alter)
-    assert altered.exit_code == 0, altered.output
-    rows(ask(cluster, *words))
+    assert "keyed" not in Producer({"bootstrap.servers": cluster.bootstrap_servers}).list_topics(timeout=60).topics
+    rows(ask(cluster, *words, "--set", "cleanup.policy=compact,delete"))
     assert (ends(cluster, "keyed"), read(cluster, "keyed")) == ((100, 101), [(100, "a")])
+
+
+def admin(cluster: Cluster, *words: str) -> str:
+    result = CliRunner().invoke(cli.app, [*words, "--bootstrap-server", cluster.bootstrap_servers])
+    assert result.exit_code == 0, result.output
+    return result.stdout
+
+
+def test_new_topic_keeps_all_records_unless_the_import_sets_a_limit(cluster: Cluster, tmp_path: Path) -> None:
+    words = ["--kafka-log-dir", str(kafka(tmp_path / "ledger-0", s0=batch(0, "a"))), "--yes"]
+    rows(ask(cluster, *words, "--set", "retention.bytes=5000"))
+    described = json.loads(admin(cluster, "config", "describe", "topic", "ledger", "-o", "json"))
+    settings = {row["name"]: row["value"] for row in described}
+    assert settings.items() >= {"cleanup.policy": "delete", "retention.ms": "-1", "retention.bytes": "5000"}.items()
+
+
+@pytest.mark.parametrize("limit", ["retention.ms=604800000", "retention.bytes=10"])
+def test_existing_topic_is_rejected_if_its_retention_would_delete_the_records(
+    cluster: Cluster, tmp_path: Path, limit: str
+) -> None:
+    topic = limit.partition("=")[0].replace(".", "-")
+    admin(cluster, "topic", "create", topic, "--set", "retention.ms=-1")
+    admin(cluster, "config", "alter", "topic", topic, "--set", limit)
+    for name in (f"a-{topic}", topic):
+        kafka(tmp_path / f"{name}-0", s0=batch(0, "a"))
+    words = ["--kafka-log-dir", str(tmp_path), "--yes", "--skip-existing"]
+
+    rejected = ask(cluster, *words)
+    assert rejected.exit_code == REFUSED and limit in rejected.output
+    assert ends(cluster, topic) == (0, 0)
+    assert f"a-{topic}" not in admin(cluster, "topic", "list")
+    assert {row["state"] for row in rows(ask(cluster, *words, "--set", limit))} == {"imported"}
 
 
 def test_what_was_aborted_or_left_open_is_not_seen(cluster: Cluster, tmp_path: Path) -> None:

@@ -71,7 +71,12 @@ def topic_import(
     ] = -1,
     settings: Annotated[
         list[str] | None,
-        Option("--set", "-s", help="Setting of a new topic; may be repeated.", metavar="KEY=VALUE"),
+        Option(
+            "--set",
+            "-s",
+            help="Setting of a new topic, which otherwise keeps all records; may be repeated.",
+            metavar="KEY=VALUE",
+        ),
     ] = None,
     accept_loss: Annotated[bool, Option("--accept-loss", help="Import damaged logs up to the damage.")] = False,
     skip_existing: Annotated[
@@ -88,7 +93,7 @@ def topic_import(
 
     The command verifies all records first. To resume an interrupted import, run it again.
 
-    Example: `sprawl-admin topic import --kafka-log-dir /var/lib/kafka/orders-0 --set retention.ms=-1 --yes`
+    Example: `sprawl-admin topic import --kafka-log-dir /var/lib/kafka/orders-0 --yes`
     """
     if yes and dry_run:
         fail("--dry-run and --yes cannot be combined.", USAGE)

@@ -42,12 +42,6 @@ if TYPE_CHECKING:
 app = CommandSet()
 
 _SETTING: Final = "sprawl.tier.url"
-_KEEPING_ALL: Final = {
-    "cleanup.policy": "delete",
-    "retention.ms": "-1",
-    "retention.bytes": "-1",
-    "max.message.bytes": str(2**31 - 1),
-}
 _CHANGE_SECONDS: Final = 90.0
 _SecondRegion = Annotated[
     bool, Option("--second-region", help="Apply the change to the second region's bucket (sprawl.tier.replica.url).")
@@ -290,7 +284,7 @@ def tier_undelete(
             name,
             count,
             replicas=-1,
-            settings=_KEEPING_ALL,
+            settings={"max.message.bytes": str(2**31 - 1)},
             accept_loss=False,
             needs_all=True,
             step_after_conflict="specify a new topic name with --as",
