@@ -19,6 +19,7 @@ VERSIONS = {
     "1b0a9b9": "0.7.0",
     "143da06": "0.8.0",
     "958c971": "0.9.0",
+    "38e04df": "0.10.0",
 }
 RELEASED = ("f347bed", "ccb1db8", "aab9c99", "f82b4e6", *VERSIONS)
 
