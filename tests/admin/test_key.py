@@ -116,4 +116,15 @@ def test_a_query_without_a_partition_warns_first_and_ends_with_8(monkeypatch: py
     monkeypatch.setattr("sprawl.features.sql.commands.ask", lambda *_, **__: answer)
     done = CliRunner().invoke(cli.app, ["sql", "FROM orders", "--http", "127.0.0.1:23999", "-o", "csv"])
     warning = "Warning: orders: only 2 records; partitions 1 are missing, because their leaders do not respond."
-    assert (done.exit_code, done.output) == (PARTIAL, f"{warning}\nn\n2\n")
+    assert (done.exit_code, done.output) == (PARTIAL, f"{warning}\nn,_coverage\n2,partial\n")
+
+
+@pytest.mark.parametrize("output", ["table", "json", "yaml", "csv"])
+def test_sample_is_labeled_on_standard_output(output: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    report = QueriedTopic("orders", records=2, left_out=5, allows_sample=True)
+    answer = SqlResult([SqlColumn("n", "BIGINT")], False, [sql_topic(report)], [report.summary()], 1, [[2]])
+    monkeypatch.setattr("sprawl.features.sql.commands.ask", lambda *_, **__: answer)
+    command = ["sql", "FROM orders", "--http", "127.0.0.1:23999", "-o", output]
+    done = CliRunner().invoke(cli.app, [*command, "--records", "2"])
+    assert (done.exit_code, "sample" in done.stdout) == (0, True)
+    assert CliRunner().invoke(cli.app, command).exit_code == PARTIAL, "a broker of 0.10.0 samples unasked"

@@ -197,7 +197,7 @@ class SourceChangeTrial:
         return all(count > 30 for count in counts)
 
     def _query(self, query: str) -> Any:
-        return call(self._cluster.nodes[0].http_port, "POST", "/v1/sql", {"query": query})
+        return call(self._cluster.nodes[0].http_port, "POST", "/v1/sql", {"query": query, "partial": True})
 
     def _check(self, table: str, change: SourceChange, format_name: str) -> bool:
         topic = f"{format_name}.changes.{table}"

@@ -163,7 +163,7 @@ class CdcTrial:
 
     def _query(self, query: str) -> Sequence[Any]:
         """Returns the rows. A partial result gets its warning as a further row, so that it counts as a difference."""
-        result = call(self._cluster.nodes[0].http_port, "POST", "/v1/sql", {"query": query})
+        result = call(self._cluster.nodes[0].http_port, "POST", "/v1/sql", {"query": query, "partial": True})
         is_partial = any(topic.get("partial") for topic in result["topics"])
         return [*result["rows"], result["notes"]] if is_partial else list(result["rows"])
 

@@ -321,7 +321,7 @@ def answered(kind: ComparedKind, http: str, sums: Sequence[bool]) -> list[Any]:
 
 
 def rows_of(query: str, http: str) -> list[list[Any]]:
-    command = [_ADMIN, "sql", query, "--http", http, "--output", "json", "--timeout", "120"]
+    command = [_ADMIN, "sql", query, "--http", http, "--output", "json", "--timeout", "120", "--rows", "100000"]
     done = subprocess.run(command, capture_output=True, text=True)
     if done.returncode:
         raise SystemExit(f"{done.stderr}\n{query}")

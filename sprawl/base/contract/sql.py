@@ -11,17 +11,15 @@ from sprawl.base.contract.fields import Omittable, Spec
 from sprawl.base.contract.topics import RestField
 
 
-class SqlRequest(Struct):
+class SqlRequest(Struct, omit_defaults=True):
     query: Annotated[str, "A query in DuckDB's SQL. Topics are its tables.", Spec(1, 100_000, is_long=True)]
-    rows: Annotated[int, "Maximum number of rows. Default: 10000.", Spec(1, 100_000)] = 10_000
+    rows: Annotated[int, "Maximum number of rows. A larger result fails. Default: 10000.", Spec(1, 100_000)] = 10_000
     records: Annotated[
         Omittable[int],
-        (
-            "Maximum number of records to read from each topic's log, newest first. The default is 1000000, or "
-            "unlimited for `latest()`."
-        ),
+        "Query a sample: at most this many of the newest records in each topic's log. Default: all records.",
         Spec(1, 100_000_000),
     ] = UNSET
+    partial: Annotated[bool, "Return a result that lacks records, values or rows, instead of an error."] = False
 
 
 class SqlColumn(Struct):
@@ -46,9 +44,8 @@ class SqlTopic(Struct, kw_only=True):
     may_be_outdated: Annotated[
         bool, "True if `latest()` may return an outdated value, because a newer record is unreadable."
     ] = False
-    partial: Annotated[bool, "True if partitions are missing, or `latest()` may differ from the current records."] = (
-        False
-    )
+    partial: Annotated[bool, "True if records or values are missing. Only if the request has `partial`."] = False
+    sample: Annotated[bool, "True if older records were left out, because the request has `records`."] = False
     without_fields: Annotated[int, "Number of records whose values have no fields. All their columns are null."] = 0
     warnings: Annotated[Sequence[str], "All reasons why the result may not cover all records."] = ()
     rest: Annotated[
@@ -58,7 +55,7 @@ class SqlTopic(Struct, kw_only=True):
 
 class SqlResult(Struct):
     columns: list[SqlColumn]
-    more_rows: Annotated[bool, "True if the query has further rows."]
+    more_rows: Annotated[bool, "True if the query has further rows. Only if the request has `partial`."]
     topics: list[SqlTopic]
     notes: Annotated[list[str], "Notes about the result, for display."]
     milliseconds: int

@@ -19,6 +19,8 @@ from sprawl.base.contract.sql import SqlRequest, SqlResult, SqlTopic
 
 _REQUEST_TIMEOUT_SECONDS: Final = 310.0
 """Longer than a node works on a query."""
+_COVERAGE: Final = "_coverage"
+"""The column that labels an incomplete result, also after it is redirected to a file."""
 
 app = CommandSet()
 
@@ -32,42 +34,48 @@ def sql(
         int | None,
         Option(
             "--records",
-            help="Read at most this many of the newest records.",
+            help="Query a sample: at most this many of the newest records of each topic.",
             metavar="NUMBER",
             min=1,
-            show_default="1000000, and all for latest()",
+            show_default="all records",
         ),
     ] = None,
+    partial: Annotated[
+        bool, Option("--partial", help="Print a result that lacks records, values or rows, and exit with code 8.")
+    ] = False,
     output: OutputOption = None,
 ) -> None:
     """Query topics with SQL. Topics are its tables, and the fields of their values are the columns.
 
     `kafka.timestamp`, `kafka.offset`, `kafka.partition`, `kafka.key` and `kafka.headers` have the rest of a record.
-    `latest(TOPIC)` has the newest record of each key. Exit code 8: partitions are missing from the result, or
-    `latest()` could not read or compare all records.
+    `latest(TOPIC)` has the newest record of each key. A query that cannot return its whole result fails. The rows of
+    a sample or a partial result have the additional column `_coverage`.
 
     Example: `sprawl-admin sql "SELECT customer.name, sum(amount) FROM orders GROUP BY 1"`
     """
-    answer = ask(
-        where, "POST", "/v1/sql", SqlRequest(query, rows, records or UNSET), _REQUEST_TIMEOUT_SECONDS, answer=SqlResult
-    )
+    request = SqlRequest(query, rows, records or UNSET, partial)
+    answer = ask(where, "POST", "/v1/sql", request, _REQUEST_TIMEOUT_SECONDS, answer=SqlResult)
     notes = list(zip(answer.notes, map(_has_warnings, answer.topics), strict=True))
     for note in (note for note, has_warnings in notes if has_warnings):
         click.echo(f"Warning: {visible(note)}", err=True)
     if answer.more_rows:
         click.echo(f"Only {len(answer.rows)} rows are shown: use --rows to show more.", err=True)
-    names = _distinct([column.name for column in answer.columns])
+
+    omits_older = any(topic.left_out for topic in answer.topics)
+    is_partial = answer.more_rows or (omits_older and not records) or any(topic.partial for topic in answer.topics)
+    label = ["partial"] if is_partial else ["sample"] if omits_older else []
+    names = _distinct([*(column.name for column in answer.columns), *(_COVERAGE for _ in label)])
     keeps_lists = chosen(output) in (Output.JSON, Output.YAML)
     show_rows(
         [
-            {name: value if keeps_lists else _cell(value) for name, value in zip(names, row, strict=True)}
+            {name: value if keeps_lists else _cell(value) for name, value in zip(names, row + label, strict=True)}
             for row in answer.rows
         ],
         output,
     )
     for note in (note for note, has_warnings in notes if not has_warnings and for_people(output)):
         click.echo(visible(note), err=True)
-    if any(topic.partial or topic.missing_partitions or topic.may_be_outdated for topic in answer.topics):
+    if is_partial:
         raise CommandExit(PARTIAL)
 
 

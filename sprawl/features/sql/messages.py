@@ -99,6 +99,8 @@ class RowFacts:
     """Times whose size suggests another unit than their column has, by field."""
     split: Sequence[tuple[str, str]] = ()
     """Pairs of columns that share the values of one field."""
+    incomplete_columns: Sequence[str] = ()
+    """Fields that the query uses, without the column that has the rest of their values."""
     left_out: int = 0
     """Rows of files that could not get the columns of newer records within the limits."""
     without_key: int = 0

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import time
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryFile, gettempdir
@@ -23,6 +23,7 @@ from sprawl.broker.reading.subjects import origins_of
 from sprawl.features.sql.locked_database import LockedDatabase
 from sprawl.features.sql.masked_records import MaskedRecords
 from sprawl.features.sql.messages import AddDeletes, MaskFacts, MaskTopic, OpenTopic, RowFacts, has_latest
+from sprawl.features.sql.named_fields import NamedFields
 from sprawl.features.sql.newest_records import (
     HIDDEN_KEYS,
     KeyVersions,
@@ -38,7 +39,7 @@ from sprawl.features.tables.converter.key_columns import key_columns
 from sprawl.features.tables.converter.key_scans import load_schema
 from sprawl.features.tables.converter.parquet_files import CollectedRows
 from sprawl.features.tables.converter.position_deletes import mark_deleted
-from sprawl.features.tables.converter.schema import split_fields, type_at, value_type
+from sprawl.features.tables.converter.schema import leaves, split_fields, type_at, value_type
 from sprawl.features.tables.table_columns import KAFKA, REST, TableSchema, has_renewed, readers_of
 from sprawl_protocol.primitives import Buffer
 from sprawl_protocol.records import Record
@@ -51,13 +52,14 @@ _MAX_REPORTED_FIELDS: Final = 100
 
 
 class OpenedTopic:
-    def __init__(self, opened: OpenTopic, file_bytes: int, database_bytes: int) -> None:
+    def __init__(self, opened: OpenTopic, query: str, file_bytes: int, database_bytes: int) -> None:
         """Prepares a topic for conversion to rows.
 
         `file_bytes` limits the memory for files that are rewritten with other columns, and `database_bytes` limits
         DuckDB's.
         """
         self._opened = opened
+        self._named = NamedFields(query)
         self._file_bytes = file_bytes
         self._collected = CollectedRows()
         self._converter = Converter(
@@ -192,18 +194,35 @@ class OpenedTopic:
         rows = self._collected.finish(schema)
         self._rows = _with_columns(rows, self._converter.kinds.with_null_fields(pa.struct(list(rows.schema))))
         doubts = list(self._converter.kinds.doubts(schema))
+        without_fields = self._count_unstructured_values(rows) if len(schema.columns) > 1 else 0
+        split = list(split_fields(value_type(schema))) if self._has_schemas(schema) else []
+        incomplete = self._incomplete_columns(schema, +rest, split, lacks_fields=without_fields > 0)
         return RowFacts(
             invalid=self._records - rows.num_rows + (0 if self._mask is None else self._mask.unreadable),
-            without_fields=self._count_unstructured_values(rows) if len(schema.columns) > 1 else 0,
+            without_fields=without_fields,
             has_hidden_fields=self._mask is not None and self._mask.has_hidden,
             has_unresolved_versions=self._mask is not None and len(self._mask.schemas) > 1,
             rest=dict((+rest).most_common(_MAX_REPORTED_FIELDS)),
             numbers_as_text={path: count for path, column, count in doubts if pa.types.is_string(column)},
             other_units={path: count for path, column, count in doubts if not pa.types.is_string(column)},
-            split=list(split_fields(value_type(schema))) if self._has_schemas(schema) else [],
+            split=split,
+            incomplete_columns=sorted(incomplete)[:_MAX_REPORTED_FIELDS],
             left_out=left_out,
             has_connect_types=self._has_unread_connect_types(schema),
         )
+
+    def _incomplete_columns(
+        self, schema: TableSchema, rest: Iterable[str], split: Iterable[tuple[str, str]], *, lacks_fields: bool
+    ) -> set[str]:
+        """Returns the fields that the query uses, if it ignores the other place where some of their values are."""
+        named = self._named
+        fields = {name for name, other in split if named.uses(name) and not named.uses(other)}
+        if not named.names(REST):
+            fields.update(filter(named.uses, rest))
+            if lacks_fields and not named.names(f"{KAFKA}.value"):
+                columns = {path[0] for path, _ in leaves(value_type(schema))}
+                fields.update(filter(named.uses, columns))
+        return fields
 
     def add_columns(self, sample: OpenedTopic) -> None:
         """Adds the fields that only other records of the topic have."""

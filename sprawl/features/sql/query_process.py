@@ -85,7 +85,7 @@ class QueryProcess:
             case OpenTopic():
                 if self._topics and not self._topics[-1].is_finished:
                     self._topics.pop().close()
-                self._topics.append(OpenedTopic(request, self._record_bytes, self._database_bytes))
+                self._topics.append(OpenedTopic(request, self._query, self._record_bytes, self._database_bytes))
                 self._is_sample = not request.names
             case AddFile(spills=True):
                 return Done() if self._topics[-1].spill_file(request.content) else FileSkipped()

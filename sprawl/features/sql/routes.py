@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from difflib import get_close_matches
 from importlib.util import find_spec
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from sprawl.admin.http.declarations import ApiCall, Caller, EncodedAnswer, HttpRoutes, LongRunning, route
 from sprawl.admin.http.problems import Problem
@@ -23,6 +23,9 @@ from sprawl.features.sql.topic_names import topic_named
 from sprawl.features.sql.topic_report import QueriedTopic
 from sprawl.node.services import Services
 
+if TYPE_CHECKING:
+    from sprawl.features.sql.service import QueryAnswer
+
 _QUOTA_SECONDS: Final = 10.0
 """Maximum time that a query waits for its user's quota."""
 
@@ -30,7 +33,7 @@ _QUOTA_SECONDS: Final = 10.0
 class SqlRoutes(HttpRoutes):
     @route("POST", "/v1/sql", problems=(422, 429, 501), long=LongRunning(slot=None))
     async def run_sql(self, call: ApiCall, body: SqlRequest) -> EncodedAnswer[SqlResult]:
-        """Run a query on topics. Changes nothing."""
+        """Run a query on topics. Changes nothing. A query that cannot return its whole result fails."""
         services = self._cluster.services
         if is_installing("sql"):
             raise Problem(503, why_unavailable("SQL", "sql"), Retry_After="5")
@@ -44,12 +47,14 @@ class SqlRoutes(HttpRoutes):
             quota = self._cluster.readers.quota(call.caller, _QUOTA_SECONDS)
             answer = await service.answer(call.caller, body.query, topics, body.rows, body.records or None, quota)
         except QuotaUsedUp as refusal:
-            refusal.message += ", and read fewer records: add a time condition, or lower the `records` limit"
+            refusal.message += ", and read fewer records: add a time condition, or request a sample with `records`"
             raise
         except QueryError as problem:
             raise Problem(422 if problem.is_limit else 400, str(problem)) from None
         except (RegistryError, StoreError) as problem:
             raise Problem(503, str(problem), Retry_After="1") from None
+        if not body.partial:
+            _require_complete(answer, body.rows)
         result = SqlResult(
             columns=[SqlColumn(name, kind) for name, kind in answer.rows.columns],
             more_rows=answer.rows.is_cut,
@@ -60,6 +65,22 @@ class SqlRoutes(HttpRoutes):
         )
         head, _, tail = EncodedAnswer.of(result).json.rpartition(b'"rows": []')  # the rows are JSON already
         return EncodedAnswer(b"".join((head, b'"rows": ', answer.rows.rows, tail)))
+
+
+def _require_complete(answer: QueryAnswer, max_rows: int) -> None:
+    """Raises `Problem` if a result lacks records, values or rows."""
+    causes = [report.failure() for report in answer.topics if report.is_partial]
+    if answer.rows.is_cut and answer.rows.count == max_rows:
+        causes.append(f"It has more than {max_rows:,} rows: add a LIMIT, or raise --rows (`rows` over HTTP).")
+    elif answer.rows.is_cut:
+        causes.append(f"Only {answer.rows.count:,} rows fit into a response: select fewer rows or columns.")
+    if not causes:
+        return
+    advice = "To accept a partial result, add --partial (`partial` over HTTP)."
+    detail = "\n".join(["The result would be incomplete.", *causes, advice])
+    if any(report.is_retriable for report in answer.topics):
+        raise Problem(503, detail, Retry_After="1")
+    raise Problem(422, detail)
 
 
 def sql_topic(report: QueriedTopic) -> SqlTopic:
@@ -75,6 +96,7 @@ def sql_topic(report: QueriedTopic) -> SqlTopic:
         invalid=report.rows.invalid,
         may_be_outdated=report.may_be_outdated,
         partial=report.is_partial,
+        sample=report.is_sample,
         without_fields=report.rows.without_fields,
         warnings=report.warnings(),
         rest=[RestField(name, count) for name, count in report.rows.rest.items()],

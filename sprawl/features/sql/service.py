@@ -36,7 +36,6 @@ _QUERY_SECONDS: Final = 30.0
 _KILL_GRACE_SECONDS: Final = 5.0
 """Seconds after which a process that ignores its time limit is killed."""
 _ANSWER_BYTES: Final = 16 * 1024 * 1024
-_DEFAULT_MAX_RECORDS: Final = 1_000_000
 _UNLIMITED: Final = 1 << 62
 _SAMPLE_RECORDS: Final = 100_000
 """Number of recent records that are sampled to find columns which the selected records lack."""
@@ -136,9 +135,7 @@ async def run_query(
         names = [use.name for use in together]
         wanted = WantedRecords(names) if others else WantedRecords(names, first.since_ms, first.keys)
         is_latest = all(use.is_latest for use in together)
-        limit = sources.max_records or (
-            _UNLIMITED if is_latest else _DEFAULT_MAX_RECORDS
-        )  # an old record may be a key's newest
+        limit = sources.max_records or _UNLIMITED
         report = await TopicReading(sources, process, access, topic, settings[topic], limit).read(wanted)
         is_joined = len(uses) > 1 and not any(use.is_latest for use in uses[topic])
         report.has_old_versions = is_joined and settings[topic].compacts

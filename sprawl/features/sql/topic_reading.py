@@ -1,8 +1,8 @@
 """Supplies the rows of one topic to a query process.
 
 If the topic has an Iceberg table, most rows are in files that DuckDB reads itself. Newer records, and those of other
-topics, are read from the log, newest first, up to a limit that the response reports. So are records that
-retention has removed from the table, but not from the log.
+topics, are read from the log, newest first. So are records that retention has removed from the table, but not from
+the log. The report counts the records that exceed the limits on memory and time, or the user's sample.
 """
 
 from __future__ import annotations
@@ -27,6 +27,7 @@ from sprawl.broker.reading.quota import ReadQuota
 from sprawl.broker.reading.topic_mask import TopicMask
 from sprawl.features.sql.conversation import MESSAGE_SECONDS, Conversation
 from sprawl.features.sql.messages import (
+    LATEST,
     AddDeletes,
     AddFile,
     Done,
@@ -78,11 +79,10 @@ _FIRST_RECORDS: Final = 100_000
 _MIN_RECORDS: Final = 100
 _MIN_REMAINING_FRACTION: Final = 0.05
 """Minimum remaining fraction of the limit that justifies another timestamp search."""
-_READ_TIMEOUT_SECONDS: Final = 15.0
-"""Time after which a query stops reading older records. The first records are read even on a busy host."""
+_READ_SECONDS: Final = 120.0
+"""Time limit for reading a topic's log, and for downloading its table's files."""
 _FINISH_SECONDS: Final = 180.0
 """Includes the comparison of all keys for `latest()`."""
-_DOWNLOAD_SECONDS: Final = 30.0
 _HIDDEN_FIELDS: Final = "its files contain fields that are masked for you"
 
 
@@ -95,7 +95,7 @@ class QuerySources:
     schemas: CompiledSchemas
     tables: NodeTables | None
     max_records: int | None
-    """The user's limit for the records that are read directly from a topic."""
+    """Size of the sample that the user has requested from each log; None for all records."""
     max_file_bytes: int
     """Limit of the files that are read from a bucket."""
     quota: ReadQuota | None = None
@@ -136,10 +136,12 @@ class TopicReading:
         self._records = TopicRecords(cluster, topic, sources.clock.wall_ms(), find_in_file, sources.quota)
         self._versions = SchemaVersions(sources.schemas, topic, config.value_strategy)
         self._schema_lock = asyncio.Lock()
-        self._report = QueriedTopic(topic)
+        self._report = QueriedTopic(topic, allows_sample=sources.max_records is not None)
         self._invalid_in_table = 0
         self._expired: Mapping[int, int] = {}
         """The offsets before which the table may lack rows."""
+        self._deadline = sources.clock.monotonic() + _READ_SECONDS
+        self._skips_files = False
         self._bytes = 0
         self._max_bytes = 0
         self._schema: int | None = None
@@ -175,7 +177,9 @@ class TopicReading:
         report.has_key_schema = await self._misses_encoded_keys(wanted.keys)
         report.left_out += unread + records.left + rows.left_out
         report.since_ms = since_ms
-        report.has_deleted_records = records.has_deleted_records
+        report.limit = self._exceeded_limit(rows) if report.left_out else ""
+        has_compacted_history = self._config.compacts and not all(name[0] == LATEST for name in wanted.names)
+        report.has_deleted_records = records.has_deleted_records or has_compacted_history
         report.missed_changes = report.missed_changes + records.missed_offsets if report.is_latest else 0
         report.is_upsert = upserts
         has_table = report.is_latest and self._config.sprawl_table_mode != "off" and not report.unread_table
@@ -185,23 +189,30 @@ class TopicReading:
         report.registry_problem = self._versions.problem
         return report
 
+    def _exceeded_limit(self, rows: RowFacts) -> str:
+        if rows.left_out:
+            return "its table's files still have former columns, and are too large to convert for a query"
+        if self._clock.monotonic() >= self._deadline:
+            return f"reading takes longer than {_READ_SECONDS:g} s"
+        if self._skips_files:
+            return "its table's files exceed the query's memory and a quarter of the broker's free disk space"
+        return f"the records exceed the {self._max_bytes >> 20} MB of memory that a query has for them"
+
     async def _read_newest(self) -> None:
         records = self._records
         if records.left:
             await records.sample(min(_SAMPLE, self._max_records), self._take)
-        deadline = self._clock.monotonic() + _READ_TIMEOUT_SECONDS
         count = self._next_count(_FIRST_RECORDS)
         while records.left and count:
             await records.older(count, self._take)
-            count = self._next_count(2 * count) if self._clock.monotonic() < deadline else 0
+            count = self._next_count(2 * count) if self._clock.monotonic() < self._deadline else 0
 
     async def _read_keys(self, keys: Sequence[str]) -> None:
         """Reads the records with these keys. Only they count against the limits, so that old keys are found too."""
         records = self._records
         partitions = {number for key in keys for number in usual_partitions(bytes.fromhex(key), records.partitions)}
-        deadline = self._clock.monotonic() + _READ_TIMEOUT_SECONDS
         count = _FIRST_RECORDS // 10
-        while records.left and self._next_count(count) and self._clock.monotonic() < deadline:
+        while records.left and self._next_count(count) and self._clock.monotonic() < self._deadline:
             await records.older_of(partitions, count, self._take)
             count = min(2 * count, 5 * _FIRST_RECORDS)
 
@@ -300,7 +311,8 @@ class TopicReading:
             kinds=content.kinds,
         )
         await self._process.ask(replace(opened, table=begin, files=paths, changes=content.changes), Done)
-        loaded = files if paths else await self._load(table, files, may_spill=has_latest(opened.names))
+        may_spill = has_latest(opened.names) or self._sources.max_records is None
+        loaded = files if paths else await self._load(table, files, may_spill=may_spill)
         if self._masks and await self._has_hidden_dead_letters():
             self._report.unread_table = _HIDDEN_FIELDS
             return None
@@ -323,17 +335,17 @@ class TopicReading:
 
     async def _load(self, table: TopicTable, files: Sequence[DataFile], *, may_spill: bool) -> list[DataFile]:
         """Sends the process as many of the newest files as fit, and returns them from oldest to newest."""
-        deadline = self._clock.monotonic() + _DOWNLOAD_SECONDS
         loaded = []
         size = 0
         for file in reversed(files):
             size += file.size
             spills = size > self._sources.max_file_bytes
-            if spills and (not may_spill or self._clock.monotonic() > deadline):
+            if spills and (not may_spill or self._clock.monotonic() > self._deadline):
                 break
             if isinstance(await self._process.say(AddFile(await table.rows.read(file), spills)), FileSkipped):
                 break
             loaded.append(file)
+        self._skips_files = len(loaded) < len(files)
         return loaded[::-1]
 
     async def _has_hidden_dead_letters(self) -> bool:
@@ -350,7 +362,8 @@ class TopicReading:
             return wanted
         fitting = (self._max_bytes - self._bytes) * read // max(self._bytes, 1)
         allowed = self._max_records - read
-        is_full = fitting < _MIN_RECORDS or allowed < self._max_records * _MIN_REMAINING_FRACTION
+        needed = min(_MIN_RECORDS, max(self._records.left, 1))
+        is_full = fitting < needed or allowed < self._max_records * _MIN_REMAINING_FRACTION
         return 0 if is_full else min(wanted, allowed, fitting)
 
     async def _take(self, fetched: Fetched, end: int) -> int:

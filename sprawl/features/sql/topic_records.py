@@ -67,7 +67,7 @@ class TopicRecords:
         self.held_back = 0
         """Number of offsets past the last stable offset, which no query reads."""
         self.has_deleted_records = False
-        """Some partition no longer starts at offset 0."""
+        """Some partition no longer starts at offset 0, and the query's period begins before its first record."""
         self.missed_offsets = 0
         """Number of offsets between the end of the table and the start of the log."""
         self.skipped_offsets = 0
@@ -138,7 +138,7 @@ class TopicRecords:
                 self._covered[partition] = range(max(starts[partition].offset, later), self._starts[partition])
                 self.missed_offsets += max(starts[partition].offset - known.get(partition, end), 0)
                 self.skipped_offsets += 0 if partition in known else starts[partition].offset
-                self.has_deleted_records |= starts[partition].offset > 0
+                self.has_deleted_records |= starts[partition].offset >= max(later, 1)
                 self.held_back += max(written[partition] - end, 0)
 
     def continue_before(self, ends: Mapping[int, int]) -> None:

@@ -30,6 +30,10 @@ class QueriedTopic:
     """The query compares keys with text, although a schema encodes the topic's keys."""
     left_out: int = 0
     """Number of older records that were not read. Offsets without a record count, too."""
+    limit: str = ""
+    """The limit that `left_out` records exceed."""
+    allows_sample: bool = False
+    """The user has requested only the newest records."""
     since_ms: int | None = None
     """Time since which all records were read; None if there are no older ones, or if it is not known."""
     missing_partitions: Sequence[int] = ()
@@ -38,7 +42,7 @@ class QueriedTopic:
     unread_table: str = ""
     """Reason why the topic's table was not read, which may have rows that the topic has lost."""
     has_deleted_records: bool = False
-    """The log no longer has its first records."""
+    """Retention or compaction may have deleted records that the query needs from the log."""
     missed_changes: int = 0
     """Number of offsets that were deleted from the log before they reached the table. Only for `latest()`."""
     skipped_records: int = 0
@@ -64,12 +68,21 @@ class QueriedTopic:
         return self.is_latest and self.rows.invalid > 0
 
     @property
+    def is_sample(self) -> bool:
+        return self.allows_sample and self.left_out > 0
+
+    @property
     def is_partial(self) -> bool:
-        """Returns True if partitions are missing, or `latest()` may differ from the current records."""
-        lacks_rows = self.left_out or self.missed_changes or (self.unread_table and self.has_deleted_records)
-        lacks_rows = lacks_rows or (self.is_upsert and self.skipped_records)
-        is_inexact = self.is_latest and (lacks_rows or self.rows.key_problem or self.rows.source_problems)
-        return bool(self.missing_partitions or self.may_be_outdated or is_inexact)
+        """Returns True if the result may lack records or values, apart from the older ones that a sample omits."""
+        return any(self._omissions())
+
+    @property
+    def is_retriable(self) -> bool:
+        return bool(self.missing_partitions or self.registry_problem)
+
+    def failure(self) -> str:
+        """Explains a partial result."""
+        return f"{self.name}: {'; '.join(self._omissions())}."
 
     def summary(self) -> str:
         advice = f" {_CONNECT_ADVICE}" if self.rows.has_connect_types else ""
@@ -77,39 +90,82 @@ class QueriedTopic:
 
     def warnings(self) -> list[str]:
         """Returns the reasons why the result may not cover all records."""
-        return [*self._missing_records(), *self._changed_values()]
+        return [*self._omissions(), *self._unread_records(), *self._changed_values()]
 
     def _describe_coverage(self) -> str:
         if self.table_rows is not None:
             extent = f"{_count_of(self.table_rows, 'row')} of its table and {_count_of(self.records, 'newer record')}"
         elif self.left_out:
             extent = f"the newest {_count_of(self.records, 'record')}"
-        elif self.missing_partitions or self.unread_table or self.held_back:
+        elif self.missing_partitions or (self.unread_table and self.has_deleted_records) or self.held_back:
             extent = f"only {_count_of(self.records, 'record')}"
         else:
             extent = f"all {_count_of(self.records, 'record')}"
+        if self.is_sample:
+            extent = f"a sample of {extent}"
         if self.is_by_key:
             extent += " with the key"
         if self.since_ms is not None:
             extent += f" since {datetime.fromtimestamp(self.since_ms / 1000, UTC):%Y-%m-%d %H:%M:%S} UTC"
         return extent
 
-    def _missing_records(self) -> Iterator[str]:
+    def _omissions(self) -> Iterator[str]:
+        """Yields the reasons why the query fails, unless the user accepts a partial result."""
+        rows = self.rows
         if self.missing_partitions:
             partitions = ", ".join(map(str, self.missing_partitions))
             yield f"partitions {partitions} are missing, because their leaders do not respond"
-        if self.left_out:
-            yield f"{_count_of(self.left_out, 'older one')} {'was' if self.left_out == 1 else 'were'} left out"
+        if self.left_out and not self.is_sample:
+            yield (
+                f"up to {_count_of(self.left_out, 'older record')} cannot be read, because {self.limit}: add a "
+                "condition on kafka.timestamp, or request a sample with --records (`records` over HTTP)"
+            )
         if self.missed_changes:
             yield (
                 f"up to {_count_of(self.missed_changes, 'change')} left the topic before reaching its table: "
                 f"{SNAPSHOT_ADVICE}"
             )
-        if self.skipped_records:
+        if self.skipped_records and self.is_upsert:
+            yield f"{self._describe_skipped_records()}: {SNAPSHOT_ADVICE}"
+        if self.unread_table and self.has_deleted_records:
+            yield f"rows that exist only in its table are omitted, because {self.unread_table}"
+        if rows.invalid:
+            yield f"skipped as unreadable: {_count_of(rows.invalid, 'record')}"
+        if self.may_be_outdated:
             yield (
-                f"up to {_count_of(self.skipped_records, 'record')} left the topic before it got its table, so keys "
-                f"without a later change are missing{f': {SNAPSHOT_ADVICE}' if self.is_upsert else ''}"
+                "latest() shows an older value for a key whose newest record is unreadable: `topic get` finds the "
+                "newest record"
             )
+        if rows.key_problem:
+            yield f"latest() may count one key as several: {rows.key_problem}"
+        for problem in rows.source_problems:
+            yield f"{problem}: {SNAPSHOT_ADVICE}"
+        if self.registry_problem:
+            yield f"records are not decoded with the latest version of their schema: {self.registry_problem}"
+        if rows.incomplete_columns:
+            yield (
+                f"some values of {', '.join(rows.incomplete_columns[:_NAMED_FIELDS])} are in "
+                f"{' or '.join(self._other_columns())}, which the query does not use"
+            )
+
+    def _other_columns(self) -> Iterator[str]:
+        if self.rows.rest:
+            yield "`rest`"
+        if self.rows.without_fields:
+            yield "`kafka.value`"
+        yield from (f"`{other}`" for name, other in self.rows.split if name in self.rows.incomplete_columns)
+
+    def _describe_skipped_records(self) -> str:
+        return (
+            f"up to {_count_of(self.skipped_records, 'record')} left the topic before it got its table, so keys "
+            "without a later change are missing"
+        )
+
+    def _unread_records(self) -> Iterator[str]:
+        if self.is_sample:
+            yield f"{_count_of(self.left_out, 'older one')} {'was' if self.left_out == 1 else 'were'} left out"
+        if self.skipped_records and not self.is_upsert:
+            yield self._describe_skipped_records()
         if self.held_back:
             yield f"up to {_count_of(self.held_back, 'newer record')} after an open transaction cannot be read yet"
         if self.has_key_schema:
@@ -117,15 +173,8 @@ class QueriedTopic:
                 "keys with a schema are stored as encoded bytes, which never equal a string: use `topic get` to find "
                 "them"
             )
-        if self.unread_table:
-            yield f"rows that exist only in its table are omitted, because {self.unread_table}"
-        if self.rows.invalid:
-            yield f"skipped as unreadable: {_count_of(self.rows.invalid, 'record')}"
-        if self.may_be_outdated:
-            yield (
-                "latest() shows an older value for a key whose newest record is unreadable: `topic get` finds the "
-                "newest record"
-            )
+        if self.unread_table and not self.has_deleted_records:
+            yield f"its table was not read, because {self.unread_table}"
         if self.drops_invalid:
             yield "its table drops unreadable records without counting them"
         if self.has_old_versions:
@@ -140,16 +189,10 @@ class QueriedTopic:
             )
         if rows.without_key:
             yield f"latest() keeps all {_count_of(rows.without_key, 'record')} without a key"
-        if rows.key_problem:
-            yield f"latest() may count one key as several: {rows.key_problem}"
-        for problem in rows.source_problems:
-            yield f"{problem}: {SNAPSHOT_ADVICE}"
         if rows.has_hidden_fields:
             yield "masked fields are hidden"
         if rows.has_unresolved_versions:
             yield "records with masked fields are decoded with their writer's schema version, not with the latest one"
-        if self.registry_problem:
-            yield f"records are not decoded with the latest version of their schema: {self.registry_problem}"
         if rows.rest:
             yield f"values that fit no column are in `rest`: {_by_field(rows.rest)}"
         if rows.numbers_as_text:

@@ -61,7 +61,7 @@ def table_late(feature: TablesFeature) -> Conditions:
 def table_rows_doubtful(feature: TablesFeature) -> Conditions:
     """An [upsert table](how-to/cdc.md#changes-to-the-source-table) may have rows that its source has changed or
     deleted. Either the fields of the topic's keys have changed, so that new events miss the older rows, or a truncate
-    event could not be applied. `latest()` exits with code 8 meanwhile.
+    event could not be applied. `latest()` fails meanwhile.
 
     - **Take a snapshot into a new topic**, and use that topic's table. The alert also resolves once the affected rows
       are deleted or truncated.

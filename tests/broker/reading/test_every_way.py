@@ -81,10 +81,12 @@ async def assert_read_over_http(api, order, *, is_masked):
     status, problem = await api.ask("GET", f"/v1/topics/t/partitions/0/records?offset={HUGE}")
     assert (status, "Later records begin at offset 8" in problem["detail"]) == (413, True)
 
-    answer = await posted(api, "/v1/sql", {"query": "SELECT n, secret FROM t WHERE n IS NOT NULL ORDER BY n"})
+    query = {"query": "SELECT n, secret FROM t WHERE n IS NOT NULL ORDER BY n"}
+    assert (await api.ask("POST", "/v1/sql", query))[0] == 422
+    answer = await posted(api, "/v1/sql", {**query, "partial": True})
     assert answer["rows"] == [[n, "•••" if is_masked else "hush"] for n in NUMBERED]
     assert (answer["topics"][0]["invalid"], answer["topics"][0]["without_fields"]) == (1, 1)
-    newest = await posted(api, "/v1/sql", {"query": "SELECT n FROM latest(t)"})
+    newest = await posted(api, "/v1/sql", {"query": "SELECT n FROM latest(t)", "partial": True})
     assert (answer["topics"][0]["may_be_outdated"], newest["topics"][0]["may_be_outdated"]) == (False, True)
 
 
@@ -108,7 +110,9 @@ async def test_every_way_reads_the_same_records(tmp_path):
         writers = await api.world.built[0].feature(TablesFeature).begun()
         while not (await (await writers.table("t")).rows.newest()).rows:
             await writers.catch_up("t")
-        answer = await posted(api, "/v1/sql", {"query": "SELECT n FROM t WHERE n IS NOT NULL ORDER BY n"})
+        answer = await posted(
+            api, "/v1/sql", {"query": "SELECT n FROM t WHERE n IS NOT NULL ORDER BY n", "partial": True}
+        )
         assert (answer["rows"], answer["topics"][0]["table_rows"]) == ([[n] for n in NUMBERED], 9)
 
         await api.allow("User:ANONYMOUS", "t", "read", "describe")

@@ -100,7 +100,7 @@ async def answer(
     author: Author,
     lake: Path,
     schemas: dict[str, KnownSchema] | None = None,
-    records: int = 1000,
+    records: int | None = None,
     file_bytes: int = 1 << 28,
 ) -> tuple[list[list[Any]], QueriedTopic]:
     runtime = RealRuntime()

@@ -73,7 +73,8 @@ async def test_the_type_does_not_depend_on_the_order(
 ) -> None:
     rows, report = await agreed(f"SELECT {expression}, any_value(typeof(a)) FROM orders", some, others, tmp_path)
     assert rows[0][0] == expected
-    assert [warning in text for text in report.warnings()] == ([True] if warning else [])
+    assert warning in report.warnings()[-1] if warning else not report.warnings()
+    assert report.is_partial == bool(report.rows.rest)
 
 
 @pytest.mark.long

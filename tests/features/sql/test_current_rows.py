@@ -94,11 +94,11 @@ async def test_rows_that_an_earlier_release_expired_are_still_read_after_the_nex
     assert (await answer(LATEST, topic, author, tmp_path))[0] == [[1], [2]]
 
 
-async def test_truncated_latest_is_partial(tmp_path):
+async def test_truncated_latest_is_a_sample(tmp_path):
     topic = TimedTopic(range(300))
-    for records, is_partial in ((100, True), (1000, False)):
+    for records, is_sample in ((100, True), (1000, False)):
         _, report = await answer("FROM latest(orders)", topic, Author(), tmp_path, records=records)
-        assert report.is_partial is is_partial
+        assert report.is_sample is is_sample
 
 
 async def test_keys_that_exceed_the_memory_give_the_same_result(tmp_path, monkeypatch):

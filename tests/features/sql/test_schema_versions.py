@@ -138,7 +138,8 @@ async def test_a_field_that_an_incompatible_version_has_split_is_named(tmp_path:
         "SELECT sum(amount) FROM orders", topic, Author(sprawl_table_mode="off"), tmp_path, schemas
     )
     assert rows == [[1]]
-    assert report.warnings() == ["fields whose type has changed are split across two columns: amount and amount_string"]
+    assert (report.is_partial, report.rows.incomplete_columns) == (True, ["amount"])
+    assert report.warnings()[-1].endswith("split across two columns: amount and amount_string")
 
 
 async def test_a_field_that_the_last_release_has_split_is_named_and_then_joined(

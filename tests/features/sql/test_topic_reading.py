@@ -46,9 +46,10 @@ async def test_a_table_in_a_bucket_is_read_by_the_node(tmp_path: Path, monkeypat
     await written([b'{"id": 1}'], tmp_path, topic=topic)
     await written([b'{"id": 2}'], tmp_path, topic=topic)
     assert (await answer("SELECT sum(id) FROM orders", topic, Author(), tmp_path))[0] == [[3]]
-    rows, read = await answer("SELECT sum(id) FROM orders", topic, Author(), tmp_path, file_bytes=5000)
+    assert (await answer("SELECT sum(id) FROM orders", topic, Author(), tmp_path, file_bytes=5000))[0] == [[3]]
+    rows, read = await answer("SELECT sum(id) FROM orders", topic, Author(), tmp_path, records=9, file_bytes=5000)
     assert rows == [[2]]
-    assert read.summary() == "orders: 1 row of its table and 0 newer records; 1 older one was left out."
+    assert read.summary() == "orders: a sample of 1 row of its table and 0 newer records; 1 older one was left out."
 
 
 async def test_records_that_their_schema_cannot_read_are_counted(tmp_path: Path) -> None:
@@ -60,6 +61,7 @@ async def test_records_that_their_schema_cannot_read_are_counted(tmp_path: Path)
     )
     assert rows == [[1]]
     assert (read.records, read.warnings()) == (2, ["skipped as unreadable: 1 record"])
+    assert read.is_partial
 
 
 async def test_few_large_records_are_read_and_the_others_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -72,7 +74,8 @@ async def test_few_large_records_are_read_and_the_others_named(tmp_path: Path, m
     rows, read = await answer("SELECT count(*) FROM orders", topic, Author(), tmp_path)
     assert rows == [[read.records]]
     assert 100 <= read.records < 250
-    assert read.left_out == 300 - read.records
+    assert (read.left_out, read.is_partial) == (300 - read.records, True)
+    assert "16 MB of memory" in read.failure()
 
 
 async def test_files_older_than_the_time_of_the_query_are_not_read(tmp_path: Path) -> None:
@@ -89,7 +92,7 @@ async def test_files_older_than_the_time_of_the_query_are_not_read(tmp_path: Pat
 @pytest.mark.long
 async def test_about_as_many_records_are_read_as_the_user_wants(tmp_path: Path) -> None:
     topic = TimedTopic(range(0, 200_000, 100))
-    rows, read = await answer("SELECT count(*), min(kafka.offset) FROM orders", topic, Author(), tmp_path)
+    rows, read = await answer("SELECT count(*), min(kafka.offset) FROM orders", topic, Author(), tmp_path, None, 1000)
     assert rows == [[read.records, 2000 - read.records]]
     assert 500 <= read.records <= 1000
     assert read.since_ms is not None
@@ -119,4 +122,6 @@ async def test_a_mask_on_another_topic_leaves_the_table_alone(tmp_path: Path) ->
     rows, report = await answer("SELECT sum(n) FROM orders", topic, Author(["pay:value.card"]), tmp_path)
     assert (rows, report.summary()) == ([[4]], "orders: 3 rows of its table and 1 newer record.")
     _, report = await answer("SELECT sum(n) FROM orders", topic, Author(["orders:value.card"]), tmp_path)
-    assert "rows that exist only in its table are omitted" in report.summary()
+    assert (report.is_partial, "its table was not read" in report.summary()) == (False, True)
+    compacted = Author(["orders:value.card"], cleanup_policy="compact")
+    assert (await answer("SELECT sum(n) FROM orders", topic, compacted, tmp_path))[1].is_partial

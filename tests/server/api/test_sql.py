@@ -30,6 +30,8 @@ async def test_topics_are_tables_of_a_query(tmp_path: Path) -> None:
         status, found = await api.ask("POST", "/v1/sql", {"query": "-- all of them\nshow tables;"})
         assert (status, found["rows"]) == (200, [["orders-v1"]])
         status, found = await api.ask("POST", "/v1/sql", {"query": 'FROM "orders-v1"', "rows": 1})
+        assert (status, "more than 1 rows" in found["detail"]) == (422, True)
+        status, found = await api.ask("POST", "/v1/sql", {"query": 'FROM "orders-v1"', "rows": 1, "partial": True})
         assert (len(found["rows"]), found["more_rows"]) == (1, True)
         status, found = await api.ask("POST", "/v1/sql", {"query": "SELECT 1\nFROM orders_v1"})
         assert status == 400
@@ -130,13 +132,42 @@ async def test_dead_letters_in_a_table_hide_what_their_origin_hides(tmp_path: Pa
         assert (answer["rows"], answer["topics"][0]["table_rows"]) == ([["•••"]], None)
 
 
-async def test_latest_has_keys_beyond_the_usual_limit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("sprawl.features.sql.service._DEFAULT_MAX_RECORDS", 200)
+async def test_only_a_requested_sample_omits_records(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("sprawl.features.sql.topic_reading._FIRST_RECORDS", 200)
+    query = {"query": "SELECT sum(n) FROM payments"}
     async with asked(tmp_path) as api:
-        await api.world.create("customers")
-        await keyed(api, "customers", ("old", {"n": 1}), *[("busy", {"n": 2})] * 900)
-        _, answer = await api.ask("POST", "/v1/sql", {"query": "SELECT sum(n) FROM latest(customers)"})
-        assert answer["rows"] == [[3]]
+        await api.world.create("payments")
+        await keyed(api, "payments", *[(None, {"n": 1})] * 900)
+        _, answer = await api.ask("POST", "/v1/sql", query)
+        assert (answer["rows"], answer["topics"][0]["sample"]) == ([[900]], False)
+        _, answer = await api.ask("POST", "/v1/sql", {**query, "records": 200})
+        assert (answer["topics"][0]["sample"], answer["topics"][0]["partial"]) == (True, False)
+        assert "a sample of the newest" in answer["notes"][0]
+
+        monkeypatch.setattr("sprawl.features.sql.topic_reading._READ_SECONDS", 0)
+        status, problem = await api.ask("POST", "/v1/sql", query)
+        assert (status, "reading takes longer" in problem["detail"]) == (422, True)
+        _, answer = await api.ask("POST", "/v1/sql", {**query, "partial": True})
+        assert (answer["topics"][0]["sample"], answer["topics"][0]["partial"]) == (False, True)
+
+
+async def test_query_fails_if_it_ignores_values_that_fit_no_column(tmp_path: Path) -> None:
+    async with asked(tmp_path) as api:
+        await produced(api, "mixed", *['{"id": 1, "who": {"age": 1, "name": "a"}}'] * 3, '{"who": {"age": "old"}}')
+        await produced(api, "broken", '{"n": 1}', '{"n": 9,}')
+        for query, expected in {
+            "SELECT sum(who.age) FROM mixed": 422,
+            'SELECT sum(m."WHO".age) FROM (SELECT * FROM mixed) m': 422,
+            "SELECT who FROM mixed": 422,
+            "SELECT max(COLUMNS('w.*')) FROM mixed": 422,
+            "SELECT sum(id), max(who.name) FROM mixed": 200,
+            "SELECT sum(who.age) FROM mixed WHERE rest IS NULL": 200,
+            "FROM mixed": 200,
+            "SELECT sum(n) FROM broken": 422,
+            "SELECT sum(n) FROM broken WHERE kafka.value IS NULL": 200,
+            "SELECT count(*) FROM broken": 200,
+        }.items():
+            assert (await api.ask("POST", "/v1/sql", {"query": query, "records": 1000}))[0] == expected, query
 
 
 async def test_a_node_with_old_rights_answers_no_query(tmp_path: Path) -> None:

@@ -44,3 +44,8 @@ def test_the_editor_colours_no_keyword_in_texts_comments_or_fields() -> None:
     tokens = computed("tokensOf(value)", "SELECT sum(kafka.offset), 'from' -- from", "sql_tokens.mjs")
     coloured = [token for token in tokens if token[0]]
     assert coloured == [["keyword", "SELECT"], ["call", "sum"], ["string", "'from'"], ["comment", "-- from"]]
+
+
+def test_file_of_a_sample_is_labeled() -> None:
+    rows = {**answer({"n": "BIGINT"}, [7]), "topics": [{"sample": True}]}
+    assert computed("csvOf(module.labeled(value))", rows)[1:] == ['"n","_coverage"\r\n', '"7","sample"\r\n']

@@ -17,6 +17,13 @@ const HISTORY = "sprawl-queries";
 const TOPICS = 200; // in the list; its search finds the others
 const USED_TOPICS = 4; // of a query, whose columns are offered
 const ALL_ROWS = 100_000;
+const COVERAGES = new Map([
+  ["", { label: "Complete result", fields: {} }],
+  ["sample", { label: "Sample: newest 100,000 records", fields: { records: 100_000, partial: true } }],
+  ["partial", { label: "Accept a partial result", fields: { partial: true } }],
+]);
+
+const requestOf = (query, coverage) => ({ query, ...COVERAGES.get(coverage)?.fields });
 
 function historyKept() {
   try {
@@ -44,7 +51,7 @@ function useFields(topics) {
   useEffect(() => {
     if (next === undefined || isAsking.current) return;
     isAsking.current = true;
-    ask("POST", "/v1/sql", { query: `FROM ${topicName(next)} LIMIT 0`, records: SAMPLE })
+    ask("POST", "/v1/sql", { query: `FROM ${topicName(next)} LIMIT 0`, records: SAMPLE, partial: true })
       .then((answer) => ({ fields: fieldsOf(answer.columns) }), (error) => ({ error }))
       .then((result) => {
         isAsking.current = false;
@@ -59,13 +66,13 @@ function useAnswer() {
   const [state, setState] = useState({});
   const running = useRef(null);
   useEffect(() => () => running.current?.abort(), []);
-  const run = async (query) => {
+  const run = async (query, coverage) => {
     running.current?.abort();
     const control = new AbortController();
     running.current = control;
     setState({ query, busy: true });
     try {
-      setState({ query, answer: await ask("POST", "/v1/sql", { query }, control.signal) });
+      setState({ query, coverage, answer: await ask("POST", "/v1/sql", requestOf(query, coverage), control.signal) });
     } catch (error) {
       if (!control.signal.aborted) setState({ query, error });
     }
@@ -128,17 +135,17 @@ function Queries({ first }) {
   const example = first ?? open.at(-1) ?? topics.find((name) => !name.startsWith("_"));
   const names = [...[...open, ...used].flatMap(fieldsIn).map(({ path }) => path), ...topics.map(topicName)];
 
-  const run = (query) => {
+  const run = (query, coverage = address.coverage ?? "") => {
     if (!query.trim()) return;
     setText(query);
-    change({ query, ...(query !== address.query && { chart: "" }) });
+    change({ query, coverage, ...(query !== address.query && { chart: "" }) });
     setHistory(keep(query));
-    result.run(query);
+    result.run(query, coverage);
   };
   useEffect(() => {
     if (address.query && address.query !== result.query) run(address.query); // a link, also one that is pasted later
   }, [address.query]);
-  const all = () => (result.answer.more_rows ? ask("POST", "/v1/sql", { query: result.query, rows: ALL_ROWS }) : result.answer);
+  const all = () => (result.answer.more_rows ? ask("POST", "/v1/sql", { ...requestOf(result.query, result.coverage), rows: ALL_ROWS }) : result.answer);
   const wrongLine = text === result.query ? Number(result.error?.message.match(/^LINE (\d+):/m)?.[1]) : undefined;
 
   return html`<div class="queries">
@@ -151,6 +158,9 @@ function Queries({ first }) {
       <div class="bar-of-tools">
         <button class="primary" disabled=${!text.trim()} title="Ctrl+Enter" onClick=${() => run(text)}>Run</button>
         <button disabled=${!result.busy} onClick=${result.stop}>Stop</button>
+        <select aria-label="Coverage" value=${address.coverage ?? ""} onInput=${({ target }) => (text.trim() ? run(text, target.value) : change({ coverage: target.value }))}>
+          ${[...COVERAGES].map(([value, { label }]) => html`<option value=${value}>${label}</option>`)}
+        </select>
         ${history.length > 0 &&
         html`<select class="earlier" aria-label="Earlier queries" value="" onInput=${(event) => run(event.target.value)}>
           <option value="" disabled>Earlier queries</option>

@@ -96,6 +96,14 @@ export function csvOf({ columns, rows }) {
   return ["\ufeff", line(columns.map((column) => column.name)), ...rows.map((row) => line(row.map(textOf)))];
 }
 
+/** Adds the column `_coverage` to a sample or a partial result, so that a file keeps the label. */
+export function labeled(answer) {
+  const isPartial = answer.more_rows || answer.topics.some((topic) => topic.partial);
+  if (!isPartial && !answer.topics.some((topic) => topic.sample)) return answer;
+  const rows = answer.rows.map((row) => [...row, isPartial ? "partial" : "sample"]);
+  return { ...answer, columns: [...answer.columns, { name: "_coverage", type: "VARCHAR" }], rows };
+}
+
 const hasWarnings = (topic) => topic.warnings.length > 0;
 
 /** Says which records the answer has. Everything that it lacks stands out. */
@@ -123,7 +131,7 @@ export function Result({ answer, asChart, setChart, all }) {
   const download = async (linesFor, name, type) => {
     try {
       const whole = await all();
-      save(linesFor(whole), name, type);
+      save(linesFor(labeled(whole)), name, type);
       const notes = whole === answer ? [] : whole.notes.filter((_, at) => hasWarnings(whole.topics[at]));
       setFailure([...(whole.more_rows ? [`The file has only the first ${count(whole.rows.length)} rows.`] : []), ...notes].join(" "));
     } catch (problem) {
