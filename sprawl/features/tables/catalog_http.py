@@ -83,7 +83,8 @@ class TablesHttp:
         try:
             found = await catalog.answer(request.method, request.path.removeprefix(_PREFIX), request.query)
         except CatalogError as refusal:
-            return _refusal(refusal.status, refusal.kind, refusal.message)
+            headers = (("Retry-After", "1"),) if refusal.status == 503 else ()
+            return _refusal(refusal.status, refusal.kind, refusal.message, headers)
         except StoreError as problem:
             return _refusal(503, "ServiceUnavailableException", str(problem))
         if "metadata" not in found:

@@ -6,7 +6,6 @@ import asyncio
 import logging
 from asyncio.tasks import sleep
 from collections.abc import Coroutine, Mapping
-from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
 from sprawl.base.config.tables import TABLE_MODE, TABLES_FILE, can_write_tables
@@ -25,6 +24,7 @@ from sprawl.features.tables.metrics import measure_tables
 from sprawl.features.tables.unwritten_records import follow_table_offsets
 from sprawl.features.tables.writer.node_requests import NodeRequests, kept_topics_with_tables, topics_with_tables
 from sprawl.node.services import OptionalFeature, Services
+from sprawl_protocol.errors import ApiError, ErrorCode
 
 if TYPE_CHECKING:
     from sprawl.features.tables.node_tables import NodeTables
@@ -144,9 +144,9 @@ class TablesFeature(OptionalFeature):
         return self.service
 
     async def _catch_up(self, requester: Requester, query: OneTopic) -> None:
-        """Waits briefly until a topic's table has caught up. Raises `ApiError`, `ClientError`."""
+        """Waits until a topic's table has caught up. Raises `ApiError`, `ClientError`."""
         tables = await self.begun()
-        if tables is not None:
-            with suppress(TimeoutError):
-                async with asyncio.timeout(_WAIT_SECONDS):
-                    await tables.catch_up_here(query.topic)
+        if tables is None:
+            reason = f"broker {self.node_id} leads partition 0, but does not write tables (sprawl.table.worker)"
+            raise ApiError(ErrorCode.BROKER_NOT_AVAILABLE, reason)
+        await tables.catch_up_here(query.topic)

@@ -22,7 +22,6 @@ from sprawl.base.runtime import Runtime
 from sprawl.base.runtime.pauses import wait_for_event
 from sprawl.base.runtime.tasks import cancel_all
 from sprawl.base.schemas.compiled import CompiledSchemas
-from sprawl.base.wire.client import ClientError
 from sprawl.cluster.metadata.image import MetadataImage, TopicImage
 from sprawl.cluster.metadata.settings import suspend_unconfirmed_cleanup
 from sprawl.features.tables.conversion import TableMode
@@ -39,7 +38,7 @@ from sprawl.features.tables.writer.converter_process import ConverterProcess
 from sprawl.features.tables.writer.node_requests import GROUP, NodeRequests, kept_topics_with_tables, topics_with_tables
 from sprawl.features.tables.writer.table_writer import LayoutConflict, TableWriter, WriterProgress, WriterSettings
 from sprawl.features.tables.writer.topic_reader import LostRecords, TopicReader
-from sprawl_protocol.errors import ApiError
+from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.message import Response
 
 log = logging.getLogger("sprawl.lake.node_tables")
@@ -47,8 +46,8 @@ R = TypeVar("R", bound=Response)
 
 _POLL_SECONDS: Final = 1.0
 """Minimum interval between checks of changed metadata."""
-_CATCH_UP_SECONDS: Final = 10.0
-"""Longest time that a query waits for the newest records."""
+_CATCH_UP_SECONDS: Final = 25.0
+"""Longest time that a query waits for the newest records. DuckDB abandons a request after 30 s."""
 _BYTES_PER_READ: Final = 512 * 1024
 """Bytes of a partition that are read in one iteration of the event loop. Producers wait for it: 0.1 ms, or 3 ms if each
 batch has one small record. Smaller reads cost more time in total."""
@@ -190,31 +189,31 @@ class NodeTables:
         return await reader_settings((await self._open_lake()).store)
 
     async def catch_up(self, topic: str) -> None:
-        """Returns once the topic's table has the records that are committed now, or after a few seconds."""
+        """Waits until the topic's table has the records that are committed now. Raises `ApiError`, `ClientError`."""
         found = self._cluster.image.topics.get(topic)
         leader = -1 if found is None else found.partitions[0].leader
-        try:
-            async with asyncio.timeout(_CATCH_UP_SECONDS):
-                if leader in (-1, self._cluster.node_id):
-                    await self.catch_up_here(topic)
-                else:
-                    await self._ask_node(leader, topic)
-        except (TimeoutError, ApiError, ClientError) as problem:
-            log.info(
-                "table of %s: a query may lack the newest records: %s", topic, str(problem) or "no response in time"
-            )
+        if leader == -1:
+            raise ApiError(ErrorCode.LEADER_NOT_AVAILABLE, "partition 0, whose leader writes the table, is offline")
+        if leader == self._cluster.node_id:
+            await self.catch_up_here(topic)
+        else:
+            await self._ask_node(leader, topic)
 
     async def catch_up_here(self, topic: str) -> None:
-        """Waits until a table that this broker writes has the current records. Raises `ApiError`, `ClientError`.
-
-        The caller must set a timeout, because the writer starts only once the broker's metadata shows it as leader.
-        """
-        while topic not in self.writers and topic not in self._paused:
-            begun = self._begun
-            self._wanted.set()
-            await begun.wait()
-        if topic not in self._paused:
-            await self.writers[topic].catch_up()
+        """Waits until a table that this broker writes has the current records. Raises `ApiError`, `ClientError`."""
+        try:
+            async with asyncio.timeout(_CATCH_UP_SECONDS):
+                while topic not in self.writers and topic not in self._paused:
+                    begun = self._begun
+                    self._wanted.set()
+                    await begun.wait()
+                if topic in self._paused:
+                    reason = f"broker {self._cluster.node_id} has stopped writing it: see its log"
+                    raise ApiError(ErrorCode.BROKER_NOT_AVAILABLE, reason)
+                await self.writers[topic].catch_up()
+        except TimeoutError:
+            reason = f"broker {self._cluster.node_id} has not written them within {_CATCH_UP_SECONDS:g} s"
+            raise ApiError(ErrorCode.REQUEST_TIMED_OUT, reason) from None
 
     async def _write(self, wanted: _WantedTable) -> None:
         while True:

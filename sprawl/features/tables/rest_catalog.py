@@ -12,8 +12,10 @@ from typing import Any, Final
 from urllib.parse import parse_qs, unquote
 
 from sprawl.base.runtime.cooperative import cooperatively
+from sprawl.base.wire.client import ClientError
 from sprawl.features.tables.iceberg.table_metadata import TableVersion, until
 from sprawl.features.tables.iceberg.topic_table import TopicTable
+from sprawl_protocol.errors import ApiError
 
 NAMESPACES: Final = ("topics", "invalid")
 _READ_ENDPOINTS: Final = (
@@ -51,9 +53,10 @@ class RestCatalog:
     ) -> None:
         """Creates the catalog as one user sees it.
 
-        `topics` are the topics whose tables the user may read, and `may_read` checks a single one. `catch_up` waits a
-        few seconds at most until a table has the topic's current records. `reader_settings` specify where the files
-        are. A client's own settings take precedence, because it may reach the bucket at another address.
+        `topics` are the topics whose tables the user may read, and `may_read` checks a single one. `catch_up` waits
+        until a table has the topic's current records, or raises `ApiError` or `ClientError`. `reader_settings` specify
+        where the files are. A client's own settings take precedence, because it may reach the bucket at another
+        address.
         """
         self._reader_settings = reader_settings
         self._now_ms = now_ms
@@ -100,7 +103,11 @@ class RestCatalog:
         """
         asked_ms = self._now_ms()
         if namespace in NAMESPACES and self._may_read(topic):
-            await self._catch_up(topic)
+            try:
+                await self._catch_up(topic)
+            except (ApiError, ClientError) as problem:
+                reason = f"table {topic} lacks the topic's newest records: {problem}. Retry the query"
+                raise CatalogError(503, "ServiceUnavailableException", reason) from None
             tables = await self._tables(topic)
             table = None if tables is None else tables.rows if namespace == NAMESPACES[0] else tables.invalid
             version = None if table is None else await table.newest()

@@ -35,6 +35,7 @@ from sprawl_protocol.messages import (
     IncrementalAlterConfigsResponse,
 )
 from tests import unguarded
+from tests.api_errors import raises_code
 from tests.features.tables.producing import produce
 from tests.simulated_cluster import run_cluster
 from tools.simulate.clients import TOPIC, ClientLinks, create
@@ -115,6 +116,29 @@ async def queries_at_once(cluster: SimulatedCluster, store: ObjectStore, faults:
         await delete(links)
         while (await store.list("topics/")).objects:
             await asyncio.sleep(1)
+
+
+async def query_without_store(cluster: SimulatedCluster, store: ObjectStore, faults: StoreFaults) -> None:
+    """A query fails on every broker while the table lacks an acknowledged record."""
+    links = ClientLinks(cluster.world.driver.runtime, list(map("n{}".format, cluster.members)))
+    await create(links, partitions=1, replicas=1, min_isr=1, settings=SETTINGS)
+    await produce(links, 0, b'{"n": 1}')
+    table = unguarded.lake_table(store, f"topics/{TOPIC}", "", cluster.world.driver.runtime)
+    await until_written(table, store, {1})
+    faults.down = True
+    await produce(links, 0, b'{"n": 2}')
+    for member in cluster.up:
+        with raises_code(ErrorCode.REQUEST_TIMED_OUT):
+            await member.machine.run(_caught_up(services_of(member)))
+    faults.heal()
+    await until_written(table, store, {1, 2})
+    for member in cluster.up:
+        await member.machine.run(_caught_up(services_of(member)))
+
+
+@pytest.mark.long
+def test_query_fails_while_the_table_is_behind() -> None:
+    play(query_without_store, kept_ms=0)
 
 
 async def _caught_up(services: Services) -> None:

@@ -12,9 +12,21 @@ from sprawl.base.runtime.real import RealRuntime
 from sprawl.features.tables.iceberg.table_store import TableDirectory, location, reader_settings
 from sprawl.features.tables.iceberg.topic_table import TopicTable
 from sprawl.features.tables.rest_catalog import CatalogError, RestCatalog
+from sprawl_protocol.errors import ApiError, ErrorCode
 from tests import unguarded
 from tests.features.tables.writing import written
 from tools.simulate.objects import Bucket, InMemory
+
+
+async def test_table_that_is_behind_gets_a_retriable_error(tmp_path: Path) -> None:
+    await written([b'{"id": 1}'], tmp_path)
+
+    async def catch_up(name: str) -> None:
+        raise ApiError(ErrorCode.REQUEST_TIMED_OUT)
+
+    with pytest.raises(CatalogError) as raised:
+        await catalog(tmp_path, ["orders"], catch_up).answer("GET", "namespaces/topics/tables/orders")
+    assert raised.value.status == 503
 
 
 async def test_a_table_has_the_records_of_the_moment_when_a_query_begins(tmp_path: Path) -> None:
