@@ -358,6 +358,7 @@ def test_sql_page_shows_columns_and_warnings_and_can_stop_a_query(page: Browser,
     page.find(".editor .keyword", "FROM")
     page.click("button", "Run")
     page.shows("The result would be incomplete")
+    assert ["status of 422" in problem for problem in page.problems()] == [True]
     page.find("select[aria-label=Coverage]").send_keys("A")
     assert page.find(".stale", "all columns are NULL").location["y"] < page.find("td", "1234567890123457").location["y"]
     for _ in range(3):  # more than run at a time
