@@ -53,8 +53,13 @@ def opens_whole(server: StoredNodes, expected: dict) -> None:
     if "state" in expected:  # first, because members of groups must send heartbeats after a minute
         assert read_state(bootstrap) == expected.pop("state")
         assert read_committed(bootstrap) == expected.pop("transactions")
-        check_login(server.login_address)
     assert read(bootstrap) == expected
+
+
+def keeps_its_user(server: StoredNodes) -> None:
+    if "sasl.enabled.mechanisms" in server.settings:
+        server.restart_with_logins()
+        check_login(server.login_address)
 
 
 @each_format(FORMATS[0], FORMATS[-1])
@@ -69,6 +74,7 @@ def test_data_directory_and_bucket_of_an_earlier_version_load_completely(
         opens_whole(server, expected)
         if int(written) >= FIRST_TABLE_FORMAT:
             check_upsert_table(server)
+        keeps_its_user(server)
 
 
 @each_format()
@@ -100,6 +106,7 @@ def test_data_of_a_killed_cluster_of_an_earlier_version_loads_completely(written
         opens_whole(server, expected)
         if int(written) >= FIRST_FORMAT:
             check_pin_and_pause(server, int(written))
+        keeps_its_user(server)
 
 
 @pytest.mark.long

@@ -198,9 +198,13 @@ class StoredNodes(SprawlServer):
         super().__init__(data.parent, port=leased_ports(2 * nodes), settings=settings, nodes=nodes, program=program)
         self.environment = environment
         self.login_address = f"127.0.0.1:{self.port + nodes}"
-        if "sasl.enabled.mechanisms" in settings:
-            self.settings["listeners"] = f"PLAINTEXT://{self.bootstrap},SASL_PLAINTEXT://{self.login_address}"
         self._data = data
+
+    def restart_with_logins(self) -> None:
+        """Adds a SASL listener at `login_address`. From then on, HTTP needs a login too."""
+        self.stop()
+        self.settings["listeners"] = f"PLAINTEXT://{self.bootstrap},SASL_PLAINTEXT://{self.login_address}"
+        self.start()
 
     @property
     def data_directory(self) -> Path:

@@ -672,14 +672,14 @@ class BrokerConfig(
 
     @property
     def registry_needs_login(self) -> bool:
-        """Returns True if other hosts can reach an HTTP address, or if every Kafka client has to log in.
+        """Returns True if other hosts can reach an HTTP address, or if any Kafka listener requires a login.
 
         An identity provider does not enforce authentication on the registry's own address, because serializers cannot
         log in there.
         """
         if not self.sprawl_insecure and not all(is_loopback(listener.host) for listener in self.http_listeners):
             return True
-        return all(self.knows_clients_of(endpoint) for endpoint in self.endpoints)
+        return any(map(self.knows_clients_of, self.all_endpoints))
 
     @property
     def http_path_prefix(self) -> str:

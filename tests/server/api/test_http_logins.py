@@ -187,6 +187,17 @@ def test_sessions_end_when_they_are_old_idle_closed_or_forged() -> None:
         ({"sprawl.http.listener": "0.0.0.0:9644", "sprawl.insecure": "true"}, False),
         ({"listeners": "SSL://127.0.0.1:1", "ssl.client.auth": "required"}, True),
         ({"listeners": "SSL://127.0.0.1:1"}, False),
+        ({"listeners": "PLAINTEXT://127.0.0.1:1,SSL://127.0.0.1:2", "ssl.client.auth": "required"}, True),
+        (
+            {
+                "listeners": "PLAINTEXT://127.0.0.1:1,SASL_PLAINTEXT://0.0.0.0:2",
+                "advertised.listeners": "SASL_PLAINTEXT://kafka:2",
+                "sasl.enabled.mechanisms": "SCRAM-SHA-512",
+                "sprawl.http.listener": "0.0.0.0:9644",
+                "sprawl.insecure": "true",
+            },
+            True,
+        ),
         ({"sprawl.openid.issuer": "https://id.example.com"}, True),
         ({"sprawl.openid.issuer": "https://id.example.com", "sprawl.insecure": "true"}, True),
         ({"sprawl.http.listener": "0.0.0.0:9644", "sprawl.http.trusted.proxies": "10.0.0.0/8"}, True),
