@@ -13,7 +13,7 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 from shutil import which  # noqa: TID251 - only for the summary
-from typing import TYPE_CHECKING, Annotated, Final, NoReturn
+from typing import TYPE_CHECKING, Annotated, Final, Literal, NoReturn
 
 import click
 
@@ -205,10 +205,17 @@ def start(
         raise CommandExit(run(loaded))
     from sprawl.server import supervisor
 
-    if nodes != "auto" and not (nodes.isdecimal() and int(nodes) > 0):
-        fail(f"--nodes {nodes}: must be a positive integer or `auto`.", USAGE)
     with wrong_usage(ConfigError):
-        raise CommandExit(supervisor.run(loaded, "auto" if nodes == "auto" else int(nodes), restart=restart))
+        raise CommandExit(supervisor.run(loaded, _node_count(nodes), restart=restart))
+
+
+def _node_count(nodes: str) -> int | Literal["auto"]:
+    """Parses `--nodes`. Exits with a message if it is invalid."""
+    if nodes == "auto":
+        return "auto"
+    if not (nodes.isdecimal() and int(nodes) > 0):
+        fail(f"--nodes {nodes}: must be a positive integer or `auto`.", USAGE)
+    return int(nodes)
 
 
 def _admin_program() -> str:
@@ -267,7 +274,7 @@ def format_(
         Path | None,
         Option(help="File with the cluster secret: a copy of another broker's `cluster.secret`.", metavar="FILE"),
     ] = None,
-    nodes: Annotated[int | None, Option(help="Prepare for `sprawl start --nodes N`.", metavar="N", min=1)] = None,
+    nodes: Annotated[str | None, Option(help="Prepare for `sprawl start` with this --nodes.", metavar="N|auto")] = None,
     release_version: Annotated[
         str, Option(help="Use the feature levels of this Kafka release.", metavar="VERSION")
     ] = "",
@@ -279,7 +286,8 @@ def format_(
 ) -> None:
     """Initialize a data directory with its IDs and the cluster secret.
 
-    `sprawl start` does this automatically for a new directory. Running it again changes nothing.
+    `sprawl start` does this automatically, except to create a cluster with --secret-file or with a secured listener
+    for other hosts. Running it again changes nothing.
 
     Example: `sprawl format --data-dir /var/lib/sprawl --node-id 1`
 
@@ -300,7 +308,8 @@ def format_(
         if nodes is None:
             prepared = [(base, prepare(base, cluster_id, secret, levels))]
         else:
-            members = members_of(base, nodes, "")
+            count = _node_count(nodes)
+            members = members_of(base, 1 if count == "auto" else count, "")  # the start adds the other cores' brokers
             prepared = list(zip(members, prepare_all(base, members, cluster_id, secret, levels), strict=True))
     except (ConfigError, OSError) as problem:
         fail(str(problem), FAILED)

@@ -1,13 +1,15 @@
 """Prepares a data directory before startup: the broker's identity and the cluster secret.
 
 It raises `ConfigError` if anything is missing or inconsistent. Only `accept_losses` modifies files. A broker with seeds
-joins an existing cluster, so nothing is created for it (`joining.py`).
+joins an existing cluster, so nothing is created for it (`joining.py`). A broker that may have lost its disk creates no
+cluster either (`check_may_create_cluster`).
 """
 
 from __future__ import annotations
 
 import os
 import re
+import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
@@ -28,6 +30,7 @@ from sprawl.base.config.identity import (
     open_kept_twice,
     secrets_in,
 )
+from sprawl.base.config.listeners import is_loopback
 from sprawl.base.config.members import directory_of, with_first_id
 from sprawl.base.runtime import Runtime
 from sprawl.base.runtime.real import RealRuntime, run
@@ -160,6 +163,38 @@ def must_join(config: BrokerConfig) -> bool:
     return not has_state(runtime, config.data_dir) and not directories_below(config.data_dir, runtime)
 
 
+def check_may_create_cluster(config: BrokerConfig, nodes: int | str | None = None) -> None:
+    """Keeps a broker that is set up for several hosts from creating a second cluster on an empty disk.
+
+    Only `sprawl format` distinguishes its first start from a lost disk. `nodes` is the value of `--nodes`. Raises
+    `ConfigError`, `OSError`.
+    """
+    runtime, top = RealRuntime(), config.data_dir
+    accepts_other_hosts = not is_loopback(config.endpoints[0].host) and not config.sprawl_insecure
+    if config.seeds or config.sprawl_diskless_node or not (config.sprawl_cluster_secret_file or accepts_other_hosts):
+        return
+    if has_state(runtime, top) or directories_below(top, runtime):
+        return
+    if config.sprawl_cluster_secret_file:
+        read_secret(config.secret_file)  # report a wrong path first, because each of the fixes needs the file
+
+    options = {
+        "--data-dir": top,
+        "--nodes": nodes,
+        "--node-id": config.id if config.id_given else None,
+        "--set": f"sprawl.node.id.step={config.sprawl_node_id_step}" if config.sprawl_node_id_step > 1 else None,
+        "--secret-file": config.sprawl_cluster_secret_file or None,
+    }
+    words = (word for option, value in options.items() if value is not None for word in (option, str(value)))
+    raise ConfigError(
+        "log.dirs",
+        top,
+        "contains no broker data, so starting could create a second cluster. If a volume is missing, mount it. If the "
+        "disk was replaced, rejoin with the cluster's --secret-file and --seeds OTHER_HOST:PORT --node-id FORMER_ID. "
+        f"To create a new cluster, first run: sprawl format {shlex.join(words)}",
+    )
+
+
 def _ids_below(parent: str, runtime: Runtime, suffix: str = "") -> list[int]:
     names = runtime.files.list(parent) if runtime.files.exists(parent) else []
     return [int(match[1]) for name in names if (match := re.fullmatch(_NODE_DIRECTORY + re.escape(suffix), name))]
@@ -171,6 +206,7 @@ def check_startable(config: BrokerConfig) -> None:
     Raises `ConfigError`, `OSError`.
     """
     runtime = RealRuntime()
+    check_may_create_cluster(config)
     if config.seeds and _identity_at(config, runtime) is None:
         raise _not_in_cluster(config)
     if runtime.files.exists(config.secret_file):

@@ -38,7 +38,13 @@ from sprawl.base.runtime.pauses import Backoff, wait_for_event
 from sprawl.base.runtime.real.network import notifier
 from sprawl.base.runtime.tasks import cancel_all
 from sprawl.node.collectors.cpu_limit import cpu_limit
-from sprawl.server.data_directory import must_join, must_move, prepare_all, with_ids_of_directories
+from sprawl.server.data_directory import (
+    check_may_create_cluster,
+    must_join,
+    must_move,
+    prepare_all,
+    with_ids_of_directories,
+)
 from sprawl.server.node_status import GIVEN_UP_EXIT_CODE, NodeStatusPipe
 from sprawl.server.options import OTHER_PORTS
 from sprawl.server.start_command import with_start_command
@@ -62,6 +68,7 @@ def run(loaded: Loaded, nodes: int | Literal["auto"], *, restart: bool = False) 
     try:
         if must_move(loaded.config) and not _in_child(partial(_move, loaded.config, nodes)):
             return 1
+        check_may_create_cluster(loaded.config, nodes)
         config = with_ids_of_directories(loaded.config)
         if must_join(config):
             from sprawl.server.joining import join  # only the first start needs it

@@ -18,7 +18,7 @@ NOT_RUN = {
     r"^(sudo .* )?(\S*/)?python -m tools\.": "a tool that runs for minutes; tests/tools has its tests",
     r"^sprawl demo": "takes ten minutes; tests/server/test_demo.py runs its parts",
     r"^(docker|kubectl|helm) ": "takes containers; tests/deploy reads the files",
-    r"^(install|useradd|systemctl) ": "changes the machine",
+    r"^(install|runuser|useradd|systemctl) ": "changes the machine",
     r"^kafka-[a-z-]+\.sh ": "takes Kafka's own tools; compat_tests/java_tools runs them",
     r"^sprawl-admin *(#.*)?$|^sprawl-admin tui|--readonly": "takes a terminal; tests/admin/tui presses its keys",
     r"\bs3://(?!kafka/)": "takes a bucket; docs/how-to/cloud-tier.md has one",

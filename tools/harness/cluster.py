@@ -180,7 +180,7 @@ class RealCluster:
         return node
 
     def join(self, name: str, *, brokers: int = 1, rack: str = "", options: Sequence[str] = ()) -> RealNode:
-        """Starts an unformatted node with the secret and a seed, without waiting. The first one founds the cluster."""
+        """Starts a node with the secret and a seed, without waiting. Only the first is formatted, as the founder."""
         if not self.secret.exists():
             self.secret.touch(0o600)
             self.secret.write_text(secrets.token_hex(24))
@@ -188,6 +188,9 @@ class RealCluster:
         node = self._add(name, len(self.nodes) + 1, brokers=brokers, rack=rack)
         node.seeds = seeds
         node.options += ["--secret-file", str(self.secret), *options]
+        if not seeds:
+            several = ["--nodes", brokers] if brokers > 1 else []
+            node.sprawl("format", "-d", node.data_directory, "--secret-file", self.secret, *several)
         node.start(wait=False)
         return node
 
