@@ -2,7 +2,7 @@
 services:
   kafka:
     image: sprawl:latest
-    ports: ["9092:9092", "9644:9644"]
+    ports: ["127.0.0.1:9092:9092", "127.0.0.1:9644:9644"]
     environment:
       KAFKA_NODE_ID: 1
       KAFKA_PROCESS_ROLES: broker,controller

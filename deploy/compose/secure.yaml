@@ -1,6 +1,6 @@
-# Adds TLS and SCRAM authentication to three.yaml: docker compose -f three.yaml -f secure.yaml up
+# Adds TLS, SCRAM authentication and ACLs to three.yaml: docker compose -f three.yaml -f secure.yaml up
 # The directory `secrets` needs node.pem (private key and certificate for localhost, node-1, node-2 and node-3) and users (one
-# NAME:PASSWORD per line). docs/security.md shows how to create them.
+# NAME:PASSWORD per line, including the super user `admin`). docs/how-to/three-nodes.md shows how to create them.
 x-environment: &environment
   SPRAWL_INSECURE: "false"
   SPRAWL_HTTP_LISTENER: https://0.0.0.0:9644
@@ -8,9 +8,8 @@ x-environment: &environment
   KAFKA_LISTENERS: INSIDE://:19092,OUTSIDE://:9092
   KAFKA_LISTENER_SECURITY_PROTOCOL_MAP: INSIDE:SASL_SSL,OUTSIDE:SASL_SSL
   KAFKA_SASL_ENABLED_MECHANISMS: SCRAM-SHA-512
-  # Uncomment these two lines to require ACLs for all users except admin. Otherwise every user has full access.
-  # KAFKA_AUTHORIZER_CLASS_NAME: StandardAuthorizer
-  # KAFKA_SUPER_USERS: User:admin
+  KAFKA_AUTHORIZER_CLASS_NAME: StandardAuthorizer
+  KAFKA_SUPER_USERS: User:admin
   KAFKA_SSL_KEYSTORE_LOCATION: /etc/sprawl/node.pem
 x-node: &node
   volumes: ["./secrets:/etc/sprawl:ro"]

@@ -16,7 +16,7 @@ services:
   node-1:
     <<: *node
     hostname: node-1
-    ports: ["29092:9092", "9644:9644"]
+    ports: ["127.0.0.1:29092:9092", "127.0.0.1:9644:9644"]
     environment:
       <<: *environment
       KAFKA_NODE_ID: 1
@@ -26,7 +26,7 @@ services:
   node-2:
     <<: *node
     hostname: node-2
-    ports: ["39092:9092", "9645:9644"]
+    ports: ["127.0.0.1:39092:9092", "127.0.0.1:9645:9644"]
     environment:
       <<: *environment
       KAFKA_NODE_ID: 2
@@ -36,7 +36,7 @@ services:
   node-3:
     <<: *node
     hostname: node-3
-    ports: ["49092:9092", "9646:9644"]
+    ports: ["127.0.0.1:49092:9092", "127.0.0.1:9646:9644"]
     environment:
       <<: *environment
       KAFKA_NODE_ID: 3

@@ -54,9 +54,20 @@ CONFLUENT_SETTINGS = "/etc/kafka/kafka.properties"
 TEMPORARY = os.environ.get("TMPDIR", "/tmp")
 FIRST_USERS = f"{TEMPORARY}/first.users"
 """Names and passwords for SCRAM, which the node reads when it creates the cluster."""
-OPEN_TO_NODES = (
-    "anyone who knows CLUSTER_ID can join this cluster as a broker. Set the same SPRAWL_CLUSTER_SECRET on all "
-    "brokers; generate it with `head -c 32 /dev/urandom | base64`"
+OPEN_TO_STRANGERS = (
+    "cannot start: several brokers with authentication need a cluster secret, or anyone could join as a broker. Set "
+    "the same SPRAWL_CLUSTER_SECRET on all containers; generate it with `openssl rand -base64 32`"
+)
+DERIVED_FROM_ID = (
+    "cannot start: the secret in {path} is derived from the cluster ID, so anyone could join as a broker and bypass "
+    "authentication. Generate a NEW secret with `openssl rand -base64 32`, and restart each container with "
+    'SPRAWL_CLUSTER_SECRET="{secret} next: NEW", and then again with NEW alone. If this is the only broker, you can '
+    "delete the file instead, and set the passwords of any links again"
+)
+NEEDS_SEEDS = (
+    "cannot start: {directory} is empty, and with SPRAWL_CLUSTER_SECRET but no seeds, this broker could create a "
+    "second cluster. Mount its volume, or list all brokers in SPRAWL_SEEDS on every container. If this is the only "
+    "broker, remove SPRAWL_CLUSTER_SECRET"
 )
 _SCRAM_USER = re.compile(r"(?=.*\bname=([^,\]]+))(?=.*\bpassword=([^,\]]+))")
 _JAAS_PROPERTY = "java.security.auth.login.config"
@@ -268,20 +279,61 @@ def written(key: str, value: str) -> str:
     return value if key.startswith("sprawl.") else escaped(value)
 
 
-def secret(env: Mapping[str, str]) -> str:
-    """Returns the configured cluster secret, or an insecure one derived from the cluster ID."""
-    given = env.get("SPRAWL_CLUSTER_SECRET", "")
-    if given:
-        return given
+def public_secret(env: Mapping[str, str]) -> str:
+    """Returns the secret of several brokers without authentication. Anyone can derive it from the cluster ID."""
     made = hashlib.sha256(b"sprawl container " + env.get("CLUSTER_ID", CLUSTER_ID).encode()).digest()
     return base64.b64encode(made).decode()
 
 
 def checks_clients(env: Mapping[str, str]) -> bool:
-    """Returns True if clients log in or need permissions. Otherwise the nodes' secret would protect nothing."""
-    return any(env.get(f"KAFKA_{name}") for name in ("SASL_ENABLED_MECHANISMS", "AUTHORIZER_CLASS_NAME")) or (
-        env.get("KAFKA_SSL_CLIENT_AUTH") == "required"
-    )
+    """Returns True if clients of any listener log in or need permissions."""
+    endings = ("_SASL_ENABLED_MECHANISMS", "_SSL_CLIENT_AUTH", "_AUTHORIZER_CLASS_NAME", "_OPENID_ISSUER")
+    return any(name.endswith(endings) and value.strip().lower() not in ("", "none") for name, value in env.items())
+
+
+def flag_variables(flags: Sequence[str]) -> dict[str, str]:
+    """Returns the settings in the flags of `sprawl start` that concern the secret, as variables."""
+    parser = argparse.ArgumentParser(prog="sprawl start", add_help=False, allow_abbrev=False)
+    parser.add_argument("-s", "--set", action="append", default=[])
+    parser.add_argument("-c", "--config")
+    parser.add_argument("--seeds", dest="SPRAWL_SEEDS")
+    parser.add_argument("--secret-file", dest="SPRAWL_CLUSTER_SECRET_FILE")
+    given = vars(parser.parse_known_args(flags)[0])
+    path = given.pop("config")
+    pairs = {variable(key.strip()): value for key, _, value in (pair.partition("=") for pair in given.pop("set"))}
+    options = {name: value for name, value in given.items() if value}
+    return (from_file(path) if path and os.path.isfile(path) else {}) | options | pairs
+
+
+def node_directories(top: str) -> list[str]:
+    """Returns the directories that hold a broker's identity. `--nodes` puts them one level down."""
+    patterns = ("node.sqlite*", "node-*/node.sqlite*")
+    files = (file for pattern in patterns for file in glob.glob(f"{glob.escape(top)}/{pattern}"))
+    return sorted(set(map(os.path.dirname, files)))
+
+
+def shared_secret(env: Mapping[str, str]) -> str | None:
+    """Returns the secret to store, or None if the broker keeps its own or creates a random one.
+
+    Exits if a secret that anyone can derive would let strangers bypass authentication.
+    """
+    if given := env.get("SPRAWL_CLUSTER_SECRET"):
+        return given
+    if "SPRAWL_CLUSTER_SECRET_FILE" in env:
+        return None
+
+    directories = node_directories(env["KAFKA_LOG_DIRS"])
+    has_peers = bool(env.get("SPRAWL_SEEDS")) or (roles(env) == {"controller"} and not directories)
+    if not checks_clients(env):
+        return public_secret(env) if has_peers else None
+    for directory in directories:
+        if os.path.isfile(path := f"{directory}/cluster.secret"):
+            with open(path, "rb") as file:
+                if public_secret(env).encode() in file.read():
+                    sys.exit(DERIVED_FROM_ID.format(path=path, secret=public_secret(env)))
+    if has_peers:
+        sys.exit(OPEN_TO_STRANGERS)
+    return None
 
 
 def zone(env: Mapping[str, str]) -> str:
@@ -331,11 +383,8 @@ def main() -> None:
     env = settings({**mounted, **with_kafkas_names(os.environ)})
     if "KAFKA_BROKER_RACK" not in env and (rack := zone(env)):
         env["KAFKA_BROKER_RACK"] = rack
-    new = not os.path.exists(f"{env['KAFKA_LOG_DIRS']}/cluster.secret")
-    shared = "SPRAWL_SEEDS" in env or (new and bool(controllers(env)))
-    if shared or "CLUSTER_ID" in env:
-        prepare(env, flags, shared=shared)
-    env = {name: value for name, value in env.items() if mounted.get(name) != value}
+    prepare(env, flags)
+    env = {name: value for name, value in without_secret(env).items() if mounted.get(name) != value}
     if "KUBERNETES_SERVICE_HOST" not in env:  # there, the kubelet restarts containers
         env.setdefault("SPRAWL_START_COMMAND", f"docker start {socket.gethostname()}")
     # Keep signals pending until `sprawl start` installs its handlers, because process 1 ignores unhandled signals.
@@ -382,7 +431,9 @@ def format_storage(words: Sequence[str]) -> NoReturn:
     if given.release_version:
         levels.append(f"--release-version={given.release_version}")
     command = ["sprawl", "format", "--cluster-id", given.cluster_id, *levels, *file]
-    os.execvpe("sprawl", command, {"KAFKA_LOG_DIRS": DATA, **os.environ} if not file else dict(os.environ))
+    if secret := os.environ.get("SPRAWL_CLUSTER_SECRET"):
+        command.append(secret_option(secret))
+    os.execvpe("sprawl", command, without_secret(os.environ if file else {"KAFKA_LOG_DIRS": DATA, **os.environ}))
 
 
 def announce_running(env: dict[str, str], lines: str) -> None:
@@ -401,20 +452,41 @@ def announce_running(env: dict[str, str], lines: str) -> None:
     os._exit(0)
 
 
-def prepare(env: dict[str, str], flags: Sequence[str], *, shared: bool) -> None:
+def secret_option(secret: str) -> str:
+    return "--secret-file=" + private_file(f"{TEMPORARY}/cluster.secret", secret + "\n")
+
+
+def without_secret(env: Mapping[str, str]) -> dict[str, str]:
+    """Removes SPRAWL_CLUSTER_SECRET, which is no setting of the broker."""
+    return {name: value for name, value in env.items() if name != "SPRAWL_CLUSTER_SECRET"}
+
+
+def prepare(env: Mapping[str, str], flags: Sequence[str]) -> None:
     """Formats the data directory with the cluster ID and, if other brokers may join, the shared secret."""
-    command = ["sprawl", "format", "--cluster-id", env.get("CLUSTER_ID", CLUSTER_ID)]
-    has_single_node = os.path.exists(f"{env['KAFKA_LOG_DIRS']}/node.sqlite")
-    if any(flag.partition("=")[0] == "--nodes" for flag in flags) and not has_single_node:
+    effective = {**env, **flag_variables(flags)}
+    secret, top = shared_secret(effective), env["KAFKA_LOG_DIRS"]
+    is_new = not node_directories(top)
+    is_diskless = effective.get("SPRAWL_DISKLESS_NODE", "").lower() == "true"
+    if is_new and not effective.get("SPRAWL_SEEDS") and not is_diskless:
+        if "SPRAWL_CLUSTER_SECRET_FILE" in effective:
+            return  # the start explains how to join or create a cluster
+        if env.get("SPRAWL_CLUSTER_SECRET"):
+            sys.exit(NEEDS_SEEDS.format(directory=top))
+
+    command = ["sprawl", "format"]
+    if "CLUSTER_ID" in env or "SPRAWL_SEEDS" in env or (is_new and controllers(env)):
+        command += ["--cluster-id", env.get("CLUSTER_ID", CLUSTER_ID)]
+    elif is_diskless or effective.get("SPRAWL_SEEDS"):
+        return  # the bucket or a seed has the cluster ID
+    elif secret is None and not (is_new and env["SPRAWL_INSECURE"].lower() != "true"):
+        return  # the start needs no preparation
+    if any(flag.partition("=")[0] == "--nodes" for flag in flags) and not os.path.exists(f"{top}/node.sqlite"):
         command.append("--nodes=1")  # the start prepares the other nodes like the first
-    if shared and "SPRAWL_CLUSTER_SECRET_FILE" not in env:
-        if "SPRAWL_CLUSTER_SECRET" not in env and "SPRAWL_SEEDS" in env and checks_clients(env):
-            print(OPEN_TO_NODES, file=sys.stderr)
-        command += ["--secret-file", private_file(f"{TEMPORARY}/cluster.secret", secret(env) + "\n")]
-    env.pop("SPRAWL_CLUSTER_SECRET", None)
-    if glob.glob("node-*.moving", root_dir=env["KAFKA_LOG_DIRS"]):
+    if secret is not None and "SPRAWL_CLUSTER_SECRET_FILE" not in env:
+        command.append(secret_option(secret))
+    if glob.glob("node-*.moving", root_dir=top):
         return  # the start completes the interrupted move of a single node
-    done = subprocess.run(command, env=env, stdout=subprocess.DEVNULL)
+    done = subprocess.run(command, env=without_secret(env), stdout=subprocess.DEVNULL)
     if done.returncode:
         sys.exit(done.returncode)
 

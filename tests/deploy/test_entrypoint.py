@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import base64
 import json
 import os
+import re
 import runpy
 import subprocess
 import sys
@@ -16,6 +18,7 @@ import pytest
 from sprawl.base.config.jaas import parse_jaas
 from sprawl.base.config.loading import load
 from sprawl_protocol.identifiers import text_of
+from tests.deploy.files import entrypoint
 
 ENTRYPOINT = Path(__file__).parents[2] / "deploy/docker/entrypoint.py"
 SPRAWL = """#!{python}
@@ -182,18 +185,85 @@ def test_the_line_that_testcontainers_waits_for_follows_the_start(container: Con
     assert done.stdout == "starting\nTransitioning from RECOVERY to RUNNING\n"
 
 
+ALONE = {"KAFKA_CONTROLLER_QUORUM_VOTERS": "1@localhost:9093"}
+SEVERAL = {"KAFKA_CONTROLLER_QUORUM_VOTERS": "1@a:9093,2@b:9093,3@c:9093"}
+LOGINS = {"KAFKA_SASL_ENABLED_MECHANISMS": "PLAIN"}
+SECRET = base64.b64encode(bytes(range(32))).decode()
+PUBLIC_SECRET = entrypoint().public_secret({})
+
+
+def prepared_secret(data: Path, *flags: str, **variables: str) -> str | None:
+    """Prepares a volume with the real `sprawl format`, and returns the stored secret, if any."""
+    module = entrypoint()
+    module.TEMPORARY = str(data.parent)
+    module.prepare(module.settings({"PATH": f"{sys.prefix}/bin", "KAFKA_LOG_DIRS": str(data), **variables}), flags)
+    return next((file.read_text().strip() for file in data.rglob("cluster.secret")), None)
+
+
 @pytest.mark.long
-def test_a_missing_secret_is_told_only_where_it_would_protect_something(container: Container) -> None:
-    alone = {"KAFKA_CONTROLLER_QUORUM_VOTERS": "1@localhost:9093"}
-    several = {"KAFKA_CONTROLLER_QUORUM_VOTERS": "1@a:9093,2@b:9093,3@c:9093"}
-    logins = {"KAFKA_SASL_ENABLED_MECHANISMS": "PLAIN"}
-    given = {"SPRAWL_CLUSTER_SECRET": "c2VjcmV0"}
-    told = [
-        container.run("entrypoint.py", **each).stderr
-        for each in (alone, several, alone | logins, several | logins | given)
-    ]
-    assert told == [""] * 4
-    assert "SPRAWL_CLUSTER_SECRET" in container.run("entrypoint.py", **several, **logins).stderr
+def test_a_lone_broker_gets_a_random_secret_and_keeps_it(tmp_path: Path) -> None:
+    first, second = (prepared_secret(tmp_path / name, **ALONE, **LOGINS) for name in ("first", "second"))
+    assert first != second
+    assert prepared_secret(tmp_path / "first", **ALONE, **LOGINS) == first
+
+
+@pytest.mark.parametrize(
+    ("flags", "variables"),
+    [
+        ([], LOGINS),
+        ([], {"KAFKA_LISTENER_NAME_OUT_SASL_ENABLED_MECHANISMS": "PLAIN"}),
+        ([], {"KAFKA_CFG_LISTENER_NAME_OUT_SSL_CLIENT_AUTH": "required"}),
+        ([], {"KAFKA_AUTHORIZER_CLASS_NAME": "StandardAuthorizer"}),
+        ([], {"SPRAWL_OPENID_ISSUER": "https://id.example.com"}),
+        (["--set", "sasl.enabled.mechanisms=PLAIN"], {}),
+    ],
+)
+def test_several_brokers_with_any_authentication_need_a_secret(
+    tmp_path: Path, flags: list[str], variables: dict[str, str]
+) -> None:
+    with pytest.raises(SystemExit, match="SPRAWL_CLUSTER_SECRET"):
+        prepared_secret(tmp_path / "data", *flags, **SEVERAL, **variables)
+    assert not (tmp_path / "data").exists()
+
+
+@pytest.mark.long
+def test_several_brokers_without_authentication_share_a_secret(tmp_path: Path) -> None:
+    controller = {**ALONE, "KAFKA_PROCESS_ROLES": "controller"}
+    assert prepared_secret(tmp_path / "a", **SEVERAL, KAFKA_SSL_CLIENT_AUTH="none") == PUBLIC_SECRET
+    assert prepared_secret(tmp_path / "b", **controller) == PUBLIC_SECRET
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("flags", "voters"), [([], ALONE), ([], SEVERAL), (["--nodes=2"], ALONE)])
+def test_a_derived_secret_must_be_rotated_once_there_is_authentication(
+    tmp_path: Path, flags: list[str], voters: dict[str, str]
+) -> None:
+    data = tmp_path / "data"
+    assert prepared_secret(data, *flags, **SEVERAL) == PUBLIC_SECRET
+    with pytest.raises(SystemExit) as stop:
+        prepared_secret(data, *flags, **voters, **LOGINS)
+
+    (both,) = re.findall('SPRAWL_CLUSTER_SECRET="(.*?)"', str(stop.value).replace("NEW", SECRET))
+    assert prepared_secret(data, *flags, **voters, **LOGINS, SPRAWL_CLUSTER_SECRET=both) == both
+    assert prepared_secret(data, *flags, **voters, **LOGINS, SPRAWL_CLUSTER_SECRET=SECRET) == SECRET
+
+
+def test_an_empty_volume_with_a_secret_but_no_seeds_is_not_formatted(container: Container, tmp_path: Path) -> None:
+    with pytest.raises(SystemExit, match="SPRAWL_SEEDS"):
+        prepared_secret(tmp_path / "data", **ALONE, SPRAWL_CLUSTER_SECRET=SECRET)
+    (tmp_path / "secret").write_text(SECRET)
+    assert prepared_secret(tmp_path / "data", **ALONE, SPRAWL_CLUSTER_SECRET_FILE=str(tmp_path / "secret")) is None
+    assert not (tmp_path / "data").exists()
+
+    done = container.run("kafka-storage.sh", "format", "-t", "x" * 22, SPRAWL_CLUSTER_SECRET=SECRET)
+    assert Path(json.loads(done.stdout)[0][-1].removeprefix("--secret-file=")).read_text().strip() == SECRET
+
+
+@pytest.mark.long
+def test_a_lone_secured_broker_is_formatted_for_its_first_start(tmp_path: Path) -> None:
+    secured = {"KAFKA_ADVERTISED_LISTENERS": "SASL_SSL://kafka:9092", "SPRAWL_HTTP_LISTENER": "", **LOGINS}
+    users = {"KAFKA_SASL_JAAS_CONFIG": 'PlainLoginModule required user_ada="one";'}
+    assert prepared_secret(tmp_path / "data", **secured, **users, SPRAWL_INSECURE="false") not in (None, PUBLIC_SECRET)
 
 
 def test_the_zone_of_a_pod_is_its_rack_unless_one_is_set(container: Container) -> None:
@@ -210,7 +280,7 @@ def test_several_nodes_get_the_clusters_id_and_a_single_node_keeps_its_files(tmp
     def prepared(name: str, *flags: str) -> list[str]:
         data = tmp_path / name
         variables = {**os.environ, "PATH": f"{sys.prefix}/bin", "KAFKA_LOG_DIRS": str(data), "KAFKA_NODE_ID": "2"}
-        runpy.run_path(str(ENTRYPOINT))["prepare"](variables, flags, shared=False)
+        entrypoint().prepare({**variables, "CLUSTER_ID": "x" * 22}, flags)
         return [str(file.parent.relative_to(data)) for file in data.rglob("node.sqlite")]
 
     assert prepared("several", "--nodes", "auto") == ["node-2"]

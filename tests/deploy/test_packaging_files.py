@@ -172,10 +172,11 @@ def test_settings_that_are_mounted_count_unless_a_variable_replaces_them(tmp_pat
     assert config.broker_rack == r"a\\b", "decoded once"
 
 
-def test_a_secret_that_was_given_is_used_and_one_that_was_not_follows_from_the_cluster() -> None:
-    secret = entrypoint().secret
-    assert secret({"SPRAWL_CLUSTER_SECRET": "x", "CLUSTER_ID": "a"}) == "x"
-    assert secret({"CLUSTER_ID": "a"}) == secret({"CLUSTER_ID": "a"}) != secret({"CLUSTER_ID": "b"})
+def test_examples_publish_ports_only_on_loopback() -> None:
+    files = [TOP / "README.md", *(TOP / "docs").rglob("*.md"), *(DEPLOY / "compose").iterdir()]
+    lines = [line for file in files for line in file.read_text().splitlines() if re.search("docker run|ports:", line)]
+    hosts = [host for line in lines for host in re.findall(r'(?:-p |")(\S*?)\d+:\d+(?:"| |$)', line)]
+    assert set(hosts) == {"127.0.0.1:"}
 
 
 def test_the_unit_notifies_is_watched_and_has_time_to_stop() -> None:
@@ -185,6 +186,7 @@ def test_the_unit_notifies_is_watched_and_has_time_to_stop() -> None:
     service = unit["Service"]
     assert (service["Type"], service["WatchdogSec"], service["User"]) == ("notify", "30s", "sprawl")
     settings = load(file=("sprawl.toml", (DEPLOY / "systemd/sprawl.toml").read_text())).config
+    assert settings.sprawl_cluster_secret_file, "so that an empty disk creates no cluster"
     assert int(service["TimeoutStopSec"].removesuffix("s")) * 1000 > settings.sprawl_shutdown_timeout_ms + 5000
 
 
@@ -220,4 +222,5 @@ def test_the_secure_compose_file_leaves_nothing_open() -> None:
         config = _config(entrypoint().settings({key: str(value) for key, value in together.items()}))
         assert config.exposed == () and not config.sprawl_insecure and config.http_needs_login
         assert {each.protocol for each in config.endpoints} == {"SASL_SSL"}
+        assert config.has_authorizer and config.super_principals == {"User:admin"}
         assert config.seeds[0].port == config.endpoints[0].port
