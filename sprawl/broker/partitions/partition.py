@@ -184,8 +184,8 @@ class Partition:
             duplicate = producers.check(header)
             if (producer := producers.get(header.producer_id)) is not None:
                 self._remember_inherited(header.producer_id, producer)
-            elif header.base_sequence or self.rejected.refused:
-                self._reject_unless_first(header)
+            else:
+                self._check_new_producer(header)
             if duplicate is None and header.attributes & TRANSACTIONAL:
                 self._check_verified(header)
             return duplicate
@@ -216,11 +216,19 @@ class Partition:
             return None
         return producer.batch_with(header.base_sequence, header.last_offset_delta)
 
-    def _reject_unless_first(self, header: BatchHeader) -> None:
-        """Raises `ApiError` if a new producer's first batch was rejected, because the log cannot detect that gap."""
-        reason = self.rejected.error_for_first_batch(header, self._clock.monotonic())
-        if reason is not None and reason.code.retriable:  # otherwise the producer does not retry it
-            raise ApiError(reason.code, f"the first batch of this producer was rejected: {reason.message}")
+    def _check_new_producer(self, header: BatchHeader) -> None:
+        """Raises `ApiError` if the log has no room for a producer, or cannot detect the gap of its rejected batch."""
+        if header.base_sequence or self.rejected.refused:
+            reason = self.rejected.error_for_first_batch(header, self._clock.monotonic())
+            if reason is not None and reason.code.retriable:  # otherwise the producer does not retry it
+                raise ApiError(reason.code, f"the first batch of this producer was rejected: {reason.message}")
+
+        if header.base_sequence >= 0:  # a coordinator's batches have none
+            try:
+                self.log.producers.check_room(self._clock.expiry_ms())
+            except ApiError as error:
+                self.rejected.observe(header, error, self._clock.monotonic())
+                raise
 
     def _check_verified(self, header: BatchHeader) -> None:
         """Raises `ApiError` if the batch would open a transaction that the coordinator has not verified."""

@@ -125,8 +125,8 @@ def producer_churn(watch: WatchedNode) -> Conditions:
     """A user on one host has created 600 producers in five minutes, probably one per record. Change the application
     to reuse one producer.
 
-    Until then, partitions evict producer state: each tracks at most 20,000 producers, and at most 1,000 short-lived
-    ones that have been idle for ten minutes. If an evicted producer retries a batch, the batch is stored twice."""
+    A partition accepts about 20,000 producers within five minutes, because it must recognize their retries. Further
+    ones get `NOT_ENOUGH_REPLICAS`, and retry."""
     return watch.harm[HarmKind.PRODUCERS]
 
 

@@ -10,7 +10,7 @@ batches, which is as many as a client may have in flight.
     next sequence after the last                      append
     newer epoch, sequence 0                           append
     sequence 0 after a marker that bumped the epoch   append
-    unknown producer                                  append (its state may have expired)
+    unknown producer                                  append (its state may have expired), if there is room
     any other sequence                                OUT_OF_ORDER_SEQUENCE_NUMBER
     not transactional, while a transaction is open    INVALID_TXN_STATE
 
@@ -56,6 +56,8 @@ _MAX_EPOCH: Final = 2**15 - 1
 MAX_PRODUCERS: Final = 20_000
 """Maximum producers per log, which take about 7 MB. Only producers with an open transaction can exceed it."""
 _EVICTION_BATCH: Final = 1000
+RETRY_WINDOW_MS: Final = 300_000
+"""Time in which a client may retry a batch: the longest default delivery timeout, which is librdkafka's."""
 MAX_SHORT_LIVED: Final = 1000
 SHORT_LIVED_MS: Final = 600_000
 """Expiration of short-lived producers: twice librdkafka's default delivery timeout, and five times Java's."""
@@ -118,6 +120,23 @@ class ProducerStates:
                 "sent a batch outside of it: end the transaction first",
             )
         return duplicate
+
+    def check_room(self, now_ms: int) -> None:
+        """Rejects a new producer that would evict one whose batch could still be retried. Raises `ApiError`."""
+        if len(self._producers) < MAX_PRODUCERS:
+            return
+        evicted = self._evictable(len(self._producers) + 1)
+        if evicted and abs(now_ms - self._producers[evicted[-1]].last_seen_ms) < RETRY_WINDOW_MS:
+            raise ApiError(
+                ErrorCode.NOT_ENOUGH_REPLICAS,  # every idempotent client retries after it
+                f"the partition has had {MAX_PRODUCERS:,} producers within {RETRY_WINDOW_MS // 60_000} minutes, and "
+                "accepts more once those are idle: reuse one producer instead of creating one per record",
+            )
+
+    def _evictable(self, count: int) -> list[int]:
+        """Returns the least recently used producers, which are evicted if the log has `count`."""
+        candidates = (producer_id for producer_id, state in self._producers.items() if state.transaction_start < 0)
+        return list(islice(candidates, count - MAX_PRODUCERS + _EVICTION_BATCH))
 
     def _check_sequence(self, header: BatchHeader, current: Producer) -> Batch | None:
         if header.producer_epoch > current.epoch:
@@ -252,9 +271,8 @@ class ProducerStates:
     def commit(self) -> None:
         """Discards the undo state, because the batches are in the file. Keeps at most `MAX_PRODUCERS` producers."""
         self._seal(self._draft_ids())
-        if (excess := len(self._producers) - MAX_PRODUCERS) > 0:
-            evictable = (producer_id for producer_id, state in self._producers.items() if state.transaction_start < 0)
-            for producer_id in list(islice(evictable, excess + _EVICTION_BATCH)):
+        if len(self._producers) > MAX_PRODUCERS:
+            for producer_id in self._evictable(len(self._producers)):
                 del self._producers[producer_id]
 
     def _draft_ids(self) -> set[int]:

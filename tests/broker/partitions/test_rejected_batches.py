@@ -9,6 +9,7 @@ import pytest
 
 from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.partitions.rejected_batches import TAKEOVER_GRACE_SECONDS, WAIT_LIMIT_SECONDS, RejectedBatches
+from sprawl.storage.files import producers
 from sprawl_protocol.errors import ApiError, ErrorCode
 from tests import unguarded
 from tests.api_errors import raises_code
@@ -125,3 +126,19 @@ async def test_the_second_batch_of_a_new_producer_does_not_overtake_the_first(tm
         send(led, producer_id=7, producer_epoch=0, base_sequence=0)
         send(led, producer_id=7, producer_epoch=0, base_sequence=1)
         assert led.log.log_end_offset == 2
+
+
+async def test_new_producer_waits_while_an_eviction_could_duplicate_a_retry(tmp_path, monkeypatch):
+    monkeypatch.setattr(producers, "MAX_PRODUCERS", 3)
+    monkeypatch.setattr(producers, "_EVICTION_BATCH", 0)
+    async with partition(tmp_path, (1,), (1,)) as led:
+        monkeypatch.setattr(TestClock, "expiry_ms", lambda _: led.log._clock.expiry_ms())
+        first, *_ = [send(led, producer_id=number, producer_epoch=0, base_sequence=0) for number in range(3)]
+        with raises_code(ErrorCode.NOT_ENOUGH_REPLICAS, "producers"):
+            send(led, producer_id=3, producer_epoch=0, base_sequence=0)
+        assert send(led, producer_id=0, producer_epoch=0, base_sequence=0).base_offset == first.base_offset
+
+        monkeypatch.setattr(producers, "RETRY_WINDOW_MS", 0)
+        with raises_code(ErrorCode.NOT_ENOUGH_REPLICAS, "first batch"):
+            send(led, producer_id=3, producer_epoch=0, base_sequence=1)
+        assert send(led, producer_id=3, producer_epoch=0, base_sequence=0).base_offset == 3
