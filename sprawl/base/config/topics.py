@@ -283,8 +283,9 @@ class TopicConfig(_Derives):
     )
     sprawl_retention_wait_bytes: int = setting(
         LONG,
-        1024**3,
-        "Partition size, in bytes, up to which retention waits for the groups in `sprawl.retention.wait.groups`.",
+        FOREVER,
+        "Partition size, in bytes, up to which retention waits for the groups in `sprawl.retention.wait.groups`. By "
+        "default, only the free disk space limits it.",
         at_least(0),
     )
     sprawl_traffic_drop_level: str = setting(

@@ -21,7 +21,7 @@ from sprawl.admin.operations.groups.seeking import seek
 from sprawl.admin.operations.groups.skipping import STOP_FIRST
 from sprawl.admin.operations.offsets import EARLIEST, LATEST, Partition, leaders_of, offsets_at
 from sprawl.base.config.definitions import split_list
-from sprawl.base.config.topics import WAIT_BYTES, WAIT_FREE_PART, WAIT_GROUPS
+from sprawl.base.config.topics import FOREVER, WAIT_BYTES, WAIT_FREE_PART, WAIT_GROUPS
 from sprawl.base.contract.cures import Cure, CuredPartition, CureKind, CurePlan
 from sprawl.cluster.metadata.own_settings import OwnTopicSettings
 
@@ -127,11 +127,11 @@ class _CurePlanner:
                 f"{topic} follows the retention of its link's source: set retention.ms on the mirror first"
             )
         limit = int(settings[WAIT_BYTES])
+        until = f"a partition reaches {limit:,} bytes ({WAIT_BYTES})" if limit < FOREVER else "a disk is nearly full"
         effects = [
             "no record is skipped, repeated or reordered",
             f"the group's offsets in {topic} no longer expire",
-            f"the group's unread records and tombstones are kept until a partition reaches {limit:,} bytes "
-            f"({WAIT_BYTES})",
+            f"the group's unread records and tombstones are kept until {until}",
         ]
         obstacle = None
         try:
