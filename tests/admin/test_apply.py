@@ -8,7 +8,7 @@ from click.testing import CliRunner
 from sprawl.admin import cli
 from sprawl.admin.operations.declared.files import file_of
 from sprawl.admin.operations.declared.folders import read_files
-from sprawl.admin.operations.declared.plan import steps
+from sprawl.admin.operations.declared.plan import ReplicasStep, steps
 from sprawl.admin.operations.declared.state import DeclaredTopic
 from sprawl.admin.operations.errors import CONFLICT, PARTIAL, UNHEALTHY, ClusterRefusedError
 from sprawl.testing import Cluster
@@ -82,7 +82,8 @@ def test_a_file_is_planned_applied_once_and_exported(apply, admin):
     assert plan(apply(SHOP, "--check")) == []
     exported = admin("export").stdout
     assert read(exported).topics["shop.orders"].settings["retention.ms"] == "86400000"
-    assert list(steps(read(SHOP), read(exported))) == []
+    assert read(exported).topics["shop.orders"].replicas is None, "or `--prune` would undo the growth to three hosts"
+    assert [type(step) for step in steps(read(SHOP), read(exported))] == [ReplicasStep]
     assert plan(apply(exported, "--check")) == []
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
+from dataclasses import replace
 from functools import partial
 from typing import Final
 
@@ -21,9 +22,11 @@ from sprawl.admin.operations.declared.state import (
 )
 from sprawl.admin.operations.errors import DENIED, ClusterRefusedError, must_succeed
 from sprawl.admin.operations.layout import layout
-from sprawl.admin.operations.listings import list_topics
+from sprawl.admin.operations.listings import list_brokers, list_topics
+from sprawl.admin.operations.machines import machines_of
 from sprawl.admin.operations.offsets import Partition
 from sprawl.base.contract.diagnosis import some_names
+from sprawl.base.contract.topics import WANTED_REPLICAS
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse
 
@@ -57,6 +60,10 @@ async def whole_state(cluster: ClusterQueries) -> DeclaredState:
     visible = {topic.name for topic in await list_topics(cluster, internal=False)}
     readable = await topic_settings(cluster, visible, ["cleanup.policy"])
     state = DeclaredState(await _topics(cluster, readable, lambda _: False))
+    if (hosts := await _host_count(cluster)) < WANTED_REPLICAS:
+        # A topic with a replica on each host gains more as hosts join, which `apply --prune` would undo.
+        for name, topic in state.topics.items():
+            state.topics[name] = replace(topic, replicas=None) if topic.replicas == hosts else topic
     if closed := sorted(visible - readable.keys()):
         state.left_out.append(f"topics whose settings cannot be read without DESCRIBE_CONFIGS: {some_names(closed)}")
     with _optional(state, "settings of groups"):
@@ -67,6 +74,16 @@ async def whole_state(cluster: ClusterQueries) -> DeclaredState:
     with _optional(state, "quotas"):
         state.quotas = await _quotas(cluster)
     return state
+
+
+async def _host_count(cluster: ClusterQueries) -> int:
+    brokers = await list_brokers(cluster)
+    try:
+        return len(set((await machines_of(cluster, brokers)).values()))
+    except ClusterRefusedError as refusal:
+        if refusal.exit_code != DENIED:
+            raise
+        return len({broker.host for broker in brokers})
 
 
 @contextmanager
