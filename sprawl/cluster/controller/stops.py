@@ -14,10 +14,12 @@ from collections.abc import Callable, Generator, Iterable, Mapping, Set
 from enum import IntEnum
 from typing import Final, NamedTuple
 
+from sprawl.base.contract.diagnosis import some_names
 from sprawl.cluster.controller.brokers import RAMP, weight_of
 from sprawl.cluster.controller.leadership import RulesOf, all_partitions
 from sprawl.cluster.controller.voter_changes import next_voters
 from sprawl.cluster.metadata.addresses import host_label, peer_address
+from sprawl.cluster.metadata.deleted_topics import deleted_topics
 from sprawl.cluster.metadata.image import ConfigKind, MetadataImage, Move, TopicImage
 from sprawl.cluster.metadata.voters import ReplicaKey, Voters
 from sprawl_protocol.primitives import NO_ID
@@ -215,6 +217,11 @@ class StopSafety:
         host = self._census.hosts[broker]
         if count := sum(self._census.replica_counts[member] for member in host):
             return f"draining, replicas left: {count}"
+        if names := _last_copies(self._image, host, {*host, *departing}):
+            return (
+                f"the host has the last copy of deleted topics ({some_names(names)}): undelete them, or purge them "
+                "with `sprawl-admin topic delete --purge`"
+            )
         earlier = [other for other in departing if other in self._voters and other > max(host)]
         if earlier:
             return f"voter {max(earlier)} must leave first"
@@ -245,3 +252,15 @@ class StopSafety:
 
 def _partitions(count: int) -> str:
     return f"{count} partition{'s' * (count != 1)}"
+
+
+def _last_copies(image: MetadataImage, host: Set[int], leaving: Set[int]) -> list[str]:
+    """Returns the deleted topics that cannot be undeleted once this host has left, because no drain moves them."""
+    staying = image.brokers.keys() - leaving
+    return [
+        topic.name
+        for topic in deleted_topics(image)
+        if not topic.obstacle
+        and not topic.settings.is_diskless
+        and any(not host.isdisjoint(part.complete) and staying.isdisjoint(part.complete) for part in topic.partitions())
+    ]

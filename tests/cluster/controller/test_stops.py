@@ -15,6 +15,7 @@ from sprawl.cluster.controller.leadership import LeadershipRules, partition_chan
 from sprawl.cluster.controller.stop_grants import GRANT_SECONDS, STOP_SECONDS, StopGrants
 from sprawl.cluster.controller.stops import ReplicaCensus, StopSafety
 from sprawl.cluster.metadata.addresses import HOST_LABEL
+from sprawl.cluster.metadata.deleted_topics import mark_deletion
 from sprawl.cluster.metadata.delta import apply
 from sprawl.cluster.metadata.image import (
     BrokerImage,
@@ -125,6 +126,18 @@ def test_unavoidable_partition_outage_is_reported() -> None:
 
 def test_a_pod_leaves_only_when_all_its_nodes_are_empty() -> None:
     assert judge(census(partition((13,), (13,)))).departure_obstacle(3, {}) == "draining, replicas left: 1"
+
+
+@pytest.mark.parametrize(
+    ("replicas", "departing", "waits"),
+    [((13,), (), True), ((13, 2), (2,), True), ((13, 2), (), False), ((2,), (2,), False)],
+)
+def test_a_pod_does_not_leave_with_the_last_copy_of_a_deleted_topic(replicas, departing, waits) -> None:
+    image = census().image
+    deleted = TopicImage("invoices", UUID(int=10), (partition(replicas, replicas),), internal=False)
+    image = apply(image, mark_deletion(MetadataImage("cluster"), deleted, now_ms=1), offset=1, epoch=1)
+    counted = finish(ReplicaCensus(image).count(lambda _: TWO_IN_SYNC, lambda _: 0))
+    assert ("invoices" in judge(counted).departure_obstacle(3, dict.fromkeys(departing))) == waits
 
 
 def test_pod_removal_is_rejected_if_too_few_brokers_would_remain() -> None:
