@@ -59,7 +59,8 @@ def test_lost_majority_comes_first() -> None:
     disks = {3: (replace(WELL.disks[1][0], path="/var/lib/my sprawl/node-3"),)}
     first, *_ = diagnose(replace(WELL, controller=-1, voters=voters, silent=(1, 2), disks=disks))
     assert (first.check, first.level) == ("controller", Level.CRITICAL)
-    assert first.command == "sprawl recover-quorum --data-dir '/var/lib/my sprawl'"
+    assert first.command is None, "a recovery can lose data, so it is not the step to run first"
+    assert "sprawl recover-quorum --data-dir '/var/lib/my sprawl'" in first.step
 
 
 def test_wording_promises_no_leader_without_a_majority() -> None:
@@ -476,9 +477,8 @@ def test_machines_that_were_killed_are_called_stopped_in_every_finding() -> None
         unknown={DoctorCheck.DISK: "brokers 2, 3: no answer"},
     )
     findings = {(finding.check, finding.subject): finding for finding in found(facts)}
-    assert findings["controller", "1, 2, 3"].command == (
-        "sprawl recover-quorum --data-dir /data --secret-file '/etc/my secret'"
-    )
+    recovery = "sprawl recover-quorum --data-dir /data --secret-file '/etc/my secret'"
+    assert recovery in findings["controller", "1, 2, 3"].step
     assert findings["brokers", "2"].kind == BROKER_DOWN.name
     assert findings["offline", "t-0"].caused_by == BROKER_DOWN.of_brokers([2, 3])
     assert findings["machines", "machine b"].kind == "place-away"

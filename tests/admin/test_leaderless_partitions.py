@@ -8,7 +8,7 @@ from typing import Any, cast
 import pytest
 from msgspec import to_builtins
 
-from sprawl.admin.operations.errors import ClusterRefusedError
+from sprawl.admin.operations.errors import ClusterRefusedError, NoAnswerError
 from sprawl.admin.operations.groups.groups import describe_group
 from sprawl.admin.operations.offsets import EARLIEST, offsets_at
 from sprawl.admin.operations.topics.topics import plan_delete, trim
@@ -17,6 +17,7 @@ from sprawl.admin.session import Session
 from sprawl.admin.shims import topics
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
+    DeleteRecordsRequest,
     DescribeConfigsRequest,
     DescribeConfigsResponse,
     DescribeConfigsResult,
@@ -134,3 +135,24 @@ def test_offsets_are_printed_as_far_as_leaders_tell(
 def test_a_partition_that_cannot_be_read_leads_to_the_doctor() -> None:
     with pytest.raises(ClusterRefusedError, match="orders-1 has no leader; run `cluster doctor` to find the cause"):
         asyncio.run(offsets_at(cast(Session, HalfLed()), [("orders", 1)], EARLIEST))
+
+
+def test_trim_past_the_log_end_is_rejected_in_the_plan() -> None:
+    with pytest.raises(ClusterRefusedError) as raised:
+        asyncio.run(trim(cast(Session, HalfLed()), "orders", 0, 13, execute=False))
+    assert raised.value.code is ErrorCode.OFFSET_OUT_OF_RANGE
+
+
+def test_failed_trim_prints_a_retry_that_spares_newer_records() -> None:
+    class Unanswering(HalfLed):
+        timeout_ms = 1000
+
+        async def ask(self, message, *arguments, **options):
+            if isinstance(message, DeleteRecordsRequest):
+                raise NoAnswerError("broker 1 does not respond")
+            return await super().ask(message, *arguments, **options)
+
+    with pytest.raises(ClusterRefusedError) as raised:
+        asyncio.run(trim(cast(Session, Unanswering()), "orders", None, None, execute=True))
+    assert "topic trim orders --partition 0 --before 12 --yes" in str(raised.value)
+    assert not raised.value.retriable

@@ -15,6 +15,12 @@ _SOON_HOURS: Final = 6
 _SLOW_SYNC_SECONDS: Final = 0.25
 
 
+def _retention_note(watch: WatchedNode) -> str:
+    if watch.services.runtime.clock.in_doubt:
+        return ". Retention by age is suspended until the broker's clock is confirmed (see its log)"
+    return ""
+
+
 def _stray_advice(watch: WatchedNode) -> str:
     if not watch.stray_directories:
         return ""
@@ -35,7 +41,8 @@ def disk_full(watch: WatchedNode) -> Conditions:
     """The disk is full, and the broker rejects writes. [Free up space](operations.md#a-disk-is-full)."""
     if watch.services.logs.full:
         step = "trim topics, shorten their retention, or enlarge the disk" + _stray_advice(watch)
-        yield ActiveCondition(THIS_NODE, watch.free_bytes() or 0, "writes are rejected until there is free space", step)
+        cause = "writes are rejected until there is free space" + _retention_note(watch)
+        yield ActiveCondition(THIS_NODE, watch.free_bytes() or 0, cause, step)
 
 
 @AlertKind(
@@ -54,7 +61,8 @@ def disk_nearly_full(watch: WatchedNode) -> Conditions:
     free, total = watch.free_bytes(), watch.total_bytes()
     if free is not None and total and free < _MIN_FREE_PART * total:
         step = "free up or add disk space before writes are rejected" + _stray_advice(watch)
-        yield ActiveCondition(THIS_NODE, free / total, f"only {free / total:.1%} of the disk is free", step)
+        cause = f"only {free / total:.1%} of the disk is free" + _retention_note(watch)
+        yield ActiveCondition(THIS_NODE, free / total, cause, step)
 
 
 @AlertKind(

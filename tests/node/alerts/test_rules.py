@@ -58,6 +58,7 @@ def kept(*rows):
     }
 
 
+FULL_DISK = {"services.logs.full": True, "free_bytes()": 0, "stray_directories": [], **clock(90_000)}
 LEADERLESS = {"cluster.leaderless()": [SimpleNamespace(replicas=(3,))] * 2, "cluster.lost()": (3, 4)}
 STOPPED = {f"{LINKS}.stopped()": {"orders": ("old", "it was deleted: at the source")}}
 
@@ -89,8 +90,8 @@ STOPPED = {f"{LINKS}.stopped()": {"orders": ("old", "it was deleted: at the sour
         ("ControllerStalled", {"services.quorum": STALLED}, {"broker 2": 12}),
         ("ClockWrong", clock(90_000), {"node": 90}),
         ("ClockWrong", clock(90_000, has_plausible_jump=True), {}),
-        ("DiskFull", {"services.logs.full": True, "free_bytes()": 0, "stray_directories": []}, {"node": 0}),
-        ("DiskNearlyFull", {"free_bytes()": 4, "total_bytes()": 100, "stray_directories": []}, {"node": 0.04}),
+        ("DiskFull", FULL_DISK, {"node": 0}),
+        ("DiskNearlyFull", FULL_DISK | {"free_bytes()": 4, "total_bytes()": 100}, {"node": 0.04}),
         ("DiskNearlyFull", {"free_bytes()": 50, "total_bytes()": 100}, {}),
         ("DiskFilling", {"filling": filling(2.0, has_lasted=True)}, {"node": 2}),
         ("DiskFilling", {"filling": filling(2.0, has_lasted=False)}, {}),
@@ -146,6 +147,7 @@ def test_rule_finds_its_subjects_and_values(name, values, expected):
     ("name", "values", "words"),
     [
         ("PartitionsLeaderless", LEADERLESS, "Fix: start broker 3, or restart it"),
+        ("DiskFull", FULL_DISK, "Retention by age is suspended"),
         ("NoController", quorum(3, seconds=75.0), "start voters"),
         ("NoController", quorum(1, seconds=75.0), "its object store"),
         ("ClockWrong", clock(400_000 * DAY), "is 400 days ahead"),

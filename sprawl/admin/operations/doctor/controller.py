@@ -98,12 +98,13 @@ def _no_controller(facts: Facts, voters: Sequence[Subject]) -> Finding:
         cause += f". A majority of the voters does not respond: {brokers_named(facts.away_voters)}"
     if (viewer := facts.vantage.broker) is not None and len(facts.active) + len(facts.fenced) > 1:
         cause += f". This is the view of broker {viewer}; if only that broker is isolated, the others still serve"
+    recovery = shlex.join(["sprawl", "recover-quorum", *_recovery_options(facts)])
     step = (
         "start voters until a majority is online, each with its data directory, or repair the network between them. "
-        "If their addresses have changed, update sprawl.seeds. As a last resort, if the voters' disks are lost "
-        "permanently, stop the surviving brokers, and review the recovery plan on the surviving host"
+        "If their addresses have changed, update sprawl.seeds. Only if the voters' disks are lost permanently, stop "
+        f"the surviving brokers, and review the plan of `{recovery}` on the surviving host"
     )
-    return NO_MAJORITY.about(voters, cause, step, shlex.join(["sprawl", "recover-quorum", *_recovery_options(facts)]))
+    return NO_MAJORITY.about(voters, cause, step)
 
 
 def _recovery_options(facts: Facts) -> list[str]:

@@ -208,20 +208,45 @@ async def trim(
         await _check_unprotected(cluster, [topic])
     led = [part for part, leader in leaders.items() if leader >= 0 or len(leaders) == 1]
     starts, ends = await offsets_at(cluster, led, EARLIEST), await offsets_at(cluster, led, LATEST)
+    if before is not None and len(ends) == len(leaders) and before > (end := max(ends.values())):
+        subject = topic if partition is None else f"{topic}-{partition}"
+        reason = f"offset {before} is past the log end at {end}: omit the offset to delete all records"
+        raise ClusterRefusedError.of(subject, ErrorCode.OFFSET_OUT_OF_RANGE, reason)
+
     rows = []
     for part in sorted(leaders):
         if part not in ends:
             rows.append(TrimmedPartition(part[1]))
             continue
-        begins_at = ends[part] if before is None else before
-        if partition is None:  # some partitions may end before an offset that is meant for all
-            begins_at = min(begins_at, ends[part])
-        deleted = min(max(begins_at, starts[part]), ends[part]) - starts[part]
+        begins_at = ends[part] if before is None else min(before, ends[part])  # some partitions may end earlier
+        deleted = max(begins_at - starts[part], 0)
         kept = ends[part] - starts[part] - deleted
         rows.append(TrimmedPartition(part[1], begins_at, deleted, kept))
     if execute:
-        await _delete_records(cluster, topic, {row.id: row.begins_at for row in rows if row.begins_at is not None})
+        offsets = {row.id: row.begins_at for row in rows if row.begins_at is not None}
+        try:
+            await _delete_records(cluster, topic, offsets)
+        except ClusterRefusedError as problem:
+            if problem.code is ErrorCode.POLICY_VIOLATION or problem.exit_code == DENIED:
+                raise
+            raise _unfinished_trim(topic, offsets, problem) from problem
     return rows
+
+
+def _unfinished_trim(topic: str, offsets: Mapping[int, int], problem: ClusterRefusedError) -> ClusterRefusedError:
+    """Adds the exact commands to retry with, because the original one would also delete newer records."""
+    commands = "; ".join(
+        f"sprawl-admin topic trim {topic} --partition {index} --before {offset} --yes"
+        for index, offset in offsets.items()
+    )
+    return ClusterRefusedError(
+        f"{problem}. The records may already be deleted. Check the replicas with `cluster doctor`, and complete the "
+        f"trim with: {commands}",
+        problem.exit_code,
+        retriable=problem.retriable,
+        code=problem.code,
+        kinds=problem.kinds,
+    )
 
 
 async def _delete_records(cluster: ClusterQueries, topic: str, offsets: Mapping[int, int]) -> None:
@@ -243,5 +268,5 @@ async def _delete_records(cluster: ClusterQueries, topic: str, offsets: Mapping[
     if any(result.error_code == ErrorCode.POLICY_VIOLATION for _, result in results):
         reason = "the topic has sprawl.delete.protection=true, or a cleanup.policy without delete"
         raise ClusterRefusedError.of(topic, ErrorCode.POLICY_VIOLATION, reason)  # the response has no message
-    unconfirmed = "a leader change could still undo the deletion; check the replicas with `cluster doctor`, and retry"
+    unconfirmed = "a leader change could still undo the deletion"
     must_all_succeed(results, reasons={ErrorCode.REQUEST_TIMED_OUT: unconfirmed})
