@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
+from uuid import UUID
 
 import pytest
 from click.testing import CliRunner
@@ -11,6 +12,7 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 
 from sprawl.admin import cli
 from sprawl.admin.operations.errors import NOT_FOUND, USAGE
+from sprawl.base.config.topics import TopicConfig
 from sprawl.testing import Cluster
 
 
@@ -125,3 +127,19 @@ def test_a_dead_letter_topic_that_would_take_no_letters_is_named(cluster: Cluste
     assert "does not exist" in warning("dlq.missing")
     assert "needs the setting errors.deadletterqueue.group.enable=true" in warning("dlq.closed")
     assert warning("dlq.open") == ""
+
+
+def test_loss_is_accepted_only_with_a_yes_and_only_for_the_current_leaders(cluster: Cluster) -> None:
+    created = json.loads(ask(cluster, "topic", "create", "ledger", "--partitions", "2")[1])
+
+    def accepts(partition, leader_epoch):
+        described = json.loads(ask(cluster, "config", "describe", "topic", "ledger")[1])
+        config = TopicConfig.of({row["name"]: row["value"] for row in described})
+        assert not config.unclean_leader_election_enable
+        return config.accepts_loss(UUID(created["id"]), partition, leader_epoch)
+
+    assert ask(cluster, "topic", "accept-loss", "ledger")[0] == 0
+    assert not accepts(0, 0)
+    assert ask(cluster, "topic", "accept-loss", "ledger", "--yes")[0] == 0
+    assert [accepts(0, 0), accepts(1, 0), accepts(1, 1), accepts(2, 0)] == [True, True, False, False]
+    assert ask(cluster, "topic", "accept-loss", "nothing", "--yes")[0] == NOT_FOUND

@@ -25,6 +25,7 @@ from sprawl.admin.operations.plans.topics import (
 )
 from sprawl.admin.operations.records.dead_letters import LetterSource, plan_redrive, read_letters, redrive
 from sprawl.admin.operations.records.record_reading import StartPosition
+from sprawl.admin.operations.topics.accepted_loss import accept_loss
 from sprawl.admin.operations.topics.partitions import set_replicas
 from sprawl.admin.operations.topics.topic_description import full_description
 from sprawl.admin.operations.topics.topics import (
@@ -357,6 +358,19 @@ def topic_trim(
     click.echo("trimmed" if yes else "nothing was changed; add --yes to proceed", err=True)
     if left := [str(row.id) for row in rows if row.begins_at is None]:
         fail(f"offline partitions were not trimmed: {', '.join(left)}; run `cluster doctor`", PARTIAL)
+
+
+@app.command("accept-loss")
+def topic_accept_loss(where: Target, name: Topic, yes: Yes = False) -> None:
+    """Continue with the leaders' logs if followers, the cloud tier or the table have records that they lack.
+
+    Without `--yes`, only show the plan. Use it only if an alert or the doctor advises it.
+
+    Example: `sprawl-admin topic accept-loss orders --yes`
+    """
+    plan = run(where, lambda session: accept_loss(session, name, execute=yes))
+    print_plan(plan)
+    click.echo("accepted" if yes else "nothing was changed; add --yes to proceed", err=True)
 
 
 Letters = Annotated[

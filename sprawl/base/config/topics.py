@@ -9,10 +9,11 @@ from __future__ import annotations
 
 import difflib
 import logging
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, fields, replace
 from functools import cached_property
 from typing import Any, Final
+from uuid import UUID
 
 from sprawl.base.config.append_rules import AppendRules
 from sprawl.base.config.append_rules import Durability as Durability
@@ -52,6 +53,7 @@ WAIT_FREE_PART: Final = 0.10
 TRAFFIC_DROP_LEVEL: Final = "sprawl.traffic.drop.level"
 WAIT_BYTES: Final = "sprawl.retention.wait.bytes"
 WAIT_GROUPS: Final = "sprawl.retention.wait.groups"
+ACCEPTED_LOSS: Final = "sprawl.accepted.loss"
 MIN_IN_SYNC: Final = "min.insync.replicas"
 FOREVER: Final = 2**63 - 1
 _DISKLESS_SEGMENT_BYTES: Final = 64 * 1024 * 1024
@@ -287,6 +289,12 @@ class TopicConfig(_Derives):
         "Partition size, in bytes, up to which retention waits for the groups in `sprawl.retention.wait.groups`. By "
         "default, only the free disk space limits it.",
         at_least(0),
+    )
+    sprawl_accepted_loss: tuple[str, ...] = setting(
+        LIST,
+        (),
+        "The topic ID and each partition's leader epoch at the last `sprawl-admin topic accept-loss`.",
+        internal=True,
     )
     sprawl_traffic_drop_level: str = setting(
         STRING,
@@ -585,12 +593,26 @@ class TopicConfig(_Derives):
         is_explicit = MIN_IN_SYNC in values or (broker is not None and broker.has_explicit_min_isr)
         return cls(**{**defaults, **own}, has_explicit_min_isr=is_explicit)
 
+    def accepts_loss(self, topic_id: UUID, partition: int, leader_epoch: int) -> bool:
+        """Returns True if this leader's log wins over copies that have other or more records.
+
+        An operator's decision names the leader epochs, so that it covers no loss of a later leader.
+        """
+        decision = self.sprawl_accepted_loss
+        named = decision[:1] + decision[partition + 1 : partition + 2]
+        return self.unclean_leader_election_enable or named == (str(topic_id), f"{partition}:{leader_epoch}")
+
     def min_insync_replicas_for(self, replicas: int) -> int:
         """Returns the `min.insync.replicas` of a partition with this many replicas."""
         return self.min_insync_replicas if self.has_explicit_min_isr else default_min_isr(replicas)
 
     def value_of(self, name: str) -> Any:
         return getattr(self, attribute(name))
+
+
+def accepted_loss_text(topic_id: UUID, leader_epochs: Iterable[int]) -> str:
+    """Returns the value of `sprawl.accepted.loss`, for the epochs of all partitions in order."""
+    return ",".join([str(topic_id), *(f"{partition}:{epoch}" for partition, epoch in enumerate(leader_epochs))])
 
 
 def default_min_isr(replicas: int) -> int:

@@ -29,7 +29,7 @@ class TieredOffsets(Struct, frozen=True):
 
 GAP_STEP: Final = (
     "start the partition's offline replicas, so that its leader can upload the records. To accept the loss instead, "
-    "move the partition off lost brokers, and set unclean.leader.election.enable=true on the topic until the gap closes"
+    "move the partition off lost brokers, and run `sprawl-admin topic accept-loss` for its topic"
 )
 
 

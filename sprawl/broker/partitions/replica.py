@@ -586,11 +586,16 @@ class Replica(LogOwner):
             self.log.start.advance(start)
 
     @property
+    def accepts_loss(self) -> bool:
+        """True if an operator has decided that the current leader's log wins, or allows unclean elections."""
+        return self.log.config.accepts_loss(self.log.topic_id, self.log.partition, self.leader_epoch)
+
+    @property
     def permits_loss(self) -> bool:
         """True if the topic's settings allow a leader to lack committed records. A mirror follows its source."""
         config = self.log.config
         is_synced = config.durability is Durability.FSYNC
-        return not is_synced or config.unclean_leader_election_enable or bool(config.sprawl_link)
+        return not is_synced or self.accepts_loss or bool(config.sprawl_link)
 
     def check_truncation(self, offset: int) -> None:
         """Raises `ApiError` if truncating to `offset` would lose committed records without a recorded decision."""

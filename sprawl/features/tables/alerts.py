@@ -39,8 +39,8 @@ def table_late(feature: TablesFeature) -> Conditions:
     - **If the table was written with other settings**, restore them, or
       [rebuild the table](inside/tables.md#upsert-tables).
     - **After an unclean election, a recovery or a restore**, the table may contain rows whose records the topic has
-      lost. If so, the broker stops writing to the table. To delete those rows and resume writing, set
-      `unclean.leader.election.enable=true` on the topic.
+      lost. If so, the broker stops writing to the table. To delete those rows and resume writing, run
+      `sprawl-admin topic accept-loss` for the topic.
     """
     tables = feature.service
     for topic, (seconds, target) in () if tables is None else tables.lags().items():

@@ -55,7 +55,7 @@ _RETRY_SECONDS: Final = 600.0
 """Seconds before retrying a table that cannot continue by itself."""
 _LOST_RECORDS_ADVICE: Final = (
     ". The table is no longer updated, because it contains rows for the lost records. To delete the rows and "
-    "continue, set unclean.leader.election.enable=true on the topic"
+    "continue, run `sprawl-admin topic accept-loss` for the topic"
 )
 
 
@@ -268,7 +268,7 @@ def _wanted(topic: TopicImage, config: TopicConfig) -> _WantedTable:
         config.sprawl_table_columns,
         config.retention_ms if retention == -2 else retention,
         config.sprawl_table_invalid_record_action == "drop",
-        config.unclean_leader_election_enable,
+        all(config.accepts_loss(topic.id, partition.index, partition.leader_epoch) for partition in topic.partitions),
         config.sprawl_table_history_expire_max__snapshot__age__ms,
         wait_ms=0,
         erase_lag_seconds=None if erase_lag < 0 else erase_lag / 1000,

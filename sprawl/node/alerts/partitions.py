@@ -123,8 +123,8 @@ def records_missing(watch: WatchedNode) -> Conditions:
       [the next step](operations.md#a-replica-is-damaged).
     - **Two histories.** The leader lost its newest records undetected, and committed others at their offsets before a
       follower rejoined. That follower keeps the original records, and stays out of sync. To continue with the leader's
-      records, enable `unclean.leader.election.enable` for the topic until the follower is in sync. The follower first
-      saves its records for [import](import.md), and logs their location.
+      records, run `sprawl-admin topic accept-loss` for the topic. The follower first saves its records for
+      [import](import.md), and logs their location.
     """
     for partition in watch.ailments.incomplete:
         subject = Subject.partition(partition.topic, partition.index)
@@ -137,8 +137,8 @@ def records_missing(watch: WatchedNode) -> Conditions:
         elif replica.disputed is not None:
             start, end = replica.disputed
             cause = f"leader {replica.leader} lacks the committed offsets {start} to {end - 1} of {partition}"
-            step = "to accept the loss, change this setting until all replicas are in sync"
-            command = f"sprawl-admin config alter topic {partition.topic} --set unclean.leader.election.enable=true"
+            step = "to continue with the leader's records, accept the loss"
+            command = f"sprawl-admin topic accept-loss {partition.topic}"
             yield ActiveCondition(subject, end - start, cause, step, command)
 
 

@@ -15,6 +15,7 @@ from sprawl.base.config.definitions import attribute
 from sprawl.base.config.topics import TOPIC_DEFINITIONS
 
 READ_THROUGH = {
+    "sprawl.accepted.loss": ["accepts_loss"],
     "confluent.schema.registry.url": ["sprawl_schema_registry_url"],
     "sprawl.openid.issuer": ["openid"],
     "sprawl.openid.allowed": ["openid"],

@@ -19,6 +19,7 @@ from tests.released import released
 EXAMPLE_VALUES = {
     "sprawl.produce.forwarding.ms": "0",
     "sprawl.traffic.drop.level": "warning",
+    "sprawl.accepted.loss": "00000000-0000-0000-0000-000000000001,0:0",
     "sprawl.key.format": "bytes",
     "sprawl.value.format": "row",
 }

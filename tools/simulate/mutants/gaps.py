@@ -74,7 +74,7 @@ MUTANTS: Final = (
         "gap-is-abandoned-unasked",
         "report_gap",
         f"{_REPAIR}._is_loss_accepted",
-        "partition.config.unclean_leader_election_enable",
+        "partition.replica.accepts_loss",
         "True",
     ),
     _bug("doctor-omits-a-gap", "report_gap", f"{_REPAIR}.risks", "if gaps else", "if False else"),

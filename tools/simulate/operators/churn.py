@@ -21,6 +21,7 @@ from sprawl.admin.kafka_logs import KafkaPartition
 from sprawl.admin.session import Session
 from sprawl.admin.target import Target
 from sprawl.admin.tier_undelete import download, offsets_in
+from sprawl.base.config.topics import ACCEPTED_LOSS, accepted_loss_text
 from sprawl.base.contract.tiers import GAP_STEP, Trouble
 from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime import Runtime
@@ -259,7 +260,8 @@ async def report_gap(world: ChurnStory) -> None:
         await asyncio.sleep(20)  # a crash can undo a replica's last deletions, and the repair then shortens the gap
         gap = range(gap.start, min(gap.stop, world.archive_catalog().runs[-1].start))
         await _expect_gaps(world, [gap])
-        await world.alter_archive("unclean.leader.election.enable", "true")
+        archive = world.image.topics[ARCHIVE]
+        await world.alter_archive(ACCEPTED_LOSS, accepted_loss_text(archive.id, [archive.partitions[0].leader_epoch]))
         await world.check_archive({offset: value for offset, value in values.items() if offset not in gap})
         await world.until("no broker reports the gap", lambda: not _reports_gap(world))
         await _expect_gaps(world, [])

@@ -25,6 +25,7 @@ from sprawl.admin.operations.layout import layout
 from sprawl.admin.operations.listings import list_brokers, list_topics
 from sprawl.admin.operations.machines import machines_of
 from sprawl.admin.operations.offsets import Partition
+from sprawl.base.config.topics import ACCEPTED_LOSS
 from sprawl.base.contract.diagnosis import some_names
 from sprawl.base.contract.topics import WANTED_REPLICAS
 from sprawl_protocol.errors import ErrorCode
@@ -116,7 +117,7 @@ async def _topics(
         name: DeclaredTopic(
             partitions=len(replicas[name]),
             replicas=replicas[name][0] if len(set(replicas[name])) == 1 else None,
-            settings={key: text for key, text in settings.items() if not key.startswith(_OF_LINKS)},
+            settings={key: text for key, text in settings.items() if not key.startswith((_OF_LINKS, ACCEPTED_LOSS))},
             max_replicas=max(replicas[name]),
             is_moving=name in moving_topics,
             is_internal=name in internal,

@@ -90,8 +90,8 @@ class TierDiverged(Exception):
             return
         super().__init__(
             f"the tier has diverged from the leader's log at offsets {diverging_offset} to {end}, so uploads and "
-            f"deletions are suspended. Start a replica of {partition} that has the tier's records, or set "
-            "unclean.leader.election.enable=true on the topic to discard the tier's conflicting records"
+            f"deletions are suspended. Start a replica of {partition} that has the tier's records, or discard "
+            f"them with `sprawl-admin topic accept-loss {partition.topic}`"
         )
 
 
@@ -260,7 +260,7 @@ class Archiver:
             return
         diverging_offset = divergence_from(catalog, local_log)
         if diverging_offset is not None:
-            if local_log.damaged is not None or not self.partition.config.unclean_leader_election_enable:
+            if local_log.damaged is not None or not self.partition.replica.accepts_loss:
                 self._dependencies.ages.disputed.add(self._key)
                 raise TierDiverged(self.partition, diverging_offset, catalog.end_offset)
             log.error(

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+from uuid import UUID
 
 import pytest
 
+from sprawl.base.config.topics import ACCEPTED_LOSS, accepted_loss_text
 from sprawl.storage.files.log_bounds import BOUNDS_DIRECTORY
 from sprawl.storage.manager import INDEX_DIRECTORY
 from tests.broker.tiers.world import TieredWorld, run_tiered_cluster
@@ -30,7 +32,12 @@ def test_a_leader_that_lost_its_log_does_not_empty_the_tier() -> None:
         await asyncio.sleep(20)
         assert set(names) <= set(world.names())
         assert world.tier_end() == end, "nothing is cut"
-        await world.operator.set(TOPIC_KIND, TOPIC, "unclean.leader.election.enable", "true")
+        topic_id, epoch = world.leader.topic_id, world.leader.leader_epoch
+        for other_loss in (accepted_loss_text(topic_id, [epoch - 1]), accepted_loss_text(UUID(int=1), [epoch])):
+            await world.operator.set(TOPIC_KIND, TOPIC, ACCEPTED_LOSS, other_loss)
+            await asyncio.sleep(20)
+            assert world.tier_end() == end
+        await world.operator.set(TOPIC_KIND, TOPIC, ACCEPTED_LOSS, accepted_loss_text(topic_id, [epoch]))
         await world.until(lambda: world.tier_end() < end and not world.doomed())
         assert len(world.names()) < len(names)
 
