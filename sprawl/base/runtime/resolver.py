@@ -11,6 +11,7 @@ import contextlib
 import errno
 import os
 import socket
+from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from functools import lru_cache, partial
@@ -24,6 +25,9 @@ _CURRENT_SECONDS: Final = 1.0
 """Time for which an answer counts as current, and is reused without a lookup."""
 _WAIT_SECONDS: Final = 0.1
 """Time for which a lookup may delay the connections to a known host."""
+_ATTEMPT_SECONDS: Final = 0.75
+"""Initial deadline of a connection attempt if the host has further addresses. Brokers allow 2 s for all attempts."""
+_MAX_DOUBLINGS: Final = 5
 _REPORT_SECONDS: Final = 120.0
 """Time for which a slow lookup is reported, unless a fast one follows."""
 _MAX_HOSTS: Final = 8192
@@ -48,17 +52,36 @@ class _DnsLookup:
     started_at: float
 
 
+@dataclass(slots=True)
+class _AttemptOrder:
+    """Orders the addresses of one host, and sets the deadline of an attempt."""
+
+    first: str = ""
+    """The address that last worked, or the one after the last silent address."""
+    timeouts: int = 0
+
+    def of(self, addresses: Sequence[str]) -> deque[str]:
+        ordered = deque(addresses)
+        ordered.rotate(-addresses.index(self.first) if self.first in addresses else 0)
+        return ordered
+
+    def seconds(self, address_count: int) -> float:
+        """Doubles whenever all addresses have timed out, because the network may just be slow."""
+        return _ATTEMPT_SECONDS * 2.0 ** min(self.timeouts // address_count, _MAX_DOUBLINGS)
+
+
 class HostResolver:
     def __init__(self, look_up: Callable[[str], Awaitable[Sequence[str]]]) -> None:
         """`look_up` returns a host's addresses in order of preference, or raises `OSError`."""
         self._look_up = look_up
         self._answers: dict[str, _DnsAnswer] = {}
         self._lookups: dict[str, _DnsLookup] = {}
+        self._orders: dict[str, _AttemptOrder] = {}
         self._slow_lookups: dict[str, tuple[SlowLookup, float]] = {}
         """The hosts whose latest lookup was slow or failed, with the time at which it ended."""
 
     async def connect(self, host: str, connect_to: Callable[[str], Awaitable[T]]) -> T:
-        """Tries a host's addresses in turn. Raises `OSError`.
+        """Tries a host's addresses in turn, starting with the one that last worked. Raises `OSError`.
 
         Callers take `ConnectionRefusedError` as proof that nothing listens on the host. It is therefore raised only if
         all addresses refuse, and a current answer confirms them.
@@ -69,11 +92,27 @@ class HostResolver:
         addresses = await self.addresses(host)
         is_confirmed = self._is_current(host)
         errors: list[OSError] = []
-        for address in addresses:
+        order = self._orders.setdefault(host, _AttemptOrder())
+        remaining = order.of(addresses)
+        while remaining:
+            address = remaining.popleft()
+            deadline = asyncio.timeout(order.seconds(len(addresses)) if remaining else None)
             try:
-                return await connect_to(address)
+                async with deadline:
+                    connection = await connect_to(address)
             except OSError as error:
-                errors.append(error)
+                if deadline.expired():
+                    order.first = remaining[0]
+                    order.timeouts += 1
+                    remaining.append(address)
+                else:
+                    errors.append(error)
+            except asyncio.CancelledError:  # the caller's own deadline may be the shorter one
+                order.first = remaining[0] if remaining else order.first
+                raise
+            else:
+                order.first = address
+                return connection
 
         for failure in errors:
             if not isinstance(failure, ConnectionRefusedError):
@@ -123,13 +162,17 @@ class HostResolver:
             addresses = await self._look_up(host)
         except OSError as error:
             if _is_unknown_name(error):
-                self._answers.pop(host, None)
+                self._forget(host)
             raise
 
         if host not in self._answers and len(self._answers) >= _MAX_HOSTS:
-            del self._answers[next(iter(self._answers))]
+            self._forget(next(iter(self._answers)))
         self._answers[host] = _DnsAnswer(addresses, _now())
         return addresses
+
+    def _forget(self, host: str) -> None:
+        self._answers.pop(host, None)
+        self._orders.pop(host, None)
 
     def _end_lookup(self, host: str, task: asyncio.Task[Sequence[str]]) -> None:
         seconds = task.get_loop().time() - self._lookups.pop(host).started_at

@@ -9,6 +9,7 @@ from contextlib import suppress
 
 import pytest
 
+from sprawl.base.runtime.real.network import look_up_addresses
 from sprawl.base.runtime.resolver import HostResolver
 from tools.simulated_runtime import Simulation
 
@@ -128,3 +129,45 @@ def test_slow_lookup_is_reported_while_it_runs_and_until_a_fast_one_follows():
         assert dns.resolver.slowest_lookup() is None
 
     run(scenario)
+
+
+def connector(seconds_by_address, attempts):
+    async def connect_to(address):
+        attempts.append(address)
+        await asyncio.sleep(seconds_by_address[address])
+        return address
+
+    return connect_to
+
+
+def test_silent_address_does_not_hide_the_next_one_and_is_not_tried_first_again():
+    async def scenario(dns):
+        dns.addresses, attempts = ["10.0.0.1", "10.0.0.2"], []
+        for _ in range(2):
+            async with asyncio.timeout(2):
+                await dns.resolver.connect("broker", connector({"10.0.0.1": 3600, "10.0.0.2": 0}, attempts))
+        assert attempts == ["10.0.0.1", "10.0.0.2", "10.0.0.2"]
+
+    run(scenario)
+
+
+@pytest.mark.parametrize(
+    ("seconds", "timeout"), [((1.2, 1.2), 2), ((3600, 3600, 3600, 0), 2), ((3600, 0), 0.5), ((3600, 1.8), 2)]
+)
+def test_repeated_attempts_reach_a_slow_or_late_address(seconds, timeout):
+    async def scenario(dns):
+        dns.addresses = [f"10.0.0.{number}" for number in range(len(seconds))]
+        connect_to = connector(dict(zip(dns.addresses, seconds, strict=True)), [])
+        for _ in range(8):
+            with suppress(TimeoutError):
+                await asyncio.wait_for(dns.resolver.connect("broker", connect_to), timeout)
+                return
+        pytest.fail("no connection")
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("host", [".kafka", "a..example", "x" * 64 + ".example"])
+def test_malformed_name_is_an_unknown_host(host):
+    with pytest.raises(socket.gaierror, match="not a valid host name"):
+        asyncio.run(look_up_addresses(host))

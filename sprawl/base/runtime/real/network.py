@@ -76,7 +76,11 @@ async def look_up_addresses(host: str) -> list[str]:
 
     Each lookup has its own thread, because the event loop's few threads would queue behind a silent name server.
     """
-    results = await in_detached_thread(lambda: socket.getaddrinfo(host, None, type=socket.SOCK_STREAM))
+    try:
+        results = await in_detached_thread(lambda: socket.getaddrinfo(host, None, type=socket.SOCK_STREAM))
+    except UnicodeError as error:
+        reason = f"{host!r} is not a valid host name: each part between dots needs 1 to 63 characters"
+        raise socket.gaierror(socket.EAI_NONAME, reason) from error
     return list(dict.fromkeys(str(address[0]) for *_, address in results))
 
 
