@@ -39,9 +39,9 @@ installed_python() {
     done
 }
 
-# Prints the path of uv. Its wheel works with any Python, so an unsupported one can install it.
+# Prints the path of a uv that is recent enough. Its wheel works with any Python, so an unsupported one can install it.
 find_uv() {
-    command -v uv && return
+    uv python install --no-bin --help >/dev/null 2>&1 && command -v uv && return
     for python in $candidates; do
         if [ ! -x .cache/uv/bin/uv ] && has_venv "$python"; then
             { "$python" -m venv --clear .cache/uv && .cache/uv/bin/python -m pip install --quiet \
@@ -54,7 +54,7 @@ find_uv() {
 downloaded_python() {
     remedy="Install $supported with its venv module (python3-venv on Debian and Ubuntu), and run make again."
     echo "Found no $supported that can create virtual environments. Getting Python 3.$newest with uv..." >&2
-    uv=$(find_uv) || fail "Error: uv is not installed, and pip could not install it." "$remedy"
+    uv=$(find_uv) || fail "Error: uv is not installed or too old, and pip could not install it." "$remedy"
 
     export UV_PYTHON_INSTALL_DIR="$PWD/.cache/python"
     "$uv" python install --no-bin "3.$newest" >&2 || fail "Error: uv could not download Python; see its output above." "$remedy"

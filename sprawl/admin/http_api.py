@@ -151,7 +151,7 @@ def _is_this_machine(host: str) -> bool:
     """Checks whether an address is local by binding it, which sends nothing to the host."""
     try:
         addresses = socket.getaddrinfo(host, 0, type=socket.SOCK_DGRAM)
-    except OSError:
+    except (OSError, UnicodeError):
         return False
     for family, kind, _, _, address in addresses:
         with suppress(OSError), socket.socket(family, kind) as probe:

@@ -19,6 +19,7 @@ import msgspec
 
 from sprawl.admin.http.problems import Problem
 from sprawl.base.reporting.http import HttpPage, HttpRequest
+from sprawl.base.runtime.tasks import shielded
 from sprawl.testing.cluster import Cluster
 from sprawl.testing.control import ClusterError, RefusedError
 from sprawl.testing.faults import Fault
@@ -118,7 +119,7 @@ class ControlRoutes:
             # The server cancels a request whose client has disconnected. Its thread continues, and must keep the lock.
             action = asyncio.ensure_future(asyncio.to_thread(self._page, route, request.body, request.path))
             try:
-                return await asyncio.shield(action)
+                return await shielded(action)
             finally:
                 await asyncio.wait([action])
 

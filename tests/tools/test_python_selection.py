@@ -86,10 +86,18 @@ def test_uv_provides_a_python_if_none_is_supported(host):
     assert host.has_environment
 
 
+def test_pinned_uv_replaces_an_installed_one_that_is_too_old(host):
+    host.add("uv", "echo \"unexpected argument '--no-bin'\" >&2; exit 2")
+    (pinned := host.directory / ".cache/uv/bin").mkdir(parents=True)
+    host.add("uv", f'[ "$2" = install ] || echo {sys.executable}', pinned)
+    assert host.run().returncode == 0
+    assert host.has_environment
+
+
 @pytest.mark.parametrize(("has_uv", "cause"), [(True, "no route to the mirror"), (False, "uv is not installed")])
 def test_failure_states_cause_and_next_step_and_allows_another_attempt(host, has_uv, cause):
     if has_uv:
-        host.add("uv", "echo no route to the mirror >&2; exit 1")
+        host.add("uv", '[ "$4" = --help ] || { echo no route to the mirror >&2; exit 1; }')
     result = host.run()
     assert result.returncode == 1
     assert cause in result.stderr

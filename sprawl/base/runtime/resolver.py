@@ -18,6 +18,8 @@ from functools import lru_cache, partial
 from ipaddress import ip_address
 from typing import Final, TypeVar
 
+from sprawl.base.runtime.tasks import shielded
+
 T = TypeVar("T")
 
 _SLOW_LOOKUP_SECONDS: Final = 1.0
@@ -134,7 +136,7 @@ class HostResolver:
             await asyncio.wait([lookup.task], timeout=wait)
         if host in self._answers:
             return self._answers[host].addresses
-        return await asyncio.shield(lookup.task)
+        return await shielded(lookup.task)
 
     def slowest_lookup(self) -> SlowLookup | None:
         """Returns the slowest of the recent lookups that were slow or failed, including those that still run."""

@@ -35,6 +35,44 @@ def restarting(work: Callable[[], Coroutine[Any, Any, object]], name: str) -> as
     return task
 
 
+def shielded(work: Awaitable[T]) -> asyncio.Future[T]:
+    """Returns a future for the outcome of `work`. Canceling that future leaves the work running.
+
+    From Python 3.14 on, `asyncio.shield` logs a traceback if abandoned work fails. Here that is routine, and the work's
+    owner handles the failure.
+    """
+    inner = asyncio.ensure_future(work)
+    if inner.done():
+        return inner
+    outer: asyncio.Future[T] = inner.get_loop().create_future()
+
+    def forward(_: object) -> None:
+        error = None if inner.cancelled() else inner.exception()
+        if outer.done():
+            return
+        if inner.cancelled():
+            outer.cancel()
+        elif error is not None:
+            outer.set_exception(error)
+        else:
+            outer.set_result(inner.result())
+
+    def detach(_: object) -> None:
+        if not inner.done():  # long-lived work must not accumulate the futures of callers that have left
+            inner.remove_done_callback(forward)
+            inner.remove_done_callback(_retrieve_exception)
+            inner.add_done_callback(_retrieve_exception)
+
+    inner.add_done_callback(forward)
+    outer.add_done_callback(detach)
+    return outer
+
+
+def _retrieve_exception(future: asyncio.Future[Any]) -> None:
+    if not future.cancelled():
+        future.exception()
+
+
 async def cancel_all(tasks: Iterable[asyncio.Future[Any] | None]) -> None:
     """Cancels tasks and waits for them, ignoring their errors. None stands for a task that was never started."""
     started = [task for task in tasks if task is not None]

@@ -31,7 +31,7 @@ from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime import Runtime
 from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.runtime.pauses import backoff_delay
-from sprawl.base.runtime.tasks import cancel_all
+from sprawl.base.runtime.tasks import cancel_all, shielded
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.diskless.catalog import (
     PRODUCER_RETRY_SECONDS,
@@ -529,7 +529,7 @@ class DisklessPartitions:
             await self._discard(await opening)
 
         try:
-            log: Log = await asyncio.shield(opening)
+            log: Log = await shielded(opening)
         except asyncio.CancelledError:
             self._mark_leaving(assigned.key, self._spawn(discard(), f"discard {assigned}"))
             raise
@@ -560,7 +560,7 @@ class DisklessPartitions:
         if sealing is None:
             sealing = self._seals[journal] = self._spawn(self._seal(journal), f"seal {journal}")
             sealing.add_done_callback(lambda _: self._seals.pop(journal, None))
-        return await asyncio.shield(sealing)
+        return await shielded(sealing)
 
     async def _seal(self, journal: str) -> int:
         await self._fence.verify(cached=True)

@@ -34,7 +34,7 @@ from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime import Buffer, Runtime
 from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.runtime.pauses import backoff_delay, wait_for_event
-from sprawl.base.runtime.tasks import cancel_all, until_first_ends
+from sprawl.base.runtime.tasks import cancel_all, shielded, until_first_ends
 from sprawl.broker.diskless.objects import JournalHeader, JournalPart, key_of, start_key
 from sprawl.broker.diskless.sections import JournalSection
 from sprawl.storage.log.log import Log
@@ -371,7 +371,7 @@ class JournalWriter:
                 self._put.clear()
                 await self._put.wait()
             wanted, putting = self._under_way[0]
-            if not await asyncio.shield(putting):
+            if not await shielded(putting):
                 log_.warning(
                     "journal %s: ended at object %d, because another broker sealed the journal, or the bucket was lost",
                     self.journal,

@@ -20,7 +20,7 @@ from sprawl.base.config.access import OAUTHBEARER, PLAIN, ListenerLogins
 from sprawl.base.reporting.logs import LogLimiter
 from sprawl.base.runtime import Clock, Runtime
 from sprawl.base.runtime.late_imports import import_in_thread
-from sprawl.base.runtime.tasks import cancel_all, restarting
+from sprawl.base.runtime.tasks import cancel_all, restarting, shielded
 from sprawl.base.security.access import Principal
 from sprawl.base.security.cluster_secrets import ClusterSecrets
 from sprawl.base.security.logins import (
@@ -273,7 +273,7 @@ class ClientLogins:
         listener = connection.listener
         if mechanism not in self.enabled_on(listener):
             return None
-        credentials = await asyncio.shield(self._credentials)
+        credentials = await shielded(self._credentials)
         if mechanism == PLAIN:
             return PlainExchange(self._listeners[listener].users, self._runtime.token_bytes(_KEY_BYTES))
         if mechanism == OAUTHBEARER:

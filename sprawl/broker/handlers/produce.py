@@ -24,6 +24,7 @@ from sprawl.base.config.topics import Durability
 from sprawl.base.reporting.client_harm import ClientHarm
 from sprawl.base.reporting.producer_traffic import ProducerTraffic
 from sprawl.base.runtime.cooperative import ITEMS_PER_ITERATION, InThread, without_thread
+from sprawl.base.runtime.tasks import shielded
 from sprawl.base.security.access import CLUSTER, AllowAll, Authorizer, Operation, topic
 from sprawl.base.wire.dispatch import ConnectionState, Outcome, RequestContext, response_of
 from sprawl.broker.handlers.api import Access, ApiHandlers, api
@@ -225,7 +226,7 @@ class ProduceHandlers(ApiHandlers):
         self, appending: asyncio.Future[None], answer: PendingProduce, request: ProduceRequest
     ) -> Response | None:
         """Responds once the records are appended. If the client disconnects, they are dropped, except with acks=0."""
-        await (asyncio.shield(appending) if request.acks == 0 else appending)
+        await (shielded(appending) if request.acks == 0 else appending)
         return await response_of(answer.outcome())
 
     def _append_all(

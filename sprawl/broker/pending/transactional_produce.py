@@ -12,6 +12,7 @@ from functools import partial
 from typing import Final
 from uuid import UUID
 
+from sprawl.base.runtime.tasks import shielded
 from sprawl.base.security.access import Authorizer, Operation, topic
 from sprawl.base.security.reserved_names import check_transactional_id
 from sprawl.base.wire.dispatch import Hangup, Outcome, RequestContext, response_of
@@ -139,7 +140,7 @@ class TransactionalProduce:
 
     async def _answer(self, waiting: asyncio.Task[Outcome], acks: int) -> Response | None:
         """Responds once the records are appended. If the client disconnects, they are dropped, except with acks=0."""
-        return await response_of(await (asyncio.shield(waiting) if acks == 0 else waiting))
+        return await response_of(await (shielded(waiting) if acks == 0 else waiting))
 
     def _done(self, producer_id: int, done: asyncio.Task[Outcome]) -> None:
         if self._newest.get(producer_id) is done:

@@ -20,6 +20,7 @@ from typing import Final, TypeVar
 from sprawl.base.runtime import Runtime
 from sprawl.base.runtime.cooperative import run_interruptibly
 from sprawl.base.runtime.interface import LONG_REQUEST_THREADS
+from sprawl.base.runtime.tasks import shielded
 from sprawl.base.security.access import ANONYMOUS, Requester
 from sprawl.broker.quotas.fair_slots import FairSlots
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -155,7 +156,7 @@ class LongRequestBudget:
             self._runtime.in_long_request_thread(partial(run_interruptibly, step, interrupt.is_set))
         )
         try:
-            return await asyncio.shield(running)
+            return await shielded(running)
         except asyncio.CancelledError:
             interrupt.set()
             await asyncio.gather(running, return_exceptions=True)  # the thread is occupied until then

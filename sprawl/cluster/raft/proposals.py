@@ -19,6 +19,7 @@ from dataclasses import dataclass
 from typing import Final, Protocol
 
 from sprawl.base.runtime import Clock
+from sprawl.base.runtime.tasks import shielded
 from sprawl.base.wire.client import ClientError
 from sprawl.base.wire.peers import PeerConnections
 from sprawl.cluster.metadata.image import MetadataImage
@@ -160,7 +161,7 @@ class Proposals:
         """Returns a future that completes once all proposals so far are committed."""
         last = next(reversed(self._unwritten or self._uncommitted), None)
         if last is not None:
-            return asyncio.shield(last.committed)
+            return shielded(last.committed)
         done: asyncio.Future[MetadataImage] = asyncio.get_running_loop().create_future()
         done.set_result(self._history.image)
         return done
@@ -175,7 +176,7 @@ class Proposals:
         committed.add_done_callback(self._on_resolved)
         self._unwritten.append(_Proposal(records, controls, encoded, self.proposed, committed))
         self.write_soon()
-        return asyncio.shield(committed)  # it is committed even if its proposer gives up
+        return shielded(committed)  # it is committed even if its proposer gives up
 
     def _on_resolved(self, committed: asyncio.Future[MetadataImage]) -> None:
         del self._proposed_at[committed]

@@ -23,7 +23,7 @@ from typing import Any, Final
 from sprawl.base.config.identity import Identity
 from sprawl.base.runtime import Clock, SmallState
 from sprawl.base.runtime.pauses import wait_for_event
-from sprawl.base.runtime.tasks import cancel_all, restarting
+from sprawl.base.runtime.tasks import cancel_all, restarting, shielded
 from sprawl.base.wire.peers import PeerConnections
 from sprawl.cluster.metadata.addresses import AddressBook
 from sprawl.cluster.metadata.features import INITIAL, INITIAL_KEY
@@ -343,7 +343,7 @@ class MetadataQuorum:
     async def failed(self) -> str:
         """Returns the reason once this broker can no longer follow the metadata, and must stop."""
         assert self._failure is not None, "start() comes first"
-        return await asyncio.shield(self._failure)
+        return await shielded(self._failure)
 
     def _spawn(self, work: Coroutine[Any, Any, None], name: str) -> None:
         task = asyncio.create_task(work, name=name)

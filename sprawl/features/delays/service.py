@@ -18,6 +18,7 @@ from sprawl.base.reporting.repairs import FileRepairs
 from sprawl.base.runtime import KeyValueStore, Runtime
 from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.runtime.durations import duration_text
+from sprawl.base.runtime.tasks import shielded
 from sprawl.broker.internal_topics.common_topic import TopicDependencies
 from sprawl.broker.partitions.manager import PartitionManager
 from sprawl.broker.partitions.partition import Partition
@@ -206,7 +207,7 @@ class DelayService:
         while self._store is None:
             if self._opening is None or self._opening.done():
                 self._opening = asyncio.create_task(self._runtime.in_disk_thread(self._open), name="index of delays")
-            await asyncio.shield(self._opening)
+            await shielded(self._opening)
         return self._store
 
     def _on_store_damage(self, reason: str) -> None:

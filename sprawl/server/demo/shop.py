@@ -16,6 +16,7 @@ from sprawl.admin.operations.cluster_queries import ClusterQueries
 from sprawl.admin.operations.errors import ClusterRefusedError
 from sprawl.admin.operations.offsets import Partition
 from sprawl.admin.operations.records.record_reading import Reader
+from sprawl.base.runtime.tasks import shielded
 from sprawl.server.demo.producer import DemoProducer
 from sprawl_protocol.records import Record
 
@@ -90,7 +91,7 @@ class Shop:
         while True:
             sending = asyncio.create_task(self._send_batch(producer, partition))
             try:
-                await asyncio.shield(sending)
+                await shielded(sending)
             except asyncio.CancelledError:
                 await sending
                 raise

@@ -18,6 +18,7 @@ from sprawl.base.reporting.repairs import FileRepairs
 from sprawl.base.runtime import Runtime, SmallState
 from sprawl.base.runtime.checksums import checksummed, read_if_readable, verified
 from sprawl.base.runtime.durations import timestamp_text
+from sprawl.base.runtime.tasks import shielded
 
 log = logging.getLogger("sprawl.storage.directory_stamps")
 
@@ -138,7 +139,7 @@ class DirectoryStamps:
 
         if contents != self._stored:
             self._store_task = asyncio.create_task(self._store(contents, progress), name="store the directory's stamp")
-            await asyncio.shield(self._store_task)  # or an older write could overtake the next one
+            await shielded(self._store_task)  # or an older write could overtake the next one
 
     async def close(self) -> None:
         await self._until_idle()

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import Any, TypeVar, TypeVarTuple
 
 from sprawl.base.runtime import Runtime
+from sprawl.base.runtime.tasks import shielded
 
 R = TypeVar("R")
 Ts = TypeVarTuple("Ts")
@@ -29,7 +30,7 @@ class DiskWork:
         running = asyncio.ensure_future(self._runtime.in_disk_thread(lambda: work(*arguments)))
         self._running.add(running)
         running.add_done_callback(self._running.discard)
-        return await asyncio.shield(running)
+        return await shielded(running)
 
     async def ended(self) -> None:
         """Waits for all operations that have started."""

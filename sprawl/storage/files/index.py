@@ -37,6 +37,7 @@ import msgspec
 from sprawl.base.contract.unread import TombstoneSpan
 from sprawl.base.runtime import KeyValueStore
 from sprawl.base.runtime.interface import is_damage
+from sprawl.base.runtime.tasks import shielded
 from sprawl.storage.files.segment import Segment
 from sprawl.storage.files.tombstones import TombstoneTally
 from sprawl.storage.files.transactions import TransactionIndexEntry
@@ -179,7 +180,7 @@ class IndexStore:
             await asyncio.wait({self._flushing})
         if self._flushing is None or self._flushing.done():
             self._flushing = asyncio.ensure_future(self._in_thread(self._flush))
-        await asyncio.shield(self._flushing)
+        await shielded(self._flushing)
 
     def _flush(self) -> None:
         try:

@@ -25,6 +25,7 @@ import msgspec
 from sprawl.base.contract.replica_loss import AcceptedLoss
 from sprawl.base.runtime import File, Runtime
 from sprawl.base.runtime.interface import is_damage, is_full
+from sprawl.base.runtime.tasks import shielded
 from sprawl.storage.files.directories import DELETED, directory_name
 
 log = logging.getLogger("sprawl.storage.log_bounds")
@@ -172,7 +173,7 @@ class BoundsFile:
         while self._stored_version < version:
             if self._write_task is None or self._write_task.done():
                 self._write_task = asyncio.create_task(self._write(), name="store the log bounds")
-            if (error := await asyncio.shield(self._write_task)) is not None:
+            if (error := await shielded(self._write_task)) is not None:
                 raise error
 
     async def _write(self) -> OSError | None:

@@ -18,6 +18,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial
 
+from sprawl.base.runtime.tasks import shielded
 from sprawl.storage.files.segment import Segment
 from sprawl.storage.log.log_state import LogState
 
@@ -97,7 +98,7 @@ class LogSync:
 
     async def until_synced(self) -> None:
         """Waits for an fsync of everything written so far. Later writes do not extend the wait."""
-        await asyncio.shield(self.request_sync())
+        await shielded(self.request_sync())
 
     def _start_next(self) -> None:
         """Starts the next fsync, if one is wanted.

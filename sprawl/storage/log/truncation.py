@@ -30,6 +30,7 @@ from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
+from sprawl.base.runtime.tasks import shielded
 from sprawl.storage.files.index import Checkpoint
 from sprawl.storage.files.log_start_file import reset_files, save_tier_start
 from sprawl.storage.files.producers import ProducerStates
@@ -164,7 +165,7 @@ class Truncation:
         """Runs work to completion, even if the caller is cancelled."""
         self.running = asyncio.create_task(self._between_syncs(work), name=f"truncate {self._log}")
         self.running.add_done_callback(self._on_done)
-        await asyncio.shield(self.running)
+        await shielded(self.running)
 
     async def _between_syncs(self, work: Callable[[], Awaitable[None]]) -> None:
         async with self._state.lock:

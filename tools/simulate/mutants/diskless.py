@@ -57,7 +57,7 @@ MUTANTS: Final = (
     Mutant(
         "answer-before-the-object-is-stored",
         "sprawl.broker.diskless.writer:JournalWriter._acknowledge",
-        "if not await asyncio.shield(putting):",
+        "if not await shielded(putting):",
         "if False:",
         kinds=(FaultKind.PAUSE,),
         world=_TAKEOVERS,

@@ -22,7 +22,7 @@ MUTANTS: Final = (
     _bug(
         "lookup-ends-with-its-caller",
         f"{_RESOLVER}.addresses",
-        "asyncio.shield(lookup.task)",
+        "shielded(lookup.task)",
         "self._refresh(host)",
         "slow-dns",
         also=Mutant(

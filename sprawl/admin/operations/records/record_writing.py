@@ -19,6 +19,7 @@ from sprawl.admin.operations.offsets import Partition, RetryingQueries
 from sprawl.admin.operations.records.record_lines import RecordLine
 from sprawl.base.client.topic_client import Leader, TopicClient
 from sprawl.base.runtime.cooperative import InThread, without_thread
+from sprawl.base.runtime.tasks import shielded
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.keys import partition_of
@@ -70,7 +71,7 @@ class Writer:
     async def write(self, lines: Sequence[RecordLine]) -> list[Written]:
         writing = asyncio.ensure_future(self._write(lines))
         try:
-            return await asyncio.shield(writing)
+            return await shielded(writing)
         except asyncio.CancelledError:
             await writing
             raise

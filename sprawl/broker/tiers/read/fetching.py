@@ -20,7 +20,7 @@ from sprawl.base.objects.contract import Content
 from sprawl.base.objects.errors import Corrupt, NotFound, StoreError
 from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime import Runtime
-from sprawl.base.runtime.tasks import cancel_all
+from sprawl.base.runtime.tasks import cancel_all, shielded
 from sprawl.broker.tiers.catalog.counters import TierCounters
 from sprawl.broker.tiers.catalog.manifest import BadSegment, Manifest
 from sprawl.broker.tiers.catalog.pages import read_page
@@ -87,7 +87,7 @@ class TierFetching:
 
     async def page(self, key: TopicIdPartition, page: TierSegment) -> Sequence[TierSegment]:
         """Returns the segments of a catalog page. Raises `StoreError`."""
-        return await asyncio.shield(self._load_page(key, page))
+        return await shielded(self._load_page(key, page))
 
     def _load_page(self, key: TopicIdPartition, page: TierSegment) -> asyncio.Task[tuple[TierSegment, ...]]:
         loading = self._pages.pop(page.id, None)
@@ -117,7 +117,7 @@ class TierFetching:
     async def manifest(self, key: TopicIdPartition, segment: TierSegment) -> Manifest:
         """Returns a segment's manifest, downloading it unless it is cached. Raises `StoreError`, `BadSegment`."""
         cached = self.manifest_now(key, segment)
-        return cached if cached is not None else await asyncio.shield(self._load_manifest(key, segment))
+        return cached if cached is not None else await shielded(self._load_manifest(key, segment))
 
     def _load_manifest(self, key: TopicIdPartition, segment: TierSegment) -> asyncio.Task[Manifest]:
         loading = self._loading.get(segment.id)
@@ -164,7 +164,7 @@ class TierFetching:
         name = (manifest.segment.id, number)
         download = self._downloads.get(name)
         if download is not None:
-            return await asyncio.shield(download)
+            return await shielded(download)
         cached = self._cache.get_now(name)
         if cached is None:
             cached = await self._cache.get(name)
@@ -177,7 +177,7 @@ class TierFetching:
             return cached
         self._counters.cache_misses += 1
         self.prefetch(key, manifest, number, 1 + ahead)
-        return await asyncio.shield(self._downloads[name])
+        return await shielded(self._downloads[name])
 
     @property
     def busy(self) -> bool:
@@ -190,7 +190,7 @@ class TierFetching:
         if not self._cache.on_disk(name) and name not in self._downloads:
             self.prefetch(key, manifest, number, 1)
         if name in self._downloads:
-            await asyncio.shield(self._downloads[name])
+            await shielded(self._downloads[name])
 
     def prefetch(self, key: TopicIdPartition, manifest: Manifest, first: int, count: int) -> None:
         """Starts one request for the next consecutive chunks that are neither cached nor being downloaded."""
