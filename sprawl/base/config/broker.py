@@ -446,6 +446,8 @@ class BrokerConfig(
 
     def asks_for_certificate(self, endpoint: ListenerEndpoint) -> str:
         """Returns a listener's effective `ssl.client.auth`. SASL_SSL uses only the listener-prefixed setting."""
+        if not endpoint.encrypted:
+            return "none"
         if not endpoint.uses_sasl:
             return self.for_listener(endpoint.name).ssl_client_auth
         return settings_of_listener(self.given, endpoint.name).get("ssl.client.auth", "none")
@@ -667,7 +669,7 @@ class BrokerConfig(
 
     @property
     def http_needs_login(self) -> bool:
-        """Returns True if callers of the HTTP API must log in. Health checks and metrics never need a login."""
+        """Returns True if callers of the HTTP API must log in. Health checks never need a login."""
         return bool(self.sprawl_openid_issuer) or self.registry_needs_login
 
     @property

@@ -69,6 +69,14 @@ def test_controller_listener_is_no_listener_for_clients() -> None:
             },
             "does not require authentication, but the client listeners do",
         ),
+        (
+            {
+                "listeners": "SSL://localhost:9092",
+                "ssl_client_auth": "required",
+                "listener_security_protocol_map": "CONTROLLER:PLAINTEXT",
+            },
+            "does not require authentication, but the client listeners do",
+        ),
         ({"listener_security_protocol_map": "CONTROLLER:SASL_PLAINTEXT"}, "needs at least one of the mechanisms"),
         ({"listener_name_controller_max_connections": "many"}, "must be"),
     ],
