@@ -36,13 +36,13 @@ from sprawl.node.node import BrokerNode
 from sprawl.node.services import Services
 from sprawl.node.wiring.stops_feature import StopsFeature
 from sprawl.server.api.admission import ConsoleAdmission
-from sprawl.server.api.front import LOOPBACK, HttpFront, HttpService, reject_misdirected_metrics
+from sprawl.server.api.front import LOOPBACK, HttpFront, HttpService
 from sprawl.server.api.http_logins import HttpLogins
 from sprawl.server.api.proxies import Proxies
 from sprawl.server.api.service import ApiService
 from sprawl.server.features import INSTALLED_FEATURES
+from sprawl.server.metrics_http import MetricsHttp
 from sprawl.server.registry_http import AnyRegistry, RegistryHttp
-from sprawl.server.scrape_targets import targets_page
 from sprawl_protocol.api import ApiKey
 
 if TYPE_CHECKING:
@@ -107,6 +107,7 @@ class HttpServer:
             )
             self.front = self._front(
                 config.http,
+                MetricsHttp(node, config, lambda: self._started, self._identify),
                 RegistryHttp(self._registry, self._identify),
                 RegistryHttp(self._used_registry, self._identify, prefix="/v1/schema-registry"),
                 *(
@@ -132,9 +133,6 @@ class HttpServer:
             ),
         )
 
-    def scrape_targets(self) -> HttpPage:
-        return targets_page(self._node.image, self._config.sprawl_host)
-
     def chart_pages(self) -> Pages:
         page = HttpPage(200, "text/plain; charset=utf-8", self._chart_defaults.encode())
         return {CHART_DEFAULTS_PAGE: lambda: page} if self._chart_defaults else {}
@@ -156,11 +154,6 @@ class HttpServer:
             "/grantz": partial(page, StopsFeature.request_stop, StopVerdict.UNKNOWN),
             "/leavez": partial(page, StopsFeature.may_leave, StopVerdict.WAIT),
         }
-
-    def reject_page(self, path: str, headers: Mapping[str, str]) -> HttpPage | None:
-        where = self._config.http
-        is_local = where is not None and where.host in LOOPBACK
-        return reject_misdirected_metrics(self._names, path, headers) if is_local else None
 
     def is_long(self, method: str, path: str) -> bool:
         return self.front is not None and self.front.is_long(method, path)

@@ -296,20 +296,11 @@ class _NodeProcess:
             live=lambda: HealthStatus(not self._failed, "the broker has failed"),
             started=lambda: HealthStatus(self._started, f"starting: {self._step()}"),
             ready=self._ready,
-            registry=self._node.metrics,
         )
         tls, runtime, where = http_server.read_certificate(), self._runtime, self._config.http
-        own = {**console_pages(runtime.files), **status, "/metrics/targets": http_server.scrape_targets}
-        own.update(http_server.chart_pages())
+        own = {**console_pages(runtime.files), **status, **http_server.chart_pages()}
         pages = with_prefix({**own, **http_server.stop_pages(self._ready)}, self._config.http_path_prefix)
-        server = StatusServer(
-            runtime.network,
-            pages,
-            http_server.front,
-            tls,
-            reject_page=http_server.reject_page,
-            is_long=http_server.is_long,
-        )
+        server = StatusServer(runtime.network, pages, http_server.front, tls, is_long=http_server.is_long)
         of_listeners = (self._config.for_listener(endpoint.name) for endpoint in self._config.endpoints)
         balancers = ProxyGate(proxy for listener in of_listeners for proxy in listener.sprawl_trusted_proxies)
         try:

@@ -24,13 +24,10 @@ class NodeHttp:
             live=lambda: HealthStatus(True, ""),
             started=lambda: HealthStatus(True, ""),
             ready=lambda: HealthStatus(node.ready, "not ready", "; ".join(node.faults())),
-            registry=node.metrics,
         )
-        pages = {**console_pages(runtime.files), **status, "/metrics/targets": self._api.scrape_targets}
+        pages = {**console_pages(runtime.files), **status}
         pages.update(self._api.stop_pages(lambda: HealthStatus(node.ready, "not ready")))
-        self._server = StatusServer(
-            runtime.network, pages, self._api.front, reject_page=self._api.reject_page, is_long=self._api.is_long
-        )
+        self._server = StatusServer(runtime.network, pages, self._api.front, is_long=self._api.is_long)
 
     async def start(self) -> None:
         """Starts the HTTP API and its listener. Raises `ConfigError`, `OSError`."""

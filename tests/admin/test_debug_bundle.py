@@ -10,6 +10,7 @@ import stat
 import zipfile
 from collections.abc import Iterator
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 from click.testing import CliRunner
@@ -19,8 +20,11 @@ from sprawl.admin.commands import debug
 from sprawl.admin.debug_bundle import DebugBundle
 from sprawl.admin.errors import CommandExit
 from sprawl.admin.operations.errors import CONFLICT
-from sprawl.base.reporting.http import HealthStatus, StatusServer, serve_to_all, status_pages
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.reporting.http import HealthStatus, StatusServer, status_pages
 from sprawl.base.reporting.logs import configure
+from sprawl.server.api.front import HttpFront
+from sprawl.server.metrics_http import MetricsHttp
 from sprawl.testing.settings import ReservedPort
 from tests.server.api.asked import asked
 
@@ -89,8 +93,10 @@ async def test_a_bundle_of_a_node_has_everything_but_its_secrets(tmp_path: Path,
             log.warning("cannot reach https://alice:%s@bucket.example", SECRET)
             await api.world.create("orders", partitions=2)
             ready = lambda: HealthStatus(True)  # noqa: E731
-            pages = status_pages(live=ready, started=ready, ready=ready, registry=api.world.node.metrics)
-            server = StatusServer(api.world.runtime.network, pages, api.service, reject_page=serve_to_all)
+            pages = status_pages(live=ready, started=ready, ready=ready)
+            metrics = MetricsHttp(api.world.node, BrokerConfig.of({}), lambda: None, AsyncMock())
+            front = HttpFront(metrics, *api.service._services, local=True)
+            server = StatusServer(api.world.runtime.network, pages, front)
             await server.start("127.0.0.1", port.number)
             path = tmp_path / "9-bundle.zip"
             words = ["debug", "bundle", "-o", str(path), "-b", f"127.0.0.1:{api.world.node.addresses[0][2]}"]

@@ -551,3 +551,17 @@ def test_pods_spread_over_zones_and_read_their_machine_only_on_request(tmp_path:
 def test_helm_has_nothing_against_the_chart() -> None:
     done = subprocess.run(["helm", "lint", "--strict", str(CHART)], capture_output=True, text=True, timeout=100)
     assert done.returncode == 0, done.stdout + done.stderr
+
+
+def test_prometheus_logs_in_where_clients_must(tmp_path: Path) -> None:
+    def endpoint(secret: str, **values: Any) -> Any:
+        manifests = render(tmp_path, serviceMonitor={"enabled": True, "existingSecret": secret}, **values)
+        return manifests["ServiceMonitor", "sprawl"]["spec"]["endpoints"][0]
+
+    assert "basicAuth" not in endpoint("")
+    assert endpoint("scraper", **SECURE)["basicAuth"]["password"] == {"name": "scraper", "key": "password"}
+    by_certificate = endpoint("scraper", tls={"existingSecret": "cert", "clientAuth": "required"})
+    assert by_certificate["tlsConfig"]["keySecret"] == {"name": "scraper", "key": "tls.key"}
+    assert "basicAuth" not in by_certificate
+    with pytest.raises(AssertionError, match=r"serviceMonitor\.existingSecret"):
+        endpoint("", **SECURE)

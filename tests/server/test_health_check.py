@@ -15,8 +15,7 @@ from sprawl.admin.client_settings import client_settings
 from sprawl.admin.operations.errors import ClusterRefusedError
 from sprawl.admin.session import Target
 from sprawl.base.config.broker import BrokerConfig
-from sprawl.base.reporting.http import HealthStatus, HttpPage, HttpRequest, StatusServer, serve_to_all, status_pages
-from sprawl.base.reporting.metrics import Registry
+from sprawl.base.reporting.http import HealthStatus, HttpPage, HttpRequest, StatusServer, status_pages
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.base.wire.certificates import Certificates
 from sprawl.base.wire.sasl import Credentials
@@ -50,8 +49,8 @@ async def test_health_checks_and_clients_use_tls_where_the_node_does(tmp_path: P
     assert config.http_asks_for_certificate == "requested"
     tls = Certificates(config, runtime).of_listener("http", config.http_asks_for_certificate)
     states = [HealthStatus(True), HealthStatus(False, "starting")]
-    pages = status_pages(live=states.pop, started=states.pop, ready=states.pop, registry=Registry())
-    server = StatusServer(runtime.network, pages, Echo(), tls.context, reject_page=serve_to_all)
+    pages = status_pages(live=states.pop, started=states.pop, ready=states.pop)
+    server = StatusServer(runtime.network, pages, Echo(), tls.context)
     port = await server.start("127.0.0.1", 0)
     try:
         assert await asyncio.to_thread(ask_ready, "127.0.0.1", port, 10.0) == (False, "starting")

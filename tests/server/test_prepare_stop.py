@@ -9,7 +9,7 @@ import pytest
 from click.testing import CliRunner
 
 from sprawl.base.contract.nodes import LEAVE_FILE
-from sprawl.base.reporting.http import HttpPage, Pages, StatusServer, serve_to_all
+from sprawl.base.reporting.http import HttpPage, Pages, StatusServer
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.server import health_check
 from sprawl.server.commands import app
@@ -22,7 +22,7 @@ def patient(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 async def prepare_stop(pages: Pages, *flags: str) -> tuple[int, str]:
-    server = StatusServer(RealRuntime().network, pages, reject_page=serve_to_all)
+    server = StatusServer(RealRuntime().network, pages)
     port = await server.start("127.0.0.1", 0)
     try:
         done = await asyncio.to_thread(CliRunner().invoke, app, ["prepare-stop", f"--http=127.0.0.1:{port}", *flags])

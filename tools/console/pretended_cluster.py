@@ -44,7 +44,7 @@ from sprawl.base.contract.link_findings import FindingKind, LinkFinding
 from sprawl.base.contract.loads import ClusterBackup, NodeLoad
 from sprawl.base.contract.topics import TopicSummary
 from sprawl.base.contract.verdicts import Verdict, VerdictKind
-from sprawl.base.reporting.http import HttpPage, HttpRequest, StatusServer, serve_to_all
+from sprawl.base.reporting.http import HttpPage, HttpRequest, StatusServer
 from sprawl.base.reporting.node_load import costliest
 from sprawl.base.reporting.producer_traffic import ProducerCounts
 from sprawl.base.runtime.real import RealRuntime
@@ -757,7 +757,7 @@ ACLS: Final = [
 def served(cluster: PretendedCluster) -> Iterator[str]:
     """Serves the console and this cluster in a thread. Yields the address."""
     loop = asyncio.new_event_loop()
-    server = StatusServer(RealNetwork(), console_pages(RealRuntime().files), cluster, reject_page=serve_to_all)
+    server = StatusServer(RealNetwork(), console_pages(RealRuntime().files), cluster)
     thread = threading.Thread(target=loop.run_forever, name="pretended cluster", daemon=True)
     thread.start()
     try:

@@ -110,8 +110,8 @@ class ClusterUnderTest:
         def health() -> HealthStatus:
             return HealthStatus(node.ready, "not ready")
 
-        pages = status_pages(live=health, started=health, ready=health, registry=node.metrics)
-        server = StatusServer(runtime.network, pages, http.front, reject_page=http.reject_page)
+        pages = status_pages(live=health, started=health, ready=health)
+        server = StatusServer(runtime.network, pages, http.front)
         self._running[member] = node, http, server
         http.watch_start(lambda: "starting")
         await node.start()

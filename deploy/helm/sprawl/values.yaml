@@ -120,10 +120,13 @@ resources:
   requests: {cpu: "1", memory: 1Gi}
   limits: {memory: 2Gi}
 
-# Creates a ServiceMonitor for the Prometheus Operator.
+# Creates a ServiceMonitor for the Prometheus Operator. With authentication, Prometheus logs in with `existingSecret`: a Secret
+# with the keys `username` and `password` if `users` is set, and otherwise with tls.crt and tls.key. Its user needs DESCRIBE
+# on the cluster.
 serviceMonitor:
   enabled: false
   interval: 15s
+  existingSecret: ""
 
 nodeSelector: {}
 tolerations: []

@@ -1,4 +1,4 @@
-"""The status server, which serves health checks, metrics and the optional HTTP API over HTTP/1.1.
+"""The status server, which serves health checks and the HTTP API over HTTP/1.1.
 
 h11 implements the protocol, and this module enforces the limits on connections, header size, body size and request
 time. Only the API accepts request bodies. Each connection handles one request at a time.
@@ -23,7 +23,6 @@ from typing import Final, Protocol, cast
 import h11
 
 from sprawl.base.config.listeners import host_to_bind
-from sprawl.base.reporting.metrics import Registry
 from sprawl.base.reporting.service_manager import HealthStatus
 from sprawl.base.runtime import ListeningSocket, Network
 from sprawl.base.runtime.interface import AcceptedSocket, ProtocolFactory
@@ -70,10 +69,6 @@ class Service(Protocol):
         """Handles a request. Errors are returned as pages, not raised."""
 
 
-def serve_to_all(path: str, headers: Mapping[str, str]) -> None:
-    """Allows every page request."""
-
-
 class _Stage(Enum):
     """The progress of the request that a connection is answering."""
 
@@ -92,16 +87,13 @@ class StatusServer:
         service: Service | None = None,
         tls: ssl.SSLContext | None = None,
         *,
-        reject_page: Callable[[str, Mapping[str, str]], HttpPage | None] | None = None,
         is_long: Callable[[str, str], bool] = lambda method, path: False,
     ) -> None:
         """Creates the server without listening yet.
 
-        `reject_page` returns an error response for a page request, or None to serve the page. `is_long` identifies long
-        requests before their authentication, so that even a burst of them leaves the ordinary slots free.
+        `pages` are served to anyone. `is_long` identifies long requests before their authentication, so that even a
+        burst of them leaves the ordinary slots free.
         """
-        assert reject_page is not None or not pages, "a server with pages must say who may read them"
-        self.reject_page = reject_page or serve_to_all
         self.is_long = is_long
         self._network = network
         self._tls = tls
@@ -290,8 +282,6 @@ class _Connection(asyncio.Protocol):
             if int(dict(request.headers).get(b"content-length", 0)) > MAX_BODY_BYTES:
                 raise _too_large()
             self._receiving = request, bytearray()
-        elif (refusal := self._server.reject_page(page, _headers_of(request))) is not None:
-            self._send(refusal)
         else:
             self._answer_with_page(request.method, page)
 
@@ -420,22 +410,16 @@ Probe = Callable[[], HealthStatus]
 Pages = Mapping[str, Callable[[], HttpPage | Awaitable[HttpPage]]]
 
 
-def status_pages(*, live: Probe, started: Probe, ready: Probe, registry: Registry) -> Pages:
-    """Returns the health check and metrics pages of a node.
+def status_pages(*, live: Probe, started: Probe, ready: Probe) -> Pages:
+    """Returns the health check pages of a node.
 
     `/livez`: the process need not be restarted. `/startupz`: the node has started. `/readyz`: clients may connect.
     """
-
-    async def metrics() -> HttpPage:
-        text = await registry.render_cooperatively()
-        return HttpPage(200, "text/plain; version=0.0.4; charset=utf-8", text.encode())
-
     return {
         "/livez": lambda: _text(live()),
         "/startupz": lambda: _text(started()),
         "/readyz": lambda: _text(ready()),
         "/v1/status/ready": lambda: _json(ready()),
-        "/metrics": metrics,
     }
 
 

@@ -131,13 +131,6 @@ def misdirected_host(headers: Mapping[str, str], names: Collection[str] = ()) ->
     return name if direct and name not in LOOPBACK and name not in names else ""
 
 
-def reject_misdirected_metrics(names: Collection[str], path: str, headers: Mapping[str, str]) -> HttpPage | None:
-    """Guards the pages that name topics, groups, clients and nodes without a login."""
-    if not path.endswith(("/metrics", "/metrics/targets")) or not (name := misdirected_host(headers, names)):
-        return None
-    return HttpPage(421, "text/plain; charset=utf-8", f"{_why_misdirected(name)}\n".encode())
-
-
 def _why_misdirected(name: str) -> str:
     reason = f"the broker only accepts requests for localhost, but this request is for {name!r}"
     return f"{reason}: if the request comes through a proxy, add this host name to sprawl.http.names"

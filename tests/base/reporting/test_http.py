@@ -18,10 +18,8 @@ from sprawl.base.reporting.http import (
     HttpPage,
     HttpRequest,
     StatusServer,
-    serve_to_all,
     status_pages,
 )
-from sprawl.base.reporting.metrics import Registry
 from sprawl.base.runtime import Network
 from sprawl.base.runtime.real.network import RealNetwork
 from tools.simulated_runtime import Simulation
@@ -31,8 +29,6 @@ class Node:
     def __init__(self) -> None:
         self.is_ready = True
         self.warning = ""
-        self.registry = Registry()
-        self.registry.counter("asked_total", "Questions.").add(2)
 
     def ready(self) -> HealthStatus:
         return HealthStatus(self.is_ready, "recovering 3 of 7 partitions", self.warning)
@@ -40,8 +36,8 @@ class Node:
 
 @asynccontextmanager
 async def served(node: Node) -> AsyncIterator[tuple[StatusServer, int]]:
-    pages = status_pages(live=lambda: HealthStatus(True), started=node.ready, ready=node.ready, registry=node.registry)
-    server = StatusServer(RealNetwork(), pages, reject_page=serve_to_all)
+    pages = status_pages(live=lambda: HealthStatus(True), started=node.ready, ready=node.ready)
+    server = StatusServer(RealNetwork(), pages)
     port = await server.start("127.0.0.1", 0)
     try:
         yield server, port
@@ -90,13 +86,6 @@ async def test_a_ready_node_says_that_it_refuses_writes() -> None:
         assert await get(port, "/readyz") == (200, b"ok; writes are rejected\n")
         answer = json.loads((await get(port, "/v1/status/ready"))[1])
         assert answer == {"status": "ready", "warning": "writes are rejected"}
-
-
-async def test_metrics_are_served_as_prometheus_reads_them() -> None:
-    async with served(Node()) as (_, port):
-        status, body = await get(port, "/metrics")
-        assert status == 200
-        assert b"asked_total 2\n" in body
 
 
 async def test_an_unknown_page_lists_the_known_ones() -> None:
@@ -299,7 +288,6 @@ def test_a_client_that_does_not_read_is_cut_off() -> None:
         server = StatusServer(
             node.runtime.network,
             {"/large": lambda: HttpPage(200, "text/plain", bytes(50_000_000))},
-            reject_page=serve_to_all,
         )
         await server.start("0.0.0.0", 9644)
         transport, _ = await node.runtime.network.connect(Client, "localhost", 9644)
@@ -358,7 +346,7 @@ async def test_a_client_that_sends_on_reads_the_refusal() -> None:
 async def test_a_body_that_a_page_does_not_need_leaves_the_connection_open() -> None:
     async with served(Node()) as (_, port):
         asked = b"POST /livez HTTP/1.1\r\nHost: x\r\nContent-Length: 3\r\n\r\nabc"
-        asked += b"GET /metrics HTTP/1.1\r\nHost: x\r\nContent-Length: 2\r\n\r\nab"
+        asked += b"GET /readyz HTTP/1.1\r\nHost: x\r\nContent-Length: 2\r\n\r\nab"
         asked += b"GET /livez HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"
         answer = await talk(port, asked, end=False)
         assert [part[:3] for part in answer.split(b"HTTP/1.1 ")[1:]] == [b"405", b"200", b"200"]
