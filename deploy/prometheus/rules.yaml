@@ -366,7 +366,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Partition {{ $labels.partition }} of {{ $labels.topic }} needs most of its leader's core. Add partitions to the topic."
+          summary: "Partition {{ $labels.partition }} of {{ $labels.topic }} needs most of its leader's core. Spread its records."
       - alert: SprawlSizeAdvised
         expr: >-
           max(sprawl_recommended_nodes) > max(kafka_controller_kafkacontroller_activebrokercount)

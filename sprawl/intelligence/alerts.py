@@ -21,18 +21,20 @@ _HOT_PARTITION_CORE: Final = 0.7
     headline="Partition {name}-{part} is hot",
     after=300,
     expr=f"max by (topic, partition) (sprawl_partition_foreseen_core_ratio) > {_HOT_PARTITION_CORE}",
-    summary="Partition $partition of $topic needs most of its leader's core. Add partitions to the topic.",
+    summary="Partition $partition of $topic needs most of its leader's core. Spread its records.",
 )
 def partition_hot(feature: IntelligenceFeature) -> Conditions:
     """One partition needs most of a core, or is predicted to need it within 30 minutes. A broker uses only one core,
-    so moving the partition does not help. Add partitions:
+    so moving the partition does not help. `sprawl-admin hotspots` shows the cause:
+
+    - **If most records have the same key**, use more specific keys.
+    - **If the topic is compacted**, copy it to a new topic with more partitions. Adding partitions would leave old
+      values where no tombstone reaches them.
+    - **Otherwise**, add partitions. Consumers may then read a key's old and new records out of order.
 
     ```sh
     sprawl-admin topic alter orders --partitions 12
     ```
-
-    Afterwards a key may map to another partition, so consumers may read its old and new records out of order. If
-    most records have the same key, more partitions do not help, and you need more specific keys.
     """
     for (topic, index), share in feature.hottest_partitions().items():
         if share > _HOT_PARTITION_CORE:

@@ -81,7 +81,10 @@ class HotspotRoutes(HttpRoutes):
                 hotspot.no_cause = f"broker {leader} cannot read the partition now"
             else:
                 keys = await self._keys(call, hotspot, sample)
-                hotspot.cause = explain(hotspot, sample, keys, leader_causes, len(known_topic.partitions))
+                services = self._cluster.services
+                is_compacted = services.settings.topic(services.image(), hotspot.topic).compacts
+                partitions = len(known_topic.partitions)
+                hotspot.cause = explain(hotspot, sample, keys, leader_causes, partitions, is_compacted=is_compacted)
 
     async def _keys(self, call: ApiCall, hotspot: Hotspot, sample: PartitionSample) -> list[HotKey]:
         def share(key: SampledKey) -> float:

@@ -126,6 +126,8 @@ def test_skipped_records_become_dead_letters_that_tell_their_origin(cluster: Clu
     assert (ask(cluster, *words, "--yes")[0], committed_by(cluster, "poisoned")) == (0, 5)
     plan = CliRunner().invoke(cli.app, ["topic", "redrive", "orders.failed", "-b", cluster.bootstrap_servers])
     assert [row["from"] for row in json.loads(plan.stdout)] == ["orders-0@3", "orders-0@4"]
+    described = CliRunner().invoke(cli.app, ["topic", "describe", "orders.failed", "-b", cluster.bootstrap_servers])
+    assert json.loads(described.stdout)["settings"]["errors.deadletterqueue.group.enable"] == "true", "for erasures"
 
 
 @pytest.mark.parametrize(

@@ -23,7 +23,7 @@ SHAPES = list(product((1, 2, 3, 5), (1, 6, 200), ("even", "key", "partitioner"))
 TOPIC = "orders"
 
 
-def hotspots(broker: ModeledBroker, skew: str) -> list[Hotspot]:
+def hotspots(broker: ModeledBroker, skew: str, *, is_compacted: bool = False) -> list[Hotspot]:
     """Returns the explained hotspots of `TOPIC`, which the broker's first writer writes."""
     period, load, writer = broker.period(), broker.load(), broker.writers[0]
     rates = {name: (c.bytes_in + c.bytes_out) / SECONDS for name, c in period.partitions.items() if name[0] == TOPIC}
@@ -41,7 +41,9 @@ def hotspots(broker: ModeledBroker, skew: str) -> list[Hotspot]:
             tally.add(context(consumer.client_id, connection), consumer.sizes.get(name, 0), writes=False)
         sample = PartitionSample(SECONDS, tally.largest(), tally.written, tally.read, [])
         keys = [HotKey("tenant-42", 0.9)] if skew == "key" else []
-        hotspot.cause = explain(hotspot, sample, keys, load.attribution.causes, len(writer.weights))
+        hotspot.cause = explain(
+            hotspot, sample, keys, load.attribution.causes, len(writer.weights), is_compacted=is_compacted
+        )
         hotspot.diagnosis = diagnosis_of(hotspot, 0)
     return listed
 
@@ -100,6 +102,9 @@ def test_only_partition_of_a_topic_is_told_to_grow_until_it_fits(skew: str, kind
     (hotspot,) = hotspots(importing(1.1, 1, 1, skew), skew)
     (cause,) = (cause for cause in hotspot.cause.causes if cause.kind is kind)
     assert cause.command == "sprawl-admin topic alter orders --partitions 4"
+
+    (compacted,) = hotspots(importing(1.1, 1, 1, skew), skew, is_compacted=True)
+    assert [cause.command for cause in compacted.cause.causes if cause.kind is kind] == [None]
 
 
 def test_light_topic_with_one_partition_is_not_listed() -> None:

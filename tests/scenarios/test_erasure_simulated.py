@@ -23,6 +23,7 @@ from tests.scenarios.erasure import (
 )
 from tools.simulate.clients import TOPIC
 from tools.simulate.cluster import DIRECTORY
+from tools.simulate.reading import read_log
 
 
 async def trim(world):
@@ -55,6 +56,36 @@ def test_erased_record_leaves_all_files_and_buckets_of_a_quiet_cluster(erase, no
         assert holders(world, STAYS)
 
     run_tiered_cluster(1, story, nodes=nodes, settings=SETTINGS | {"sprawl.table.url": "s3://shared/prefix"}, limit=500)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("mode", ["off", None])
+def test_purge_deletes_a_disabled_table(mode):
+    async def story(world):
+        await fill(world, 1, PLAIN | TABLE)
+        await world.alter(TOPIC, {"sprawl.table.mode": mode})
+        await asyncio.sleep(90)
+        assert any(".parquet" in name for name in holders(world, ERASED))
+        await purge(world)
+        await asyncio.sleep(120)
+        assert holders(world, ERASED) == []
+
+    run_tiered_cluster(1, story, settings=SETTINGS | {"sprawl.table.url": "s3://shared/prefix"}, limit=500)
+
+
+@pytest.mark.long
+def test_tombstone_does_not_expire_before_the_table_has_read_it():
+    async def story(world):
+        await fill(world, 1, PLAIN | COMPACTED | TABLE | {"delete.retention.ms": "1000"})
+        await produce(world, b"c10", None)
+        for _ in range(8):
+            await produce(world, b"c0", STAYS)
+            await asyncio.sleep(6)
+        stored = await read_log(world.operator.links, TOPIC)
+        assert (10 in stored, 30 in stored) == (False, True)
+
+    without_writer = {"sprawl.table.url": "s3://shared/prefix", "sprawl.table.worker": "false"}
+    run_tiered_cluster(1, story, settings=SETTINGS | without_writer)
 
 
 @pytest.mark.parametrize("power_fails", [False, True])

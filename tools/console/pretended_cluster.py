@@ -597,7 +597,14 @@ class PretendedCluster:
         keyed.topic_share = 0.71
         shop = SampledClient("shop-7", "User:shop", "10.0.4.7", True, 2_880_000, 96)
         written, read = (SampledClient("", "", "", writes, 3_000_000, 100) for writes in (True, False))
-        keyed.cause = explain(keyed, PartitionSample(3.0, [shop], written, read, []), [HotKey("tenant-42", 0.9)], (), 6)
+        keyed.cause = explain(
+            keyed,
+            PartitionSample(3.0, [shop], written, read, []),
+            [HotKey("tenant-42", 0.9)],
+            (),
+            6,
+            is_compacted=False,
+        )
         sale.no_cause = "not hot yet"
         for hotspot in (sale, keyed):
             hotspot.traffic = hotspot.rise.usual

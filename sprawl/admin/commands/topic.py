@@ -13,7 +13,7 @@ from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.errors import CommandExit, fail
 from sprawl.admin.operations.access.renaming import check_new_name
 from sprawl.admin.operations.configs import visible_topic_config
-from sprawl.admin.operations.errors import PARTIAL, USAGE
+from sprawl.admin.operations.errors import CONFLICT, PARTIAL, USAGE
 from sprawl.admin.operations.listings import list_topics
 from sprawl.admin.operations.plans.topics import (
     creation_plan,
@@ -33,8 +33,10 @@ from sprawl.admin.operations.topics.topics import (
     create_topic,
     delete_topics,
     kept_topics,
+    may_have_compacted_keys,
     plan_delete,
     plan_purge,
+    purge_notes,
     purge_topics,
     trim,
     undo_notes,
@@ -213,18 +215,18 @@ def topic_delete(
         click.echo("nothing was deleted; add --yes to proceed", err=True)
         return
 
-    notes = (
-        ["a purge cannot be undone, and also deletes Iceberg tables unless sprawl.table.delete is false"]
-        if purge
-        else run(where, lambda session: undo_notes(session, names))
-    )
+    if purge:
+        planned = run(where, lambda session: plan_purge(session, names))
+        notes = ["a purge cannot be undone, and also deletes Iceberg tables unless sprawl.table.delete is false"]
+        notes += run(where, lambda session: purge_notes(session, planned))
+    else:
+        notes = run(where, lambda session: undo_notes(session, names))
     run(where, partial(warn_of_unread, question=lambda readers: readers.before_deletion(*names)))
     if not yes:
-        show_rows(run(where, lambda session: plan_purge(session, names)), output)
+        show_rows(planned, output)
         click.echo("\n".join([*notes, "nothing was deleted; add --yes to proceed"]), err=True)
         return
     if purge:
-        planned = run(where, lambda session: plan_purge(session, names))
         run(where, lambda session: purge_topics(session, planned))
     else:
         run(where, lambda session: delete_topics(session, names))
@@ -278,6 +280,7 @@ def topic_alter(
     ] = None,
     replicas: Annotated[int | None, Option("--replicas", "-r", help="New replication factor.", min=1)] = None,
     dry_run: DryRun = False,
+    yes: Annotated[bool, Option("--yes", "-y", help="Add partitions although the topic is compacted.")] = False,
 ) -> None:
     """Add partitions to a topic, or change its number of replicas. To change its settings, use `config alter topic`.
 
@@ -289,6 +292,13 @@ def topic_alter(
     if partitions is not None:
         if dry_run:
             print_plan(run(where, lambda session: partitions_plan(session, name, partitions)))
+        elif not yes and run(where, lambda session: may_have_compacted_keys(session, name)):
+            print_plan(run(where, lambda session: partitions_plan(session, name, partitions)))
+            fail(
+                f"Nothing was changed, because deleted keys of {name} could return. Copy the records to a new topic "
+                "with more partitions, or add --yes to proceed.",
+                CONFLICT,
+            )
         else:
             run(where, partial(warn_of_unread, question=lambda readers: readers.before_more_partitions(name)))
             run(where, lambda session: add_partitions(session, name, partitions, only_check=False))

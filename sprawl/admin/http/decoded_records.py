@@ -87,8 +87,7 @@ class RequestReaders:
         return may_read and (mask is None or not mask.hides_own_fields)
 
     def _mask(self, caller: Caller, name: str) -> TopicMask | None:
-        rules = self._services.settings.broker(self._services.image()).sprawl_masked_fields
-        return mask_for(self._services.metadata.authorizer, caller, name, rules)
+        return mask_for(name, self._services.metadata.masks_of(caller))
 
     async def admits(self, user: Requester, schema: str, place: TopicPart) -> bool:
         """Returns False if the user may not describe a schema of this cluster, which is named as in `encode`.

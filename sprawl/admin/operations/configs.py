@@ -12,6 +12,7 @@ from sprawl.base.config.definitions import text_of
 from sprawl.base.config.topics import TOPIC_DEFINITIONS, TopicConfig
 from sprawl.base.contract.configs import SETTING_SOURCES, DescribedSetting, ListedSubscription, SettingValue
 from sprawl.cluster.metadata.own_settings import OwnTopicSettings
+from sprawl.cluster.metadata.topic_copies import COPY_SETTINGS
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
     DescribeConfigsRequest,
@@ -182,6 +183,14 @@ async def topic_settings(
         result.resource_name: {config.name: config.value or "" for config in result.configs}
         async for result in _described(cluster, "topic", topics, list(keys))
         if not result.error_code
+    }
+
+
+async def copy_holders_among(cluster: ClusterQueries, topics: Iterable[str]) -> dict[str, OwnTopicSettings]:
+    """Returns the argument of `copies_of`, as far as the user may describe the settings of these topics."""
+    return {
+        name: OwnTopicSettings.described({key: text for key, text in texts.items() if text})
+        for name, texts in (await topic_settings(cluster, topics, COPY_SETTINGS)).items()
     }
 
 

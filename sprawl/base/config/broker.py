@@ -484,6 +484,12 @@ class BrokerConfig(
                 "diskless.storage.system.enable",
                 "needs the cloud tier: set remote.log.storage.system.enable=true and sprawl.tier.url, too.",
             )
+        if self.sprawl_masked_fields and not self.has_authorizer:
+            raise self._error(
+                "sprawl.masked.fields",
+                "would hide nothing, because without an authorizer every user may alter every topic: set "
+                "authorizer.class.name, or remove the setting.",
+            )
         for problem in (self.consumer_group_problem(), self.share_group_problem(), self.streams_group_problem()):
             if problem is not None:
                 raise self._error(*problem)

@@ -70,7 +70,8 @@ class HttpConfig:
         LIST,
         (),
         "Record fields that the console and the HTTP API mask, except for users who may alter the topic. Each entry "
-        "is `TOPIC:PATH`, such as `customers.*:value.card.number`.",
+        "is `TOPIC:PATH`, such as `customers.*:value.card.number`. Requires an authorizer. Masks are not access "
+        "control: Kafka clients receive complete records.",
         Allowed("a list of TOPIC:PATH", lambda value: parses(MaskedField.parse, *value)),
         dynamic=True,
     )

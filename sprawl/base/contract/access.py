@@ -58,7 +58,7 @@ class ExplainedAccess(Struct):
     allowed: bool | None
     why: str
     to_allow: list[str]
-    through: list[str]
+    through: Annotated[list[str], "Always empty, because no delay topic bypasses the ACLs of its target."]
 
 
 class GrantedTopics(Struct, kw_only=True):

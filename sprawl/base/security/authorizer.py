@@ -4,6 +4,8 @@ A super user may do everything. Otherwise, any matching deny wins, and then any 
 decides for resources without ACLs, and everything else is denied. Decisions are cached until the ACLs change, so that a
 Produce request costs one lookup regardless of their number.
 
+A delay topic has the records of its target, so reading or writing it also requires that permission on the target.
+
 With 10,000 ACLs, a cached decision takes 0.7 us, a new one 15 us, and the rebuild after a change 3 ms.
 """
 
@@ -43,6 +45,8 @@ MAX_DECISIONS: Final = 50_000
 MAX_SCOPES: Final = 1000
 """Number of scopes kept."""
 _ANY_RESOURCE: Final = None
+RECORD_OPERATIONS: Final = (Operation.READ, Operation.WRITE)
+"""The operations on a delay topic that its target must allow too."""
 
 Denied = Callable[[Requester, Operation, Resource], None]
 """Called for each denial of an explicit request."""
@@ -81,6 +85,13 @@ class AclAuthorizer:
         self._decisions: dict[_DecisionKey, bool] = {}
         self._scopes: dict[tuple[str, str, Operation, ResourceType, frozenset[str]], Scope] = {}
         self._version = 0
+        self._delay_targets: Mapping[str, str] = {}
+
+    def follow_delay_targets(self, targets: Mapping[str, str]) -> None:
+        """Sets the target of each delay topic."""
+        if targets != self._delay_targets:
+            self._delay_targets = targets
+            self._forget_decisions()
 
     @property
     def version(self) -> int:
@@ -97,6 +108,12 @@ class AclAuthorizer:
         if not decision and not quiet:
             self._denied(requester, operation, resource)
         return decision
+
+    def _target_of(self, operation: Operation, kind: ResourceType, name: str | None) -> Resource | None:
+        if kind is not ResourceType.TOPIC or operation not in RECORD_OPERATIONS or name is None:
+            return None
+        target = self._delay_targets.get(name)
+        return None if target is None else Resource(kind, target)
 
     def authorize_any(self, requester: Requester, operation: Operation, kind: ResourceType) -> bool:
         principal = requester.principal
@@ -118,7 +135,11 @@ class AclAuthorizer:
             verdict = self._index.allows(AccessQuestion(name, operation, Resource(kind, resource), host, groups))
         if len(self._decisions) >= MAX_DECISIONS:
             self._decisions.clear()
-        decision = self._decisions[key] = self._open_by_default if verdict is None else verdict
+        decision = self._open_by_default if verdict is None else verdict
+        if decision and (target := self._target_of(operation, kind, resource)) is not None:
+            verdict = self._index.allows(AccessQuestion(name, operation, target, host, groups))
+            decision = self._open_by_default if verdict is None else verdict
+        self._decisions[key] = decision
         return decision
 
     def _is_super_user(self, principal: Principal) -> bool:
@@ -131,7 +152,7 @@ class AclAuthorizer:
             return EVERYWHERE
         if not self._loaded():
             return NOWHERE
-        if self._open_by_default:
+        if self._open_by_default or (self._delay_targets and operation in RECORD_OPERATIONS):
             return None
         self._follow_changes()
         key = (name, requester.client_host, operation, kind, principal.groups)
@@ -147,9 +168,12 @@ class AclAuthorizer:
         if acls is not self._indexed:
             self._index.update(acls)
             self._indexed = acls
-            self._decisions.clear()
-            self._scopes.clear()
-            self._version += 1
+            self._forget_decisions()
+
+    def _forget_decisions(self) -> None:
+        self._decisions.clear()
+        self._scopes.clear()
+        self._version += 1
 
 
 class AclIndex:

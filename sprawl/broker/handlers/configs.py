@@ -13,6 +13,7 @@ from typing import Any, Final, TypeVar
 
 from sprawl.base.config.definitions import ConfigType
 from sprawl.base.config.delays import target_of
+from sprawl.base.config.share_groups import DEAD_LETTER_QUEUE
 from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.access import CLUSTER, Authorizer, Operation, check_access, group, topic
 from sprawl.base.wire.dispatch import RequestContext
@@ -35,6 +36,7 @@ from sprawl.cluster.controller.config_descriptions import (
 from sprawl.cluster.controller.controller import Controller
 from sprawl.cluster.controller.topic_changes import check_topic_name
 from sprawl.cluster.metadata.image import CLUSTER_WIDE, FORMER_REPLICAS, ConfigKind, MetadataImage
+from sprawl.cluster.metadata.own_settings import topic_settings
 from sprawl.cluster.metadata.settings import ClusterSettings
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.compiler import put_varint
@@ -244,7 +246,9 @@ class ConfigHandlers(ApiHandlers):
                 _check_once(config.name for config in resource.configs)
                 alteration = alteration_of(resource)
                 self._must(context, Operation.ALTER_CONFIGS, _kind_of(resource.resource_type), resource.resource_name)
-                if target := target_of({config.name: config.value or "" for config in resource.configs}):
+                values = {config.name: config.value or "" for config in resource.configs}
+                queue = topic_settings(self._image(), values.get(DEAD_LETTER_QUEUE, "").strip())
+                if target := target_of(values) or queue.delivers_to:  # brokers write there on the user's behalf
                     check_access(self._authorizer, context, Operation.WRITE, topic(target))
             except ApiError as refusal:
                 refusals[place] = refusal

@@ -316,9 +316,7 @@ class ProduceHandlers(ApiHandlers):
         if not -1 <= params.acks <= 1:
             raise ApiError(ErrorCode.INVALID_REQUIRED_ACKS, f"acks must be 0, 1 or -1 (all), not {params.acks}")
         if name is not None and not self._may_write(context, name):
-            raise ApiError(
-                ErrorCode.TOPIC_AUTHORIZATION_FAILED, f"{context.principal} is not authorized to write to {name}"
-            )
+            raise ApiError(ErrorCode.TOPIC_AUTHORIZATION_FAILED, self._denial(context, name))
         if name is not None and name in INTERNAL_TOPICS and context.peer is None:
             check_client_may_write(name)
         if params.transactional_id == IMPORT and not self._authorizer.authorize(context, Operation.ALTER, CLUSTER):
@@ -328,6 +326,14 @@ class ProduceHandlers(ApiHandlers):
 
     def _may_write(self, context: RequestContext, name: str) -> bool:
         return not self._checks_access or self._authorizer.authorize(context, Operation.WRITE, topic(name))
+
+    def _denial(self, context: RequestContext, name: str) -> str:
+        denial = f"{context.principal} is not authorized to write to {name}"
+        config = self._settings_of(name)
+        if config is None or not config.sprawl_deliver_to:
+            return denial
+        may_describe = self._authorizer.authorize(context, Operation.DESCRIBE, topic(name), quiet=True)
+        return f"{denial}: a delay topic also requires WRITE on its target" if may_describe else denial
 
     def _find(
         self,

@@ -17,6 +17,8 @@ from sprawl.broker.reading.mask_rules import HIDDEN
 from sprawl.broker.reading.record_fields import FieldsOfRecord
 from sprawl_protocol.records import Record
 
+_ROWS: Final = ("before", "after")
+
 
 @dataclass(slots=True)
 class MaskedRecord(Record):
@@ -55,7 +57,8 @@ def _text(value: Any, hidden: Sequence[Sequence[str]]) -> str:
     try:
         for view in list(_views(value)):
             for steps in hidden:
-                _hide(view, steps)
+                for path in _in_both_rows(steps) if _is_change_event(view) else (steps,):
+                    _hide(view, path)
         return write_json(value)
     except RecursionError:
         return HIDDEN
@@ -68,8 +71,18 @@ def _views(value: Any) -> Iterator[Any]:
     if isinstance(value, dict) and value.keys() == {"schema", "payload"}:
         value = value["payload"]
         yield value
-    if isinstance(value, dict) and "op" in value:
-        yield from (value.get("before"), value.get("after"))
+    if _is_change_event(value):
+        yield from map(value.get, _ROWS)
+
+
+def _is_change_event(value: Any) -> bool:
+    return isinstance(value, dict) and "op" in value
+
+
+def _in_both_rows(steps: Sequence[str]) -> list[Sequence[str]]:
+    """Extends a path into one row of a change event to the other row, which has the same data one change later."""
+    inner = steps[1:] if steps[0] == "payload" else steps
+    return [(row, *inner[1:]) for row in _ROWS] if inner and inner[0] in _ROWS else [steps]
 
 
 def _hide(value: Any, steps: Sequence[str]) -> None:

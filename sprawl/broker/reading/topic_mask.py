@@ -6,10 +6,9 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from sprawl.base.config.http_settings import MaskedField
-from sprawl.base.security.access import Authorizer, Requester
 from sprawl.broker.reading.field_mask import FieldMask
 from sprawl.broker.reading.loaded_codecs import LoadedCodecs
-from sprawl.broker.reading.mask_rules import MaskRules, may_alter_topic
+from sprawl.broker.reading.mask_rules import MaskRules, UserMasks
 from sprawl.broker.reading.subjects import origins_of
 from sprawl_protocol.records import Record
 
@@ -82,6 +81,6 @@ class TopicMask:
         self._by_origins[origins] = FieldMask([*hidden, *(_QUOTES if origins else ())]) if hidden else None
 
 
-def mask_for(authorizer: Authorizer, user: Requester, name: str, rules: Sequence[str]) -> TopicMask | None:
+def mask_for(name: str, masks: UserMasks) -> TopicMask | None:
     """Returns the mask that applies when a user reads a topic, or None if `sprawl.masked.fields` has no rules."""
-    return TopicMask(name, rules, may_alter_topic(authorizer, user)) if rules else None
+    return TopicMask(name, masks.rules, masks.may_alter) if masks.rules else None

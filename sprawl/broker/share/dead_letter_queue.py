@@ -2,6 +2,8 @@
 
 A failed write is attempted five times. After that, the records are archived without a dead letter, so that
 the group can continue. `lost` counts them.
+
+A dead letter has no key and value if the queue's ACLs would show them to users who may not read the original.
 """
 
 from __future__ import annotations
@@ -18,6 +20,7 @@ from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.config.share_groups import DEAD_LETTER_QUEUE
 from sprawl.base.config.topics import TopicConfig
 from sprawl.base.runtime.cooperative import InThread, without_thread
+from sprawl.base.security.name_protection import NameProtection
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.internal_topics.common_topic import NodeChannel, TopicDependencies
 from sprawl.broker.partitions.delayed_records import AFTER
@@ -67,6 +70,9 @@ class DeadLetterQueue:
         self._config = config
         self._in_thread = in_thread
         self._topic_config = topic_config
+        self._compared_acls: object = None
+        self._may_copy: dict[tuple[str, str], bool] = {}
+        """By original topic and destination, for `_compared_acls`."""
 
     async def send(self, group_id: str, partition: Partition, letters: DeadLetters) -> None:
         """Implements `DeadLetterSender`."""
@@ -78,7 +84,7 @@ class DeadLetterQueue:
             while position < letters.end:
                 originals: Mapping[int, Record] = {}
                 end = letters.end
-                if own.get(_COPY_RECORDS, False):
+                if own.get(_COPY_RECORDS, False) and self._keeps_protection(partition.topic, name, topic):
                     try:
                         originals, end = await _read(partition, position, letters.end, self._in_thread)
                     except ApiError as problem:
@@ -101,6 +107,28 @@ class DeadLetterQueue:
                 partition.index,
                 error.message,
             )
+
+    def _keeps_protection(self, origin: str, name: str, queue: TopicConfig) -> bool:
+        """Returns whether only users who may read the original can read a copy in the queue."""
+        config, acls = self._config(), self._image.security.acls
+        if not config.has_authorizer:
+            return True
+        if acls is not self._compared_acls:
+            self._compared_acls = acls
+            self._may_copy.clear()
+        destination = queue.sprawl_deliver_to or name  # reading a delay topic also requires READ on its target
+        if (origin, destination) not in self._may_copy:
+            protection = NameProtection((), list(acls.values()), config.allow_everyone_if_no_acl_found)
+            losses = protection.acl_losses(origin, destination)
+            self._may_copy[origin, destination] = not losses
+            if losses:
+                log.warning(
+                    "dead letters of %s in %s get no key and value, because %s: give both topics the same readers",
+                    origin,
+                    name,
+                    losses[0].description,
+                )
+        return self._may_copy[origin, destination]
 
     def _record_loss(self, records: int) -> None:
         self.lost += records

@@ -20,6 +20,7 @@ from sprawl.cluster.metadata.records import ConfigRecord, MetadataRecord
 
 T = TypeVar("T")
 PROTECTION: Final = "sprawl.delete.protection"
+TAKES_DEAD_LETTERS: Final = "errors.deadletterqueue.group.enable"
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,6 +66,10 @@ class OwnTopicSettings:
     def delivers_to(self) -> str:
         """The target of a delay topic; empty for other topics."""
         return str(self.values.get(DELIVER_TO, ""))
+
+    @property
+    def takes_dead_letters(self) -> bool:
+        return bool(self.values.get(TAKES_DEAD_LETTERS))
 
     @property
     def awaited_groups(self) -> tuple[str, ...]:

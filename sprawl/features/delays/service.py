@@ -126,8 +126,8 @@ class DelayService:
                 causes.setdefault(led.topic, f"partition {led.partition}: {copier.refused}")
             elif (seconds := copier.late_seconds or 0.0) >= _LATE_SECONDS:
                 cause = (
-                    "records become due faster than they can be delivered: add partitions to the target, or spread "
-                    "the due times"
+                    "records become due faster than they can be delivered: spread the due times, or add partitions "
+                    "to the target unless it is compacted"
                 )
                 late = duration_text(seconds)
                 causes.setdefault(led.topic, f"partition {led.partition} is {late} late, because {cause}")

@@ -82,7 +82,7 @@ class ErasureFeature(OptionalFeature):
         from sprawl.features.erasure.findings import KeyFindings  # few nodes are asked
 
         schemas = self._registry.record_schemas()
-        mask = mask_for(self._metadata.authorizer, user, topic.name, node.present().sprawl_masked_fields)
+        mask = mask_for(topic.name, self._metadata.masks_of(user))
         if mask is not None and mask.hides_keys:
             raise ApiError(ErrorCode.TOPIC_AUTHORIZATION_FAILED, f"the keys of {topic.name} are masked")
         budget = node.long_requests

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from difflib import get_close_matches
+from functools import cached_property
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, Final
 
@@ -16,6 +17,7 @@ from sprawl.base.objects.errors import StoreError
 from sprawl.base.runtime.installation import is_installing
 from sprawl.base.schemas.errors import RegistryError
 from sprawl.base.security.access import EVERYWHERE, Operation, ResourceType, check_access, may_see_topic, topic
+from sprawl.broker.reading.mask_rules import UserMasks
 from sprawl.broker.reading.quota import QuotaUsedUp
 from sprawl.extras import why_unavailable
 from sprawl.features.sql.feature import SqlFeature
@@ -136,7 +138,11 @@ class CallersTopics:
 
     def masks(self) -> Sequence[str]:
         scope = self._services.metadata.authorizer.scope(self._caller, Operation.ALTER, ResourceType.TOPIC)
-        return () if scope == EVERYWHERE else self._services.present().sprawl_masked_fields
+        return () if scope == EVERYWHERE else self._masks.rules
 
     def may_alter(self, name: str) -> bool:
-        return self._services.metadata.authorizer.authorize(self._caller, Operation.ALTER, topic(name), quiet=True)
+        return self._masks.may_alter(name)
+
+    @cached_property
+    def _masks(self) -> UserMasks:
+        return self._services.metadata.masks_of(self._caller)

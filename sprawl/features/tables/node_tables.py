@@ -15,6 +15,7 @@ from uuid import UUID
 
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.config.formats import ValueFormat
+from sprawl.base.config.tables import TABLE_MODE
 from sprawl.base.config.topics import TopicConfig
 from sprawl.base.objects.deletion import ConfirmHistory
 from sprawl.base.objects.errors import StoreError
@@ -22,7 +23,9 @@ from sprawl.base.runtime import Runtime
 from sprawl.base.runtime.pauses import wait_for_event
 from sprawl.base.runtime.tasks import cancel_all
 from sprawl.base.schemas.compiled import CompiledSchemas
+from sprawl.cluster.metadata.deleted_topics import deleted_topics
 from sprawl.cluster.metadata.image import MetadataImage, TopicImage
+from sprawl.cluster.metadata.own_settings import topic_settings, topics_that_set
 from sprawl.cluster.metadata.settings import suspend_unconfirmed_cleanup
 from sprawl.features.tables.conversion import TableMode
 from sprawl.features.tables.iceberg.lake_table import VerifyStore
@@ -35,7 +38,7 @@ from sprawl.features.tables.iceberg.table_store import (
 from sprawl.features.tables.iceberg.topic_table import Lake, TopicTable
 from sprawl.features.tables.table_deletions import TableDeletions
 from sprawl.features.tables.writer.converter_process import ConverterProcess
-from sprawl.features.tables.writer.node_requests import GROUP, NodeRequests, kept_topics_with_tables, topics_with_tables
+from sprawl.features.tables.writer.node_requests import GROUP, NodeRequests, topics_with_tables
 from sprawl.features.tables.writer.table_writer import LayoutConflict, TableWriter, WriterProgress, WriterSettings
 from sprawl.features.tables.writer.topic_reader import LostRecords, TopicReader
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -64,7 +67,6 @@ class _WantedTable:
     topic: str
     id: UUID
     settings: WriterSettings
-    deleted_with_topic: bool
 
 
 class NodeTables:
@@ -131,11 +133,7 @@ class NodeTables:
                 await self._follow(
                     frozenset(each for each, leader in tables.items() if leader == self._cluster.node_id)
                 )
-                deletable = {table.id: table.topic for table in tables if table.deleted_with_topic}
-                for kept in kept_topics_with_tables(image):
-                    if kept.settings.in_force(self._config()).sprawl_table_delete:
-                        deletable[kept.id] = kept.name
-                await self._deletions.follow(image, deletable, written_here)
+                await self._deletions.follow(image, self._deletable(image), written_here)
                 await wait_for_event(self._wanted, _POLL_SECONDS)
                 self._wanted.clear()
                 await changed.wait()
@@ -146,6 +144,19 @@ class NodeTables:
             await self._isolated_converter.stop()
             if self._lake is not None:
                 await self._lake.store.close()
+
+    def _deletable(self, image: MetadataImage) -> dict[UUID, str]:
+        """Returns the topics, live or kept for an undelete, whose tables are deleted with them, even if disabled."""
+        known = self._deletions.topic_ids
+        live = [topic for topic, _ in topics_that_set(image, TABLE_MODE)]
+        live += [image.topics_by_id[topic_id] for topic_id in known if topic_id in image.topics_by_id]
+        topics = [(topic.id, topic.name, topic_settings(image, topic.name)) for topic in live]
+        topics += [
+            (kept.id, kept.name, kept.settings)
+            for kept in deleted_topics(image)
+            if not kept.obstacle and (kept.id in known or TABLE_MODE in kept.settings)
+        ]
+        return {topic_id: name for topic_id, name, own in topics if own.in_force(self._config()).sprawl_table_delete}
 
     def _tables_of(self, image: MetadataImage) -> dict[_WantedTable, int]:
         """Returns the tables of all topics, and the nodes that write them."""
@@ -278,4 +289,4 @@ def _wanted(topic: TopicImage, config: TopicConfig) -> _WantedTable:
         value_format=ValueFormat(config.sprawl_value_format),
         follows_renames=True,
     )
-    return _WantedTable(topic.name, topic.id, settings, config.sprawl_table_delete)
+    return _WantedTable(topic.name, topic.id, settings)

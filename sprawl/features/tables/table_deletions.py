@@ -1,7 +1,7 @@
 """Deletes the tables of purged topics, even if the object store is down or all brokers restart meanwhile.
 
 Each broker stores a list of the tables that are deleted with their topics. A table is removed from the list once it has
-been deleted, or when its topic no longer has a table.
+been deleted, or with `sprawl.table.delete=false`. It stays in the list if it is only disabled.
 """
 
 from __future__ import annotations
@@ -49,6 +49,10 @@ class TableDeletions:
         """Offset of the metadata that had all these topics. Older metadata may lack some that exist."""
         self._running: dict[UUID, asyncio.Task[None]] = {}
         self._writing = asyncio.Lock()
+
+    @property
+    def topic_ids(self) -> Collection[UUID]:
+        return self._tables.keys()
 
     async def open(self) -> None:
         """Loads the list of tables that the previous process stored."""

@@ -22,7 +22,13 @@ _PRODUCER_CAUSES: Final = frozenset({LoadCauseKind.HEAVY_PRODUCER, LoadCauseKind
 
 
 def explain(
-    hotspot: Hotspot, sample: PartitionSample, keys: list[HotKey], leader_causes: Sequence[LoadCause], partitions: int
+    hotspot: Hotspot,
+    sample: PartitionSample,
+    keys: list[HotKey],
+    leader_causes: Sequence[LoadCause],
+    partitions: int,
+    *,
+    is_compacted: bool,
 ) -> HotspotCause:
     """Derives a hotspot's causes and fixes from a traffic sample.
 
@@ -45,7 +51,7 @@ def explain(
     blamed = next((cause.kind for cause in causes if cause.client_ids), None)
     is_made_by_reads = backlog_share >= 0.5 if blamed is None else blamed is LoadCauseKind.CATCH_UP_READER
     if harm(hotspot) is not Level.OK and sample.written.bytes and not is_made_by_reads:
-        causes += _skew_causes(hotspot, keys, leader_causes, partitions)
+        causes += _skew_causes(hotspot, keys, leader_causes, partitions, is_compacted=is_compacted)
     causes.sort(key=lambda cause: (cause.kind is LoadCauseKind.CAPACITY, -(cause.share or 0.0)))
     by_bytes = hotspot.course.measure is LoadMeasure.BYTES
     written, read = (total.bytes if by_bytes else total.batches for total in (sample.written, sample.read))
@@ -71,7 +77,7 @@ def _top_clients(sample: PartitionSample, *, by_bytes: bool) -> Iterator[HotClie
 
 
 def _skew_causes(
-    hotspot: Hotspot, keys: Sequence[HotKey], leader_causes: Sequence[LoadCause], partitions: int
+    hotspot: Hotspot, keys: Sequence[HotKey], leader_causes: Sequence[LoadCause], partitions: int, *, is_compacted: bool
 ) -> Iterator[LoadCause]:
     """Yields the reason why the partition's records are not spread. Texts omit the key, which is user data."""
     share = hotspot.load_share
@@ -79,15 +85,16 @@ def _skew_causes(
     if keys and keys[0].share >= _HOT_KEY_SHARE:
         subkeys = _SUBKEYS_PER_PARTITION * needed
         needs_partitions = partitions < needed
+        growth, command = _more_partitions(hotspot.topic, needed, is_compacted=is_compacted)
         yield LoadCause(
             kind=LoadCauseKind.HOT_KEY,
             share=None if share is None else round(share * keys[0].share, 2),
             cause=f"One key has {keys[0].share:.0%} of the writes to {hotspot.name}. "
             "Reassigning or adding partitions does not help with a single hot key",
             step=f"split the key into {subkeys} subkeys in the producers"
-            + (f", and increase {hotspot.topic} to {needed} partitions" if needs_partitions else "")
+            + (f", and {growth}" if needs_partitions else "")
             + ", so that several brokers can share the load",
-            command=_add_partitions_command(hotspot.topic, needed) if needs_partitions else None,
+            command=command if needs_partitions else None,
             value=subkeys,
         )
     elif hotspot.topic_share is not None:
@@ -99,18 +106,22 @@ def _skew_causes(
             value=partitions,
         )
     elif (share or 0.0) > 0.5 and any(cause.kind is LoadCauseKind.OVERSIZED_PARTITION for cause in leader_causes):
+        growth, command = _more_partitions(hotspot.topic, needed * partitions, is_compacted=is_compacted)
         yield LoadCause(
             kind=LoadCauseKind.OVERSIZED_PARTITION,
             share=round(share or 0.0, 2),
             cause=f"Partition {hotspot.name} alone would saturate any broker, and has no dominant key",
-            step=f"increase {hotspot.topic} to {needed * partitions} partitions",
-            command=_add_partitions_command(hotspot.topic, needed * partitions),
+            step=growth,
+            command=command,
             value=needed * partitions,
         )
 
 
-def _add_partitions_command(topic: str, count: int) -> str:
-    return f"sprawl-admin topic alter {topic} --partitions {count}"
+def _more_partitions(topic: str, count: int, *, is_compacted: bool) -> tuple[str, str | None]:
+    """Returns a step and its command. A compacted topic must not grow, because deleted keys could return."""
+    if is_compacted:
+        return f"copy the compacted topic {topic} to a new topic with {count} partitions", None
+    return f"increase {topic} to {count} partitions", f"sprawl-admin topic alter {topic} --partitions {count}"
 
 
 def _default_advice(hotspot: Hotspot, sample: PartitionSample) -> str:

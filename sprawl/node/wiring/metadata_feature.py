@@ -26,6 +26,7 @@ from sprawl.broker.handlers.topics import GrowthCheck, TopicHandlers
 from sprawl.broker.healing.healing import RingPlacement
 from sprawl.broker.internal_topics.common_topic import TopicDependencies
 from sprawl.broker.quotas.client_quotas import ClientQuotas, MutationQuota
+from sprawl.broker.reading.mask_rules import UserMasks
 from sprawl.broker.routing.endpoints import AdvertisedAddress, Endpoints
 from sprawl.broker.routing.leader_hints import LeaderHints
 from sprawl.broker.routing.old_rights import OldRights
@@ -35,7 +36,8 @@ from sprawl.cluster.controller.controller import Controller
 from sprawl.cluster.controller.controller_client import AnyController, ControllerClient
 from sprawl.cluster.controller.node_ids import reserve
 from sprawl.cluster.metadata.addresses import host_label
-from sprawl.cluster.metadata.image import TopicIdPartition
+from sprawl.cluster.metadata.image import MetadataImage, TopicIdPartition
+from sprawl.cluster.metadata.topic_copies import copy_holders, delay_targets, may_have_other_holders
 from sprawl.node.feature import NodeFeature, NodeParts
 
 log = logging.getLogger("sprawl.node.metadata_feature")
@@ -117,13 +119,24 @@ class MetadataFeature(NodeFeature):
             return AllowAll()
         if config.refuses_first_acl:
             log.warning("authorizer.class.name is set without super.users: no client can create the first ACL")
-        return AclAuthorizer(
+        authorizer = AclAuthorizer(
             lambda: quorum.image.security.acls,
             lambda: quorum.has_metadata,
             config.super_principals,
             self._denied,
             open_by_default=config.allow_everyone_if_no_acl_found,
         )
+
+        def follow_delay_targets(before: MetadataImage | None, after: MetadataImage) -> None:
+            if before is None or may_have_other_holders(before, after):
+                authorizer.follow_delay_targets(delay_targets(copy_holders(after)))
+
+        follow_delay_targets(None, quorum.image)
+        quorum.subscribe(follow_delay_targets)
+        return authorizer
+
+    def masks_of(self, user: Requester) -> UserMasks:
+        return UserMasks(self._node.present().sprawl_masked_fields, self._node.image(), self.authorizer, user)
 
     def _denied(self, requester: Requester, operation: Operation, resource: Resource) -> None:
         self.audit.denied(requester, operation, resource)

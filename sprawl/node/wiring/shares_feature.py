@@ -28,7 +28,7 @@ from sprawl.broker.handlers.forwarder import Forwarder
 from sprawl.broker.handlers.share_fetch import ShareFetchHandlers
 from sprawl.broker.handlers.share_groups import ShareStateHandlers
 from sprawl.broker.internal_topics.keyed_log import KeyedLog
-from sprawl.broker.reading.mask_rules import MaskRules, may_alter_topic
+from sprawl.broker.reading.mask_rules import MaskRules
 from sprawl.broker.share.dead_letter_queue import DeadLetterQueue
 from sprawl.broker.share.receipt_handler import ReceiptHandler
 from sprawl.broker.share.settings import TOPIC, ShareSettings, ShareStateSettings
@@ -46,7 +46,7 @@ class SharesFeature(NodeFeature):
     def __init__(self, node: NodeParts, metadata: MetadataFeature, records: RecordsFeature) -> None:
         self._quorum = node.quorum
         self._access = metadata.authorizer
-        self._present = node.present
+        self._masks_of = metadata.masks_of
         config = node.config
         clock = node.runtime.clock
         self.state = ShareStateService(
@@ -110,7 +110,8 @@ class SharesFeature(NodeFeature):
     async def _waiting(self, requester: Requester, query: WaitingQuery) -> list[WaitingRecord]:
         """Returns the waiting records. This requires READ on their topics, because it reveals their keys."""
         check_access(self._access, requester, Operation.DESCRIBE, group(query.group))
-        masks = MaskRules(self._present().sprawl_masked_fields, may_alter_topic(self._access, requester))
+        of_user = self._masks_of(requester)
+        masks = MaskRules(of_user.rules, of_user.may_alter)
         records = []
         for share in self.partitions.of_group(query.group):
             check_access(self._access, requester, Operation.READ, topic(share.partition.topic))

@@ -172,7 +172,9 @@ def _tombstones(partition: Partition, offset: int) -> TombstoneFacts | None:
     if not config.compacts:
         return None
     spans = tuple(span for span in here.index.tombstones() if offset <= span.last_offset < here.log_end_offset)
-    return TombstoneFacts(spans, config.delete_retention_ms, are_kept=tombstones_kept_from(here) <= offset)
+    return TombstoneFacts(
+        spans, config.delete_retention_ms, are_kept=tombstones_kept_from(here, table_end_offset=None) <= offset
+    )
 
 
 async def _next_record(partition: Partition, offset: int) -> NextRecord:

@@ -380,7 +380,7 @@ class Cleaner:
             producer_last_offsets=log.producers.last_offsets(),
             epochs_without_batches=log.producers.epochs_without_batches(),
             stable_end=work.stable_offset,
-            tombstones_kept_from=tombstones_kept_from(log),
+            tombstones_kept_from=tombstones_kept_from(log, self._table_end_offset(log)),
             keeps_markers=log.config.remote_storage_enable,
             precedes_snapshot=work.precedes_snapshot,
         )

@@ -116,8 +116,7 @@ class Rules:
     stable_end: int
     """The last stable offset."""
     tombstones_kept_from: int = INT64_MAX
-    """Offset from which tombstones are kept, because a group in `sprawl.retention.wait.groups` has not read them.
-    """
+    """Offset from which tombstones are kept, because the topic's table or an awaited group has not read them."""
     tally: TombstoneTally = field(default_factory=TombstoneTally)
     keeps_markers: bool = False
     """True if transaction markers must be kept.

@@ -283,10 +283,11 @@ def retention_hold_of(log: Log) -> RetentionHold | None:
     return RetentionHold(log.retention_hold_offset, log.config.sprawl_retention_wait_bytes)
 
 
-def tombstones_kept_from(log: Log) -> int:
-    """Returns the offset from which compaction keeps tombstones for the groups that retention waits for."""
+def tombstones_kept_from(log: Log, table_end_offset: int | None) -> int:
+    """Returns the offset from which compaction keeps tombstones, because the table or an awaited group lacks them."""
     wait = retention_hold_of(log)
-    return INT64_MAX if wait is None or log.size_bytes > wait.max_bytes else wait.offset
+    for_groups = INT64_MAX if wait is None or log.size_bytes > wait.max_bytes else wait.offset
+    return for_groups if table_end_offset is None else min(for_groups, table_end_offset)
 
 
 def expired(

@@ -85,12 +85,21 @@ async def searched(api, topic, **wanted):
     return answers
 
 
-async def erase(api, *words):
+async def command_with_http(api, *words):
     """Passes the command's HTTP requests to the node, which has no port for them."""
     loop = asyncio.get_running_loop()
 
-    async def get(session, path, answer, seconds):
-        return msgspec.convert(await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(api.get(path), loop)), answer)
+    async def http(session, method, path, *, answer, timeout=None):
+        status, body = await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(api.ask(method, path), loop))
+        assert status < 300, body
+        return msgspec.convert(body, answer)
 
-    with patch.object(Session, "get_if_served", get):
-        return await command(api, "erase", "t", *words)
+    async def get(session, path, answer, seconds=None):
+        return await http(session, "GET", path, answer=answer)
+
+    with patch.multiple(Session, http=http, get_if_served=get):
+        return await command(api, *words)
+
+
+async def erase(api, *words):
+    return await command_with_http(api, "erase", "t", *words)

@@ -43,7 +43,7 @@ async def test_all_readers_agree_with_a_dictionary(tmp_path):
     async with asked(tmp_path / "node", log_cleaner_backoff_ms="50") as api:
         await create(api, 2, COMPACTED | {"max.compaction.lag.ms": "1"})
         for partitions, erasure in ((3, ()), (5, ("--erase-lag", "60"))):
-            assert "is compacted" in (await command(api, "alter", "t", "-p", str(partitions))).stderr
+            assert "is compacted" in (await command(api, "alter", "t", "-p", str(partitions), "--yes")).stderr
             for _ in range(50):
                 key, number = rng.choice(KEYS), number + 1
                 current[key] = rng.choice([number, number, None])

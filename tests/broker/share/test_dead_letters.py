@@ -8,11 +8,14 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
 from unittest.mock import AsyncMock
+from uuid import UUID
 
 import pytest
 
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.config.topics import TopicConfig
+from sprawl.base.security.access import Operation, ResourceType
+from sprawl.base.security.acl import AclEntry, Pattern, Permission
 from sprawl.broker.share.dead_letter_queue import DeadLetterOrigin, DeadLetterQueue, check_queue, dead_letter_batches
 from sprawl.broker.share.record_states import DeadLetterReason, DeadLetters
 from sprawl.cluster.metadata.image import ConfigKind, MetadataImage, PartitionImage, StoredSettings, TopicImage
@@ -107,6 +110,20 @@ async def test_records_are_copied_if_the_group_wants_it(tmp_path: Path) -> None:
         await queue.send("g", led, DeadLetters(1, 3, 5, DeadLetterReason.DELIVERED_TOO_OFTEN))
     assert [(index, record.key, record.value) for index, record in cluster.written] == [(0, b"key", b"value")] * 2
     assert queue.lost == 0
+
+
+@pytest.mark.parametrize(("readable", "value"), [("dlq.orders", None), ("*", b"value")])
+async def test_record_is_not_copied_to_a_queue_with_further_readers(tmp_path: Path, readable, value) -> None:
+    cluster = Cluster(**{"errors.deadletterqueue.copy.record.enable": "true"})
+    acl = AclEntry(ResourceType.TOPIC, readable, Pattern.LITERAL, "User:bo", "*", Operation.READ, Permission.ALLOW)
+    image = cluster.quorum.image
+    cluster.quorum.image = replace(image, security=replace(image.security, acls={UUID(int=1): acl}))
+    config = BrokerConfig(authorizer_class_name="StandardAuthorizer")
+    async with partition(tmp_path) as led:
+        await send(led).wait()
+        queue = DeadLetterQueue(cast(Any, cluster), lambda: config, lambda *_: ALLOWED)
+        await queue.send("g", led, DeadLetters(0, 1, 1, DeadLetterReason.REJECTED))
+    assert [record.value for _, record in cluster.written] == [value]
 
 
 async def test_records_without_a_letter_are_counted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

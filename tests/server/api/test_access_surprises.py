@@ -7,12 +7,9 @@ import json
 from pathlib import Path
 from typing import Any
 
-from sprawl.admin.http.asking import ClusterClient
 from sprawl.admin.http.declarations import Caller
-from sprawl.admin.operations.access.acl_reasons import explain
 from sprawl.base.contract.schemas import RestRequest
-from sprawl.base.security.access import ANONYMOUS, Operation, Principal, topic
-from sprawl.base.security.acl import AccessQuestion
+from sprawl.base.security.access import ANONYMOUS, Principal
 from sprawl.base.wire.dispatch import RequestContext, response_of
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.message import Request
@@ -22,24 +19,6 @@ from tests.server.api.asked import Asked, asked
 WITH_ACLS = {"authorizer_class_name": "StandardAuthorizer", "super_users": "User:ANONYMOUS"}
 DENY = {"resource_type": "topic", "pattern": "literal", "host": "*", "operation": "write", "permission": "deny"}
 ADMIN = Caller(ANONYMOUS, "127.0.0.1")
-
-
-async def test_a_delay_topic_that_passes_by_a_denial_is_named(tmp_path: Path) -> None:
-    async with asked(tmp_path, **WITH_ACLS) as api:
-        for name, configs in (("orders", {}), ("later", {"sprawl.deliver.to": "orders"})):
-            assert (await api.ask("POST", "/v1/topics", {"name": name, "configs": configs}))[0] == 201
-        for user in ("User:bo", "User:di"):
-            await api.allow(user, "later", "write")
-        for user in ("User:bo", "User:cy"):
-            assert (await api.ask("POST", "/v1/acls", {**DENY, "resource": "orders", "principal": user}))[0] == 201
-        services, routes, listeners = api.world.built
-        cluster = ClusterClient(services, routes, api.world.runtime, listeners.name).of(ADMIN)
-        questions = [AccessQuestion(f"User:{name}", Operation.WRITE, topic("orders")) for name in ("bo", "cy", "di")]
-        answers = await explain(cluster, questions)
-        assert [answer.through for answer in answers] == [("later",), (), ("later",)]
-        assert "but User:bo may write to the delay topic later" in answers[0].why
-        remedies = [finding["remedy"] for finding in await api.get("/v1/doctor") if finding["subject"] == "later"]
-        assert remedies == ["sprawl-admin acl create User:bo write --topic later --deny"]
 
 
 async def test_names_that_would_match_nothing_are_refused(tmp_path: Path) -> None:

@@ -7,19 +7,18 @@ from typing import Any
 
 from sprawl.admin.http.decoded_records import RequestReaders
 from sprawl.base.contract.calls import NodeAnswers
+from sprawl.broker.reading.mask_rules import UserMasks
+from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.server.api.groups import GroupRoutes
 
 
 async def test_keys_that_the_caller_may_not_see_are_hidden() -> None:
+    authorizer: Any = SimpleNamespace(authorize=lambda caller, operation, _, quiet: caller == "admin")
     services: Any = SimpleNamespace(
         image=lambda: None,
-        settings=SimpleNamespace(
-            broker=lambda _: SimpleNamespace(
-                sprawl_masked_fields=("patients:key",), sprawl_schema_registry_url="http://127.0.0.1:1"
-            )
-        ),
+        settings=SimpleNamespace(broker=lambda _: SimpleNamespace(sprawl_schema_registry_url="http://127.0.0.1:1")),
         metadata=SimpleNamespace(
-            authorizer=SimpleNamespace(authorize=lambda caller, operation, _, quiet: caller == "admin")
+            masks_of=lambda user: UserMasks(["patients:key"], MetadataImage(""), authorizer, user)
         ),
     )
 

@@ -2,7 +2,6 @@
 
 It reads the ACLs (DescribeAcls) and the relevant broker settings, and applies the rules of Kafka's authorizer. Apache
 Kafka does not expose `super.users` and `allow.everyone.if.no.acl.found`, so the result states when it depends on them.
-It also lists delay topics through which a user can write to a topic without permission on it.
 """
 
 from __future__ import annotations
@@ -15,9 +14,8 @@ from typing import Final
 
 from sprawl.admin.operations.access.acls import Rule, What, entries
 from sprawl.admin.operations.cluster_queries import ClusterQueries
-from sprawl.admin.operations.configs import settings_of, topic_settings
+from sprawl.admin.operations.configs import copy_holders_among, settings_of
 from sprawl.admin.operations.errors import DENIED, USAGE, ClusterRefusedError
-from sprawl.base.config.delays import DELIVER_TO, target_of
 from sprawl.base.config.listeners import has_logins
 from sprawl.base.contract.access import ExplainedAccess
 from sprawl.base.security.access import (
@@ -40,9 +38,10 @@ from sprawl.base.security.acl import (
     Permission,
     allowed,
     effect_of,
-    matches_resource,
 )
-from sprawl_protocol.messages import DescribeAclsRequest, MetadataRequest, MetadataResponse
+from sprawl.base.security.authorizer import RECORD_OPERATIONS
+from sprawl.cluster.metadata.topic_copies import delay_targets
+from sprawl_protocol.messages import DescribeAclsRequest
 
 OPTIONS: Final = {
     ResourceType.TOPIC: "--topic",
@@ -56,12 +55,6 @@ _OF_LOGINS: Final = ("listeners", "listener.security.protocol.map", "ssl.client.
 _SUPER_USERS: Final = "super.users"
 _OPEN: Final = (False, None, True)
 _EVERYONE: Final = "allow.everyone.if.no.acl.found"
-_DETOURS: Final = {
-    Operation.WRITE: "may write to the delay topic {}, whose records are delivered here",
-    Operation.READ: "may read the delay topic {}, which has records for this topic",
-}
-TOPIC_RULES: Final = Rule(What(ResourceType.TOPIC, None, Pattern.ANY))
-"""Selects all entries about topics."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,8 +77,6 @@ class Answer:
     why: str
     commands: tuple[str, ...] = ()
     """Commands that would allow it, without `sprawl-admin`."""
-    through: tuple[str, ...] = ()
-    """Delay topics of a denied topic, on which the operation is allowed."""
 
     def row(self) -> ExplainedAccess:
         resource = self.question.resource
@@ -96,7 +87,7 @@ class Answer:
             allowed=self.allowed,
             why=self.why,
             to_allow=[f"sprawl-admin {command}" for command in self.commands],
-            through=list(self.through),
+            through=[],
         )
 
 
@@ -143,57 +134,29 @@ async def explain(cluster: ClusterQueries, asked: Sequence[AccessQuestion]) -> l
             Answer(each, True, f"all operations are allowed, because the brokers have no {_AUTHORIZER}")
             for each in asked
         ]
-    resources = {way.resource for each in asked for way in _ways(each)}
+    names = {question.resource.name for question in asked if _is_about_records(question)}
+    targets = delay_targets(await copy_holders_among(cluster, names))
+    resources = {*(way.resource for each in asked for way in _ways(each)), *map(topic, targets.values())}
     found = await entries(cluster, [Rule(What(resource.type, resource.name, Pattern.MATCH)) for resource in resources])
-    answers = [answered(question, found, settings) for question in asked]
-    if not any(map(_may_have_detour, answers)):
-        return answers
-    metadata = await cluster.ask(MetadataRequest(topics=None), MetadataResponse)
-    names = [listed.name for listed in metadata.topics if listed.name]
-    targets = delay_targets(await topic_settings(cluster, names, [DELIVER_TO]))
-    acls = await entries(cluster, [TOPIC_RULES]) if targets else []
-    return [_with_detours(answer, targets, acls, settings) for answer in answers]
+    return [_with_target(answered(question, found, settings), targets, found, settings) for question in asked]
 
 
-def delay_targets(settings: Mapping[str, Mapping[str, str]]) -> dict[str, str]:
-    """Returns the target of each delay topic. `settings` are those of topics."""
-    return {name: target for name, own in settings.items() if (target := target_of(own))}
+def _is_about_records(question: AccessQuestion) -> bool:
+    return question.resource.type is ResourceType.TOPIC and question.operation in RECORD_OPERATIONS
 
 
-def _may_have_detour(answer: Answer) -> bool:
+def _with_target(answer: Answer, targets: Mapping[str, str], acls: Sequence[AclEntry], settings: Settings) -> Answer:
+    """Adds the decision of a delay topic's target, unless that allows the operation."""
     question = answer.question
-    is_about_records = question.resource.type is ResourceType.TOPIC and question.operation in _DETOURS
-    return is_about_records and not answer.allowed
-
-
-def _with_detours(answer: Answer, targets: Mapping[str, str], acls: Sequence[AclEntry], settings: Settings) -> Answer:
-    question = answer.question
-    delay_topics = [name for name, target in sorted(targets.items()) if target == question.resource.name]
-    through = tuple(
-        name for name in delay_topics if answered(replace(question, resource=topic(name)), acls, settings).allowed
-    )
-    if not through or not _may_have_detour(answer):
+    if not _is_about_records(question) or question.resource.name not in targets:
         return answer
-    detour = _DETOURS[question.operation].format(", ".join(through))
-    return replace(answer, why=f"{answer.why}; but {question.principal} {detour}", through=through)
-
-
-def bypassed_denials(
-    targets: Mapping[str, str], acls: Sequence[AclEntry], settings: Settings
-) -> Iterator[tuple[str, str]]:
-    """Yields each delay topic with each principal that may write to it, although an ACL denies writes to its target."""
-    denials = [entry for entry in acls if entry.permission is Permission.DENY]
-    for name, target in sorted(targets.items()):
-        denied = [entry for entry in denials if matches_resource(entry, topic(target))]
-        if not denied:
-            continue
-        own = [entry for entry in acls if matches_resource(entry, topic(name))]
-        hosts = {None if entry.host == ANY_HOST else entry.host.partition("/")[0] for entry in (*denied, *own)}
-        for principal in sorted({entry.principal for entry in (*denied, *own)} - set(settings.super_users or ())):
-            writes = [AccessQuestion(principal, Operation.WRITE, topic(target), host) for host in hosts]
-            forbidden = [write for write in writes if allowed(effect_of(entry, write) for entry in denied) is False]
-            if any(answered(replace(write, resource=topic(name)), own, settings).allowed for write in forbidden):
-                yield name, principal
+    target = targets[question.resource.name]
+    of_target = answered(replace(question, resource=topic(target)), acls, settings)
+    if of_target.allowed:
+        return answer
+    why = f"{answer.why}; a delay topic also requires this permission on its target, {target}: {of_target.why}"
+    is_allowed = min(answer.allowed, of_target.allowed, key=_OPEN.index)
+    return Answer(question, is_allowed, why, (*answer.commands, *of_target.commands))
 
 
 def answered(question: AccessQuestion, found: Iterable[AclEntry], settings: Settings) -> Answer:

@@ -22,7 +22,6 @@ from sprawl.base.contract.network import NetworkHealth
 from sprawl.base.contract.secret_rotation import SecretRotation
 from sprawl.base.contract.traffic_drops import TrafficDrop
 from sprawl.base.contract.verdicts import Verdict
-from sprawl.base.security.acl import AclEntry
 from sprawl.cluster.controller.unclean_choice import ReplicaSurvey
 
 NO_CONTROLLER: Final = -1
@@ -51,8 +50,6 @@ class Facts:
     lags: Mapping[str, int]
     settings: Mapping[str, Mapping[str, str]]
     """Settings of each topic that concern the safety of its records."""
-    topic_acls: Sequence[AclEntry] = ()
-    """Is only collected in clusters with delay topics."""
     access: Settings = field(default_factory=Settings)
     blind_host_rules: BlindHostRules | None = None
     deserted: Collection[str] = ()

@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import shlex
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from typing import Final
 
-from sprawl.admin.operations.access.acl_reasons import bypassed_denials, delay_targets
 from sprawl.admin.operations.doctor.facts import Facts
 from sprawl.admin.operations.doctor.kinds import (
     ProblemKind,
@@ -43,9 +41,6 @@ NO_SPARE_REPLICA: Final = ProblemKind(
 ONE_COPY: Final = ProblemKind(
     "one-copy", DoctorCheck.SETTINGS, Level.ADVICE, _PAGE, "Acknowledged records may have only one copy: {names}"
 )
-ACL_BYPASSED: Final = ProblemKind(
-    "acl-bypassed", DoctorCheck.SETTINGS, Level.WARNING, _PAGE, "Delay topic {names} bypasses an ACL"
-)
 NO_AUTHORIZER: Final = ProblemKind(
     "no-authorizer", DoctorCheck.SETTINGS, Level.WARNING, "security.md#permissions", "Authorization is disabled"
 )
@@ -73,7 +68,6 @@ def check_settings(facts: Facts) -> Iterator[Finding]:
         _missing_replicas,
         _topic_settings,
         _features,
-        _bypassed_acls,
         _missing_authorizer,
         _host_rules,
     ):
@@ -196,17 +190,6 @@ def _more_replicas(facts: Facts, topics: Iterable[str], cause: str) -> Iterator[
         else:
             command = f"sprawl-admin topic alter {names[0]} --replicas {replicas}"
             yield ONE_REPLICA.about(topics_of(names), cause, "run this for each of these topics", command)
-
-
-def _bypassed_acls(facts: Facts) -> Iterator[Finding]:
-    targets = delay_targets(facts.settings)
-    for name, principal in bypassed_denials(targets, facts.topic_acls, facts.access):
-        cause = (
-            f"an ACL denies {principal} writes to {targets[name]}, but the principal can bypass the ACL by writing to "
-            "this delay topic"
-        )
-        command = f"sprawl-admin acl create {shlex.quote(principal)} write --topic {name} --deny"
-        yield ACL_BYPASSED.about([Subject.topic(name)], cause, command=command)
 
 
 def _missing_authorizer(facts: Facts) -> Iterator[Finding]:

@@ -9,6 +9,7 @@ from dataclasses import replace
 from typing import Final
 
 from sprawl.admin.operations.cluster_queries import ClusterQueries
+from sprawl.admin.operations.configs import alter_settings, topic_settings
 from sprawl.admin.operations.errors import CONFLICT, NOT_FOUND, PARTIAL, USAGE, ClusterRefusedError
 from sprawl.admin.operations.groups.groups import SHARE, committed, existing_group
 from sprawl.admin.operations.groups.pausing import LiveMove
@@ -18,6 +19,7 @@ from sprawl.admin.operations.records.record_lines import RecordLine
 from sprawl.admin.operations.records.record_reading import Reader
 from sprawl.admin.operations.records.record_writing import Writer
 from sprawl.base.contract.groups import SkippedRecord
+from sprawl.cluster.metadata.own_settings import TAKES_DEAD_LETTERS
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.records import Record
 
@@ -64,6 +66,7 @@ async def skip_records(
         if live is None and not members.nobody:
             raise ClusterRefusedError(f"group {group} has members: {STOP_FIRST}", CONFLICT)
         if letters is not None:
+            await _mark_as_dead_letter_topic(cluster, letters)
             await Writer(cluster, letters, Codec.NONE).write([_letter(group, part, record) for record in records])
         try:
             await seek(cluster, group, {part: records[-1].offset + 1}, live=live)
@@ -83,6 +86,18 @@ async def skip_records(
         )
         for record in records
     ]
+
+
+async def _mark_as_dead_letter_topic(cluster: ClusterQueries, topic: str) -> None:
+    """Lets erasures find the copies. Older releases of Kafka lack the setting. Raises `ClusterRefusedError`."""
+    settings = await topic_settings(cluster, [topic], [TAKES_DEAD_LETTERS])
+    if settings.get(topic, {TAKES_DEAD_LETTERS: "false"}).get(TAKES_DEAD_LETTERS) != "false":
+        return
+    try:
+        await alter_settings(cluster, "topic", topic, {TAKES_DEAD_LETTERS: "true"}, only_check=False)
+    except ClusterRefusedError as problem:
+        reason = f"{topic} needs {TAKES_DEAD_LETTERS}=true, so that erasures find the copies, but setting it failed"
+        raise ClusterRefusedError(f"{reason}: {problem}", problem.exit_code) from None
 
 
 def _up_to(offset: int, records: list[Record], *, is_copied: bool) -> list[Record]:

@@ -7,16 +7,26 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from sprawl.admin.operations.cluster_queries import ClusterQueries, HttpQueries
-from sprawl.admin.operations.configs import setting_of, settings_of
-from sprawl.admin.operations.errors import DENIED, NOT_FOUND, ClusterRefusedError, must_all_succeed, must_succeed
+from sprawl.admin.operations.configs import copy_holders_among, setting_of, settings_of, topic_settings
+from sprawl.admin.operations.errors import (
+    CONFLICT,
+    DENIED,
+    NOT_FOUND,
+    ClusterRefusedError,
+    must_all_succeed,
+    must_succeed,
+)
 from sprawl.admin.operations.listings import list_topics
-from sprawl.admin.operations.offsets import EARLIEST, LATEST, leaders_of, offsets_at
+from sprawl.admin.operations.offsets import EARLIEST, LATEST, known_offsets, leaders_of, offsets_at
+from sprawl.base.config.definitions import split_list
 from sprawl.base.config.formats import KEY_FORMAT
 from sprawl.base.contract.deleted_topics import DELETED_TOPICS, KeptTopic
+from sprawl.base.contract.diagnosis import some_names
 from sprawl.base.contract.topics import NewTopic, PlannedDeletion, PlannedPurge, TopicOutline, TrimmedPartition
 from sprawl.cluster.metadata.deleted_topics import why_kind_is_not_kept
 from sprawl.cluster.metadata.image import INTERNAL_TOPICS
 from sprawl.cluster.metadata.own_settings import OwnTopicSettings
+from sprawl.cluster.metadata.topic_copies import CopyKind, copies_of
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
     CreatableTopic,
@@ -37,6 +47,7 @@ from sprawl_protocol.messages import (
 )
 
 _PROTECTION: Final = "sprawl.delete.protection"
+_POLICY: Final = "cleanup.policy"
 _KEPT_MS: Final = "sprawl.deleted.topic.retention.ms"
 
 
@@ -165,6 +176,28 @@ async def plan_purge(cluster: HttpQueries, names: Sequence[str]) -> list[Planned
     return plan
 
 
+async def purge_notes(cluster: ClusterQueries, plan: Sequence[PlannedPurge]) -> list[str]:
+    """Returns the copies that a purge leaves in other topics, because these also have other records.
+
+    Raises `ClusterRefusedError` if it would leave a delay topic, which would deliver to the next topic of that name.
+    """
+    live = {topic.name for topic in await list_topics(cluster, internal=False)}
+    remaining = live - {topic.name for topic in plan if topic.state == "live"}
+    holders = await copy_holders_among(cluster, remaining)
+    notes = []
+    for name in sorted({topic.name for topic in plan} - remaining):
+        copies = copies_of(name, holders)
+        if delay_topics := [copy.topic for copy in copies if copy.kind is CopyKind.DELAY_TOPIC]:
+            command = f"sprawl-admin topic delete {name} {' '.join(delay_topics)} --purge"
+            reason = f"nothing was purged, because records of {name} would remain in its delay topics: run `{command}`"
+            raise ClusterRefusedError(reason, CONFLICT)
+        if queues := [copy.topic for copy in copies if copy.kind is CopyKind.DEAD_LETTERS]:
+            notes.append(
+                f"dead letters of {name} are not deleted: look for them in {some_names(queues)} with `topic letters`"
+            )
+    return notes
+
+
 async def purge_topics(cluster: HttpQueries, plan: Sequence[PlannedPurge]) -> None:
     """Deletes the topics of a plan so that they cannot be undeleted. Raises `ClusterRefusedError`."""
     live = [topic.name for topic in plan if topic.state == "live"]
@@ -183,6 +216,16 @@ async def _delete(cluster: ClusterQueries, names: Sequence[str]) -> DeleteTopics
         timeout_ms=cluster.timeout_ms,
     )
     return await cluster.ask(request, DeleteTopicsResponse)
+
+
+async def may_have_compacted_keys(cluster: ClusterQueries, topic: str) -> bool:
+    """Returns True unless the topic is known to be empty or not compacted, so that more partitions are harmless."""
+    leaders = await leaders_of(cluster, [topic])
+    policy = (await topic_settings(cluster, [topic], [_POLICY])).get(topic, {}).get(_POLICY, "compact")
+    if "compact" not in split_list(policy):
+        return False
+    ends = await known_offsets(cluster, {part: leader for part, leader in leaders.items() if leader >= 0}, LATEST)
+    return len(ends) < len(leaders) or any(ends.values())
 
 
 async def add_partitions(cluster: ClusterQueries, topic: str, count: int, *, only_check: bool) -> None:

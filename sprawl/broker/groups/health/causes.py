@@ -663,8 +663,7 @@ class TopicCase:
             return VerdictCause(VerdictKind.SLOW_MEMBER, cause, step, self.command("describe", "--members"))
         if self.members and (self.facts.is_share or len(self.members) < min(count, len(behind))):
             return self._too_few_consumers(rates, rates.total_read / len(self.members), is_skewed=False)
-        step = f"speed up the consumers to more than {_rate_text(rates.total_arrived)} records/s in total. "
-        step += "Adding partitions and consumers helps only with new records, and breaks key order during the backlog"
+        step = f"speed up the consumers to more than {_rate_text(rates.total_arrived)} records/s in total"
         return VerdictCause(VerdictKind.TOO_SLOW, "processes records too slowly", step)
 
     def _too_few_consumers(self, rates: ReadingRates, pace: float, *, is_skewed: bool) -> VerdictCause:

@@ -239,7 +239,7 @@ class TierCompaction:
             producer_last_offsets=partition.log.producers.last_offsets(),
             epochs_without_batches=partition.log.producers.epochs_without_batches(),
             stable_end=partition.last_stable_offset,
-            tombstones_kept_from=tombstones_kept_from(partition.log),
+            tombstones_kept_from=tombstones_kept_from(partition.log, self._unwritten(partition.log)),
             tally=run.tally,
         )
         part, unfinished = _MergedSegments(sources), set(run.unfinished)
