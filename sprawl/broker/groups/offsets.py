@@ -160,13 +160,17 @@ class GroupOffsets:
         return self.expiries_since(since, group.is_subscribed_to, retention_ms)
 
     def expiries_since(
-        self, since: int | None, is_subscribed_to: Callable[[str], bool], retention_ms: int
+        self, since: int | None, is_subscribed_to: Callable[[str], bool], retention_ms: int, not_before_ms: int = 0
     ) -> Iterator[tuple[TopicNamePartition, int]]:
-        """Yields expiration times in unsubscribed topics, counted from `since`, or from each commit if it is None."""
+        """Yields expiration times in unsubscribed topics, counted from `since`, or from each commit if it is None.
+
+        A commit before `not_before_ms` counts from that time.
+        """
         for topic, partitions in self._topics.items():
             if not is_subscribed_to(topic):
                 for partition, committed in partitions.items():
-                    default_expiry_ms = (committed.committed_ms if since is None else since) + retention_ms
+                    start_ms = max(committed.committed_ms, not_before_ms) if since is None else since
+                    default_expiry_ms = start_ms + retention_ms
                     expires_ms = default_expiry_ms if committed.expires_ms is None else committed.expires_ms
                     yield TopicNamePartition(topic, partition), expires_ms
 

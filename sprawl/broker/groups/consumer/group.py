@@ -92,7 +92,7 @@ class ConsumerGroup(ModernGroup[ConsumerGroupState, ConsumerMembership]):
         state, membership, member_id = self.state, self.membership, request.member_id
         membership.config.follow(image)
         if request.epoch in (LEAVE_EPOCH, STATIC_LEAVE_EPOCH):
-            return self._leave(request, image)
+            return self._leave(request, now, image)
         membership.check_max_size(member_id, request.instance_id)
         self._check_member(request)
         if request.regex and request.regex not in state.subscribed_regexes():
@@ -153,7 +153,7 @@ class ConsumerGroup(ModernGroup[ConsumerGroupState, ConsumerMembership]):
                 f"instance ID {request.instance_id!r} is in use by member {holder}: stop that consumer first",
             )
 
-    def _leave(self, request: ConsumerHeartbeat, image: MetadataImage) -> HeartbeatResult:
+    def _leave(self, request: ConsumerHeartbeat, now: Instant, image: MetadataImage) -> HeartbeatResult:
         state, member_id = self.state, request.member_id
         self.membership.require_member(member_id, request.instance_id)
         if request.epoch == STATIC_LEAVE_EPOCH:
@@ -162,7 +162,7 @@ class ConsumerGroup(ModernGroup[ConsumerGroupState, ConsumerMembership]):
             self.membership.write(CurrentRecord(state.group_id, member_id, departed))
             self.deadlines.cancel(Alarm(DeadlineKind.REVOCATION, member_id))
         else:
-            self.membership.fence([member_id], image)
+            self.membership.fence([member_id], now, image)
         return HeartbeatResult(member_id, request.epoch, self.membership.settings.heartbeat_interval_ms)
 
     # Regular expressions

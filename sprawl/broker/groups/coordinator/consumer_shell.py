@@ -126,7 +126,9 @@ class ConsumerGroupShell(HeartbeatGroups[ConsumerGroup]):
 
     async def leave(self, group_id: str, leaving: tuple[LeavingMember, ...]) -> LeaveResult | None:
         """Handles the LeaveGroup of classic members. Raises `ApiError`."""
-        return await self._submit_classic(group_id, lambda draft: draft.classic.leave(leaving, self._image()))
+        return await self._submit_classic(
+            group_id, lambda draft: draft.classic.leave(leaving, self._now(), self._image())
+        )
 
     def sync(self, group: ConsumerGroup, request: SyncRequest) -> SyncResult:
         """Handles a classic member's SyncGroup. Raises `ApiError`."""

@@ -194,7 +194,7 @@ class HeartbeatGroups(Generic[H]):
             if member_id is not None:
                 draft.membership.require_member(member_id)
             if draft.state.members:
-                draft.membership.fence(() if member_id is None else [member_id], self._image())
+                draft.membership.fence(() if member_id is None else [member_id], self._now(), self._image())
 
         await self._submit(group_id, decide)
 

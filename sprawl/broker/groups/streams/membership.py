@@ -197,8 +197,8 @@ class StreamsMembership(GroupMembership[StreamsGroupState, StreamsGroupSettings]
             self.sessions.endpoints_epoch += 1
         return current
 
-    def fence(self, member_ids: Iterable[str], image: MetadataImage) -> None:
-        super().fence(member_ids, image)
+    def fence(self, member_ids: Iterable[str], now: Instant, image: MetadataImage) -> None:
+        super().fence(member_ids, now, image)
         if not self.state.members:
             self.sessions.shut_down_by = None
 

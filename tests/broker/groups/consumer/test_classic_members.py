@@ -128,7 +128,9 @@ def test_administrators_remove_static_members_of_both_protocols() -> None:
     Member(classic.coordinated, "static", instance_id="j").beat()
     answers = []
     leaving = (LeavingMember("", "i"), LeavingMember("", "j"), LeavingMember("", "none"), LeavingMember("stranger"))
-    classic.coordinated.decide(lambda draft: answers.append(draft.classic.leave(leaving, IMAGE)))
+    classic.coordinated.decide(
+        lambda draft: answers.append(draft.classic.leave(leaving, classic.coordinated.now, IMAGE))
+    )
     codes = [each.error for each in answers[0].members]
     assert codes == [ErrorCode.NONE] * 2 + [ErrorCode.UNKNOWN_MEMBER_ID] * 2
     assert set(classic.group.state.members) == {"consumer"}

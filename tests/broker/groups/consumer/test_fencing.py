@@ -110,3 +110,18 @@ async def test_only_offsets_of_unsubscribed_topics_expire():
         await it.commit(1, member)
         await it.commit(2, member, topic="logs-a")
         assert [partition.topic for partition, _ in it.led.shard(0).expiries(GROUP)] == ["logs-a"]
+
+
+@on_virtual_time
+async def test_offsets_expire_from_when_the_group_became_empty_also_after_a_failover():
+    async with Consumers() as it:
+        member = member_of("a", await it.beat("a"))
+        await it.commit(1, member)
+        await asyncio.sleep(30)
+        await it.beat("a", epoch=-1)
+        committed_ms = it.led.shard(0)._shard.offsets(GROUP).get("t", 0).committed_ms
+        (_, expires_ms), *_ = it.led.shard(0).expiries(GROUP)
+        assert expires_ms >= committed_ms + 30_000 + it.led.shard(0)._settings.offsets_retention_ms
+
+    async with Consumers(it.log) as it:
+        assert [at_ms for _, at_ms in it.led.shard(0).expiries(GROUP)] == [expires_ms]
