@@ -9,10 +9,11 @@ import pytest
 
 from sprawl.admin.kafka_logs import batches, examine, scan_directories
 from sprawl.base.contract.replica_copies import CopyListing
-from sprawl.storage.files.damage_markers import mark_no_other_replica
+from sprawl.storage.files.damage_markers import mark_damage_found, mark_no_other_replica, was_damage_found
 from sprawl.storage.files.log_bounds import BoundsFile
 from sprawl.storage.files.log_copies import CopySources, broker_copy, store_sources
 from sprawl.storage.files.segment import file_name
+from sprawl.storage.files.stray_copies import StrayCopies
 from sprawl.storage.manager import LogManager
 from sprawl.storage.salvage import salvage_logs
 from sprawl_protocol.batches import empty_batch
@@ -20,7 +21,7 @@ from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.records import Record, build_batch, headers, records_of
 from sprawl_protocol.transaction_markers import TransactionMarker, build_marker
 from tests.api_errors import raises_code
-from tests.storage.conftest import SETTINGS, TOPIC_ID, Disk, append, config, offsets, written
+from tests.storage.conftest import SETTINGS, TOPIC_ID, Disk, append, config, disk_full, offsets, written
 from tools.harness.waiting import eventually
 from tools.simulate.planting import Mutant, planted
 
@@ -148,6 +149,43 @@ async def test_batches_after_a_write_that_a_power_failure_has_torn_are_set_aside
     await manager.close()
 
     assert importable(crashed) == [[2, 3, 4, 5]]
+
+
+async def test_log_stays_closed_while_a_full_disk_has_no_room_to_set_records_aside(disk, monkeypatch):
+    async with disk.log() as log:
+        await fill(log, 4, 2)
+        size = log.size_bytes // 6
+        crashed = disk.crashed()
+    crashed.flip(crashed.segments[0], size + 100)
+
+    manager = LogManager(crashed.runtime, str(crashed.path), SETTINGS, power_failed=True)
+    await manager.start()
+    with monkeypatch.context() as patches:
+        patches.setattr(StrayCopies, "_create", lambda *_: disk_full())
+        with pytest.raises(OSError, match="space"):
+            await manager.open(TOPIC_ID, "orders", 0, config())
+    await manager.open(TOPIC_ID, "orders", 0, config())
+    await manager.close()
+
+    assert importable(crashed) == [[2, 3, 4, 5]]
+
+
+async def test_removal_of_an_outdated_damage_marker_is_durable_before_the_next_write(disk, monkeypatch):
+    async with disk.log() as log:
+        await fill(log, 2)
+    files, directory = disk.runtime.files, str(disk.path / "orders-0")
+    mark_damage_found(files, directory)
+
+    sync_dir, is_marked = type(files).sync_dir, [True]
+
+    def observe_sync(self, path):
+        sync_dir(self, path)
+        if path == directory:
+            is_marked.append(was_damage_found(files, directory))
+
+    monkeypatch.setattr(type(files), "sync_dir", observe_sync)
+    async with disk.log() as log:
+        assert (log.damaged, is_marked[-1]) == (None, False)
 
 
 # -- the write-ahead log ----------------------------------------------------------------------------------------
