@@ -92,6 +92,23 @@ def test_the_abort_marker_may_lie_several_segments_behind_the_records() -> None:
     assert [len(each.aborted) for each in manifests] == [1, *[0] * (len(manifests) - 1)]
 
 
+def test_a_replica_gets_a_resume_point_although_a_segment_is_uploaded_between_any_two_fetches() -> None:
+    async def story(tier: TieredPartition) -> None:
+        ends, resume_points = [], []
+        for _ in range(2):
+            for _ in range(60):
+                put(tier, b"key", b"value")
+            await tier.log.make_stable()
+            await tier.upload()
+            ends.append(tier.catalog.end_offset)
+            resume_points.append(tier.partition.unified_log.remote_log.resume_point_now())
+            await asyncio.sleep(1)
+        assert 0 < ends[0] < ends[1]
+        assert [point and point.offset for point in resume_points] == [None, ends[0]]
+
+    run_tiered_partition(story)
+
+
 def test_a_replica_that_begins_behind_the_tier_knows_the_transactions_that_are_open_there() -> None:
     async def story(tier: TieredPartition) -> None:
         end = await leave_transaction_open_at_the_end(tier)

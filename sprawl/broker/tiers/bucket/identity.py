@@ -88,8 +88,8 @@ class ExpectedBucket:
         if marker.recovery != own.recovery:
             raise ForeignBucket(
                 f"{url} belongs to the brokers of a different quorum recovery (ID: {marker.recovery or 'none'})",
-                "`sprawl recover-quorum` was run on another host: stop the broker, and rejoin it with an empty "
-                "directory",
+                "`sprawl recover-quorum` was also run on another host. Keep the data directories of both, because each "
+                "may have the only copy of records, and continue with one of the two clusters",
             )
         return replace(marker, is_pending=False, journal_starts=())
 

@@ -88,6 +88,8 @@ class TieredRecords:
         is_in_bucket: Callable[[Catalog], bool],
         is_loaded: Callable[[], bool],
     ) -> None:
+        self._awaited: Entry | None = None
+        """The segment whose manifest `resume_point_now` is downloading."""
         self._is_loaded = is_loaded
         self._is_in_bucket = is_in_bucket
         self._key = key
@@ -359,9 +361,23 @@ class TieredRecords:
         return list(aborted)
 
     def resume_point_now(self) -> ResumePoint | None:
+        """Returns the end of the newest segment whose manifest is in memory, and starts to download the last one's.
+
+        A busy partition may upload a segment between any two calls, so the last one might never be ready.
+        """
         catalog = self._catalogs[self._key]
         if not catalog.length or (last := self._segment_now(catalog.chain[-1], catalog.end_offset - 1)) is None:
             return None
+
+        awaited = self._awaited
+        if awaited is None or catalog.at_or_after(awaited.end_offset - 1) != awaited:
+            awaited = last
+        resume_point = self._resume_point_after(last) or self._resume_point_after(awaited)
+        self._awaited = awaited if resume_point is None else None
+        return resume_point
+
+    def _resume_point_after(self, last: Entry) -> ResumePoint | None:
+        catalog = self._catalogs[self._key]
         producers = ProducerStates()
         if last.end_offset >= last.segment.end_offset:
             manifest = self._fetching.manifest_now(self._key, last.segment)
@@ -376,7 +392,7 @@ class TieredRecords:
 
         The tier must not be empty. Raises `StoreError`, `ValueError`.
         """
-        while (resume_point := self.resume_point_now()) is None:
+        while (resume_point := self.resume_point_now()) is None or resume_point.offset < self.end_offset:
             try:
                 last = await self._segment(self._catalogs[self._key].chain[-1], self.end_offset - 1)
                 await self._fetching.manifest(self._key, last.segment)
