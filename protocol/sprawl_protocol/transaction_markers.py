@@ -11,13 +11,14 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final
 
-from sprawl_protocol.batches import BatchHeader
+from sprawl_protocol.batches import HEADER_SIZE, BatchHeader, read_header, with_records
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.messages import AbortedTransaction
 from sprawl_protocol.primitives import Buffer
-from sprawl_protocol.records import Record, build_batch, records_of
+from sprawl_protocol.records import Record, build_batch, records_of, varint
 
 _KEY: Final = struct.Struct(">hh")
+_KEY_LENGTH: Final = varint(_KEY.size)
 _VALUE: Final = struct.Struct(">hi")
 _ABORT: Final = 0
 _COMMIT: Final = 1
@@ -40,6 +41,14 @@ def build_marker(marker: TransactionMarker, producer_id: int, producer_epoch: in
         transactional=True,
         control=True,
     )
+
+
+def as_abort_marker(batch: Buffer) -> bytearray:
+    """Returns a copy of a commit marker that aborts the transaction, with the same size, offset and timestamp."""
+    record = bytes(batch[HEADER_SIZE:]).replace(
+        _KEY_LENGTH + _KEY.pack(0, _COMMIT), _KEY_LENGTH + _KEY.pack(0, _ABORT), 1
+    )
+    return with_records(batch, read_header(batch), [record], 1)
 
 
 def read_marker(buf: Buffer, pos: int, header: BatchHeader) -> TransactionMarker | None:

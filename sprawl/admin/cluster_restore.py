@@ -2,20 +2,27 @@
 
 The plan lists the exact offsets that would be restored and those that would be missing. Executing it fills a data
 directory for the first broker of the new cluster. The bucket's ownership is transferred in the second to last step:
-until then the bucket is unchanged, and afterwards only local files are renamed.
+until then no existing object changes, and afterwards only local files are renamed.
 """
 
 from __future__ import annotations
 
 import os
+from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
 from sprawl.admin.operations.errors import CONFLICT, UNHEALTHY, ClusterRefusedError
-from sprawl.admin.operations.groups.restored_groups import RestoredGroups, restore_groups
+from sprawl.admin.operations.groups.restored_groups import RestoredGroups, restore_groups, restore_share_starts
 from sprawl.base.config.identity import LOCK_FILE, STATE_FILE
-from sprawl.base.contract.restore import RestoredPartitionRow, RestoredStateRow, RestoreReport, SplitTransactions
+from sprawl.base.contract.restore import (
+    DoubtfulTransactions,
+    RestoredPartitionRow,
+    RestoredStateRow,
+    RestoreReport,
+    SplitTransactions,
+)
 from sprawl.base.contract.stores import StoreDescription
 from sprawl.base.contract.tiers import Trouble
 from sprawl.base.objects.errors import Corrupt
@@ -24,20 +31,26 @@ from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime import Runtime
 from sprawl.base.runtime.durations import timestamp_text
 from sprawl.broker.registry.state import highest_schema_id
-from sprawl.broker.tiers.backup.backup import ClusterBody, FutureBackup
+from sprawl.broker.tiers.backup.backup import BackedTopic, ClusterBody, FutureBackup
 from sprawl.broker.tiers.backup.backup_pages import Progress, list_backed
 from sprawl.broker.tiers.backup.backup_reading import Backup, owner_of, read_backup
 from sprawl.broker.tiers.catalog.manifest import BadSegment
 from sprawl.broker.tiers.catalog.segments import MANIFEST, object_name
+from sprawl.broker.tiers.restore.aborting import TransactionAborter
 from sprawl.broker.tiers.restore.bucket_writers import find_writer
+from sprawl.broker.tiers.restore.late_transactions import TransactionPart, find_late_transactions
 from sprawl.broker.tiers.restore.restorable import open_damaged_pages, read_manifest, read_restorable
-from sprawl.broker.tiers.restore.restore import Damage, RestoredPartition, RestorePlan, without_damaged_segments
+from sprawl.broker.tiers.restore.restore import (
+    SHARES_TOPIC,
+    Damage,
+    RestoredPartition,
+    RestorePlan,
+    without_damaged_segments,
+)
 from sprawl.broker.tiers.restore.restore_adoption import adopt, inherit
 from sprawl.broker.tiers.restore.restore_directory import RestoredState, build_directory, restored_settings
 from sprawl.broker.tiers.restore.restore_moment import (
     RestoreMoment,
-    find_doubtful_transactions,
-    find_moment,
     topics_without_backup,
 )
 from sprawl.cluster.metadata import records as metadata_records
@@ -51,6 +64,7 @@ from sprawl.cluster.metadata.recoveries import (
     schema_id_after_recovery,
 )
 from sprawl.storage.files.directories import partition_directories
+from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.identifiers import new_uuid, text_of
 
 _DRAFT: Final = "restoring"
@@ -99,32 +113,48 @@ async def restore(
     producers, damages = await _producers(store, plan)
     damages = plan.damages + damages
     plan = without_damaged_segments(plan, damages)
-    moment = find_moment(plan, has_journals=there.has_journals)
-    doubtful, unread = ([], []) if moment is None else await find_doubtful_transactions(store, plan, moment)
-    damages += unread
+    while (late := await find_late_transactions(store, plan, has_journals=there.has_journals)).damages:
+        damages += late.damages
+        plan = without_damaged_segments(await open_damaged_pages(store, plan, late.damages), late.damages)
+    moment = late.moment
     lost = [*there.unreadable.values(), *(damage.what for damage in damages)]
     lost += [f"{gap.name}, offsets {gap.loss}" for gap in there.gaps]
     lost += [f"all of topic {name}, which was created after the backup was written" for name in there.new_topics]
     if lost and not request.accept_loss:
         troubles = {damage.trouble for damage in damages} or {Trouble.MISSING}
         raise _damaged(lost, sorted(troubles), await store.describe())
-    plan = without_damaged_segments(await open_damaged_pages(store, plan, unread), damages)
-    parts = [(restored.topic, partition) for restored in plan.topics for partition in restored.partitions]
-    logs = {(topic.name, partition.index): range(partition.start, partition.end) for topic, partition in parts}
-    groups = restore_groups(
-        plan.backup, logs, None if moment is None else moment.time_ms, now_ms, newest=request.newest_offsets
-    )
-    report = _summary(plan, groups, moment, lost, 1 + len(request.others))
-    report.split_transactions.transactions = doubtful
+    aborts = backup.cluster.has_dated_markers and not request.newest_offsets
+    doubtful = _doubtful_transactions(plan, late.parts)
+    if not aborts and late.parts:
+        _require_accepted_splits(request, doubtful)
+    logs = {(topic.name, part.index): range(part.start, part.end) for topic, part in _partitions(plan)}
+    moment_ms = None if moment is None else moment.time_ms
+    groups = restore_groups(plan.backup, logs, moment_ms, now_ms, newest=request.newest_offsets)
+    restore_share_starts(groups, plan.backup, logs, moment_ms, newest=request.newest_offsets)
+    split = _split_transactions(moment, doubtful, are_aborted=aborts)
+    report = _summary(plan, groups, moment, lost, 1 + len(request.others), split)
     report.setting_notes = restored_settings(plan).report
     report.grown_topics = list(there.grown_topics)
     report.state = [_state_row(item, plan) for item in CLUSTER_STATE if _had(item, backup.cluster)]
     if request.execute:
         cluster_id = text_of(new_uuid(runtime.token_bytes))
+        if aborts and late.parts:
+            aborter = TransactionAborter(
+                store, cluster_id, request.node_id, now_ms, lambda: recovery_id + runtime.token_bytes(16).hex()
+            )
+            try:
+                plan = await aborter.abort(plan, late.parts)
+            except (BadSegment, ProtocolError) as problem:
+                reason = f"a segment with a transaction that must be aborted is damaged: {problem}. Run `tier verify`"
+                raise ClusterRefusedError(reason, UNHEALTHY) from problem
+            producers, _ = await _producers(store, plan)
+        parts = _partitions(plan)
         draft = f"{request.data_dir}/{_DRAFT}"
         if runtime.files.exists(draft):
             runtime.files.remove_tree(draft)
-        restored = RestoredState(cluster_id, request.node_id, request.others, producers, groups.records, metadata)
+        restored = RestoredState(
+            cluster_id, request.node_id, request.others, producers, groups.records, groups.shares, metadata
+        )
         before = os.umask(0o077)  # there will be a secret in it
         try:
             await build_directory(runtime, draft, plan, restored)
@@ -135,11 +165,33 @@ async def restore(
         is_whole = not lost and not request.cluster_id  # or else a journal may have other records below these ends
         await inherit(store, recovery_id, there, used, ends if is_whole else {})
         await adopt(
-            store, plan, cluster_id, request.node_id, groups.records, etag=etag, recovery_id=recovery_id, now_ms=now_ms
+            store,
+            plan,
+            cluster_id,
+            request.node_id,
+            groups.records,
+            groups.shares,
+            etag=etag,
+            recovery_id=recovery_id,
+            now_ms=now_ms,
         )
         _move_up(runtime, draft, request.data_dir)
         report.new_cluster_id = cluster_id
     return report
+
+
+def _partitions(plan: RestorePlan) -> list[tuple[BackedTopic, RestoredPartition]]:
+    return [(restored.topic, partition) for restored in plan.topics for partition in restored.partitions]
+
+
+def _require_accepted_splits(request: RestoreRequest, doubtful: Sequence[DoubtfulTransactions]) -> None:
+    if not request.accept_loss and not request.newest_offsets:
+        topics = ", ".join(sorted({transactions.topic for transactions in doubtful}))
+        raise ClusterRefusedError(
+            f"transactions in {topics} may be restored only in part. They cannot be aborted, because brokers before "
+            "0.11.0 did not record which markers belong together. To list and keep them, add --accept-loss",
+            UNHEALTHY,
+        )
 
 
 def _with_unused_ids(backup: Backup, recovery_id: str) -> Backup:
@@ -225,10 +277,15 @@ def _move_up(runtime: Runtime, draft: str, directory: str) -> None:
 
 
 def _summary(
-    plan: RestorePlan, groups: RestoredGroups, moment: RestoreMoment | None, damages: list[str], nodes: int
+    plan: RestorePlan,
+    groups: RestoredGroups,
+    moment: RestoreMoment | None,
+    damages: list[str],
+    nodes: int,
+    split: SplitTransactions,
 ) -> RestoreReport:
     backup = plan.backup
-    partitions = [(restored.topic, partition) for restored in plan.topics for partition in restored.partitions]
+    partitions = _partitions(plan)
     times = [backup.extents_ms.get((topic.id, partition.index)) for topic, partition in partitions]
     complete_until = _time_text(None if (complete := backup.completeness) is None else complete.until_ms)
     return RestoreReport(
@@ -237,7 +294,7 @@ def _summary(
         backup_written=_time_text(backup.time_ms),
         known_until=_time_text(min((time_ms for time_ms in times if time_ms is not None), default=None)),
         complete_until=complete_until,
-        split_transactions=_split_transactions(complete_until),
+        split_transactions=split,
         topics_without_backup=topics_without_backup(plan),
         topics=len(plan.topics),
         groups=len(groups.groups),
@@ -255,23 +312,29 @@ def _summary(
     )
 
 
-def _split_transactions(complete_until: str | None) -> SplitTransactions:
-    """Warns that the uploads of partitions end at different times, also in the middle of a transaction."""
-    when = (
-        f"after {complete_until}"
-        if complete_until
-        else "at any time (the backup does not record up to what time it is complete)"
-    )
-    return SplitTransactions(
-        after=complete_until,
-        message=(
-            f"if your producers use transactions, a transaction that was committed {when} may be restored in one "
-            "partition and missing in another. The same applies to earlier transactions that wrote to a topic "
-            "without a backup, or to offsets listed as missing"
-        ),
-        advice="before consumers start, compare the topics and group offsets that your transactions write together, "
-        "and produce the missing records again",
-    )
+def _doubtful_transactions(plan: RestorePlan, parts: Sequence[TransactionPart]) -> list[DoubtfulTransactions]:
+    names = {restored.topic.id: restored.topic.name for restored in plan.topics}
+    grouped = defaultdict[tuple[str, int, int], list[TransactionPart]](list)
+    for part in sorted(parts, key=lambda part: part.first_offset):
+        topic_id, index = part.key
+        grouped[names[topic_id], index, part.producer_id].append(part)
+    return [
+        DoubtfulTransactions(producer_id, topic, index, len(own), own[0].first_offset, own[-1].last_offset)
+        for (topic, index, producer_id), own in sorted(grouped.items())
+    ]
+
+
+def _split_transactions(
+    moment: RestoreMoment | None, doubtful: Sequence[DoubtfulTransactions], *, are_aborted: bool
+) -> SplitTransactions:
+    after = _time_text(moment.time_ms) if moment is not None and moment.time_ms else None
+    message = f"transactions that were committed {f'after {after}' if after else 'at any time'} may have lost a part"
+    if are_aborted:
+        message += ", so they are aborted in all partitions"
+        advice = "repeat those that no rewound group repeats. Consumers with read_uncommitted still get their records"
+    else:
+        advice = "before consumers start, compare the topics that they wrote to, and produce the missing records again"
+    return SplitTransactions(after, message, advice, doubtful, are_aborted)
 
 
 def _had(item: StateItem, cluster: ClusterBody) -> bool:
@@ -283,7 +346,7 @@ def _had(item: StateItem, cluster: ClusterBody) -> bool:
 
 def _state_row(item: StateItem, plan: RestorePlan) -> RestoredStateRow:
     cluster = plan.backup.cluster
-    is_too_old = item.verbatim and cluster.records is None
+    is_too_old = (item.verbatim and cluster.records is None) or (item.topic == SHARES_TOPIC and not plan.backup.shares)
     lacks_records = any(topic.partitions[0].losses for topic in plan.topics if topic.topic.name == item.topic)
     outcome = AfterRestore.LOST if is_too_old or lacks_records else item.after_restore
     return RestoredStateRow(

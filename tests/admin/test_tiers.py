@@ -28,7 +28,6 @@ from sprawl.broker.tiers.audit.checks import check_content
 from sprawl.broker.tiers.backup.backup import (
     BACKUP,
     ClusterBody,
-    Completeness,
     GroupsBody,
     LogExtent,
     NoBackup,
@@ -368,19 +367,6 @@ def test_topics_with_a_tier_are_listed_with_where_they_are(tmp_path: Path) -> No
         code, (row,), _ = ask("tier", "list", *where)
     assert (code, row["id"], row["start"], row["end"]) == (0, "cold-0", 0, 1)
     assert (row["in_cloud_to"], row["on_disk_from"], row["only_in_cloud"]) == (None, 0, 0), "its segment is still open"
-
-
-@pytest.mark.parametrize("until_ms", [1_700_000_000_000, None])
-def test_restore_warns_of_split_transactions(
-    place: Place, monkeypatch: pytest.MonkeyPatch, until_ms: int | None
-) -> None:
-    monkeypatch.setattr(Backup, "completeness", until_ms and Completeness(until_ms, frozenset(), -1))
-    after = until_ms and "2023-11-14T22:13:20+00:00"
-    split = restore(place)[1]["split_transactions"]
-    assert split["after"] == after
-    assert f"committed {f'after {after}' if after else 'at any time'}" in split["message"]
-    words = ["cluster", "restore", "--from", place.url, "--data-dir", str(place.path.parent / "data"), "-o", "table"]
-    assert f"warning: {split['message']}. Next: {split['advice']}" in CliRunner().invoke(cli.app, words).stderr
 
 
 def test_restore_names_the_file_of_the_new_secret(place: Place) -> None:

@@ -57,6 +57,7 @@ class PlanPromise:
     may_skip: Callable[[str], bool] = lambda group: False
     complete_until: Callable[[str], float] = lambda topic: math.inf
     has_topic: Callable[[str], bool] = lambda topic: True
+    may_abort: Callable[[WrittenTransaction], bool] = lambda _: False
 
     def covers(self, written: WrittenValue) -> bool:
         return written.acknowledged_at > self.at or self.keeps(written)
@@ -111,6 +112,9 @@ class NamedLosses:
     def may_split(self, transaction: WrittenTransaction) -> bool:
         return any(plan.may_split(transaction) for plan in self._plans)
 
+    def may_abort(self, transaction: WrittenTransaction) -> bool:
+        return any(plan.may_abort(transaction) for plan in self._plans)
+
     def may_skip(self, group: str) -> bool:
         return any(plan.may_skip(group) for plan in self._plans)
 
@@ -151,13 +155,17 @@ def promise_of_restore(
         is_promised = is_diskless(row.topic) or written.acknowledged_at < complete_until
         return is_promised or row.start <= written.offset < row.next_offset
 
-    def may_split(transaction: WrittenTransaction) -> bool:
+    def is_listed(transaction: WrittenTransaction) -> bool:
         return any(
             (named.producer_id, named.topic, named.partition) == (transaction.producer_id, *part.place)
             and named.first_offset <= part.offset <= named.last_offset
             for named in report.split_transactions.transactions
             for part in transaction.parts
         )
+
+    def may_split(transaction: WrittenTransaction) -> bool:
+        has_backup = all(part.place.topic not in report.topics_without_backup for part in transaction.parts)
+        return is_listed(transaction) and not (report.split_transactions.aborted and has_backup)
 
     moves = (*report.commits_drawn_back, *report.commits_rewound)
     return PlanPromise(
@@ -170,4 +178,5 @@ def promise_of_restore(
         may_skip=lambda group: group in report.groups_that_may_skip,
         complete_until=lambda topic: min(complete_until, time_of(report.known_until)),
         has_topic=lambda topic: ValuePlace(topic, 0) in rows,
+        may_abort=is_listed,
     )

@@ -146,6 +146,8 @@ class WritableTxnMarker(Struct):
     transaction_version: int = field(int8, "2+", default=0, ignorable=True)
     leader_epochs: list[int] = field(array(int32), "1+", default_factory=list, tagged="1+", tag=OWN_TAG, ignorable=True)
     """Sprawl's own: the leader epoch that the coordinator knows of each partition in `topics`, in their order."""
+    decided_ms: int = field(int64, "1+", default=-1, tagged="1+", tag=OWN_TAG + 1, ignorable=True)
+    """Sprawl's own: the timestamp for all markers of the transaction, by which a restore recognizes its parts."""
 
 
 class WriteTxnMarkersRequest(

@@ -177,8 +177,8 @@ def cluster_restore(
         bool,
         Option(
             "--newest-offsets",
-            help="Keep the newest committed offsets instead of rewinding groups. Groups may then skip records whose "
-            "output was lost.",
+            help="Keep the newest committed offsets and transactions. Groups may then skip records whose output was "
+            "lost, and transactions may be incomplete.",
         ),
     ] = False,
     force: Annotated[
@@ -232,7 +232,8 @@ def cluster_restore(
         if row.after_restore == "lost":
             click.echo(f"not restored: {row.holds}{_some(row.names)}; {row.advice}", err=True)
     split = report.split_transactions
-    click.echo(f"warning: {split.message}. Next: {split.advice}", err=True)
+    if split.transactions:
+        click.echo(f"warning: {split.message}. Next: {split.advice}", err=True)
     for line in _moment_lines(report):
         click.echo(line, err=True)
     if yes:
@@ -251,9 +252,10 @@ def cluster_restore(
 
 
 def _moment_lines(report: RestoreReport) -> Iterator[str]:
+    outcome = "aborted" if report.split_transactions.aborted else "possibly incomplete"
     for named in report.split_transactions.transactions:
         yield (
-            f"possibly incomplete: {named.count} transactions of producer {named.producer_id} in "
+            f"{outcome}: {named.count} transactions of producer {named.producer_id} in "
             f"{named.topic}-{named.partition}, offsets {named.first_offset} to {named.last_offset}"
         )
     repeated = Counter[str]()
@@ -270,7 +272,8 @@ def _moment_lines(report: RestoreReport) -> Iterator[str]:
     if report.groups_that_may_skip:
         yield (
             f"warning: these groups may skip records whose output was lost: {', '.join(report.groups_that_may_skip)}. "
-            "Next: check each group's output, and rewind the group with `group seek` before it starts"
+            "Next: check each group's output, and rewind the group before it starts, with `group seek` or, for a share "
+            "group, `share seek`"
         )
 
 

@@ -35,6 +35,8 @@ class SplitTransactions(Struct):
     message: str
     advice: str
     transactions: Sequence[DoubtfulTransactions] = ()
+    aborted: bool = False
+    """True if the restore aborts these transactions in all partitions."""
 
 
 class RestoredStateRow(Struct):

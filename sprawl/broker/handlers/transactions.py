@@ -450,6 +450,7 @@ class TransactionMarkerHandlers(ApiHandlers):
             marker.coordinator_epoch,
             commit=marker.transaction_result,
             transaction_version=marker.transaction_version,
+            decided_ms=marker.decided_ms,
         )
 
 

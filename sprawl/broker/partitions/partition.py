@@ -265,7 +265,14 @@ class Partition:
         return not producer.batch_count or producer.last_offset >= self._epoch_start_offset
 
     def append_marker(
-        self, producer_id: int, producer_epoch: int, coordinator_epoch: int, *, commit: bool, transaction_version: int
+        self,
+        producer_id: int,
+        producer_epoch: int,
+        coordinator_epoch: int,
+        *,
+        commit: bool,
+        transaction_version: int,
+        decided_ms: int = -1,
     ) -> Appended:
         """Appends a WriteTxnMarkers marker, which ends the producer's transaction, with acks=all.
 
@@ -280,7 +287,7 @@ class Partition:
 
         marker = TransactionMarker(commit, coordinator_epoch)
         now_ms = self._clock.wall_ms()
-        batch = memoryview(build_marker(marker, producer_id, producer_epoch, now_ms))
+        batch = memoryview(build_marker(marker, producer_id, producer_epoch, now_ms if decided_ms < 0 else decided_ms))
         info = self.log.append(batch, headers(batch), self.leader_epoch, now_ms)
         self.verifications.ended(producer_id, producer_epoch)
 

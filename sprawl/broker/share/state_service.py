@@ -103,6 +103,11 @@ class ShareStateService:
         self.topic: Final = CoordinatorTopic(settings.topic, node, log, make_shard, on_topics_deleted=self._forget)
         self.coordinator: Final = ShareStateCoordinator(self.topic.led, node.image, settings.write_timeout_ms)
 
+    def start_offsets(self) -> Iterator[tuple[int, int, dict[SharePartitionKey, int]]]:
+        """Implements `ShareStarts` for the backup."""
+        for led, shard in self.topic.led.loaded():
+            yield led.partition, led.epoch, shard.start_offsets()
+
     async def _forget(self, deleted: Mapping[UUID, str]) -> None:
         image = self._image()
         if gone := frozenset(topic_id for topic_id in deleted if not is_live_or_kept(image, topic_id)):
@@ -157,6 +162,9 @@ class ShareStateShard:
 
     def summary(self, key: SharePartitionKey) -> PartitionState | None:
         return self._states.get(key)
+
+    def start_offsets(self) -> dict[SharePartitionKey, int]:
+        return {key: state.start_offset for key in self._states if (state := self._states.get(key)) is not None}
 
     async def initialize(self, key: SharePartitionKey, state_epoch: int, start_offset: int) -> None:
         """Stores the initial state of a share partition. Raises `ApiError`."""

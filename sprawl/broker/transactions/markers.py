@@ -63,6 +63,8 @@ class PendingMarkers:
     """Is called once no partition remains, unless the markers are cancelled."""
     owe: Callable[[UUID], None] | None = None
     """Called with a deleted topic that can be restored. If None, the markers wait for the topic."""
+    decided_ms: int = -1
+    """The timestamp of all markers. With -1, each leader uses its own time."""
     attempts: int = 0
     """Number of times that markers had to be sent again."""
     settled: bool = False
@@ -84,6 +86,7 @@ class PendingMarkers:
             coordinator_epoch=coordinator_epoch,
             remaining=set(decision.partitions),
             all_written=all_written,
+            decided_ms=decision.updated_ms,
         )
 
     def cancel(self) -> None:
@@ -118,6 +121,7 @@ def _encode_marker(
         coordinator_epoch=markers.coordinator_epoch,
         transaction_version=int(markers.protocol),
         leader_epochs=[epochs[name, index] for name, indexes in topics.items() for index in indexes],
+        decided_ms=markers.decided_ms,
     )
 
 

@@ -125,9 +125,8 @@ CLUSTER_STATE: Final = (
     StateItem(
         "share-groups",
         "the progress of all share groups",
-        _LOST,
-        "the groups start at share.auto.offset.reset, which by default skips existing records: reset their offsets "
-        "with `group seek` first",
+        _RESTORED,
+        "before their workers start, set their offsets with `share seek`, or they may skip or repeat records",
         topic="__share_group_state",
     ),
     StateItem(

@@ -122,10 +122,10 @@ _OF_REPAIRS: Final = (
         world=_RESTORED,
     ),
     Mutant(
-        "restore-names-no-transaction",
-        "sprawl.broker.tiers.restore.restore_moment:_LateTransactions.by_producer",
-        "return spans",
-        "return {}",
+        "restore-aborts-no-transaction",
+        "sprawl.broker.tiers.restore.late_transactions:doubtful_parts",
+        "yield part",
+        "yield from ()",
         world=_RESTORED,
     ),
 )

@@ -97,7 +97,7 @@ class OperatorJudge:
             elif seen == 1 and booking.parts[-1].acknowledged_at < began:
                 raise HistoryError(f"a transaction is split without a word: {booking}")
             elif not seen and booking.committed_at < began:
-                if is_new or any(map(promise.covers, booking.parts)):
+                if is_new or (any(map(promise.covers, booking.parts)) and not promise.may_abort(booking)):
                     raise HistoryError(f"a committed transaction has vanished: {booking}")
                 self._journal.bookings.remove(booking)
 

@@ -105,9 +105,8 @@ class Transfers(Workload):
         }
         for number, booking in self._bookings.items() if losses else ():
             is_gone = not any(number in numbers for numbers in read.values())
-            if number != last and (
-                losses.may_split(booking) or (is_gone and not any(map(losses.keeps, booking.parts)))
-            ):
+            may_be_gone = losses.may_abort(booking) or not any(map(losses.keeps, booking.parts))
+            if number != last and (losses.may_split(booking) or (is_gone and may_be_gone)):
                 self._history.excuse(number)
         self._history.judge(read)
 

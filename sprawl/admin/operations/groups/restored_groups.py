@@ -1,4 +1,4 @@
-"""Converts the backed-up records of `__consumer_offsets` for a restored cluster. It does no I/O.
+"""Converts the backed-up groups, their offsets and the start offsets of share groups for a restored cluster.
 
 Restored groups have no members, and their offsets expire as if they had just been committed. Offsets are rewound to the
 restore point (`broker/tiers/restore/restore_moment.py`), and never exceed the log end offset.
@@ -15,7 +15,8 @@ from sprawl.base.contract.fields import with_fields
 from sprawl.base.contract.restore import DrawnBack
 from sprawl.broker.groups.offsets import CommittedOffset
 from sprawl.broker.groups.records import GroupRecord, OffsetRecord, decode, encode
-from sprawl.broker.tiers.backup.backup import GROUPS
+from sprawl.broker.groups.share.records import ShareEpochRecord, ShareStatesRecord
+from sprawl.broker.tiers.backup.backup import GROUPS, SHARES, SharesBody, share_key
 from sprawl.broker.tiers.backup.backup_history import SectionHistory
 from sprawl.broker.tiers.backup.backup_reading import Backup
 from sprawl_protocol.errors import ProtocolError
@@ -25,6 +26,8 @@ from sprawl_protocol.errors import ProtocolError
 class RestoredGroups:
     records: dict[int, list[tuple[bytes, bytes]]] = field(default_factory=dict)
     """Records by partition of the topic."""
+    shares: dict[int, SharesBody] = field(default_factory=dict)
+    """Start offsets by partition of `__share_group_state`."""
     groups: set[str] = field(default_factory=set)
     drawn_back: list[DrawnBack] = field(default_factory=list)
     """Offsets that were past the end of their log."""
@@ -57,7 +60,8 @@ def restore_groups(
                 then = _at_moment(backup.histories[f"{GROUPS}{index}"], key, record.committed, moment_ms)
                 chosen = _choose(restored, record, then, logs[record.topic, record.partition], newest=newest)
                 record = with_fields(record, committed=with_fields(chosen, committed_ms=now_ms, expires_ms=None))
-            else:  # consumer protocol members rejoin, and offsets of missing topics are dropped
+            elif not isinstance(record, ShareEpochRecord | ShareStatesRecord):
+                # Members rejoin, and offsets of missing topics are dropped.
                 restored.unreadable += record is None
                 continue
             restored.groups.add(record.group_id)
@@ -65,6 +69,37 @@ def restore_groups(
             assert encoded is not None, "no tombstone"
             kept.append((packed, encoded))
     return restored
+
+
+def restore_share_starts(
+    restored: RestoredGroups,
+    backup: Backup,
+    logs: Mapping[tuple[str, int], range],
+    moment_ms: int | None,
+    *,
+    newest: bool,
+) -> None:
+    """Adds the start offsets of share groups, by the same rules as committed offsets."""
+    names = {topic.id: topic.name for topic in backup.cluster.topics}
+    for index, body in sorted(backup.shares.items()):
+        starts = {}
+        for key, start in body.starts.items():
+            topic = names.get(key.topic_id, "")
+            if (log := logs.get((topic, key.partition))) is None:
+                continue
+            lowest, is_known = _start_at_moment(backup.histories[f"{SHARES}{index}"], share_key(key), moment_ms)
+            last, then = (CommittedOffset(max(offset, log.start), -1, "", 0) for offset in (start, lowest))
+            record = OffsetRecord(key.group_id, topic, key.partition, last)
+            starts[key] = _choose(restored, record, (then, is_known), log, newest=newest).offset
+            restored.groups.add(key.group_id)
+        restored.shares[index] = SharesBody(starts)
+
+
+def _start_at_moment(history: SectionHistory, key: str, moment_ms: int | None) -> tuple[int, bool]:
+    """Like `_at_moment`, for the start offset of a share partition."""
+    seen = history.of(key)
+    before = [at for at, observation in enumerate(seen) if moment_ms is None or observation.time_ms <= moment_ms]
+    return min(int(value or 0) for _, value in seen[max(before, default=0) :]), bool(before)
 
 
 def _at_moment(

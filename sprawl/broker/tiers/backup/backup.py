@@ -6,6 +6,7 @@ The backup consists of sections, each of which is one object with one writer:
     backup/<cluster id>/tier-<n>.json    the leader of `__sprawl_tier`-n: the segments in that partition's catalogs
     backup/<cluster id>/node-<id>.json   each broker: the start offsets and high watermarks of the logs that it leads
     backup/<cluster id>/groups-<n>.json  the leader of `__consumer_offsets`-n: its groups' records, unchanged
+    backup/<cluster id>/shares-<n>.json  the leader of `__share_group_state`-n: the start offsets of share partitions
     backup/<cluster id>/schemas.json     the leader of `_schemas`: its committed batches
 
 `cluster/metadata/cluster_state.py` lists the state that these sections must cover.
@@ -27,6 +28,7 @@ from crc32c import crc32c
 
 from sprawl.base.objects.contract import Content
 from sprawl.base.objects.errors import MALFORMED_JSON
+from sprawl.broker.share.partition_state import SharePartitionKey
 from sprawl.broker.tiers.catalog.segments import TierSegment
 from sprawl.cluster.metadata.image import TopicIdPartition
 from sprawl.cluster.metadata.own_settings import OwnTopicSettings
@@ -41,6 +43,7 @@ CLUSTER: Final = "cluster"
 TIER: Final = "tier-"
 NODE: Final = "node-"
 GROUPS: Final = "groups-"
+SHARES: Final = "shares-"
 SCHEMAS: Final = "schemas"
 TOPIC_ID: Final = "topic_id"
 """Identifies the topic that a section copies, because leader epochs restart if that topic is recreated."""
@@ -161,6 +164,10 @@ class BackedTopic:
         return OwnTopicSettings.parse(self.configs).is_diskless
 
     @property
+    def is_mirror(self) -> bool:
+        return OwnTopicSettings.parse(self.configs).linked.is_mirror
+
+    @property
     def is_backed_up(self) -> bool:
         return bool(self.configs) and OwnTopicSettings.parse(self.configs).in_force(None).is_backed_up
 
@@ -200,6 +207,8 @@ class ClusterBody:
     """The offset of the metadata image, or None if a version up to 0.4.0 wrote the section."""
     defaults: Mapping[str, str] | None = None
     """See `cluster_defaults`. None also if a version up to 0.5.0 wrote the section."""
+    has_dated_markers: bool = False
+    """True if all brokers give the markers of a transaction the time of its decision."""
 
     def to_json(self) -> dict[str, Any]:
         return {
@@ -214,6 +223,7 @@ class ClusterBody:
             "schema_id_floor": self.schema_id_floor,
             "metadata_offset": self.metadata_offset,
             "defaults": None if self.defaults is None else dict(self.defaults),
+            "has_dated_markers": self.has_dated_markers,
         }
 
     @classmethod
@@ -231,6 +241,7 @@ class ClusterBody:
             int(fields.get("schema_id_floor", 0)),
             None if fields.get("metadata_offset") is None else int(fields["metadata_offset"]),
             None if fields.get("defaults") is None else _string_map(fields["defaults"]),
+            bool(fields.get("has_dated_markers")),
         )
 
 
@@ -368,6 +379,27 @@ class GroupsBody:
     @classmethod
     def from_json(cls, fields: Mapping[str, Any]) -> Self:
         return cls(tuple((_from_base64(key), _from_base64(value)) for key, value in fields["records"]))
+
+
+@dataclass(frozen=True, slots=True)
+class SharesBody:
+    starts: Mapping[SharePartitionKey, int]
+    """The start offset of each share partition, or -1 until its first fetch."""
+
+    def to_json(self) -> dict[str, Any]:
+        return {"starts": {share_key(key): offset for key, offset in self.starts.items()}}
+
+    @classmethod
+    def from_json(cls, fields: Mapping[str, Any]) -> Self:
+        starts = {}
+        for key, offset in fields["starts"].items():
+            topic_id, partition, group_id = key.split("/", 2)
+            starts[SharePartitionKey(group_id, UUID(topic_id), int(partition))] = int(offset)
+        return cls(starts)
+
+
+def share_key(key: SharePartitionKey) -> str:
+    return f"{key.topic_id}/{key.partition}/{key.group_id}"
 
 
 @dataclass(frozen=True, slots=True)

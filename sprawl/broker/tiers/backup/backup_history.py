@@ -5,6 +5,7 @@
     cluster    topic id/left out          present while the topic has no backup
     node-N     topic id/partition         high watermark
     groups-N   key of an offset's record  value of that record
+    shares-N   topic id/partition/group   start offset
 
 A history is a list of timestamped observations. Old ones are thinned out so that, within the first hour, no gap exceeds
 half its age. A constantly changing value therefore has about 30 observations.
@@ -22,7 +23,7 @@ from uuid import UUID
 
 import msgspec
 
-from sprawl.broker.tiers.backup.backup import CLUSTER, GROUPS, NODE, BackedTopic, Section
+from sprawl.broker.tiers.backup.backup import CLUSTER, GROUPS, NODE, SHARES, BackedTopic, Section
 from sprawl.cluster.metadata.image import TopicIdPartition
 
 HISTORY: Final = "history"
@@ -90,6 +91,8 @@ def values_in(name: str, body: Mapping[str, Any]) -> dict[str, str]:
         return {log_key((topic_id, index)): str(committed) for topic_id, index, _, _, committed in body["logs"]}
     if name.startswith(GROUPS):
         return {key: value for key, value in body["records"] if base64.b64decode(key).startswith(OFFSET_KEYS)}
+    if name.startswith(SHARES):
+        return {key: str(offset) for key, offset in body["starts"].items()}
     return {}
 
 

@@ -22,6 +22,7 @@ from sprawl.broker.tiers.backup.backup import (
     GROUPS,
     NODE,
     SCHEMAS,
+    SHARES,
     TIER,
     BackedPartition,
     BadBackup,
@@ -34,6 +35,7 @@ from sprawl.broker.tiers.backup.backup import (
     NodeBody,
     SchemasBody,
     Section,
+    SharesBody,
     TierBody,
     damaged_body,
     section_key,
@@ -43,7 +45,7 @@ from sprawl.cluster.metadata.cluster_state import STATE_TOPICS
 from sprawl.cluster.metadata.image import SCHEMAS_TOPIC, TopicIdPartition
 
 B = TypeVar("B")
-_TOPICS_WITH_SECTIONS: Final = ("__consumer_offsets", SCHEMAS_TOPIC)
+_TOPICS_WITH_SECTIONS: Final = ("__consumer_offsets", "__share_group_state", SCHEMAS_TOPIC)
 _UNTIL: Final = attrgetter("until_ms")
 
 
@@ -67,6 +69,8 @@ class Backup:
     complete: Mapping[TopicIdPartition, Completeness | None] = field(default_factory=dict)
     """For each log, the time up to which the bucket has its records, from the same section as its `extents` entry."""
     sections: Mapping[str, Section] = field(default_factory=dict)
+    shares: Mapping[int, SharesBody] = field(default_factory=dict)
+    """By partition of `__share_group_state`. Versions up to 0.10.0 write none."""
 
     @cached_property
     def histories(self) -> Mapping[str, SectionHistory]:
@@ -135,6 +139,7 @@ def _merge_sections(cluster_id: str, sections: Mapping[str, Section], modified_m
     extents: dict[TopicIdPartition, LogExtent] = {}
     extents_ms: dict[TopicIdPartition, int] = {}
     groups: dict[int, GroupsBody] = {}
+    shares: dict[int, SharesBody] = {}
     complete: dict[TopicIdPartition, Completeness | None] = {}
     for name, section in sections.items():
         if name.startswith(TIER):
@@ -148,6 +153,8 @@ def _merge_sections(cluster_id: str, sections: Mapping[str, Section], modified_m
                     complete[extent.key] = node.complete
         elif name.startswith(GROUPS) and any(section.is_of(topic.id) for topic in cluster.topics):
             groups[int(name.removeprefix(GROUPS))] = body_of(section, GroupsBody.from_json)
+        elif name.startswith(SHARES) and any(section.is_of(topic.id) for topic in cluster.topics):
+            shares[int(name.removeprefix(SHARES))] = body_of(section, SharesBody.from_json)
     time_ms = max(section.time_ms for section in sections.values())
     backup = Backup(
         cluster_id,
@@ -160,6 +167,7 @@ def _merge_sections(cluster_id: str, sections: Mapping[str, Section], modified_m
         extents_ms,
         complete=complete,
         sections=sections,
+        shares=shares,
     )
     if SCHEMAS in sections:
         return _with_schemas(backup, body_of(sections[SCHEMAS], SchemasBody.from_json), modified_ms[SCHEMAS])

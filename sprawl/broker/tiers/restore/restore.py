@@ -33,6 +33,9 @@ from sprawl.cluster.metadata.recoveries import LEADER_EPOCHS_SKIPPED
 from sprawl_protocol.records import headers
 
 OFFSETS_TOPIC: Final = "__consumer_offsets"
+SHARES_TOPIC: Final = "__share_group_state"
+GROUP_TOPICS: Final = (OFFSETS_TOPIC, SHARES_TOPIC)
+"""The internal topics that a restore fills from backup sections."""
 UNKNOWN: Final = -1
 
 
@@ -47,6 +50,8 @@ class Loss:
     """False if the bucket should have the records."""
     is_hole: bool = False
     """True for offsets between two segments that were never uploaded."""
+    is_undecided: bool = False
+    """True for a transaction without a marker, whose records are restored as aborted."""
 
     def __str__(self) -> str:
         offsets = f"from {self.start} on" if self.end == UNKNOWN else f"{self.start} to {self.end - 1}"
@@ -346,7 +351,7 @@ def _undecided_transactions(left: LeftRecords, start: int) -> Iterable[Loss]:
                 f"the transaction of producer {producer_id} is aborted, although its commit may have been "
                 "acknowledged. Only read_uncommitted consumers see its records"
             )
-            yield Loss(max(offsets.start, start), offsets.stop, why)
+            yield Loss(max(offsets.start, start), offsets.stop, why, is_undecided=True)
 
 
 def newest_section(sections: Iterable[LeftRecords], chain: Sequence[BackedSegment]) -> LeftRecords | None:

@@ -26,6 +26,7 @@ from sprawl.broker.tiers.backup.backup import (
     GROUPS,
     NODE,
     SCHEMAS,
+    SHARES,
     TIER,
     BackedPartition,
     BackedTopic,
@@ -35,6 +36,7 @@ from sprawl.broker.tiers.backup.backup import (
     NodeBody,
     SchemasBody,
     Section,
+    SharesBody,
     TierBody,
     section_key,
 )
@@ -42,7 +44,7 @@ from sprawl.broker.tiers.bucket.former_objects import FormerObjects, mark_inheri
 from sprawl.broker.tiers.catalog.segments import TierSegment
 from sprawl.broker.tiers.catalog.topic import catalog_partition_for
 from sprawl.broker.tiers.restore.restorable import Restorable
-from sprawl.broker.tiers.restore.restore import OFFSETS_TOPIC, RestorePlan
+from sprawl.broker.tiers.restore.restore import GROUP_TOPICS, RestorePlan
 from sprawl.cluster.metadata.image import SCHEMAS_TOPIC, TopicIdPartition
 
 
@@ -52,6 +54,7 @@ async def adopt(
     cluster_id: str,
     node_id: int,
     groups: Mapping[int, Sequence[tuple[bytes, bytes]]],
+    shares: Mapping[int, SharesBody],
     *,
     etag: str | None,
     recovery_id: str,
@@ -61,7 +64,7 @@ async def adopt(
 
     Raises `StoreError`, or `BadBackup` if a concurrent restore won.
     """
-    for section in _sections(plan, cluster_id, node_id, groups, now_ms):
+    for section in _sections(plan, cluster_id, node_id, groups, shares, now_ms):
         await store.put(section_key(cluster_id, section.name), section.pack())
     owner = await read_marker(store) or Marker(plan.backup.cluster_id, 0)
     former = tuple(dict.fromkeys((plan.backup.cluster_id, owner.cluster_id, *owner.former)))
@@ -164,6 +167,7 @@ def _sections(
     cluster_id: str,
     node_id: int,
     groups: Mapping[int, Sequence[tuple[bytes, bytes]]],
+    shares: Mapping[int, SharesBody],
     now_ms: int,
 ) -> list[Section]:
     """Returns the restored cluster's initial backup sections. They have epoch 0, so its brokers can replace them."""
@@ -180,11 +184,12 @@ def _sections(
                 BackedPartition(key, partition.claimed_epoch, partition.segments)
             )
             extents.append(LogExtent(key, partition.leader_epoch, partition.start, partition.end))
-    topics += [topic for topic in plan.backup.cluster.topics if topic.name == OFFSETS_TOPIC]
+    topics += [topic for topic in plan.backup.cluster.topics if topic.name in GROUP_TOPICS]
     bodies = {
         **{f"{TIER}{index}": TierBody(tuple(partitions)).to_json() for index, partitions in tier.items()},
         f"{NODE}{node_id}": NodeBody(tuple(extents)).to_json(),
         **{f"{GROUPS}{index}": GroupsBody(tuple(records)).to_json() for index, records in groups.items()},
+        **{f"{SHARES}{index}": body.to_json() for index, body in shares.items()},
         CLUSTER: replace(plan.backup.cluster, topics=tuple(topics), metadata_offset=0).to_json(),
     }
     for topic in topics:

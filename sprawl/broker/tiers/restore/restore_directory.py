@@ -1,7 +1,7 @@
 """Writes the data directory for the first broker of a restored cluster, without accessing the bucket.
 
 From a `RestorePlan` and the producer and group states, it writes a metadata snapshot, `__sprawl_tier` with the bucket's
-segments, and `__consumer_offsets`. Each log is empty and starts where its tiered part ends, like that of a replica
+segments, and the topics of groups. Each log is empty and starts where its tiered part ends, like that of a replica
 whose older segments are only in the tier. The broker then starts normally.
 """
 
@@ -17,9 +17,19 @@ from sprawl.base.config.identity import SECRET_FILE, Identity, establish, new_se
 from sprawl.base.config.topics import Durability, TopicConfig
 from sprawl.base.runtime import Runtime
 from sprawl.broker.diskless.tail_copy import write_now
+from sprawl.broker.share import state_service
+from sprawl.broker.share.partition_state import PartitionState, StateRecord
+from sprawl.broker.tiers.backup.backup import SharesBody
 from sprawl.broker.tiers.catalog.catalog import Catalog
 from sprawl.broker.tiers.catalog.topic import CONFIGS, PARTITIONS, partition_of
-from sprawl.broker.tiers.restore.restore import OFFSETS_TOPIC, RestoredPartition, RestorePlan, tier_records
+from sprawl.broker.tiers.restore.restore import (
+    GROUP_TOPICS,
+    OFFSETS_TOPIC,
+    SHARES_TOPIC,
+    RestoredPartition,
+    RestorePlan,
+    tier_records,
+)
 from sprawl.cluster.controller.topic_rules.gate import TopicAdmission, admit_restored
 from sprawl.cluster.controller.wanted_replicas import Shortage, WantedReplicas
 from sprawl.cluster.metadata.cluster_state import schema_id_floor_record
@@ -75,6 +85,8 @@ class RestoredState:
     """Producer states at the end of the tier."""
     groups: Mapping[int, Sequence[tuple[bytes, bytes]]]
     """Records of `__consumer_offsets`, by its partition."""
+    shares: Mapping[int, SharesBody]
+    """Start offsets of share partitions, by partition of `__share_group_state`."""
     metadata: Sequence[MetadataRecord]
     """Feature levels, users, ACLs, quotas, and the record of the restore."""
 
@@ -119,8 +131,21 @@ async def build_directory(runtime: Runtime, directory: str, plan: RestorePlan, r
         offsets = image.topics.get(OFFSETS_TOPIC)
         if offsets is not None:
             await _fill_topic(runtime, logs, offsets, restored.groups)
+        if (states := image.topics.get(SHARES_TOPIC)) is not None:
+            share_records = {index: _share_records(body, now_ms) for index, body in restored.shares.items()}
+            await _fill_topic(runtime, logs, states, share_records)
         await _write_metadata(runtime, logs, image, identity)
     return identity
+
+
+def _share_records(body: SharesBody, now_ms: int) -> list[tuple[bytes, bytes]]:
+    records = []
+    for key, start in body.starts.items():
+        state = PartitionState(state_epoch=0, start_offset=start, finished_records=0, created_ms=now_ms)
+        encoded_key, value = state_service.encode(StateRecord(key, state))
+        assert value is not None, "no tombstone"
+        records.append((encoded_key, value))
+    return records
 
 
 def _create_identity(runtime: Runtime, directory: str, restored: RestoredState) -> Identity:
@@ -145,7 +170,7 @@ def _image(runtime: Runtime, plan: RestorePlan, restored: RestoredState, identit
     internal_placement = _RestorePlacement(identity, restored.others, _REPLICAS)
     records += _topic_records(TIER_TOPIC, new_uuid(runtime.token_bytes, used_ids), [0] * PARTITIONS, internal_placement)
     for backed in plan.backup.cluster.topics:
-        if backed.name == OFFSETS_TOPIC:
+        if backed.name in GROUP_TOPICS:
             records += _topic_records(backed.name, backed.id, [0] * len(backed.leader_epochs), internal_placement)
     records += restored_settings(plan).records
     return apply(MetadataImage(identity.cluster_id), records, offset=len(records), epoch=_METADATA_EPOCH)
@@ -163,7 +188,7 @@ def restored_settings(plan: RestorePlan) -> TopicAdmission:
     defaults = InheritedDefaults.of(cluster.defaults)
     records += defaults.records
     topics = [restored.topic for restored in plan.topics]
-    topics += [topic for topic in cluster.topics if topic.name == OFFSETS_TOPIC]
+    topics += [topic for topic in cluster.topics if topic.name in GROUP_TOPICS]
     placeholders = {
         topic.name: _placeholder_topic(topic.name, len(topic.leader_epochs), topic.replicas) for topic in topics
     }

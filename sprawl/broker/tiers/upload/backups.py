@@ -11,7 +11,7 @@ import asyncio
 import logging
 import math
 from asyncio.tasks import sleep
-from collections.abc import Callable, Container, Iterable, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import count
@@ -31,12 +31,14 @@ from sprawl.base.objects.errors import (
 from sprawl.base.objects.streaming import list_all
 from sprawl.broker.partitions.manager import PartitionManager
 from sprawl.broker.partitions.partition import Partition
+from sprawl.broker.share.partition_state import SharePartitionKey
 from sprawl.broker.tiers.backup.backup import (
     BACKUP,
     CLUSTER,
     GROUPS,
     NODE,
     SCHEMAS,
+    SHARES,
     TIER,
     TOPIC_ID,
     BackedPartition,
@@ -51,6 +53,7 @@ from sprawl.broker.tiers.backup.backup import (
     NodeBody,
     SchemasBody,
     Section,
+    SharesBody,
     TierBody,
     section_key,
 )
@@ -61,8 +64,9 @@ from sprawl.broker.tiers.bucket.bucket import TierBucket
 from sprawl.broker.tiers.catalog.catalog import Entry
 from sprawl.broker.tiers.catalog.catalogs import Catalogs
 from sprawl.broker.tiers.catalog.owned_partitions import OwnedPartitions
-from sprawl.broker.tiers.restore.restore import OFFSETS_TOPIC
+from sprawl.broker.tiers.restore.restore import OFFSETS_TOPIC, SHARES_TOPIC
 from sprawl.cluster.controller.wanted_replicas import former_replicas_of
+from sprawl.cluster.metadata.capabilities import Capability, brokers_without
 from sprawl.cluster.metadata.cluster_state import RESTORED_SETTINGS, lost_names, schema_id_floor, verbatim_records
 from sprawl.cluster.metadata.image import (
     METADATA_TOPIC,
@@ -82,6 +86,9 @@ log = logging.getLogger("sprawl.tiers.backups")
 GroupRecords = Callable[[], Iterable[tuple[int, int, tuple[object, ...], Callable[[], list[tuple[bytes, bytes]]]]]]
 """Yields, for each `__consumer_offsets` partition that this broker leads: its index, its leader epoch, values for
 change detection, and a function that returns its records."""
+ShareStarts = Callable[[], Iterable[tuple[int, int, Mapping[SharePartitionKey, int]]]]
+"""Yields, for each `__share_group_state` partition that this broker leads: its index, its leader epoch, and the start
+offsets of its share partitions."""
 _METADATA_DELAY_SECONDS: Final = 1.0
 """Time until new topics, added partitions and changed settings are in the backup."""
 _METADATA_COOLDOWN_SECONDS: Final = 3.0
@@ -181,6 +188,7 @@ def cluster_body(image: MetadataImage) -> ClusterBody:
         schema_id_floor(image),
         image.offset,
         cluster_defaults(image),
+        has_dated_markers=not brokers_without(image, Capability.DATED_MARKERS),
     )
 
 
@@ -206,6 +214,7 @@ class Backups:
         quorum: MetadataQuorum,
         partitions: Callable[[], PartitionManager],
         groups: GroupRecords,
+        shares: ShareStarts,
         interval: float,
         holds_lease: Callable[[], bool],
         ages: BackupAges | None,
@@ -235,6 +244,7 @@ class Backups:
         self._quorum = quorum
         self._partitions = partitions
         self._groups = groups
+        self._shares = shares
         self._interval = interval
         self._holds_lease = holds_lease
         self._lease_held_ms = self._runtime.clock.agreed_ms()
@@ -352,6 +362,8 @@ class Backups:
         written = self._bucket.counters.backups
         if (offsets := image.topics.get(OFFSETS_TOPIC)) is not None:
             yield from self._group_sections(offsets.id, existing_keys)
+        if (states := image.topics.get(SHARES_TOPIC)) is not None:
+            yield from self._share_sections(states.id, existing_keys)
         broker = image.brokers.get(self._bucket.node_id)
         if (
             broker is not None and broker.active
@@ -380,6 +392,12 @@ class Backups:
                 self._cluster_id, pending.name
             ) in existing_keys:  # most have no group
                 yield replace(pending, body=GroupsBody(tuple(records)).to_json)
+
+    def _share_sections(self, topic_id: UUID, existing_keys: Container[str]) -> Iterator[_PendingSection]:
+        for index, epoch, starts in self._shares():
+            name = f"{SHARES}{index}"
+            if starts or section_key(self._cluster_id, name) in existing_keys:
+                yield _PendingSection(name, epoch, SharesBody(starts).to_json, topic_id=topic_id)
 
     async def last_round(self) -> None:
         """Runs a final round that records the shutdown, so that a restore need not wait for further writes."""
