@@ -19,13 +19,14 @@ import duckdb
 import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
-from pyarrow import compute, ipc
+from pyarrow import compute, ipc, parquet
 
 from sprawl.broker.reading.loaded_codecs import LoadedCodecs
 from sprawl.features.tables.conversion import BeginTable, SourceChanges, TableMode
 from sprawl.features.tables.converter.arrays import RowMask, as_mask
 from sprawl.features.tables.converter.key_columns import (
     ColumnIdentities,
+    is_incomplete,
     key_columns,
     key_versions,
     overwritten_rows,
@@ -33,6 +34,7 @@ from sprawl.features.tables.converter.key_columns import (
     superseded_rows,
 )
 from sprawl.features.tables.converter.source_changes import SourceChangeScan, source_tables
+from sprawl.features.tables.converter.unchanged_values import UnchangedValues
 from sprawl.features.tables.table_columns import KAFKA
 
 HIDDEN_KEYS: Final = pa.schema([("p", pa.int32()), ("o", pa.int64()), ("k", pa.binary()), ("h", pa.binary())])
@@ -58,6 +60,8 @@ class NewestRecords:
     problem: str
     """Reason why one key may count as several."""
     changes: SourceChanges
+    rows: pa.Table
+    """The rows in memory, with the values that they inherit from earlier rows."""
 
 
 class KeyVersions:
@@ -66,6 +70,7 @@ class KeyVersions:
     ) -> None:
         """Collects the schemas of all keys. `hidden` has the columns of `HIDDEN_KEYS`."""
         self._files = files
+        self._in_memory = rows
         self._kafka = rows[KAFKA]
         self._hidden = _by_row(hidden, self._kafka) if hidden.num_rows else None
         self._upserts = table.mode == TableMode.UPSERT
@@ -97,6 +102,8 @@ class KeyVersions:
             changes.add_truncations(kafka)
 
         without_key = 0
+        inheriting_keys = self._inheriting_keys()
+        inherited_versions: list[pa.RecordBatch] = []
 
         def versions() -> Iterator[pa.RecordBatch]:
             nonlocal without_key
@@ -108,21 +115,72 @@ class KeyVersions:
                 has_key = as_mask(keys.is_valid())
                 without_key += int(np.count_nonzero(is_live & ~has_key))
                 batch = key_versions(kafka, self._identities.of(keys, headers), first)
-                yield batch.filter(has_key & (is_live | is_tombstone))
+                batch = batch.filter(has_key & (is_live | is_tombstone))
+                if len(inheriting_keys):
+                    inherited_versions.append(batch.filter(compute.is_in(batch["identity"], inheriting_keys)))
+                yield batch
                 first += len(kafka)
 
         for rows in _superseded(versions(), self._parts, directory):
             is_current[rows] = False
+        in_memory = self._in_memory
+        if inherited_versions:
+            incomplete = changes.incomplete[changes.incomplete >= file_rows]
+            unchanged = UnchangedValues(pa.Table.from_batches(inherited_versions), incomplete)
+            self._collect(unchanged)
+            changes.mark_complete(unchanged.resolve())
+            in_memory = self._filled(unchanged, file_rows)
         bits = pa.array(is_current)
         return NewestRecords(
-            bits[:file_rows], bits[file_rows:], without_key, self._identities.problem, changes.result(is_current)
+            bits[:file_rows],
+            bits[file_rows:],
+            without_key,
+            self._identities.problem,
+            changes.result(is_current),
+            in_memory,
         )
+
+    def _inheriting_keys(self) -> pa.Array:
+        """Returns the identities of the records of an upsert table that have placeholders."""
+        chunks = self._kafka.chunks if self._upserts else ()
+        if not any(is_incomplete(kafka).any() for kafka in chunks):
+            return pa.array([], pa.binary())
+        identities = [
+            self._identities.of(keys, headers).filter(is_incomplete(kafka))
+            for kafka, keys, headers in self._batches_in_memory()
+        ]
+        return pa.concat_arrays(identities).drop_null().unique()
+
+    def _collect(self, unchanged: UnchangedValues) -> None:
+        kind = pa.struct(list(self._in_memory.schema))
+        first = 0
+        for path in self._files:
+            with parquet.ParquetFile(path) as file:
+                for group in range(file.num_row_groups):
+                    count = file.metadata.row_group(group).num_rows
+                    if unchanged.needs(first, count):
+                        rows = file.read_row_group(group, use_threads=False).to_struct_array()
+                        unchanged.collect(first, rows.combine_chunks(), kind)
+                    first += count
+        for batch in self._in_memory.to_batches():
+            unchanged.collect(first, batch.to_struct_array(), kind)
+            first += len(batch)
+
+    def _filled(self, unchanged: UnchangedValues, first: int) -> pa.Table:
+        batches = []
+        for batch in self._in_memory.to_batches():
+            batches.append(pa.RecordBatch.from_struct_array(unchanged.filled(first, batch.to_struct_array())))
+            first += len(batch)
+        return pa.Table.from_batches(batches, self._in_memory.schema)
 
     def _batches(self) -> Iterator[tuple[pa.StructArray, pa.Array, pa.Array]]:
         """Yields the column `kafka` of the files and then of the records, with the real keys and their headers."""
         for path in self._files:
             for kafka in key_columns(path):
                 yield kafka, kafka.field("key"), schema_headers(kafka)
+        yield from self._batches_in_memory()
+
+    def _batches_in_memory(self) -> Iterator[tuple[pa.StructArray, pa.Array, pa.Array]]:
         first = 0
         for kafka in self._kafka.chunks:
             keys = kafka.field("key")

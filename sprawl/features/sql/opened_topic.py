@@ -167,6 +167,7 @@ class OpenedTopic:
             masks = masks[len(masks) - len(self._paths) :]  # `_renew_files` may have left out the oldest files
             deleted = np.concatenate([np.zeros(0, np.bool_), *masks])
         newest = self._newest = self._keys.newest(self._codecs, deleted, self._opened.changes, self._spill_directory)
+        self._rows = newest.rows
         self._keys = None
         problems = list(newest.changes.problems())
         return replace(facts, without_key=newest.without_key, key_problem=newest.problem, source_problems=problems)

@@ -60,8 +60,8 @@ def table_late(feature: TablesFeature) -> Conditions:
 )
 def table_rows_doubtful(feature: TablesFeature) -> Conditions:
     """An [upsert table](how-to/cdc.md#changes-to-the-source-table) may have rows that its source has changed or
-    deleted. Either the fields of the topic's keys have changed, so that new events miss the older rows, or a truncate
-    event could not be applied. `latest()` fails meanwhile.
+    deleted. Either the fields of the topic's keys have changed, so that new events miss the older rows, a truncate
+    event could not be applied, or an update has omitted a large value that the table lacks. `latest()` fails meanwhile.
 
     - **Take a snapshot into a new topic**, and use that topic's table. The alert also resolves once the affected rows
       are deleted or truncated.

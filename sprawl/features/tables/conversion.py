@@ -9,7 +9,7 @@ from __future__ import annotations
 import enum
 import json
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from typing import Any, Final, NamedTuple, Protocol, TypeVar, get_args
 
 from sprawl.base.config.formats import KeyFormat, KeySettings, ValueFormat
@@ -71,19 +71,22 @@ class SourceChanges:
     key_changes: Sequence[KeyChange] = ()
     untruncated_rows: int = 0
     """Number of rows that precede a truncate event, and name either no source table or its apparent parent."""
+    incomplete_rows: int = 0
+    """Number of current rows that have Debezium's placeholder instead of a value."""
 
     @classmethod
     def parse(cls, fields: Mapping[str, Any]) -> SourceChanges:
         truncations = [TruncateEvent(*event) for event in fields["truncations"]]
-        return cls(truncations, [KeyChange(*change) for change in fields["key_changes"]], fields["untruncated_rows"])
+        key_changes = [KeyChange(*change) for change in fields["key_changes"]]
+        return cls(truncations, key_changes, fields["untruncated_rows"], fields.get("incomplete_rows", 0))
 
     def with_key_settings(self, keys: KeySettings) -> SourceChanges:
         """Applies the topic's current key format, which may have changed since the table's last commit."""
-        return self if keys.reports_changes else SourceChanges(self.truncations, (), self.untruncated_rows)
+        return self if keys.reports_changes else replace(self, key_changes=())
 
     @property
     def doubtful_rows(self) -> int:
-        return self.untruncated_rows + sum(change.rows for change in self.key_changes)
+        return self.untruncated_rows + self.incomplete_rows + sum(change.rows for change in self.key_changes)
 
     def problems(self) -> Iterator[str]:
         """Yields the reasons why rows may be outdated. `SNAPSHOT_ADVICE` is the remedy."""
@@ -102,6 +105,11 @@ class SourceChanges:
             yield (
                 "one of several source tables was truncated, and rows that may belong to it were kept "
                 f"({self.untruncated_rows:,})"
+            )
+        if self.incomplete_rows:
+            yield (
+                f"rows have Debezium's placeholder instead of a large value ({self.incomplete_rows:,}), which only an "
+                "upsert table with their earlier events can restore, unless the source has REPLICA IDENTITY FULL"
             )
 
 
@@ -427,6 +435,35 @@ class MoveDeletes:
 
 
 @dataclass(frozen=True, slots=True)
+class FindUnchanged:
+    """Requests the `UnchangedFiles` for the placeholders in these new files, after the keys were scanned."""
+
+    paths: Sequence[str]
+
+
+@dataclass(frozen=True, slots=True)
+class UnchangedFiles:
+    sources: Sequence[str]
+    """The files to send with `CollectUnchanged`."""
+    targets: Sequence[str]
+    """The files to send with `FillUnchanged` afterwards."""
+
+
+@dataclass(frozen=True, slots=True)
+class CollectUnchanged:
+    path: str
+    content: Buffer
+
+
+@dataclass(frozen=True, slots=True)
+class FillUnchanged:
+    """Like `MergeFile`, but replaces placeholders with the collected values."""
+
+    path: str
+    content: Buffer
+
+
+@dataclass(frozen=True, slots=True)
 class FinishDeletes:
     """Requests the `DeleteCounts`, whose file the writer may then read."""
 
@@ -471,6 +508,10 @@ Message = (
     | LoadDeletes
     | CompactFile
     | MoveDeletes
+    | FindUnchanged
+    | UnchangedFiles
+    | CollectUnchanged
+    | FillUnchanged
     | FinishDeletes
     | DeleteCounts
 )
@@ -487,6 +528,8 @@ _BODIES: Final = {
     "ScanKeys": "content",
     "LoadDeletes": "content",
     "CompactFile": "content",
+    "CollectUnchanged": "content",
+    "FillUnchanged": "content",
 }
 _KINDS: Final[dict[str, Any]] = {each.__name__: each for each in get_args(Message)}
 M = TypeVar("M", bound=Message)

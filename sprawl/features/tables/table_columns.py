@@ -20,6 +20,8 @@ CAPTURED: Final = "captured"
 """Field of `kafka` in an upsert table, with the time at which the connector read the change."""
 SOURCE: Final = "source"
 """Field of `kafka` in an upsert table, with the change's source table. It is added with the first such event."""
+INCOMPLETE: Final = "incomplete"
+"""Field of `kafka` that is true if the row has Debezium's placeholder for a value. The first such row adds it."""
 _READERS: Final = "id of the value's schema. The rows of each schema are as this version reads them: "
 Column = Mapping[str, Any]
 """A field: id, name, required and type."""

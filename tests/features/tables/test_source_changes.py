@@ -342,3 +342,72 @@ async def test_writer_of_a_quiet_topic_reports_a_changed_key_by_the_current_form
     await topic.commit()
     writer = await write(topic.log, tmp_path, replace(UPSERT, keys=KeySettings(key_format)))
     assert writer.source_changes.doubtful_rows == doubtful
+
+
+UNAVAILABLE = "__debezium_unavailable_value"
+
+
+async def assert_bodies(topic, bodies):
+    query = "SELECT body FROM latest(orders) ORDER BY n"
+    assert (await answer(query, topic.log, topic.author, topic.directory))[0] == [[body] for body in bodies]
+    await topic.commit()
+    table = topic.directory / "topics/orders"
+    for rows in (by_duckdb(table), by_pyiceberg(table)[0]):
+        assert [row["body"] for row in sorted(rows, key=lambda row: row["n"])] == bodies
+
+
+@pytest.mark.parametrize("commits_first", [False, True])
+@pytest.mark.parametrize(
+    ("value", "placeholder"),
+    [
+        ("long", UNAVAILABLE),
+        ("bG9uZw==", "X19kZWJleml1bV91bmF2YWlsYWJsZV92YWx1ZQ=="),
+        (["a", "b"], [UNAVAILABLE]),
+        ([1, 2], list(UNAVAILABLE.encode())),
+    ],
+    ids=["text", "bytea", "text array", "int array"],
+)
+async def test_row_keeps_a_value_that_an_update_omits(value, placeholder, commits_first, tmp_path):
+    topic = UpsertTopic(tmp_path)
+    topic.change({"id": 1}, "c", {"n": 1, "body": value})
+    topic.change({"id": 2}, "c", {"n": 2, "body": value[:1]})
+    if commits_first:
+        await topic.commit()
+    for number in (3, 4):
+        topic.change({"id": 1}, "u", {"n": number, "body": placeholder})
+    await assert_bodies(topic, [value[:1], value])
+    topic.change({"id": 2}, "u", {"n": 5, "body": placeholder, "added": True})
+    topic.change({"id": 1}, "u", {"n": 6, "body": value * 2})
+    topic.change({"id": 1}, "u", {"n": 7, "body": placeholder})
+    await assert_bodies(topic, [value[:1], value * 2])
+    await topic.assert_rows([5, 7])
+
+
+@pytest.mark.parametrize("before", ["nothing", "delete", "truncate", "other partition"])
+async def test_omitted_value_without_a_previous_row_is_reported_until_it_is_replaced(before, tmp_path):
+    topic = UpsertTopic(tmp_path)
+    if before != "nothing":
+        topic.change({"id": 1}, "c", {"n": 1, "body": "outdated"}, partition=int(before == "other partition"))
+    if before in ("delete", "truncate"):
+        topic.change({"id": 1} if before == "delete" else None, before[0])
+    for number in (2, 3):
+        topic.change({"id": 1}, "u", {"n": number, "body": UNAVAILABLE})
+        await topic.assert_rows([number], doubtful=1)
+    topic.change({"id": 1}, "u", {"n": 4, "body": "new"})
+    await topic.assert_rows([4])
+
+
+async def test_latest_without_an_upsert_table_fails_on_a_placeholder(tmp_path):
+    topic = UpsertTopic(tmp_path)
+    topic.author = Author(sprawl_table_mode="off")
+    topic.change({"id": 1}, "u", {"n": 1, "body": UNAVAILABLE})
+    assert await topic.latest("after.n") == ([1], True)
+
+
+async def test_omitted_bytes_of_connects_types_are_kept(tmp_path):
+    topic = UpsertTopic(tmp_path)
+    schema = connect_struct("row", n="int32", body="bytes")
+    for number, body in enumerate((b"long", UNAVAILABLE.encode())):
+        topic.send({"id": 1}, envelope(schema, {"n": number, "body": body}))
+        assert await topic.latest("decode(body)") == (["long"], False)
+        await topic.assert_rows([number])

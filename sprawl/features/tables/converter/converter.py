@@ -20,10 +20,13 @@ from sprawl.broker.reading.budget import ReadBudget
 from sprawl.broker.reading.value_format import ChangeEvent, RowOperation
 from sprawl.features.tables.conversion import (
     BeginTable,
+    CollectUnchanged,
     CompactFile,
     EraseRows,
     FileContent,
     Files,
+    FillUnchanged,
+    FindUnchanged,
     FinishDeletes,
     FinishFiles,
     FinishMerge,
@@ -62,9 +65,11 @@ from sprawl.features.tables.converter.schema import (
 )
 from sprawl.features.tables.converter.time_units import Path, TimeUnits
 from sprawl.features.tables.converter.tombstones import MarkedTombstones
+from sprawl.features.tables.converter.unchanged_values import incomplete_rows
 from sprawl.features.tables.converter.values import ConvertedValues, ValueColumns
 from sprawl.features.tables.table_columns import (
     CAPTURED,
+    INCOMPLETE,
     INVALID_RECORDS,
     KAFKA,
     SCHEMA,
@@ -89,6 +94,8 @@ process needs 700 MB."""
 _UPSERT_ROWS: Final = 500_000
 _UPSERT_BYTES: Final = 64 * 1024 * 1024
 """Limits on the rows of an upsert. Their records may be much larger, and each commit costs a scan of all keys."""
+_INCOMPLETE_ROWS: Final = 20_000
+"""Limit on the rows of an upsert that inherit values, each of which has several kilobytes."""
 _MICROSECONDS: Final = 1000
 _MAX_TIMESTAMP_MS: Final = (1 << 63) // _MICROSECONDS
 """The latest timestamp that a table can store."""
@@ -174,6 +181,8 @@ class Converter:
         """Changes by merges."""
         self.size = 0
         """Bytes of all records that were taken since the last `FinishFiles`."""
+        self._incomplete_rows = 0
+        """Number of rows with a placeholder since the last `FinishFiles`."""
         self._has_begun = False
         self._waiting: dict[int, RecordColumns] = {}
         """Records buffered by partition, because each Arrow call has 0.7 ms of overhead."""
@@ -193,7 +202,8 @@ class Converter:
     @property
     def is_full(self) -> bool:
         if self._upserts:
-            return self._table_rows - self._finished_rows >= _UPSERT_ROWS or self.held >= _UPSERT_BYTES
+            has_many_rows = self._table_rows - self._finished_rows >= _UPSERT_ROWS
+            return has_many_rows or self.held >= _UPSERT_BYTES or self._incomplete_rows >= _INCOMPLETE_ROWS
         return self.size >= _FULL_BYTES
 
     def answer(self, request: Message) -> Message:
@@ -235,6 +245,14 @@ class Converter:
                 return self._describe_files(self._merge_schema, merged, [], self._merged_rest)
             case CompactFile():
                 return self._compact(request)
+            case FindUnchanged():
+                return self._scans.deletes.find_unchanged(request.paths)
+            case CollectUnchanged():
+                kind = pa.struct(list(arrow_schema(self._schema)))
+                self._scans.deletes.collect_unchanged(request.path, request.content, kind)
+                return TakenRecords(0, -1, 0)
+            case FillUnchanged():
+                return self._fill_unchanged(request)
             case FinishDeletes():
                 return self._finish_deletes(request)
         return self._scans.answer(request)
@@ -373,6 +391,10 @@ class Converter:
         )
         columns = dict(zip(converted.rows.type.names, converted.rows.flatten(), strict=True))
         changes = _with_events(kafka, converted.events) if self._upserts else kafka
+        if (incomplete := incomplete_rows(converted.rows)).any():
+            self._schema = with_kafka_field(self._schema, INCOMPLETE, "boolean")
+            self._incomplete_rows += int(np.count_nonzero(incomplete))
+            changes = _with_field(changes, INCOMPLETE, pa.array(incomplete, mask=~incomplete))
         valid = _with_columns(_with_writer_schemas(changes, converted.writers), columns)
         if converted.invalid:
             wrong = sorted(converted.invalid)
@@ -435,7 +457,7 @@ class Converter:
 
     def _finish(self) -> Files:
         schema = self.settled_schema()
-        self.size = 0
+        self.size = self._incomplete_rows = 0
         self._finished_rows = self._table_rows
         invalid = self._invalid.finish(INVALID_RECORDS)
         return self._describe_files(schema, self._files.finish(schema), invalid, self._rest)
@@ -458,6 +480,12 @@ class Converter:
     def _compact(self, request: CompactFile) -> TakenRecords:
         self._merge_schema = TableSchema(tuple(request.columns), request.last_id)
         for rows in self._scans.deletes.compact(request):
+            self._merged.add(rows, self._merge_schema)
+        return TakenRecords(0, -1, 0)
+
+    def _fill_unchanged(self, request: FillUnchanged) -> TakenRecords:
+        self._merge_schema = self._schema
+        for rows in self._scans.deletes.fill_unchanged(request.path, request.content):
             self._merged.add(rows, self._merge_schema)
         return TakenRecords(0, -1, 0)
 
@@ -545,8 +573,11 @@ def _with_events(kafka: pa.StructArray, events: Mapping[int, ChangeEvent]) -> pa
 def _with_writer_schemas(kafka: pa.StructArray, writers: Mapping[int, str]) -> pa.StructArray:
     if not writers:
         return kafka
-    names = pa.array(map(writers.get, range(len(kafka))), pa.string())
-    return pa.StructArray.from_arrays([*kafka.flatten(), names], fields=[*kafka.type, pa.field(SCHEMA, pa.string())])
+    return _with_field(kafka, SCHEMA, pa.array(map(writers.get, range(len(kafka))), pa.string()))
+
+
+def _with_field(kafka: pa.StructArray, name: str, values: pa.Array) -> pa.StructArray:
+    return pa.StructArray.from_arrays([*kafka.flatten(), values], fields=[*kafka.type, pa.field(name, values.type)])
 
 
 def _headers(records: RecordColumns) -> pa.ListArray:

@@ -25,10 +25,11 @@ from sprawl.broker.reading.key_shapes import KeyEncoding, KeyShape
 from sprawl.broker.reading.loaded_codecs import LoadedCodecs
 from sprawl.features.tables.converter.arrays import RowMask, as_mask
 from sprawl.features.tables.converter.json_keys import json_identities, json_shapes
-from sprawl.features.tables.table_columns import CAPTURED, KAFKA, SOURCE
+from sprawl.features.tables.table_columns import CAPTURED, INCOMPLETE, KAFKA, SOURCE
 
 KEY_COLUMNS: Final = tuple(
-    f"{KAFKA}.{name}" for name in ("partition", "offset", "timestamp", "key", "headers", "tombstone", CAPTURED, SOURCE)
+    f"{KAFKA}.{name}"
+    for name in ("partition", "offset", "timestamp", "key", "headers", "tombstone", CAPTURED, SOURCE, INCOMPLETE)
 )
 _MAX_SHAPES: Final = 100
 """The names of a JSON key's fields can be data."""
@@ -52,6 +53,11 @@ def key_versions(kafka: pa.StructArray, identities: pa.Array, first_row: int) ->
             "row": np.arange(first_row, first_row + len(kafka)),
         }
     )
+
+
+def is_incomplete(kafka: pa.StructArray) -> RowMask:
+    """Marks the rows that have Debezium's placeholder instead of a value."""
+    return as_mask(kafka.field(INCOMPLETE)) if INCOMPLETE in kafka.type.names else np.zeros(len(kafka), np.bool_)
 
 
 def overwritten_rows(versions: pa.RecordBatch) -> NDArray[np.int64]:

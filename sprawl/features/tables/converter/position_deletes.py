@@ -7,7 +7,7 @@ records, because an older row of its key may still arrive from another partition
 from __future__ import annotations
 
 import io
-from collections.abc import Iterator, Mapping, Set
+from collections.abc import Iterator, Mapping, Sequence, Set
 from itertools import islice
 from typing import Final
 
@@ -16,7 +16,7 @@ import pyarrow as pa
 from pyarrow import compute, parquet
 
 from sprawl.base.runtime import Buffer
-from sprawl.features.tables.conversion import CompactFile, DataFile, DeleteCounts, SourceChanges
+from sprawl.features.tables.conversion import CompactFile, DataFile, DeleteCounts, SourceChanges, UnchangedFiles
 from sprawl.features.tables.converter.arrays import RowMask, as_mask
 from sprawl.features.tables.converter.key_columns import (
     ColumnIdentities,
@@ -28,6 +28,7 @@ from sprawl.features.tables.converter.key_columns import (
 from sprawl.features.tables.converter.parquet_files import WrittenFile
 from sprawl.features.tables.converter.refitting import rows_of_file
 from sprawl.features.tables.converter.source_changes import SourceChangeScan
+from sprawl.features.tables.converter.unchanged_values import UnchangedValues
 from sprawl.features.tables.table_columns import KAFKA
 
 _COLUMNS: Final = pa.schema(
@@ -71,6 +72,7 @@ class DeletedRows:
         """The live rows and the tombstones of the changed keys."""
         self._compacted: list[RowMask] = []
         """The deletes of the file that is being written."""
+        self._unchanged: UnchangedValues | None = None
 
     def counts(self) -> DeleteCounts:
         deleted = {path: int(np.count_nonzero(rows)) for path, rows in self._deleted.items()}
@@ -106,6 +108,38 @@ class DeletedRows:
             deleted |= is_tombstone
             first += len(kafka)
 
+    def find_unchanged(self, new_paths: Sequence[str]) -> UnchangedFiles:
+        """Finds the rows from which those of the new files inherit values. The new files are the last ones."""
+        incomplete = self._changes.incomplete
+        incomplete = incomplete[incomplete >= min(self._first_rows[path] for path in new_paths)]
+        if not len(incomplete) or not self._versions:
+            return UnchangedFiles([], [])
+        unchanged = self._unchanged = UnchangedValues(pa.Table.from_batches(self._versions), incomplete)
+        places = {path: (first, len(self._deleted[path])) for path, first in self._first_rows.items()}
+        return UnchangedFiles(
+            sources=[path for path, place in places.items() if unchanged.needs(*place)],
+            targets=[path for path, place in places.items() if unchanged.changes(*place)],
+        )
+
+    def collect_unchanged(self, path: str, content: Buffer, kind: pa.StructType) -> None:
+        assert self._unchanged is not None, "`find_unchanged` has listed the file"
+        for first, rows in self._numbered_rows(path, content):
+            self._unchanged.collect(first, rows, kind)
+
+    def fill_unchanged(self, path: str, content: Buffer) -> Iterator[pa.StructArray]:
+        """Yields all rows of a new file, with the collected values."""
+        assert self._unchanged is not None, "`find_unchanged` has listed the file"
+        if not self._unchanged.is_resolved:
+            self._changes.mark_complete(self._unchanged.resolve())
+        for first, rows in self._numbered_rows(path, content):
+            yield self._unchanged.filled(first, rows)
+
+    def _numbered_rows(self, path: str, content: Buffer) -> Iterator[tuple[int, pa.StructArray]]:
+        first = self._first_rows[path]
+        for rows in rows_of_file(content):
+            yield first, rows
+            first += len(rows)
+
     def compact(self, request: CompactFile) -> Iterator[pa.StructArray]:
         """Yields the rows of a file that its replacement must keep."""
         remaining = self._deleted.pop(request.path)
@@ -130,6 +164,7 @@ class DeletedRows:
             self._compacted = []
         else:
             self._deleted[path] = self._deleted.pop(source)
+            self._stored[path] = self._stored.pop(source)
 
     def finish(self, *, only_new: bool) -> list[WrittenFile]:
         """Deletes the superseded versions of the changed keys. Returns a delete file, unless it would be empty."""

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator, Set
+from dataclasses import replace
 from typing import Final
 
 import numpy as np
@@ -16,7 +17,7 @@ from pyarrow import compute
 
 from sprawl.features.tables.conversion import KeyChange, SourceChanges, TruncateEvent
 from sprawl.features.tables.converter.arrays import RowMask, as_mask
-from sprawl.features.tables.converter.key_columns import ColumnIdentities
+from sprawl.features.tables.converter.key_columns import ColumnIdentities, is_incomplete
 from sprawl.features.tables.table_columns import CAPTURED, SOURCE
 
 _NEVER: Final = np.iinfo(np.int64).max
@@ -41,6 +42,8 @@ class SourceChangeScan:
         self._has_scanned = False
         self._untruncated: list[NDArray[np.int64]] = []
         """The rows that precede a truncate event, and may belong to its table."""
+        self.incomplete = np.zeros(0, np.int64)
+        """The rows that have Debezium's placeholder instead of a value."""
         self._shapes: list[tuple[int, NDArray[np.int16]]] = []
         """The first row of each batch, and its rows' indexes into `ColumnIdentities.shapes`."""
         self._first_times: dict[int, int] = {}
@@ -58,6 +61,7 @@ class SourceChangeScan:
     def scan(self, first_row: int, kafka: pa.StructArray, keys: pa.Array, headers: pa.Array) -> RowMask:
         """Returns the rows that are truncated."""
         self._has_scanned = True
+        self.incomplete = np.append(self.incomplete, first_row + np.flatnonzero(is_incomplete(kafka)))
         if self._keys.conflicts or self._stored.key_changes:
             self._record_shapes(first_row, kafka, self._keys.shape_indexes(keys, headers))
         truncated = np.zeros(len(kafka), np.bool_)
@@ -75,6 +79,9 @@ class SourceChangeScan:
                     doubtful |= rows & _precedes(kafka, event)
         self._untruncated.append(first_row + np.flatnonzero(doubtful))
         return truncated
+
+    def mark_complete(self, rows: NDArray[np.int64]) -> None:
+        self.incomplete = np.setdiff1d(self.incomplete, rows)
 
     def _applies(self, event: TruncateEvent, source: str) -> bool:
         if event.source in (source, ""):
@@ -97,9 +104,10 @@ class SourceChangeScan:
     def result(self, is_current: RowMask) -> SourceChanges:
         truncations = sorted(self._truncations.values())
         if not self._has_scanned:
-            return SourceChanges(truncations, self._stored.key_changes, self._stored.untruncated_rows)
+            return replace(self._stored, truncations=truncations)
         untruncated = sum(int(np.count_nonzero(is_current[rows])) for rows in self._untruncated)
-        return SourceChanges(truncations, list(self._key_changes(is_current)), untruncated)
+        incomplete = int(np.count_nonzero(is_current[self.incomplete]))
+        return SourceChanges(truncations, list(self._key_changes(is_current)), untruncated, incomplete)
 
     def _key_changes(self, is_current: RowMask) -> Iterator[KeyChange]:
         """Yields the shapes that a later one has replaced, for as long as any file has them."""

@@ -13,16 +13,20 @@ from typing import Final
 from sprawl.features.tables.conversion import (
     AskConverter,
     BeginDeletes,
+    CollectUnchanged,
     CompactFile,
     DataFile,
     DeleteCounts,
     Files,
+    FillUnchanged,
+    FindUnchanged,
     FinishDeletes,
     FinishMerge,
     KeyScan,
     LoadDeletes,
     MoveDeletes,
     TakenRecords,
+    UnchangedFiles,
 )
 from sprawl.features.tables.iceberg.lake_table import LakeTable, RowDeletes, TableChange
 from sprawl.features.tables.iceberg.manifests import ManifestEntry
@@ -60,7 +64,24 @@ class TableUpserts:
                 await self._keys.scan(table, file, KeyScan.CHANGES)
             for file in files:
                 await self._keys.scan(table, file, KeyScan.VERSIONS)
+            addition = replace(addition, files=await self._with_unchanged_values(table, files, addition.files))
         return await self._finish(table, base, addition)
+
+    async def _with_unchanged_values(
+        self, table: LakeTable, files: Sequence[DataFile], added: Sequence[DataFile]
+    ) -> list[DataFile]:
+        """Returns the new files, after rewriting those whose rows inherit values from earlier rows."""
+        unchanged = await self._ask(FindUnchanged([file.path for file in added]), UnchangedFiles)
+        for file in files:
+            if file.path in unchanged.sources:
+                await self._ask(CollectUnchanged(file.path, await table.read(file)), TakenRecords)
+        return [await self._filled(table, file) if file.path in unchanged.targets else file for file in added]
+
+    async def _filled(self, table: LakeTable, file: DataFile) -> DataFile:
+        await self._ask(FillUnchanged(file.path, await table.read(file)), TakenRecords)
+        [filled] = await self._files.store(table, (await self._ask(FinishMerge(), Files)).rows)
+        await self._ask(MoveDeletes(file.path, filled.path), TakenRecords)
+        return filled
 
     async def renewal(self, table: LakeTable, base: TableVersion, change: TableChange) -> TableChange:
         """Moves the deletes to files that were rewritten with other column types."""
