@@ -40,15 +40,21 @@ class ProtobufCodec:
         self._sizes = ProtobufSizes(list(self.messages.values()))
         self._text = text
 
-    def parse(self, framed: Framed) -> Message:
-        """Returns the message as an object. Raises `SchemaError`."""
+    def parse(self, framed: Framed, *, may_be_ambiguous: bool = False) -> Message:
+        """Returns the message as an object. Raises `SchemaError`, also if its indexes and data fit two messages."""
         source = AvroInput(framed.data if framed.header is None else framed.header)
         indexes = _read_indexes(source)
         data = source.take(source.left) if framed.header is None else framed.data
         kind = self.messages.get(indexes)
         other = self._counted_by_protoc.get(indexes) if len(indexes) > 1 else None
-        if other not in (None, kind) and (kind is None or (not _fits(kind, data) and _fits(other, data))):
-            kind = other
+        if other is not None and other is not kind and (kind is None or _fits(other, data)):
+            if kind is None or not _fits(kind, data):
+                kind = other
+            elif not may_be_ambiguous:
+                raise SchemaError(
+                    f"it may be a {kind.full_name} or a {other.full_name}, because producers differ in whether its "
+                    "message indexes count maps: declare the maps after the nested messages"
+                )
         if kind is None:
             raise SchemaError(f"its Protobuf schema has no message at the message indexes {list(indexes)}")
         self._sizes.check(kind, data)
@@ -88,7 +94,7 @@ class ProtobufCodec:
 
         Parsing is not enough, because most bytes of another type would parse as unknown fields.
         """
-        message = self.parse(framed)
+        message = self.parse(framed, may_be_ambiguous=True)
         name: str = message.DESCRIPTOR.full_name
         if not message.IsInitialized():
             raise SchemaError(f"it is not a {name}: it lacks {', '.join(message.FindInitializationErrors())}")

@@ -78,7 +78,10 @@ def test_a_producer_that_cannot_register_finds_the_source_of_its_descriptor() ->
     registry = AskedRegistry()
     source = registry.register("events-value", SOURCE, "PROTOBUF")
     assert answer_to(registry, "/subjects/events-value", DESCRIPTOR) == source
-    assert [message_at(registry, source, position) for position in (0, 1)] == ["Paid", "Refunded"]
+    assert message_at(registry, source, 0) == "Paid"
+    with pytest.raises(SchemaError, match="may be a shop.Event.Refunded or a shop.Event.Paid"):
+        message_at(registry, source, 1)
+    assert ProtobufCodec(SOURCE, {}).check(Framed(source, b"\4\0\2\x08\x64")), "it is valid either way"
     assert message_at(registry, source, 3) == "Refunded", "only a producer that counts maps has this position"
     assert message_at(registry, source, 4, b"\x0a\1a") == "Noted"
     own = registry.register("events-value", DESCRIPTOR, "PROTOBUF")
