@@ -27,8 +27,9 @@ _LATE_TABLE_FACTOR: Final = 10
 )
 def table_late(feature: TablesFeature) -> Conditions:
     """New records of a topic are not reaching its [table](how-to/tables.md). Producers and consumers are not
-    affected, and the records are written later. The log of the broker that leads the topic's first partition shows
-    the reason. Usually the object store or the schema registry is not responding.
+    affected, and the records are written later. Retention and compaction wait for them, so the topic grows. The log
+    of the broker that leads the topic's first partition shows the reason.
+    Usually the object store or the schema registry is not responding.
 
     ```sh
     sprawl-admin group describe sprawl-table-orders  # the table's lag

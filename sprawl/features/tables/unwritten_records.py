@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import logging
 from asyncio.tasks import sleep
+from collections.abc import Callable
 from typing import Final
 from uuid import UUID
 
+from sprawl.base.config.topics import WAIT_FREE_PART
 from sprawl.base.wire.client import ClientError
 from sprawl.cluster.metadata.image import TopicImage
 from sprawl.features.tables.writer.node_requests import GROUP, NodeRequests, topics_with_tables
@@ -19,8 +21,16 @@ log = logging.getLogger("sprawl.lake.unwritten_records")
 _POLL_SECONDS: Final = 60.0
 
 
-async def follow_table_offsets(cluster: NodeRequests, unwritten: UnwrittenRecords) -> None:
+async def follow_table_offsets(
+    cluster: NodeRequests, unwritten: UnwrittenRecords, free_fraction: Callable[[], float]
+) -> None:
+    """Runs until the broker stops. `free_fraction` returns the free part of the disk, or raises `OSError`."""
     while True:
+        try:
+            unwritten.is_disk_low = free_fraction() < WAIT_FREE_PART
+        except OSError as problem:
+            log.warning("free disk space is unknown, so retention keeps waiting for tables: %s", problem)
+            unwritten.is_disk_low = False
         offsets: dict[tuple[UUID, int], int] = {}
         for topic, _ in topics_with_tables(cluster.image):
             try:

@@ -4,7 +4,7 @@ It compacts one log at a time, one run of segments at a time, and yields the eve
 
 A log is due when its dirty ratio reaches `min.cleanable.dirty.ratio`, or when a record has waited for
 `max.compaction.lag.ms` (KIP-354). Records are left alone in the active segment, from the last stable offset onward, and
-while they are younger than `min.compaction.lag.ms`. A topic's Iceberg table gets one day to read them.
+while they are younger than `min.compaction.lag.ms`. Compaction also waits for the topic's Iceberg table.
 
 A coordinator's log is compacted only below its load offset (`snapshots.py`). That also happens with
 `log.cleaner.enable=false`, because nothing else limits its size.
@@ -28,7 +28,7 @@ from sprawl.base.config.topics import TopicConfig
 from sprawl.base.runtime import Buffer, Runtime
 from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.storage.cleanup.compaction import BYTES_PER_KEY, Compactor, KeyMap, Rules
-from sprawl.storage.cleanup.log_retention import MAX_TABLE_WAIT_MS, tombstones_kept_from
+from sprawl.storage.cleanup.log_retention import tombstones_kept_from
 from sprawl.storage.cleanup.snapshots import SNAPSHOT_TOPICS, find_replay_range
 from sprawl.storage.cleanup.walking import IoThrottler, batches
 from sprawl.storage.files.large_batches import InThread, inspect_content
@@ -110,11 +110,7 @@ def is_uncleanable(config: TopicConfig, age_ms: int, end: int, table_end_offset:
 
     `table_end_offset` is the first offset that is not in the topic's Iceberg table, or None without a table.
     """
-    if (
-        table_end_offset is not None
-        and end > table_end_offset
-        and age_ms < min(MAX_TABLE_WAIT_MS, config.max_compaction_lag_ms)
-    ):
+    if table_end_offset is not None and end > table_end_offset and age_ms < config.max_compaction_lag_ms:
         return True
     return config.min_compaction_lag_ms > max(age_ms, 0)
 

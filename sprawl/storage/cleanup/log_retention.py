@@ -12,7 +12,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from dataclasses import dataclass
-from typing import Final, Protocol
+from typing import Protocol
 
 from sprawl.base.runtime import FileSystem
 from sprawl.storage.files.segment import Segment
@@ -34,7 +34,7 @@ class RetentionLimits:
     tiered_until: Callable[[Log], int]
     """Returns the end of the records that the cloud tier has too. Local retention deletes only these."""
     unwritten: Callable[[Log], int | None]
-    """Returns the first offset not yet in the topic's Iceberg table, if it has one. Retention waits a day for it."""
+    """Returns the first offset not yet in the topic's Iceberg table, if retention must wait for it."""
 
 
 class LogRetention:
@@ -247,9 +247,6 @@ class IdleSegments:
             del self._read_stats[deleted]
 
 
-MAX_TABLE_WAIT_MS: Final = 86_400_000
-
-
 class Extent(Protocol):
     """The properties of a segment that retention depends on."""
 
@@ -306,19 +303,17 @@ def expired(
     A segment is deleted if all its records are too old, if the log is large enough without it, or if DeleteRecords has
     moved the log start past it, but never before it is fully committed.
 
-    `table_end_offset` is the first offset that is not yet in the topic's Iceberg table. Those records are kept for one
-    extra day, under both the time and the size limit.
+    `table_end_offset` is the first offset that is not yet in the topic's Iceberg table. Those records are kept
+    under both the time and the size limit.
     """
     total = sum(segment.size for segment in segments) if retention_bytes >= 0 or wait is not None else 0
     count = 0
     for segment in segments:
-        age_ms = now_ms - segment.newest_ms
-        awaits_table = table_end_offset is not None and segment.next_offset > table_end_offset
-        too_old = retention_ms >= 0 and age_ms > retention_ms + awaits_table * MAX_TABLE_WAIT_MS
+        too_old = retention_ms >= 0 and now_ms - segment.newest_ms > retention_ms
         too_large = retention_bytes >= 0 and total - segment.size >= retention_bytes
-        too_large = too_large and not (awaits_table and age_ms <= MAX_TABLE_WAIT_MS)
         is_below_start = segment.next_offset <= log_start_offset
         is_awaited = wait is not None and segment.next_offset > wait.offset and total <= wait.max_bytes
+        is_awaited |= table_end_offset is not None and segment.next_offset > table_end_offset
 
         if segment.next_offset > high_watermark or not (is_below_start or ((too_old or too_large) and not is_awaited)):
             break

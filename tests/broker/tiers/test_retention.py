@@ -23,13 +23,13 @@ def test_segment_emptied_by_compaction_does_not_stop_retention() -> None:
     assert start_after_retention(chain, 0, CONFIG, 10_000, 0) == 20
 
 
-def test_retention_waits_a_day_for_the_table_of_a_topic() -> None:
-    chain, day = [entry(0, 1_000, 1_000), entry(10, 2_000, 2_000)], 86_400_000
-    assert start_after_retention(chain, 0, CONFIG, 10_000, 0, table_end_offset=15) == 10
-    assert start_after_retention(chain, 0, CONFIG, 3_001 + day, 0, table_end_offset=15) == 20
+def test_retention_waits_for_the_table_of_a_topic() -> None:
+    chain, year = [entry(0, 1_000, 1_000), entry(10, 2_000, 2_000)], 365 * 86_400_000
+    assert start_after_retention(chain, 0, CONFIG, year, 0, table_end_offset=15) == 10
+    assert start_after_retention(chain, 0, CONFIG, year, 0, table_end_offset=20) == 20
     small = replace(CONFIG, retention_ms=-1, retention_bytes=0)
-    assert start_after_retention(chain, 0, small, 10_000, 0, table_end_offset=15) == 10
-    assert start_after_retention(chain, 0, small, 2_001 + day, 0, table_end_offset=15) == 20
+    assert start_after_retention(chain, 0, small, year, 0, table_end_offset=15) == 10
+    assert start_after_retention(chain, 0, small, year, 0, table_end_offset=20) == 20
 
 
 def test_retention_waits_for_a_group_until_the_log_is_too_large() -> None:

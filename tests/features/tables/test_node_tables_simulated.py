@@ -292,3 +292,30 @@ def test_table_writer_reads_old_records_from_segment_files(damaged: bool, monkey
 
     run_cluster(scenario, 3, {"sprawl.table.url": "s3://lake/prod"}, open_store=opened, limit=200, strict=True)
     assert led == {False, True}, "also those of partitions that other nodes lead"
+
+
+@pytest.mark.long
+def test_retention_waits_for_a_stalled_table_until_the_disk_is_low(monkeypatch: pytest.MonkeyPatch) -> None:
+    free_fractions = [0.5]
+    monkeypatch.setattr(TablesFeature, "_free_fraction", lambda _: free_fractions[-1])
+
+    async def story(cluster: SimulatedCluster, store: ObjectStore, faults: StoreFaults) -> None:
+        links = ClientLinks(cluster.world.driver.runtime, list(map("n{}".format, cluster.members)))
+        faults.down = True
+        await create(links, partitions=1, replicas=3, min_isr=1, settings={**SETTINGS, "retention.ms": "1000"})
+        await produce(links, 0, b'{"n": 1}')
+
+        async def log_start() -> int:
+            member = cluster.members[int((await links.leaders(TOPIC))[0].removeprefix("n"))]
+            services = services_of(member)
+            log = services.records.partitions.find(TOPIC, 0).log
+            await member.machine.run(services.logs.retention.apply(log, services.runtime.clock.wall_ms() + 10**10))
+            return log.log_start_offset
+
+        await asyncio.sleep(5)
+        assert await log_start() == 0
+        free_fractions.append(0.05)
+        await asyncio.sleep(70)
+        assert await log_start() == 1
+
+    play(story, kept_ms=0)

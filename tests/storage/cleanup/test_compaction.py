@@ -305,9 +305,9 @@ async def test_records_within_min_compaction_lag_are_not_compacted(disk: Disk) -
 
 @pytest.mark.parametrize(
     ("age_ms", "settings", "waits"),
-    [(HOUR_MS, {}, True), (25 * HOUR_MS, {}, False), (HOUR_MS, {"max_compaction_lag_ms": str(HOUR_MS // 2)}, False)],
+    [(HOUR_MS, {}, True), (250 * HOUR_MS, {}, True), (HOUR_MS, {"max_compaction_lag_ms": str(HOUR_MS // 2)}, False)],
 )
-async def test_compaction_waits_up_to_a_day_for_the_table_writer(
+async def test_compaction_waits_for_the_table_writer(
     disk: Disk, age_ms: int, settings: dict[str, str], waits: bool
 ) -> None:
     async with small(disk, **settings) as log:
