@@ -27,6 +27,7 @@ from uuid import UUID
 
 from sprawl.base.config.topics import TopicConfig
 from sprawl.base.objects.errors import ForeignBucket, StoreError
+from sprawl.base.objects.marker import can_change_silently
 from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime import Runtime
 from sprawl.base.runtime.cooperative import cooperatively
@@ -203,7 +204,7 @@ class DisklessPartitions:
         """
         if self._fence.losses == losses:
             with suppress(ForeignBucket):
-                await self._fence.verify(key, cached=True)
+                await self._fence.verify(*([key] if can_change_silently(self._store) else []))
         return self._fence.losses == losses
 
     async def run(self) -> None:

@@ -34,6 +34,7 @@ class _StampsFile(msgspec.Struct, frozen=True):
     past: DirectoryPast = DirectoryPast()
     witnessed: dict[str, DirectoryStamp] = {}
     running_at: tuple[str, int] | None = None
+    published: dict[str, DirectoryStamp] = {}
 
     def pack(self) -> bytes:
         return checksummed(msgspec.json.encode(self))
@@ -78,6 +79,8 @@ class DirectoryStamps:
         self._stored = _read(runtime, self._path) or self._start_history(repairs)
         self.witnessed = dict(self._stored.witnessed)
         """The newest stamps of other nodes, by directory id."""
+        self.published = dict(self._stored.published)
+        """The newest stamps of this directory that the buckets have stored, by region."""
         self.running_at = self._stored.running_at
         """The broker's address, or None after a clean shutdown. It is the previous run's until the listeners open."""
         self.progress: Callable[[], object] = tuple
@@ -135,7 +138,9 @@ class DirectoryStamps:
         progress = self.progress()
         stamp = self.newest if self.newest is not None and progress == self._stamped_progress else self._next_stamp()
         stamps = (*(own for own in self.past.stamps if own.run < stamp.run), stamp)[-_MAX_RUNS:]
-        contents = _StampsFile(DirectoryPast(stamps, stamps[0].run), dict(self.witnessed), self.running_at)
+        contents = _StampsFile(
+            DirectoryPast(stamps, stamps[0].run), dict(self.witnessed), self.running_at, dict(self.published)
+        )
 
         if contents != self._stored:
             self._store_task = asyncio.create_task(self._store(contents, progress), name="store the directory's stamp")

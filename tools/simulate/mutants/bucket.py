@@ -104,7 +104,7 @@ MUTANTS: Final = (
         "bucket-gets-no-stamps",
         "revert_single_node",
         "sprawl.broker.tiers.bucket.fence:BucketFence._compare_stamp",
-        "stamps.newest not in (None, known)",
+        "stamp != known",
         "known is None",
     ),
     _bug(

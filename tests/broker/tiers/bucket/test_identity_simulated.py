@@ -12,10 +12,12 @@ from sprawl.admin.cluster_restore import RestoreRequest, restore
 from sprawl.admin.operations.errors import ClusterRefusedError
 from sprawl.base.config.definitions import ConfigError
 from sprawl.base.contract.buckets import BucketOrder, Region
+from sprawl.base.objects.deletion import delete_objects, without_history
 from sprawl.base.objects.marker import MARKER, read_marker
 from sprawl.base.security.access import NODE, Principal
 from sprawl.broker.diskless.objects import ROOT, number_in
 from sprawl.broker.tiers.backup.backup_reading import newest_backup_owner
+from sprawl.broker.tiers.bucket.fence import STAMPS
 from sprawl.broker.tiers.catalog.segments import LOG
 from sprawl.cluster.calls.node_calls import CallUser
 from sprawl.cluster.metadata.capabilities import Capability
@@ -54,6 +56,42 @@ async def drill(world, **options):
     store = await world.open_store("s3://shared/prefix", machine.runtime)
     request = RestoreRequest(DIRECTORY, 1, (), "", accept_loss=False, execute=True, **options)
     return await machine.run(restore(store, machine.runtime, request))
+
+
+@pytest.mark.parametrize("is_original_lost", [False, True])
+def test_outdated_copy_of_the_bucket_is_rejected_until_it_is_synchronized_or_accepted(is_original_lost):
+    async def story(world):
+        await world.start()
+        await write(world, 0, 80)
+        await asyncio.sleep(10)
+        original, copy = world.bucket, replace(deepcopy(world.bucket), name="copy")
+        await write(world, 0, 80)
+        await asyncio.sleep(20)
+        await restart_with(world, copy)
+        assert "is an outdated copy" in str(world.tiering(1).fence.problem)
+
+        if is_original_lost:
+            await delete_objects(world.store, [key for key in copy.names() if key.startswith(STAMPS)], without_history)
+        else:
+            copy.objects.update(original.objects)
+        await world.until(lambda: world.tiering(1).usable)
+
+    run_tiered_cluster(1, story, settings=SOON)
+
+
+def test_diskless_record_is_not_acknowledged_in_a_store_that_was_just_swapped():
+    async def story(world):
+        await world.start(configs=DISKLESS)
+        world.produce()
+        await world.acknowledged(20)
+        world.bucket.objects.clear()
+        await asyncio.sleep(0.1)  # for responses that are in flight
+        acknowledged = world.leader.high_watermark if world.leader else None
+        while world.leader:
+            assert world.leader.high_watermark == acknowledged
+            await asyncio.sleep(0.01)
+
+    run_tiered_cluster(1, story, settings={"diskless.storage.system.enable": "true"})
 
 
 def segments_in(bucket):
