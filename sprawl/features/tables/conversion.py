@@ -70,7 +70,7 @@ class SourceChanges:
     """The latest of each source table."""
     key_changes: Sequence[KeyChange] = ()
     untruncated_rows: int = 0
-    """Number of rows that precede a truncate event, and name either no source table or its apparent parent."""
+    """Number of rows that were kept, because their source table or their order relative to a truncate is unclear."""
     incomplete_rows: int = 0
     """Number of current rows that have Debezium's placeholder instead of a value."""
 
@@ -103,7 +103,7 @@ class SourceChanges:
                 )
         if self.untruncated_rows:
             yield (
-                "one of several source tables was truncated, and rows that may belong to it were kept "
+                "a source table was truncated, and rows were kept whose table or order is unclear "
                 f"({self.untruncated_rows:,})"
             )
         if self.incomplete_rows:

@@ -344,6 +344,15 @@ async def test_writer_of_a_quiet_topic_reports_a_changed_key_by_the_current_form
     assert writer.source_changes.doubtful_rows == doubtful
 
 
+async def test_row_of_another_partition_with_the_time_of_a_truncate_event_is_doubtful(tmp_path):
+    topic = UpsertTopic(tmp_path)
+    event = {"before": None, "source": {"schema": "public", "table": "t"}}
+    for number, time_ms in ((1, 4999), (2, 5000), (3, 5001)):
+        topic.send({"id": number}, {**event, "op": "c", "after": {"n": number}, "ts_ms": time_ms}, partition=1)
+    topic.send(None, {**event, "op": "t", "after": None, "ts_ms": 5000})
+    await topic.assert_rows([2, 3], doubtful=1)
+
+
 UNAVAILABLE = "__debezium_unavailable_value"
 
 

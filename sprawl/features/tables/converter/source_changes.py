@@ -41,7 +41,7 @@ class SourceChangeScan:
         self._truncations = {event.source: event for event in stored.truncations}
         self._has_scanned = False
         self._untruncated: list[NDArray[np.int64]] = []
-        """The rows that precede a truncate event, and may belong to its table."""
+        """The rows that a truncate event may have deleted in the source."""
         self.incomplete = np.zeros(0, np.int64)
         """The rows that have Debezium's placeholder instead of a value."""
         self._shapes: list[tuple[int, NDArray[np.int16]]] = []
@@ -75,6 +75,7 @@ class SourceChangeScan:
             for event in self._truncations.values():
                 if self._applies(event, source):
                     truncated |= rows & _precedes(kafka, event)
+                    doubtful |= rows & _is_concurrent(kafka, event)
                 elif not source or event.source.startswith(f"{source}_"):  # it may be the parent of a partition
                     doubtful |= rows & _precedes(kafka, event)
         self._untruncated.append(first_row + np.flatnonzero(doubtful))
@@ -146,6 +147,12 @@ def _precedes(kafka: pa.StructArray, truncation: TruncateEvent) -> RowMask:
             compute.less(_capture_times(kafka), truncation.captured_us),
         )
     )
+
+
+def _is_concurrent(kafka: pa.StructArray, truncation: TruncateEvent) -> RowMask:
+    """Marks the rows of other partitions with the event's time, which is likely if events have only `ts_ms`."""
+    is_elsewhere = as_mask(compute.not_equal(kafka.field("partition"), truncation.partition))
+    return is_elsewhere & as_mask(compute.equal(_capture_times(kafka), truncation.captured_us))
 
 
 def _capture_times(kafka: pa.StructArray) -> pa.Array:

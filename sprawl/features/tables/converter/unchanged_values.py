@@ -113,7 +113,7 @@ class UnchangedValues:
     def resolve(self) -> NDArray[np.int64]:
         """Returns the rows that have become complete."""
         if not len(self._targets):
-            return self._rows[:0]
+            return np.zeros(0, np.int64)
         indexes, parts = zip(*self._collected, strict=True)
         rows = pa.concat_arrays(parts).take(np.argsort(np.concatenate(indexes)))
         assert len(rows) == len(self._rows), "all rows were collected"
@@ -128,7 +128,7 @@ class UnchangedValues:
         kafka[INCOMPLETE] = pa.array(is_incomplete, mask=~is_incomplete)
         columns[KAFKA] = pa.StructArray.from_arrays(list(kafka.values()), fields=list(columns[KAFKA].type))
         self._filled = pa.StructArray.from_arrays(list(columns.values()), fields=list(rows.type))
-        return self._rows[self._targets][~is_incomplete]
+        return np.compress(~is_incomplete, self._rows[self._targets])
 
     def _sources(self, column: pa.Array) -> NDArray[np.int64]:
         """Returns the index of each target's value. An omitted value is never null, so a null is not its source."""
