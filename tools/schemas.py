@@ -20,7 +20,7 @@ import typer
 from rich.console import Console
 from rich.table import Table
 
-from sprawl_protocol.message import OWN_TAG, Field, FieldType, Struct, Versions
+from sprawl_protocol.message import OWN_TAGS, Field, FieldType, Struct, Versions
 from sprawl_protocol.messages import catalog
 
 _COMMENT: Final = re.compile(r'"(?:\\.|[^"\\])*"|//[^\n]*')
@@ -134,7 +134,7 @@ class _Fields:
             elif there != _NOTHING:
                 yield self._differ(path + their["name"], "field", "not declared", f"versions {text_of(there)}")
         for field in known.values():
-            if clip(field.versions, within) != _NOTHING and field.tag != OWN_TAG:
+            if clip(field.versions, within) != _NOTHING and field.tag not in OWN_TAGS:
                 yield self._differ(path + field.name, "field", f"versions {text_of(field.versions)}", "not known")
         declared_order = [field for field in cls.FIELDS if field in order]
         if [f for f in declared_order if not _tagged(f)] != [f for f in order if not _tagged(f)]:

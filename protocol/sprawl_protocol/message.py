@@ -37,6 +37,8 @@ if TYPE_CHECKING:
 LATEST: Final = 32767
 OWN_TAG: Final = 118
 """Tag of a field that only Sprawl's nodes send to each other. It is far above Kafka's tags, and Kafka skips it."""
+OWN_TAGS: Final = (OWN_TAG, OWN_TAG + 1)
+"""The tags of the first and second such field of a struct."""
 _STORED_VERSION: Final = Packing(">h")
 GENERATED_CODECS: Final[dict[tuple[type, str], Callable[..., Any]]] = {}
 """Faster functions by message and action, which `messages/catalog.py` registers in a compiled build."""

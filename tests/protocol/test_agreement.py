@@ -25,7 +25,7 @@ from kafka.protocol.schemas import StructField, load_json
 from kio.schema.index import schema_name_map
 from kio.serial import entity_reader, entity_writer
 
-from sprawl_protocol.message import OWN_TAG, Struct
+from sprawl_protocol.message import OWN_TAGS, Struct
 from tools.fuzz.arbitrary_messages import TOP_LEVEL, message, versions_of
 
 ROUNDS = 3
@@ -38,7 +38,7 @@ def values_of(made: Struct, version: int, absent_is_none: bool = False) -> list[
     """
     found = []
     for one in made.FIELDS:
-        if version in one.versions and one.tag != OWN_TAG:
+        if version in one.versions and one.tag not in OWN_TAGS:
             value = getattr(made, one.name)
             if absent_is_none and one.type.struct and version in one.tagged and value == one.make_default():
                 value = None

@@ -7,7 +7,7 @@ from random import Random
 from typing import Any
 from uuid import UUID
 
-from sprawl_protocol.message import OWN_TAG, FieldType, Struct
+from sprawl_protocol.message import OWN_TAGS, FieldType, Struct
 from sprawl_protocol.messages import catalog as messages
 
 BITS = {"int8": 8, "int16": 16, "uint16": 16, "int32": 32, "uint32": 32, "int64": 64}
@@ -41,7 +41,7 @@ def message(rng: Random, cls: type[Struct], version: int, *, modest: bool = Fals
     """
     values = {}
     for field in cls.FIELDS:
-        if version not in field.versions or (modest and field.tag == OWN_TAG) or rng.random() < 0.1:
+        if version not in field.versions or (modest and field.tag in OWN_TAGS) or rng.random() < 0.1:
             continue
         if version in field.nullable and rng.random() < 0.2:
             values[field.name] = None
