@@ -17,6 +17,7 @@ from tests.broker.tiers.backups import OFTEN, QUIET, lose_disk_and_restore
 from tests.broker.tiers.world import TIERED, TieredWorld, run_tiered_cluster, write
 from tests.scenarios.operating import Operator
 from tools.simulate.clients import TOPIC
+from tools.simulate.planting import Mutant, planted
 from tools.simulate.reading import read_log
 from tools.simulate.transactions import TransactionWriter
 from tools.simulate.workloads.sharers import Deliveries, Sharer
@@ -156,3 +157,17 @@ def test_share_group_keeps_its_position_in_two_restores() -> None:
         assert backlog and min(await work(world, backlog.issubset)) > position - 10, "only records in flight repeat"
 
     run_tiered_cluster(4, story, settings=BACKUPS)
+
+
+def test_planted_bugs_are_detected() -> None:
+    late = "sprawl.broker.tiers.restore.late_transactions"
+    bug = Mutant("a part with a marker stays", f"{late}:_half_marked_decision", "return last_ms", "return None")
+    with planted(bug), pytest.raises(AssertionError):
+        test_diskless_transaction_with_one_marker_is_aborted_in_both_topics(1)
+
+    groups = "sprawl.admin.operations.groups.restored_groups"
+    bug = Mutant(
+        "share groups lose their position", f"{groups}:restore_share_starts", "SharesBody(starts)", "SharesBody({})"
+    )
+    with planted(bug), pytest.raises(AssertionError):
+        test_share_group_keeps_its_position_in_two_restores()
