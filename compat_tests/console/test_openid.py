@@ -61,6 +61,8 @@ def test_openid_login_returns_to_the_requested_view(page: Browser, issuer: Issue
         "sprawl.openid.client.id": "console",
         "sprawl.openid.client.secret": "hush",
         "sprawl.openid.allowed": "User:ann",
+        "authorizer.class.name": "StandardAuthorizer",
+        "super.users": "User:admin;User:ann",
     }
     with SprawlServer(tmp_path, port=port, settings=settings) as broker:
         page.forget_logins()

@@ -281,11 +281,7 @@ def _admission(config: BrokerConfig, services: Services) -> ConsoleAdmission | N
     if rules is None:
         return None
     log.info("console single sign-on is enabled with %s", rules.issuer)
-    if config.has_authorizer:
-        return ConsoleAdmission(rules.allowed, config.super_principals, lambda: services.quorum.image.security.acls)
-    if not rules.allowed:
-        log.warning("no user of %s can log in: set sprawl.openid.allowed, for example to Group:operators", rules.issuer)
-    return ConsoleAdmission(rules.allowed, frozenset(), dict)
+    return ConsoleAdmission(rules.allowed, config.super_principals, lambda: services.quorum.image.security.acls)
 
 
 def _wants_otel(environment: Mapping[str, str]) -> bool:

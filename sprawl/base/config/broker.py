@@ -496,6 +496,12 @@ class BrokerConfig(
         _ = self.endpoints, self.logins, self.http_listeners, self.seeds, self.listener_limits, self.any_node_listeners
         if self.openid is not None and not PATH_PREFIX.test(self.redirect_prefix):
             raise self._error("sprawl.openid.redirect.url", f"only {PATH_PREFIX.words} may precede /v1/.")
+        if self.openid is not None and not self.has_authorizer:
+            raise self._error(
+                "sprawl.openid.issuer",
+                "single sign-on needs an authorizer, or everyone who logs in has full access. Set "
+                "authorizer.class.name=StandardAuthorizer and super.users on all brokers.",
+            )
 
     def _error(self, name: str, problem: str) -> ConfigError:
         return ConfigError(name, self.given.get(name), problem, self.sources.get(name, ""))

@@ -18,8 +18,7 @@ class ConsoleAdmission:
     ) -> None:
         """Creates the admission rules.
 
-        `allowed` is `sprawl.openid.allowed`. `acls` returns a new object after each change. A cluster without an
-        authorizer has neither super users nor ACLs.
+        `allowed` is `sprawl.openid.allowed`. `acls` returns a new object after each change.
         """
         self._allowed = allowed
         self._domains = tuple(rule.removeprefix("User:*").lower() for rule in allowed if rule.startswith("User:*@"))

@@ -22,6 +22,7 @@ from sprawl.cluster.metadata.security_image import SecurityImage
 from sprawl.server.api.admission import ConsoleAdmission
 from sprawl.server.api.http_logins import IDLE_MS, LIFETIME_MS, HttpLogins, HttpSession, HttpSessions
 
+SINGLE_SIGN_ON = {"sprawl.openid.issuer": "https://id.example.com", "authorizer.class.name": "StandardAuthorizer"}
 SECRET = b"of the cluster"
 MECHANISM = ScramMechanism.SCRAM_SHA_256
 
@@ -198,8 +199,8 @@ def test_sessions_end_when_they_are_old_idle_closed_or_forged() -> None:
             },
             True,
         ),
-        ({"sprawl.openid.issuer": "https://id.example.com"}, True),
-        ({"sprawl.openid.issuer": "https://id.example.com", "sprawl.insecure": "true"}, True),
+        (SINGLE_SIGN_ON, True),
+        ({**SINGLE_SIGN_ON, "sprawl.insecure": "true"}, True),
         ({"sprawl.http.listener": "0.0.0.0:9644", "sprawl.http.trusted.proxies": "10.0.0.0/8"}, True),
     ],
 )
@@ -274,5 +275,5 @@ async def test_programs_have_a_way_in_where_only_a_provider_asks_for_logins() ->
     )
     assert await logins.identify(asked("bea", "pencil")) == Principal("User", "bea")
     assert await logins.identify(asked(), required=False) == ANONYMOUS, "the registry's own address"
-    assert not BrokerConfig.of({"sprawl.openid.issuer": "https://id.example.com"}).registry_needs_login
+    assert not BrokerConfig.of(SINGLE_SIGN_ON).registry_needs_login
     runtime.close()

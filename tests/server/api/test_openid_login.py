@@ -44,6 +44,7 @@ async def served(
             "sprawl.openid.client.id": "console",
             "sprawl.openid.client.secret": "hush",
             "sprawl.openid.allowed": allowed,
+            "authorizer.class.name": "StandardAuthorizer",
             "sasl.oauthbearer.sub.claim.name": claim,
         }
         rules = BrokerConfig.of(given).openid
@@ -141,7 +142,12 @@ async def test_a_login_ends_in_the_browser_that_began_it() -> None:
 )
 def test_wrong_settings_are_named(given: dict[str, str]) -> None:
     with pytest.raises(ConfigError):
-        BrokerConfig.of(given)
+        BrokerConfig.of({"authorizer.class.name": "StandardAuthorizer", **given})
+
+
+def test_single_sign_on_needs_an_authorizer() -> None:
+    with pytest.raises(ConfigError, match=r"authorizer\.class\.name"):
+        BrokerConfig.of({"sprawl.openid.issuer": "https://id.example.com", "sprawl.openid.allowed": "User:*"})
 
 
 async def logged_in(issuer: Issuer, login: OpenIdLogin) -> HttpRequest | str:

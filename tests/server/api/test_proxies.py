@@ -53,7 +53,7 @@ def test_the_redirect_url_tells_scheme_and_prefix_if_nothing_else_does() -> None
     assert not proxy_ends_tls(as_sent("127.0.0.1", {"host": "127.0.0.1:9644"}).headers)
     assert not proxy_ends_tls(as_sent("192.0.2.7", {"host": "kafka.example.com"}).headers)
     settings = {"sprawl.openid.issuer": "https://id.example.com", "sprawl.openid.redirect.url": PROXIES.public_url}
-    assert BrokerConfig.of(settings).http_path_prefix == "/kafka"
+    assert BrokerConfig.of({"authorizer.class.name": "StandardAuthorizer", **settings}).http_path_prefix == "/kafka"
 
 
 def test_paths_work_with_and_without_the_prefix() -> None:
