@@ -88,6 +88,10 @@ class TlsStores:
         trust(context, self.trusted)
         return context
 
+    def refusal_by_clients(self, now: datetime) -> str:
+        """Returns the reason why every client would reject this certificate, or an empty string."""
+        return _invalid(self.chain, now) or _not_for_servers(self.key_store.chain) or broken_link(self.chain)
+
     def refusal_by_peer(self) -> str:
         """Returns the reason why a broker with the same stores would reject this one as a client, or an
         empty string."""
@@ -128,11 +132,18 @@ class ListenerTls:
         locations = [path for key in _LOCATIONS for path in (config.value_of(key) or "").split(",") if path]
         self._directories = frozenset(map(self._directory_of, locations))
         self._stores = self.read()
-        if reason := _not_for_servers(self._stores.key_store.chain):
-            log.warning("listener %s: clients will reject its certificate: %s", name, reason)
         self._client: ssl.SSLContext | None = None
         self.context = _ListenerContext(ssl.PROTOCOL_TLS_SERVER)
         self.context.present = self._context_of(self._stores)
+
+    def check_at_start(self, now: datetime) -> None:
+        """Rejects a certificate that no client accepts, so that a rolling restart stops at the first broker.
+
+        Raises `ConfigError`.
+        """
+        if problem := self._stores.refusal_by_clients(now):
+            raise self._error("ssl.keystore.location", f"{problem}. Replace the certificate.")
+        log.info("listener %s: certificate valid until %s", self.name, end_of(self.first_to_expire(now)).date())
 
     @property
     def client_context(self) -> ssl.SSLContext:
@@ -223,8 +234,8 @@ class ListenerTls:
         """Rejects stores that would break clients that work with the current ones. Raises `ConfigError`."""
         present, new = self._stores.key_store.chain, stores.key_store.chain
         lacks_issuer = len(new) == 1 and not any(root.subject == root.issuer for root in stores.chain[1:])
-        problem = _invalid(stores.chain, now) or _not_for_servers(new) or broken_link(stores.chain)
-        if _invalid(self._stores.chain, now) or _not_for_servers(present) or broken_link(self._stores.chain):
+        problem = stores.refusal_by_clients(now)
+        if self._stores.refusal_by_clients(now):
             problem = ""  # nothing gets worse
         elif not problem and self._nodes_log_in_with(present[0]) and not self._nodes_log_in_with(new[0]):
             problem = (

@@ -52,6 +52,7 @@ class Certificates:
                 log.warning("listener %s: a TLS handshake failed%s: %s", name, again, reason)
 
         tls = ListenerTls(name, self._config.for_listener(name), client_auth, self._runtime.files, failed)
+        tls.check_at_start(self._now())
         self._listeners.append(tls)
         return tls
 

@@ -306,3 +306,19 @@ async def test_chain_with_a_mismatched_issuer_key_is_rejected(directory: Path) -
     node, signed = Node(directory), Authority("Issuing CA", CA).sign("broker", "localhost", "127.0.0.1")
     node.file.write_text(signed.key_pem() + signed.certificate_pem + ISSUING.pem)
     assert "signed with a different key" in await node.refusal()
+
+
+@pytest.mark.parametrize(
+    ("limits", "words"),
+    [
+        ({"days": -0.5}, "expired"),
+        ({"age": -1}, "is not valid before"),
+        ({"usage": x509.ExtendedKeyUsage([x509.ExtendedKeyUsageOID.CLIENT_AUTH])}, "not for servers"),
+    ],
+)
+def test_a_broker_does_not_start_with_a_certificate_that_clients_reject(
+    directory: Path, limits: dict, words: str
+) -> None:
+    file = CA.sign("broker", "localhost", **limits).pem(directory / "invalid.pem")
+    with pytest.raises(ConfigError, match=words):
+        Node(directory, ssl_keystore_location=str(file))
