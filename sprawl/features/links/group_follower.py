@@ -79,7 +79,8 @@ _HAS_MEMBERS: Final = (
 )
 _BACKOFF_SECONDS: Final = 0.05
 _MAX_JOIN_WAIT_SECONDS: Final = 60.0
-"""Time without a complete poll after which new groups may start here anyway, because the source may be lost."""
+"""Time for which a new group waits for mirrors, which may never arrive. It waits for an unreachable source until the
+link fails over."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -242,14 +243,18 @@ class GroupFollower:
         """
         if isinstance(problem, ApiError) and not problem.code.retriable:
             return False
-        now = self._services.clock.monotonic()
-        since = min(self._waiting.get(name, now), self._polled_at)
-        if now - since > _MAX_JOIN_WAIT_SECONDS or not self._source.settings.follows_group(name):
+        if not self._source.settings.follows_group(name):
             return False
         image = self._services.image()
         topics = [*mirrors_of(image, self._link), *promoted_topics(image, self._link)]
         if topics and not any(self._is_linked_topic(image, topic) for topic in topics):
             return False  # all have stopped or failed over
+
+        now = self._services.clock.monotonic()
+        known = self._groups.get(name)
+        lacks_only_mirrors = not topics or (known is not None and bool(known.latest or known.awaited_topics))
+        if lacks_only_mirrors and now - min(self._waiting.get(name, now), self._polled_at) > _MAX_JOIN_WAIT_SECONDS:
+            return False
         listing = self._services.coordinator.listing_of(name)
         here = _FollowedGroup(SourceGroup(name, -1, "" if listing is None else listing.group_type))
         if self._group_here(here, {}).had_members or await self._positions_here(here):

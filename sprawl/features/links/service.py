@@ -46,7 +46,7 @@ from sprawl.features.links.homes.returning_leader import ReturningLeader
 from sprawl.features.links.producer_ids import low_ids
 from sprawl.features.links.secrets import LinkSecrets
 from sprawl.features.links.source import SourceCluster
-from sprawl.features.links.survey import Survey, wait_for_disk_space
+from sprawl.features.links.survey import Survey, wait_until_copyable
 from sprawl.features.links.verify.topics import way_back_findings
 from sprawl.features.links.watcher import LinkWatcher
 from sprawl.features.links.writes.back_writer import BackWriter, WrittenPartition
@@ -100,7 +100,7 @@ class _RunningLink:
         watcher = self.watcher = LinkWatcher(self._name, self.source, controller, image, clock)
 
         async def run() -> None:
-            await wait_for_disk_space(self._name, self.source, image, poll, partial(setattr, watcher, "problem"))
+            await wait_until_copyable(self._name, self.source, image, poll, partial(setattr, watcher, "problem"))
             await watcher.run()
 
         self._watching = [restarting(run, f"topics of link {self._name}")]
@@ -286,6 +286,9 @@ class LinkService:
                 failure = None if task in late else task.exception()
                 if (task in late or failure is not None) and await link.groups.must_wait(group, failure):
                     waits = f"group {group} is waiting for its offsets from the source of a link: {why}"
+                    log.warning(
+                        "%s. If the source is lost, run `link failover`, or `link delete` after a promotion", waits
+                    )
                     raise ApiError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, waits)
             log.warning("group %s starts here with the most recently copied offsets, if any: %s", group, why)
 

@@ -12,7 +12,9 @@ from dataclasses import replace
 from typing import Final
 
 from sprawl.base.client.topic_client import EARLIEST, LATEST, BrokerRequests, Leader, fetch_of, offsets_of
+from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.config.delays import DELIVER_TO
+from sprawl.base.config.listeners import is_loopback
 from sprawl.base.contract.diagnosis import some_names
 from sprawl.base.contract.links import LinkPlan, PlannedMirror
 from sprawl.base.runtime.cooperative import cooperatively
@@ -23,6 +25,7 @@ from sprawl.cluster.controller.topic_changes import DecisionContext
 from sprawl.cluster.controller.wanted_replicas import default_replicas
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.cluster.metadata.link_settings import FORWARD, LinkSettings
+from sprawl.features.links.acl_follower import ALL_ACLS
 from sprawl.features.links.changes import mirrors_of, promoted_topics, why_not_followed
 from sprawl.features.links.fetcher import whole_batches
 from sprawl.features.links.source import OPTIONAL, SourceCluster, settings_requests
@@ -31,6 +34,8 @@ from sprawl.features.links.watcher import check_source, source_topic, topics_to_
 from sprawl_protocol.batches import headers
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import (
+    DescribeAclsRequest,
+    DescribeAclsResponse,
     DescribeLogDirsRequest,
     DescribeLogDirsResponse,
     MetadataRequest,
@@ -53,6 +58,11 @@ _TOPIC_IDS_VERSION: Final = 10
 _WITHOUT_IDS: Final = (
     "the source has no topic IDs, which a link needs to detect a re-created topic: upgrade the source to Apache "
     "Kafka 2.8 or newer with inter.broker.protocol.version 2.8 or higher, or use MirrorMaker"
+)
+_WITHOUT_AUTHORIZER: Final = (
+    "the source enforces ACLs, but this cluster has no authorizer and accepts other hosts, so every client could read "
+    "the mirrors: set authorizer.class.name=StandardAuthorizer and super.users on all brokers, and copy the ACLs with "
+    "--set 'acls.include=User:.*'"
 )
 
 Survey = Callable[[str, SourceCluster], Awaitable[LinkPlan]]
@@ -92,8 +102,22 @@ async def survey(context: DecisionContext, nodes: BrokerRequests, link: str, sou
         source_id=answer.cluster_id,
         topics=topics,
         summary=summary(len(followed), needed, settings) + _tiered_size_note(estimates),
-        problem=why_no_room(needed, room, settings) if has_ids else _WITHOUT_IDS,
+        problem=(await why_exposed(context.broker, source) or why_no_room(needed, room, settings))
+        if has_ids
+        else _WITHOUT_IDS,
     )
+
+
+async def why_exposed(broker: BrokerConfig, source: SourceCluster) -> str:
+    """Returns an obstacle if other hosts could read here what the source's ACLs protect. Raises `ClientError`."""
+    hosts = [endpoint.host for endpoint in broker.endpoints] + [http.host for http in broker.http_listeners]
+    if broker.has_authorizer or all(map(is_loopback, hosts)) or await source.version_of(DescribeAclsRequest) < 0:
+        return ""
+    return _WITHOUT_AUTHORIZER if await source.read(ALL_ACLS, _enforces_acls, channel=OPTIONAL) else ""
+
+
+def _enforces_acls(answer: DescribeAclsResponse) -> bool:
+    return bool(answer.resources) or answer.error_code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED
 
 
 async def all_topics(source: SourceCluster) -> MetadataResponse:
@@ -198,10 +222,10 @@ def why_no_room(needed: int | None, room: int | None, settings: LinkSettings) ->
     )
 
 
-async def wait_for_disk_space(
+async def wait_until_copyable(
     link: str, source: SourceCluster, image: Callable[[], MetadataImage], poll: Survey, tell: Callable[[str], None]
 ) -> None:
-    """Waits until the disks have room for a link's first mirrors, and logs its plan. `tell` receives the obstacle."""
+    """Waits until nothing prevents a link's first mirrors, and logs its plan. `tell` receives the obstacle."""
     known = ""
     while not mirrors_of(image(), link) and not promoted_topics(image(), link):
         try:

@@ -182,21 +182,26 @@ def test_a_group_changes_sides_in_both_directions_after_a_promotion() -> None:
     run_linked_pair(story)
 
 
-@pytest.mark.parametrize(("outage", "offset"), [(20, 4), (200, None)])
-def test_a_new_group_waits_for_its_positions_but_not_for_a_lost_source(outage: int, offset: int | None) -> None:
+@pytest.mark.parametrize("is_lost", [False, True])
+def test_a_new_group_waits_for_its_positions_until_the_link_fails_over(is_lost: bool) -> None:
     async def story(pair: Pair) -> None:
         await pair.write(pair.at_source, 10)
         await pair.follow()
         await pair.until((0, 10))
         world = pair.copy.world
         world.links.split(["n1"], ["m1"])
-        world.at(world.now + outage, world.links.heal)
         await MovingGroup(pair.at_source).commit(4)
+
         group = MovingGroup(pair.at_copy)
-        began = world.now
-        await group.beat(0)
-        assert await group.offset() == offset
-        assert world.now - began < 65
+        joining = asyncio.create_task(group.beat(0))
+        await asyncio.sleep(200)
+        assert not joining.done(), "the group has started without its offsets"
+        if is_lost:
+            await pair.ask("failover", topics=[TOPIC], plan=False)
+        else:
+            world.links.heal()
+        await joining
+        assert await group.offset() == (None if is_lost else 4)
 
     run_linked_pair(story)
 

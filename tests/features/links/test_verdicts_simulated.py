@@ -442,10 +442,26 @@ def test_limits_of_brokers_matter_if_clients_can_meet_them() -> None:
 @pytest.mark.parametrize("copied", ["User:.*", ""])
 def test_acls_need_an_authorizer_here(copied: str) -> None:
     async def story(pair: Pair) -> None:
-        await deny(pair, ResourceType.TOPIC, TOPIC, Operation.DELETE)
         await followed(pair, **({"acls.include": copied} if copied else {}))
+        await deny(pair, ResourceType.TOPIC, TOPIC, Operation.DELETE)
+        await asyncio.sleep(15)  # the link copies the ACLs
         (finding,) = await mattering(pair)
         assert "this cluster has no authorizer" in finding
+
+    run_linked_pair(story, at_source=WITH_ACLS)
+
+
+@pytest.mark.parametrize("hides_acls", [False, True])
+def test_a_source_with_acls_is_not_mirrored_to_an_open_cluster(hides_acls: bool) -> None:
+    async def story(pair: Pair) -> None:
+        if hides_acls:
+            await deny(pair, ResourceType.CLUSTER, "kafka-cluster", Operation.ALL)
+        else:
+            await deny(pair, ResourceType.TOPIC, TOPIC, Operation.DELETE)
+        await pair.follow()
+        await asyncio.sleep(30)
+        assert TOPIC not in services_of(pair).image().topics
+        assert "authorizer.class.name" in (await pair.ask("describe"))["problem"]
 
     run_linked_pair(story, at_source=WITH_ACLS)
 

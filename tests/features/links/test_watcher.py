@@ -125,7 +125,8 @@ async def test_the_plan_of_a_link_leaves_out_delay_topics(
     broker, source = Broker(), SourceCluster("old", LinkSettings.of(SETTINGS), RealRuntime())
     broker.target = target
     monkeypatch.setattr(source, "_client", AsyncMock(return_value=broker))
-    context: Any = SimpleNamespace(image=Cluster().image, broker=SimpleNamespace(log_diskless_enable=True))
+    config = SimpleNamespace(log_diskless_enable=True, has_authorizer=True, endpoints=(), http_listeners=())
+    context: Any = SimpleNamespace(image=Cluster().image, broker=config)
     plan = await survey(context, AsyncMock(), "old", source)
     assert plan.summary.startswith(followed)
     assert ("delivers them to invoices" in plan.topics[0].problem) == bool(target)
