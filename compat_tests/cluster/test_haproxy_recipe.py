@@ -1,4 +1,6 @@
-"""The shipped HAProxy file, with the settings of docs/how-to/load-balancer.md. Only addresses and ports differ."""
+"""The shipped HAProxy file, with the settings of docs/how-to/load-balancer.md. Addresses and ports differ, and
+only `test_the_recipe_is_secure_as_written` keeps its authentication.
+"""
 
 from __future__ import annotations
 
@@ -12,6 +14,7 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Producer
 
+from sprawl.base.config.broker import BrokerConfig
 from sprawl_protocol.asking import frame_request
 from sprawl_protocol.messages import ApiVersionsRequest
 from tools.fuzz.targets.proxy_headers import proxy_header
@@ -26,15 +29,18 @@ pytestmark = pytest.mark.needs("haproxy")
 
 
 class Recipe(RealCluster):
-    def __init__(self, directory: Path, *changes: str, nodes: int = 1, encrypts: bool = False) -> None:
+    def __init__(
+        self, directory: Path, *changes: str, nodes: int = 1, encrypts: bool = False, is_secure: bool = False
+    ) -> None:
         super().__init__(directory, dict(change.split("=") for change in changes), nodes=0)
         self.port = leased_ports(10)
         self.authority = Authority() if encrypts else None
         self._count = nodes
+        self._is_secure = is_secure
 
     def start(self) -> None:
         for number in range(1, self._count + 1):
-            self.join(str(number)).wait_ready()
+            self.join(str(number)).until_said("ready in")
 
     def port_of(self, node: int, documented: int) -> int:
         return self.port + node + 3 * (9092, 9192, 9644).index(documented)
@@ -44,6 +50,8 @@ class Recipe(RealCluster):
         text = text.replace("kafka.example.com:9192", f"{HOST}:{self.port}").replace("10.0.0.9", BALANCER)
         for port in (9092, 9192, 9644):
             text = text.replace(f"10.0.0.1:{port}", f"{HOST}:{self.port_of(node, port)}")
+        if not self._is_secure:
+            text = text.replace("SASL_SSL", "PLAINTEXT").replace("https://", "")
         if self.authority is not None:
             text = text.replace("OUTSIDE:PLAINTEXT", "OUTSIDE:SSL")
             text += f"ssl.keystore.location={self.authority.sign('node', HOST).pem(self.directory / f'{node}.pem')}"
@@ -60,8 +68,14 @@ class Recipe(RealCluster):
         for node in (1, 2, 3):
             address = f"{HOST}:{self.port_of(node, 9192)} port {self.port_of(node, 9644)} source {BALANCER}"
             text = text.replace(f"10.0.0.{node}:9192 port 9644", address)
+        if not self._is_secure:
+            text = text.replace("check check-ssl verify none", "check")
         (self.directory / "haproxy.cfg").write_text(text.replace("send-proxy-v2", header))
-        with subprocess.Popen(["haproxy", "-db", "-f", "haproxy.cfg"], cwd=self.directory) as haproxy:
+        command = ["haproxy", "-db", "-f", "haproxy.cfg"]
+        with (
+            (self.directory / "haproxy.out").open("w") as output,
+            subprocess.Popen(command, cwd=self.directory, stderr=output) as haproxy,
+        ):
             try:
                 until("an answer through HAProxy", lambda: self.answers(self.port, HOST), 60)
                 yield
@@ -122,3 +136,12 @@ def test_doctor_reports_ip_based_rules_that_need_the_proxy_header(tmp_path: Path
         recipe.admin("acl", "create", "User:app", "read", "--topic=orders", "--deny", "--host=192.0.2.1")
         [cause] = recipe.blind_rules()
         assert all(words in cause for words in ("OUTSIDE", "max.connections.per.ip.overrides", "from 192.0.2.1"))
+
+
+def test_the_recipe_is_secure_as_written(tmp_path: Path) -> None:
+    logins = "sasl.enabled.mechanisms=SCRAM-SHA-512"
+    with Recipe(tmp_path, logins, encrypts=True, is_secure=True) as recipe, recipe.haproxy("send-proxy-v2"):
+        assert not BrokerConfig.of(recipe.node(1).settings).sprawl_insecure
+        until("HAProxy has checked all servers", lambda: (tmp_path / "haproxy.out").read_text().count("is DOWN") >= 2)
+        assert "kafka-1 is DOWN" not in (tmp_path / "haproxy.out").read_text()
+        assert recipe.answers(recipe.port, HOST)

@@ -96,7 +96,7 @@ def cluster_doctor(
 
     Example: `sprawl-admin cluster doctor --max-lag 1000`
 
-    Wait until a host can be restarted safely: `sprawl-admin cluster doctor --machine kafka-2 --wait`
+    Check a host, without the lock of `sprawl prepare-stop`: `sprawl-admin cluster doctor --machine kafka-2`
     """
     seconds = wait_seconds if wait else 0.0
     if machine and rack:
