@@ -36,6 +36,7 @@ class LogSurvey:
     """The replica's present and former segments."""
     collected_segments: Sequence[ScannedSegment]
     pieces: Sequence[RunPiece]
+    """Only records that are known to belong to this log. Others may never have been committed, and count as lost."""
     offsets: range
     """The offsets that the local log must cover. Its first piece may start earlier."""
     is_end_known: bool
@@ -53,7 +54,7 @@ class LogSurvey:
     @property
     def is_complete(self) -> bool:
         """True if the log can be rebuilt without an operator's decision."""
-        return not self.missing and all(piece.is_proven for piece in self.pieces)
+        return not self.missing
 
     @property
     def loss(self) -> ReplicaLoss:
@@ -145,7 +146,7 @@ class LogSurveyor:
             newest_epoch=newest_epoch,
             own_segments=[segment for name in ("", *former) for segment in scanned[name]],
             collected_segments=[segment for name in collected for segment in scanned[name]],
-            pieces=pieces,
+            pieces=[piece for piece in pieces if piece.is_proven],
             offsets=range(start, end),
             is_end_known=stop != INT64_MAX,
             is_compacted=is_compacted,

@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from sprawl.base.config.topics import ACCEPTED_LOSS, accepted_loss_text
 from sprawl.storage.files.log_bounds import BOUNDS_DIRECTORY
 from sprawl.storage.manager import INDEX_DIRECTORY
 from sprawl_protocol.errors import ErrorCode
@@ -19,6 +20,7 @@ from tests.scenarios.damage_scene import FOLDER, play, until
 from tests.scenarios.healing_events import events
 from tests.scenarios.operating import Operator
 from tests.simulated_cluster import run_cluster
+from tools.simulate.clients import TOPIC
 from tools.simulate.cluster import DIRECTORY
 
 pytestmark = pytest.mark.long
@@ -134,7 +136,9 @@ def test_follower_keeps_its_records_until_an_operator_chooses_the_leaders_histor
         assert scene.partition(2).log.log_end_offset == committed
         assert (await scene.operator.partition()).isr_nodes == [1]
 
-        await scene.set(*alert.command.split()[-1].split("="))
+        assert alert.command == f"sprawl-admin topic accept-loss {TOPIC}"
+        leader = scene.partition(1)
+        await scene.set(ACCEPTED_LOSS, accepted_loss_text(leader.topic_id, [leader.leader_epoch]))
         await scene.until_healthy()
         assert any(name.startswith("cut.") for name in scene.disk(2).names.entries(DIRECTORY))
 

@@ -266,7 +266,8 @@ async def test_wal_entries_below_the_checkpoint_still_repair_a_damaged_segment(d
         crashed = disk.crashed()
     crashed.flip(crashed.segments[0], -1)
 
-    assert (await accept_loss(crashed)).lost == []
+    indexed = CopyListing(epochs=((0, 0),), end=6)
+    assert (await accept_loss(crashed, CopySources(own=indexed))).lost == []
     await check_intact(crashed, range(6))
 
 
@@ -300,7 +301,7 @@ async def test_compacted_replica_that_is_replaced_by_a_more_complete_one_is_set_
     disk.flip(disk.segments[1], len(transactional(6, *"rcra")) - 1)
     disk.forget_index()
 
-    listing = CopyListing(was_compacted=True)
+    listing = CopyListing(epochs=((0, 0),), high_watermark=12, end=12, was_compacted=True)
     other = disk.path / "orders-0" / broker_copy(2, listing)
     other.mkdir(parents=True)
     (other / file_name(0)).write_bytes(transactional(0, *"--------" + "-arc"))
@@ -309,6 +310,21 @@ async def test_compacted_replica_that_is_replaced_by_a_more_complete_one_is_set_
     assert loss.lost == []
     assert b"".join(path.read_bytes() for path in disk.segments) == transactional(0, *"---------arc")
     assert importable(disk) == [[], [2, 4, 6]], "the aborted record 8 must not get the outcome of a later marker"
+
+
+async def test_records_of_another_replica_count_as_lost_unless_they_were_committed(disk):
+    async with disk.log() as log:
+        await fill(log, 4)
+    content = disk.segments[0].read_bytes()
+    disk.segments[0].unlink()
+    disk.forget_index()
+
+    listing = CopyListing(epochs=((0, 0),), high_watermark=0, end=4)
+    other = disk.path / "orders-0" / broker_copy(2, listing)
+    other.mkdir(parents=True)
+    (other / file_name(0)).write_bytes(content)
+    assert (await accept_loss(disk, CopySources(replicas={2: [listing]}))).lost == [range(4)]
+    await check_intact(disk, [])
 
 
 async def test_repair_of_a_deleted_topic_writes_nothing_to_the_directory_of_its_successor(disk):
@@ -378,9 +394,7 @@ PLANTED_BUGS = [
         test_overlapping_segment_stays_while_the_log_needs_its_records,
     ),
     (
-        Mutant(
-            "a start deletes what it removes", f"{LOG}.missing_segments:discard_segment", "strays is not None", "False"
-        ),
+        Mutant("a start deletes what it removes", f"{LOG}.missing_segments:discard_segment", "strays is None", "True"),
         test_batches_after_a_write_that_a_power_failure_has_torn_are_set_aside,
     ),
     (

@@ -76,6 +76,27 @@ async def test_only_the_damaged_batch_is_lost(disk, batch, position):
     await check_sound_without(disk, lost)
 
 
+@pytest.mark.parametrize("position", [8, 11, 16, 30], ids="huge-length length magic timestamp".split())
+@pytest.mark.parametrize("inner", [range(3, 4), range(3, 6), range(6)], ids=str)
+@pytest.mark.parametrize("damaged", [3, 5])
+async def test_batches_inside_a_damaged_value_never_become_records(disk, damaged, inner, position):
+    value = b"".join(
+        build_batch([Record(offset, 1, None, b"foreign")], base_offset=offset, leader_epoch=3) for offset in inner
+    )
+    async with disk.log() as log:
+        for _ in range(6):
+            batch = memoryview(build_batch([Record(0, 1000, None, value)]))
+            log.append(batch, headers(batch), 3, 1000)
+            await written(log)
+        size = log.size_bytes // 6
+    disk.flip(disk.segments[0], damaged * size + position)
+    await find_damage(disk)
+
+    assert [loss.lost for loss in await salvage(disk)] == [[range(damaged, damaged + 1)]]
+    async with disk.log() as log:
+        assert await offsets(log) == [offset for offset in range(6) if offset != damaged]
+
+
 @pytest.mark.parametrize("has_crashed", [False, True])
 @pytest.mark.parametrize(("segment", "lost"), [(1, range(8, 16)), (2, range(16, 24))])
 async def test_offsets_of_a_missing_segment_are_not_used_again(disk, segment, lost, has_crashed):

@@ -2,6 +2,9 @@
 
 It needs neither an open log nor an index, and its memory does not grow with the file. The checksum of a batch does not
 cover its offset, so a batch also has to agree with its neighbors. The functions raise `OSError`.
+
+A record's value may itself contain batches, so a search after damage proves nothing. Adjacent batches count only if the
+length fields lead to one of them from the file's start, or if they end with the file, as those in a value cannot.
 """
 
 from __future__ import annotations
@@ -12,6 +15,7 @@ from asyncio.tasks import sleep
 from collections.abc import AsyncIterator, Iterable
 from contextlib import closing
 from dataclasses import dataclass, field
+from operator import attrgetter
 from typing import Final
 
 from sprawl.base.runtime import Buffer, File, FileSystem
@@ -65,6 +69,12 @@ class ScannedSegment:
     size: int
     runs: list[IntactRun] = field(default_factory=list)
     is_readable: bool = True
+    unproven_runs: list[IntactRun] = field(default_factory=list)
+    """Batches that only a search has found. They may be set aside for an operator, but never become part of a log."""
+
+    @property
+    def all_runs(self) -> list[IntactRun]:
+        return sorted([*self.runs, *self.unproven_runs], key=attrgetter("position"))
 
     @property
     def directory(self) -> str:
@@ -152,20 +162,64 @@ async def read_with_zeros(file: File, position: int, size: int) -> tuple[bytes |
     return b"".join(page for page, _ in pages), False
 
 
+@dataclass(slots=True)
+class _BatchChain:
+    """The positions of adjacent intact batches."""
+
+    start: int
+    end: int
+    is_proven: bool = False
+
+
+class _ChainTracker:
+    """Groups the batches of a scan into chains, and follows the length fields through damaged batches."""
+
+    def __init__(self, file: File) -> None:
+        self._file = file
+        self.chains: list[_BatchChain] = []
+        self._boundary = 0
+        """The next position at which a batch must start, or the file's size if the length fields lead nowhere."""
+
+    async def add(self, position: int, size: int) -> None:
+        while self._boundary < position:
+            header, _ = await read_with_zeros(self._file, self._boundary, HEADER_SIZE)
+            length = size_at(memoryview(header), 0)
+            self._boundary = self._boundary + length if length >= HEADER_SIZE else self._file.size
+
+        if not self.chains or self.chains[-1].end != position:
+            self.chains.append(_BatchChain(position, position))
+        chain = self.chains[-1]
+        chain.end += size
+        chain.is_proven |= position == self._boundary or chain.end == self._file.size
+        if chain.is_proven:
+            self._boundary = chain.end
+
+
 async def scan_segment(
     files: FileSystem, path: str, known_end: int | None = None, volume: Volume | None = None
 ) -> ScannedSegment:
     """Reads a whole file. `known_end` is the offset at which it should end, which confirms its last batch."""
     with closing(files.open(path)) as file:
-        segment = ScannedSegment(path, _base_of(path), file.size)
-        scanner = BatchScanner(file, volume)
-        previous: tuple[int, BatchHeader] | None = None
-        async for position, header, _ in scanner.batches(0, segment.size):
+        scanner, tracker = BatchScanner(file, volume), _ChainTracker(file)
+
+        async def read(chains: Iterable[_BatchChain], tracker: _ChainTracker | None = None) -> ScannedSegment:
+            segment = ScannedSegment(path, _base_of(path), file.size)
+            previous: tuple[int, BatchHeader] | None = None
+            for chain in chains:
+                async for position, header, _ in scanner.batches(chain.start, chain.end):
+                    if tracker is not None:
+                        await tracker.add(position, header.size)
+                    if previous is not None:
+                        _add_if_in_sequence(segment, *previous, header.base_offset, is_last=False)
+                    previous = position, header
             if previous is not None:
-                _add_if_in_sequence(segment, *previous, header.base_offset, is_last=False)
-            previous = position, header
-    if previous is not None:
-        _add_if_in_sequence(segment, *previous, known_end, is_last=True)
+                _add_if_in_sequence(segment, *previous, known_end, is_last=True)
+            return segment
+
+        segment = await read([_BatchChain(0, file.size)], tracker)
+        if unproven := [chain for chain in tracker.chains if not chain.is_proven]:
+            segment = await read(chain for chain in tracker.chains if chain.is_proven)
+            segment.unproven_runs = (await read(unproven)).runs
     segment.is_readable = scanner.is_readable
     return segment
 

@@ -57,7 +57,7 @@ class StrayCopies:
         elif segment.is_intact:
             self._files.rename(path, f"{await self._directory_for(segment.runs)}/{file_name(segment.base)}")
         else:
-            await self.copy(segment.runs)
+            await self.copy(segment.all_runs)
             directory = self.paths[-1] if self.paths else await self._create(segment.base)
             self._files.rename(path, f"{directory}/{file_name(segment.base)}{_DAMAGED}")
         for changed in (*self.paths[-1:], posixpath.dirname(path)):

@@ -429,7 +429,7 @@ class _Recovery:
         """Copies the intact batches after a torn write, which only `fsync` durability has never acknowledged."""
         if self._strays is not None and await _has_batch_from(segment, position + 1):
             scanned = await scan_segment(self._files, segment.file.path)
-            await self._strays.copy(run for run in scanned.runs if run.position > position)
+            await self._strays.copy(run for run in scanned.all_runs if run.position > position)
 
     async def _remove(self, segments: list[Segment]) -> int:
         """Discards the segments after a gap that a power failure has left."""
