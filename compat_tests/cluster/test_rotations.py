@@ -61,11 +61,13 @@ class SecuredCluster(RealCluster):
         return ",".join([super().bootstrap, *(f"127.0.0.1:{port}" for port in self.later_ports)])
 
     def start(self):
-        """Starts unformatted nodes, each with its own copy of the secret, so that it can be rotated node by node."""
+        """Starts the nodes, each with its own copy of the secret, so that it can be rotated node by node."""
         for number, name in enumerate("abc", 1):
             seeds = bootstrap_of(self.nodes[:1])
             node = self._add(name, number)
             node.seeds = seeds
+            if not seeds:
+                node.sprawl("format", "-d", node.data_directory, "--secret-file", node.directory / "cluster.secret")
             node.start()
         self.later_ports = [leased_port() for _ in self.nodes]
         (self.directory / "both.crt").write_text(OLD.pem + NEW.pem)
