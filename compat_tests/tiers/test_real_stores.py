@@ -77,7 +77,7 @@ def upload(cluster: Cluster, url: str, bucket: str) -> None:
 def erase(cluster: Cluster, bucket: str) -> None:
     command = ("topic", "erase", "members", "--key", "m17")
     succeed(cluster, *command, "--yes")
-    until("exit code 0 of the check", lambda: admin(cluster, *command, "--check").exit_code == 0, DEADLINE, pause=2)
+    succeed(cluster, *command, "--check")
     assert not asyncio.run(bucket_has(bucket, ERASED))
     assert asyncio.run(bucket_has(bucket, KEPT))
 

@@ -85,16 +85,16 @@ def stray_records(member):
     return sorted((record.offset, record.timestamp, bytes(record.key).decode()) for record in records)
 
 
-async def ask(world, method, target):
+async def ask(world, method, target, expected=200):
     transport, exchange = await world.world.driver.runtime.network.connect(SimulatedHttpExchange, "n1", 9644)
     transport.write(f"{method} {target} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n".encode())
     status, body = await exchange.response()
-    assert status == 200, body
+    assert status == expected, body
     return json.loads(body)
 
 
-async def erase(world):
-    return await ask(world, "DELETE", f"/v1/topics/{TOPIC}/keys/{KEY}")
+async def erase(world, expected=200):
+    return await ask(world, "DELETE", f"/v1/topics/{TOPIC}/keys/{KEY}", expected)
 
 
 async def check(world):
@@ -142,7 +142,7 @@ def test_erasure_removes_damaged_bytes_and_keeps_the_intact_batches_around_them(
 
         values = {f"{DIRECTORY}/{copy['file']}": copy["records"] for copy in (await check(world))["copies"]}
         assert (values.get(cut(world, 1)), values.get(repairing)) == (1, 1), "values after the damage are found"
-        await erase(world)
+        assert "damaged-copy" in (await erase(world, 409))["detail"]
         assert stray_records(member) == [(0, 1000, "a"), (2, 1000, "b"), (10, 1000, "c")]
         assert (await check(world))["readable"], "a running repair keeps its copy"
         member.machine.disk.delete(repairing)
@@ -157,7 +157,7 @@ def test_repeated_erasure_covers_an_offline_broker_and_a_later_copy():
         await store(offline, cut(world, 1), batch(0, "a", KEY))
         offline.crash()
         await asyncio.sleep(15)
-        assert any("broker 3" in gap for gap in (await erase(world))["gaps"])
+        assert "broker 3" in (await erase(world, 409))["detail"]
         offline.start()
         await asyncio.sleep(15)
         await store(world.cluster.members[2], cut(world, 2), batch(0, KEY))
@@ -199,7 +199,8 @@ def test_concurrent_erasures_of_one_file_both_take_effect():
     async def story(world):
         (member,) = world.cluster.up
         await store(member, cut(world, 1), b"".join(batch(3 * at, "a", "b", KEY, padding=400_000) for at in range(3)))
-        await asyncio.gather(erase(world), ask(world, "DELETE", f"/v1/topics/{TOPIC}/keys/b"))
+        targets = (f"/v1/topics/{TOPIC}/set-aside-key?keys={key}" for key in ("Yzc=", "Yg=="))
+        await asyncio.gather(*(ask(world, "DELETE", target) for target in targets))
         assert stray_records(member) == [(3 * at, 1000, "a") for at in range(3)]
 
     play(story)

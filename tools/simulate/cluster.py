@@ -11,10 +11,13 @@ from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.config.identity import SECRET_FILE, establish, new_secret, open_kept_twice
 from sprawl.base.objects.opening import OpenStore, open_store
 from sprawl.base.wire.client import ClientError, KafkaClient
+from sprawl.base.wire.dispatch import Handler
 from sprawl.cluster.metadata.image import MetadataImage
+from sprawl.node.listeners import Listeners
 from sprawl.node.node import BrokerNode
 from sprawl.node.services import Services
 from sprawl.server.features import INSTALLED_FEATURES
+from sprawl_protocol.api import ApiKey
 from sprawl_protocol.errors import ApiError
 from tools.simulate.tier import SETTINGS as TIER_SETTINGS
 from tools.simulate.tier import SimulatedTier
@@ -46,7 +49,9 @@ class OpenNode(BrokerNode):
     def failure(self) -> str:
         return self._failure.result() if self._failure.done() else ""
 
-    def note_services(self, services: Services, *_: object) -> None:
+    def note_services(self, services: Services, routes: dict[ApiKey, Handler], listeners: Listeners) -> None:
+        self.routes = routes
+        self.listener = listeners.name
         self.services = services
         services.quorum.subscribe(lambda _, after: self.on_image(after))
 

@@ -197,12 +197,11 @@ class KeyCopy(Struct):
     tombstone: Annotated[Literal["missing", "written", "present"] | None, "The key's tombstone in this partition."] = (
         None
     )
-    gone_by: Annotated[
-        int | None, "Deadline for removing the values after the tombstones are written. Null if there is no deadline."
-    ] = None
+    gone_by: Annotated[int | None, "Time at which the erasure was verified. Null until then."] = None
     node: Annotated[int | None, "For a disk, its broker."] = None
     file: Annotated[str | None, "An example of a file or object that still contains a value of the key."] = None
     key: Annotated[ShownBytes, "The spelling of the key in this location, as it is stored."] = None
+    topic: Annotated[str | None, "For a copy in another topic, that delay topic or dead-letter topic."] = None
 
 
 class KeyErasure(Struct):

@@ -16,6 +16,21 @@ MAX_SEARCHED_KEYS: Final = 1000
 StoragePlace = Literal["disk", "journal", "tier", "trash", "second region", "table"]
 
 
+class CopyKind(StrEnum):
+    """Where Sprawl stores a topic's records, in the order in which they flow. `copies_of` lists those of one topic."""
+
+    DELAY_TOPIC = "delay-topics"
+    """Has the records that wait for their delivery to the topic, and those that were just delivered."""
+    REPLICAS = "replicas"
+    TIER = "tier"
+    """Includes the trash, the second region, and the journal of a diskless topic."""
+    TABLE = "table"
+    """Any topic may have one, because it remains after `sprawl.table.mode=off`."""
+    SET_ASIDE = "set-aside"
+    DEAD_LETTERS = "dead-letters"
+    """May have records of the topic, whose headers name their origin."""
+
+
 class StoredValues(Struct):
     """The non-tombstone records in one location that have the same key bytes."""
 
@@ -26,6 +41,7 @@ class StoredValues(Struct):
     schema_header: Annotated[str | None, "The header that identifies the key's schema, in base64."]
     file: Annotated[str, "One of the files or objects."]
     records: int = 0
+    topic: Annotated[str | None, "For a copy in another topic, that delay topic or dead-letter topic."] = None
 
 
 class DamagedStrayFile(Struct):
@@ -45,6 +61,7 @@ class KeyInFiles(Struct):
     deleted_topics: Annotated[
         list[UUID], "IDs of the deleted topics of this name that can be undeleted. They are not searched."
     ] = []
+    covers_other_topics: Annotated[bool, "The responding broker also searches delay topics and dead letters."] = False
 
 
 class SetAsideAction(StrEnum):
@@ -62,6 +79,15 @@ class StoredKeyQuery(Struct):
     only_table: bool = False
     set_aside: SetAsideAction | None = None
     """If set, the query covers only the `*-stray` directories."""
+    only_other_topics: bool = False
+    erase: CopyKind | None = None
+    """If set, the brokers remove the values from these copies, and report those that they have removed."""
+    before: dict[int, int] = {}
+    """With `erase`: by partition of the topic itself, the offset before which values are removed."""
+
+    @property
+    def is_check(self) -> bool:
+        return not (self.only_table or self.only_other_topics or self.set_aside or self.erase)
 
     @property
     def has_json_key(self) -> bool:
@@ -78,11 +104,18 @@ class KeySearchStep(StrEnum):
     SHARED_VERSIONS = "old versions of journals and tables"
     SET_ASIDE = "set-aside copies"
     """Brokers up to 0.9.0 reject this step, so they are reported as not searched."""
+    ERASE_DISK = "replicas"
+    """Brokers up to 0.10.0 reject this step and the following ones."""
+    ERASE_BUCKETS = "cloud tier"
+    AWAIT_JOURNAL = "diskless journal"
+    ERASE_TABLE = "table files"
+    DELAY_INDEX = "index of delayed records"
 
 
 class KeySearchOrder(Struct):
     query: StoredKeyQuery
     topic_id: UUID
+    """The topic to search: that of the query, or one that has copies of its records."""
     step: KeySearchStep
     partitions: list[int]
 

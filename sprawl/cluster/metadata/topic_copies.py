@@ -8,33 +8,23 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from enum import StrEnum
 from typing import Final
 
 from sprawl.base.config.delays import DELIVER_TO
+from sprawl.base.contract.stored_keys import CopyKind
 from sprawl.cluster.metadata.image import ConfigKind, MetadataImage
 from sprawl.cluster.metadata.own_settings import TAKES_DEAD_LETTERS, OwnTopicSettings, topics_that_set
 
 COPY_SETTINGS: Final = (DELIVER_TO, TAKES_DEAD_LETTERS)
 """The settings that make a topic hold records of other topics."""
-
-
-class CopyKind(StrEnum):
-    DELAY_TOPIC = "delay topic"
-    """Has the records that wait for their delivery to the topic, and those that were just delivered."""
-    DEAD_LETTERS = "dead letters"
-    """May have records of the topic, whose headers name their origin."""
-    TRASH = "trash"
-    TABLE = "table"
-    """Any topic may have one, because it remains after `sprawl.table.mode=off`."""
-    SET_ASIDE = "set-aside records"
+OWN_COPIES: Final = (CopyKind.REPLICAS, CopyKind.TIER, CopyKind.TABLE, CopyKind.SET_ASIDE)
 
 
 @dataclass(frozen=True, slots=True)
 class TopicCopy:
     kind: CopyKind
     topic: str
-    """The topic that stores the copy. A copy in another topic has that topic's own copies in turn."""
+    """The topic that stores the copy. A copy in another topic has that topic's `OWN_COPIES` in turn."""
 
 
 def copies_of(name: str, holders: Mapping[str, OwnTopicSettings]) -> list[TopicCopy]:
@@ -47,7 +37,7 @@ def copies_of(name: str, holders: Mapping[str, OwnTopicSettings]) -> list[TopicC
     queues |= {holders[queue].delivers_to for queue in queues}
     return [
         *(TopicCopy(CopyKind.DELAY_TOPIC, holder) for holder in delay_topics),
-        *(TopicCopy(kind, name) for kind in (CopyKind.TRASH, CopyKind.TABLE, CopyKind.SET_ASIDE)),
+        *(TopicCopy(kind, name) for kind in OWN_COPIES),
         *(TopicCopy(CopyKind.DEAD_LETTERS, queue) for queue in sorted(queues - {"", name, *delay_topics})),
     ]
 

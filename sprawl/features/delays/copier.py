@@ -6,6 +6,7 @@ any failure it starts a new transaction, which reveals whether the previous one 
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from asyncio.tasks import sleep
 from collections import Counter
@@ -89,6 +90,7 @@ class DelayCopier:
         self._plan: CopyPlan | None = None
         self._sent: Copies | None = None
         """The last transaction, while its outcome is unknown."""
+        self._in_transaction = asyncio.Lock()
         self._freed = runtime.clock.monotonic()
         """Time of the last check for delivered records to delete."""
         self._move_until = 0
@@ -142,6 +144,10 @@ class DelayCopier:
                 plan.early_until = until
                 self._find().watchers.changed()
             await sleep(_MIN_TRANSACTION_INTERVAL)
+
+    async def stop_delivering(self) -> None:
+        """Waits for the end of the current transaction, and prevents all further ones."""
+        await self._in_transaction.acquire()
 
     def forget(self) -> None:
         """Frees the space of the index. Call it only after `run` has ended. Raises `OSError`."""
@@ -280,13 +286,14 @@ class DelayCopier:
     @asynccontextmanager
     async def _transaction(self, partition: Partition, plan: CopyPlan, copies: Copies) -> AsyncIterator[None]:
         """Commits the progress of `copies` with the batches that the block writes. Raises `ApiError`, `ClientError`."""
-        epoch = partition.epoch_at(max(copies.progress.read - 1, 0))
-        self._sent = copies = replace(copies, progress=replace(copies.progress, epoch=epoch))
-        await self._producer.store(copies.progress)
-        yield
-        await self._producer.commit()
-        self._sent = None
-        plan.mark_copied(copies)
+        async with self._in_transaction:
+            epoch = partition.epoch_at(max(copies.progress.read - 1, 0))
+            self._sent = copies = replace(copies, progress=replace(copies.progress, epoch=epoch))
+            await self._producer.store(copies.progress)
+            yield
+            await self._producer.commit()
+            self._sent = None
+            plan.mark_copied(copies)
 
     async def _copy(
         self,

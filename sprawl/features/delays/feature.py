@@ -39,6 +39,11 @@ class DelaysFeature(OptionalFeature):
         node.quorum.subscribe(lambda before, after: self._changed.set())
         metadata.calls.serve(DUE, self._due)
         metadata.calls.serve(WAITING_COUNT, self._waiting_count)
+        node.hooks.rebuild_delay_index = self._rebuild_index
+
+    async def _rebuild_index(self) -> None:
+        if self.service is not None:
+            await self.service.rebuild_index()
 
     async def _due(self, requester: Requester, query: DueQuery) -> list[DuePartition]:
         """Describes the partitions of a delay topic that this node leads.

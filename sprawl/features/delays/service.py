@@ -7,6 +7,7 @@ import logging
 import posixpath
 from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Iterator
+from contextlib import suppress
 from heapq import nsmallest
 from typing import Final, NamedTuple
 from uuid import UUID
@@ -72,6 +73,9 @@ class DelayService:
         """Set after each metadata change, and when the store is damaged."""
         self._repairs = repairs
         self._store_damage = ""
+        self._rebuilt: asyncio.Event | None = None
+        """Exists while an erasure waits for `_discard_index` to begin."""
+        self._has_old_store = False
         self._store: KeyValueStore | None = None
         self._opening: asyncio.Task[None] | None = None
         self._tasks: dict[LedDelayPartition, asyncio.Task[None]] = {}
@@ -84,6 +88,8 @@ class DelayService:
                 self._changed.clear()
                 if self._store_damage:
                     await self._discard_store()
+                if self._rebuilt is not None:
+                    await self._discard_index(self._rebuilt)
                 await self._follow(frozenset(self._led(self._image)))
                 if not self.copiers and self._store is not None:
                     await self._close_store()
@@ -92,6 +98,26 @@ class DelayService:
         finally:
             await self._follow(frozenset())
             await self._close_store()
+
+    async def rebuild_index(self) -> None:
+        """Makes the copiers read their logs again, from which an erasure has removed records. Raises `OSError`."""
+        rebuilt = self._rebuilt = self._rebuilt or asyncio.Event()
+        self._changed.set()
+        await rebuilt.wait()
+        if self._has_old_store:
+            raise OSError(f"{posixpath.basename(self._path)} cannot be removed")
+
+    async def _discard_index(self, rebuilt: asyncio.Event) -> None:
+        """Lets running transactions end first, because some consumers would receive aborted copies twice."""
+        self._rebuilt = None
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_ORDER_SECONDS):
+                await asyncio.gather(*(copier.stop_delivering() for copier in self.copiers.values()))
+        await self._follow(frozenset())
+        await self._close_store()
+        await self._remove_store()
+        self._has_old_store = self._runtime.files.exists(self._path)
+        rebuilt.set()
 
     async def due(self, topic: str, maximum: int, *, now: bool) -> list[DuePartition]:
         """Describes the partitions of a topic that this node leads, each with its first `maximum` hours.

@@ -1,7 +1,7 @@
-"""Erases a key from a compacted topic, and verifies the erasure by searching every file and object of the topic.
+"""Erases a key from a topic and all its copies, and verifies that by searching every file and object.
 
-`operations.py` writes the tombstones and assembles the result. `cluster_search.py` coordinates the search.
-`set_aside.py` removes the key from the copies that compaction never reaches.
+`operations.py` writes the tombstones and assembles the result. `cluster_search.py` coordinates the brokers' steps.
+`removal.py`, `table_search.py` and `set_aside.py` remove the values.
 """
 
 from typing import Final

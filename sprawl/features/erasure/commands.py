@@ -32,7 +32,7 @@ from sprawl.admin.schema_settings import RegistryOption, registry_for
 from sprawl.admin.session import Session, run
 from sprawl.admin.times import utc
 from sprawl.base.contract.records import Base64Bytes, KeyCopy, KeyErasure
-from sprawl.base.contract.stored_keys import KeyInFiles, SetAsideAction, StoredKeyQuery
+from sprawl.base.contract.stored_keys import KeyInFiles, StoredKeyQuery
 from sprawl.base.schemas.exact_json import bytes_of_json
 
 app: Final = CommandSet()
@@ -61,13 +61,18 @@ def topic_erase(
     output: OutputOption = None,
     timeout: Timeout = 10.0,
 ) -> None:
-    """Erase a key from a compacted topic, and from its set-aside copies. Without `--yes`, only show the plan.
+    """Erase a key from a topic and all its copies, and check the result. Without `--yes`, only show the plan.
 
-    Exits with code 3 if the topic has no such key, and with 8 if some records or copies could not be searched.
+    Exits with code 3 if the topic has no such key, with 7 if a value remains, and with 8 if some records or copies
+    could not be searched.
 
     Example: `sprawl-admin topic erase customers --key c77 --yes`
     """
-    from sprawl.features.erasure.operations import ErasureStep, erase_key  # `topic --help` imports this module
+    from sprawl.features.erasure.operations import (  # `topic --help` imports this module
+        ErasureStep,
+        erase_key,
+        incomplete_erasure,
+    )
 
     if check and yes:
         fail("Choose one of --check and --yes.", USAGE)
@@ -78,7 +83,8 @@ def topic_erase(
     async def work(session: Session) -> KeyErasure:
         reader = reader_of(topic, await schemas_for(settings, session, timeout))
         step = ErasureStep.CHECK if check else ErasureStep.WRITE if yes else ErasureStep.PLAN
-        return await erase_key(session, partial(_search_files, session, timeout), reader, wanted, step)
+        search_files = partial(_search_files, session, timeout)
+        return await erase_key(session, search_files, reader, wanted, step, report=partial(click.echo, err=True))
 
     erasure = run(target(bootstrap, timeout, http), work)
     if erasure.copies or not for_people(output):
@@ -95,17 +101,15 @@ def topic_erase(
         verdict, code = _CHECKED[erasure.readable]
         click.echo(verdict, err=True)
         raise CommandExit(code)
-    has_tombstones = any(copy.tombstone for copy in erasure.copies)
+    if yes and erasure.readable is not False:
+        fail(f"{incomplete_erasure(erasure)}.", _CHECKED[erasure.readable][1])
     if erasure.gaps:
-        outcome = "the tombstones were written" if has_tombstones else "no tombstone was written"
-        outcome = outcome if yes else "nothing was changed"
-        fail(f"{outcome}, and the key may have records that were not found: see the warnings above.", PARTIAL)
+        fail("nothing was changed, and the key may have records that were not found: see the warnings above.", PARTIAL)
     if not erasure.copies:
         fail(f"{topic} has no record with the key {visible(key)}.{hint}", NOT_FOUND)
-    done = "the tombstones were written; use --check to see when compaction has removed the values"
-    if not has_tombstones:
-        done = "only set-aside copies were changed, so no tombstone was needed; use --check to confirm the erasure"
-    click.echo(done if yes else "nothing was changed; add --yes to proceed", err=True)
+    click.echo(
+        f"the key is erased; {_CHECKED[False][0]}" if yes else "nothing was changed; add --yes to proceed", err=True
+    )
 
 
 async def _search_files(session: Session, timeout: float, query: StoredKeyQuery) -> KeyInFiles | None:
@@ -113,11 +117,16 @@ async def _search_files(session: Session, timeout: float, query: StoredKeyQuery)
         "keys": ",".join(b64encode(form).decode() for form in (query.key, *query.forms)),
         "seconds": round(query.seconds),
     }
-    if query.set_aside is None:
+    if query.erase is not None:
+        parameters["copies"] = query.erase.value
+        parameters["before"] = ",".join(f"{partition}:{offset}" for partition, offset in query.before.items())
+    elif query.only_other_topics:
+        parameters["only_other_topics"] = "true"
+    elif query.set_aside is None:
         parameters["only_table"] = str(query.only_table).lower()
     resource = "stored-key" if query.set_aside is None else "set-aside-key"
     path = f"/v1/topics/{query.topic}/{resource}?{urlencode(parameters)}"
-    if query.set_aside is SetAsideAction.ERASE:
+    if query.erase is not None:
         return await session.http("DELETE", path, timeout=query.seconds + timeout, answer=KeyInFiles)
     return await session.get_if_served(path, KeyInFiles, query.seconds + timeout)
 
@@ -137,8 +146,6 @@ def _spelling(copy: KeyCopy) -> str:
 
 def _copy_cells(labels: dict[str, str], copy: KeyCopy) -> Cells:
     records = "not searched" if copy.records is None else copy.records
-    gone_by = "no limit" if copy.gone_by is None else utc(copy.gone_by)
-    if copy.records == 0 or copy.place in ("journal", "trash", "second region"):  # the nodes' settings decide
-        gone_by = ""
     key = labels.get(_spelling(copy), _spelling(copy))
-    return {**all_cells(copy), "key": key, "records": records, "latest": utc(copy.latest), "gone_by": gone_by}
+    cells = {**all_cells(copy), "key": key, "records": records, "latest": utc(copy.latest)}
+    return {name: cell for name, cell in cells.items() if name != "gone_by"}

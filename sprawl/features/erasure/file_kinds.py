@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from sprawl.storage.files.directories import DAMAGED_COPY, STRAY
+from sprawl.storage.files.directories import DAMAGED_COPY, DELETED, STRAY
+from sprawl.storage.files.kept_logs import KEPT
 
 
 def is_set_aside(file: str) -> bool:
@@ -11,6 +12,13 @@ def is_set_aside(file: str) -> bool:
 
 def is_kept_by_repair(file: str) -> bool:
     return file.split("/")[1:2] == [DAMAGED_COPY] and not is_set_aside(file)
+
+
+def awaits_deletion(file: str) -> bool:
+    """Returns True for a file that retention or a reassignment has discarded, until `file.delete.delay.ms` is over."""
+    directory = file.partition("/")[0]
+    is_discarded = file.endswith(".deleted") or directory.endswith(DELETED)
+    return is_discarded and not directory.endswith((STRAY, KEPT))
 
 
 def listed_separately(file: str) -> str:

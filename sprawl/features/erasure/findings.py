@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from base64 import b64encode
 from collections import Counter
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Set
 from typing import Final, NamedTuple
 
 from sprawl.base.config.formats import KeySettings
@@ -17,6 +17,7 @@ from sprawl.broker.reading.batches import BatchPiece, pieces_of
 from sprawl.broker.reading.budget import LARGEST_RECORD
 from sprawl.broker.reading.left_out import LeftOut
 from sprawl.broker.reading.reader import RecordReader, resting
+from sprawl.broker.reading.subjects import origins_of
 from sprawl.broker.reading.wanted_key import WantedKey
 from sprawl.features.erasure.file_kinds import listed_separately
 from sprawl.storage.cleanup.walking import whole_batches
@@ -49,7 +50,16 @@ class KeyForm(NamedTuple):
 
 
 class KeyFindings:
-    def __init__(self, node_id: int, reader: RecordReader, query: StoredKeyQuery, settings: KeySettings) -> None:
+    def __init__(
+        self,
+        node_id: int,
+        reader: RecordReader,
+        query: StoredKeyQuery,
+        settings: KeySettings,
+        origins: Set[str] | None = None,
+    ) -> None:
+        """With `origins`, only the dead letters of these topics count."""
+        self._origins = origins
         self.node_id = node_id
         self._reader = reader
         self.run = reader.run
@@ -121,7 +131,11 @@ class KeyFindings:
 
     async def offsets_of_values(self, batches: Buffer) -> set[int]:
         """Returns the offsets of the key's values in the batches. Raises `ProtocolError`."""
-        return (await self._scan(batches)).offsets
+        return set(await self.forms_of_values(batches))
+
+    async def forms_of_values(self, batches: Buffer) -> dict[int, KeyForm]:
+        """Returns the key's encoding in each of its values in the batches, by offset. Raises `ProtocolError`."""
+        return (await self._scan(batches)).forms
 
     async def _scan(self, batches: Buffer) -> _BatchScan:
         scan = _BatchScan(memoryview(batches), self._values_in)
@@ -156,9 +170,14 @@ class KeyFindings:
 
         Dead letters are read even without the key, because the warning about them would otherwise reveal it.
         """
-        return (self._reader.mask is not None and piece.may_have_dead_letters()) or self._key.may_be_in(piece)
+        reads_letters = self._reader.mask is not None or self._origins is not None
+        if reads_letters and piece.may_have_dead_letters():
+            return True
+        return self._origins is None and self._key.may_be_in(piece)
 
     def _matches(self, record: Record) -> bool:
+        if self._origins is not None and self._origins.isdisjoint(origins_of(record)):
+            return False
         if self._reader.hides_key_of(record):
             self._skipped_masked_keys = True
             return False
@@ -170,7 +189,7 @@ class _BatchScan:
 
     def __init__(self, batches: memoryview, values_in: Callable[[BatchPiece | LeftOut], Iterable[Record]]) -> None:
         self.counts = Counter[KeyForm]()
-        self.offsets: set[int] = set()
+        self.forms: dict[int, KeyForm] = {}
         self._values_in = values_in
         self._pieces = _checked_pieces(batches)
         self._current: BatchPiece | LeftOut | None = None
@@ -185,7 +204,7 @@ class _BatchScan:
                 return False
             values = list(self._values_in(piece))
             self.counts += Counter(map(KeyForm.of, values))
-            self.offsets.update(record.offset for record in values)
+            self.forms.update((record.offset, KeyForm.of(record)) for record in values)
             scanned_bytes += _STEP_BYTES if isinstance(piece, LeftOut) else len(piece.content)
             self._current = None
         return True

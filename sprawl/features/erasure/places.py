@@ -8,7 +8,7 @@ from __future__ import annotations
 import posixpath
 import re
 from asyncio.tasks import sleep
-from collections.abc import AsyncIterator, Callable, Iterable, Set
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Set
 from contextlib import closing, suppress
 from functools import partial
 from typing import Final
@@ -51,7 +51,7 @@ async def search_disk(
         searched = SearchedFile("disk", partition_of[name], name)
         with closing(runtime.files.open(f"{root}/{name}")) as file:
             try:
-                findings.record_values(searched, await findings.count_in_pieces(_pieces(file)))
+                findings.record_values(searched, await findings.count_in_pieces(file_pieces(file)))
             except (ProtocolError, OSError) as problem:
                 if isinstance(problem, OSError) and not is_damage(problem):
                     raise
@@ -64,7 +64,7 @@ async def search_disk(
     await findings.search_each(listing, search)
 
 
-async def _pieces(file: File) -> AsyncIterator[Buffer]:
+async def file_pieces(file: File) -> AsyncIterator[Buffer]:
     size = file.size
     for start in range(0, size, _PIECE_BYTES):
         yield await file.read(start, min(_PIECE_BYTES, size - start))
@@ -147,6 +147,16 @@ async def search_bucket(
 
 
 async def search_journals(findings: KeyFindings, store: ObjectStore, topic_id: UUID) -> None:
+    async def record(name: str, partition: int, batches: Buffer) -> None:
+        await findings.search_batches(SearchedFile("journal", partition, name), batches)
+
+    await visit_journals(findings, store, topic_id, record)
+
+
+async def visit_journals(
+    findings: KeyFindings, store: ObjectStore, topic_id: UUID, visit: Callable[[str, int, Buffer], Awaitable[None]]
+) -> None:
+    """Calls `visit` with the object's name, the partition and the batches of each of the topic's parts."""
     names = [listed.key async for listed in list_all(store, COORDINATOR_TOPICS) if number_in(listed.key) is not None]
 
     async def listing() -> list[str]:
@@ -157,7 +167,6 @@ async def search_journals(findings: KeyFindings, store: ObjectStore, topic_id: U
         header, positions = await findings.run(partial(JournalHeader.parse, content))
         for part, start in zip(header.parts, positions, strict=True):
             if part.topic_id == topic_id:
-                file = SearchedFile("journal", part.partition, name)
-                await findings.search_batches(file, content[start : start + part.size])
+                await visit(name, part.partition, content[start : start + part.size])
 
     await findings.search_each(listing, search)

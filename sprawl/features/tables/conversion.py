@@ -250,6 +250,8 @@ class EraseRows:
     columns: Sequence[Column]
     last_id: int
     content: Buffer
+    rows: Sequence[tuple[int, int]] = ()
+    """If set, the partitions and offsets of the rows to erase instead."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -260,6 +262,8 @@ class RowKeys:
     """By partition: a record with an empty value for each row that is no tombstone."""
     problem: str
     """The reason why the file may have further keys."""
+    offsets: dict[int, list[int]] = field(default_factory=dict)
+    """By partition: the offset of each row. The records of `batches` are numbered from 0."""
 
 
 @dataclass(frozen=True, slots=True)

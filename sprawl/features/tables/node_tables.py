@@ -8,7 +8,8 @@ from __future__ import annotations
 import asyncio
 import logging
 from asyncio.tasks import sleep
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping
+from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from typing import Final, TypeVar
 from uuid import UUID
@@ -104,6 +105,9 @@ class NodeTables:
         """Is set, and replaced, when a writer begins, or pauses."""
         self._paused: set[str] = set()
         """Topics whose tables cannot continue now."""
+        self._suspended: set[UUID] = set()
+        """Topics whose tables an erasure is rewriting."""
+        self._changed = asyncio.Event()
         self._wanted = asyncio.Event()
         """Set if a query waits for a writer that has not begun."""
         self.progress = WriterProgress()
@@ -123,6 +127,7 @@ class NodeTables:
 
     async def run(self, changed: asyncio.Event) -> None:
         """Starts and stops writers as topics and leaders change. Each metadata change sets `changed`."""
+        self._changed = changed
         try:
             await self._deletions.open()
             while True:
@@ -167,13 +172,27 @@ class NodeTables:
         }
 
     async def _follow(self, wanted: frozenset[_WantedTable]) -> None:
-        gone = {each: self._writing.pop(each) for each in self._writing.keys() - wanted}
-        await cancel_all(gone.values())
-        for each in gone:
+        await self._stop(self._writing.keys() - wanted)
+        for each in wanted - self._writing.keys():
+            if each.id not in self._suspended:
+                self._writing[each] = asyncio.create_task(self._write(each), name=f"table of {each.topic}")
+
+    async def _stop(self, tables: Collection[_WantedTable]) -> None:
+        await cancel_all([self._writing.pop(each) for each in tables])
+        for each in tables:
             await self._converter.forget(each.topic)
             await self._isolated_converter.forget(each.topic)
-        for each in wanted - self._writing.keys():
-            self._writing[each] = asyncio.create_task(self._write(each), name=f"table of {each.topic}")
+
+    @asynccontextmanager
+    async def suspended(self, topic_id: UUID) -> AsyncIterator[None]:
+        """Stops a table's writer and discards its buffered rows, so that the caller's commits have no conflicts."""
+        self._suspended.add(topic_id)
+        try:
+            await self._stop([each for each in self._writing if each.id == topic_id])
+            yield
+        finally:
+            self._suspended.discard(topic_id)
+            self._changed.set()
 
     async def _delete(self, topic: str, number: UUID) -> None:
         """Deletes a topic's table. Raises `StoreError`."""

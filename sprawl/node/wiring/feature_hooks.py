@@ -5,7 +5,7 @@ A feature sets its hooks in its constructor, which runs before the core builds i
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Protocol
 from uuid import UUID
@@ -43,11 +43,17 @@ class UnwrittenRecords:
         return None if self.is_disk_low else self.begin(log)
 
 
+async def _nothing() -> None:
+    pass
+
+
 @dataclass(slots=True)
 class FeatureHooks:
     check_schemas: CheckSchemas = lambda *_: None
     """Validates a produced batch before it is appended."""
     pass_on: ForwardToSource = lambda *_: None
     """Forwards a produced batch to another cluster, instead of appending it."""
+    rebuild_delay_index: Callable[[], Awaitable[None]] = _nothing
+    """Discards all copies of delayed records besides the logs. Raises `OSError`."""
     unwritten: UnwrittenRecords = field(default_factory=UnwrittenRecords)
     sealed_metadata: list[SealedMetadata] = field(default_factory=list)

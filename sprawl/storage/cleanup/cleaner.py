@@ -6,6 +6,8 @@ A log is due when its dirty ratio reaches `min.cleanable.dirty.ratio`, or when a
 `max.compaction.lag.ms` (KIP-354). Records are left alone in the active segment, from the last stable offset onward, and
 while they are younger than `min.compaction.lag.ms`. Compaction also waits for the topic's Iceberg table.
 
+`erase` removes single records immediately, from any log and regardless of these limits.
+
 A coordinator's log is compacted only below its load offset (`snapshots.py`). That also happens with
 `log.cleaner.enable=false`, because nothing else limits its size.
 
@@ -16,12 +18,14 @@ run after that removes the marker, in a swap that starts by flushing the index.
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from asyncio.tasks import sleep
-from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence, Set
 from dataclasses import dataclass, replace
 from typing import Final, Self
 from uuid import UUID
+from weakref import WeakValueDictionary
 
 from sprawl.base.config.log_settings import CleanerConfig
 from sprawl.base.config.topics import TopicConfig
@@ -40,7 +44,7 @@ from sprawl.storage.log.log import Log
 from sprawl.storage.log.reading import ReadInvalidatedError
 from sprawl.storage.log.segment_replacement import Replacement
 from sprawl_protocol.compression import TooLargeError
-from sprawl_protocol.errors import ApiError, ProtocolError
+from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.records import BatchHeader, read_header
 
 log_ = logging.getLogger("sprawl.storage.cleaner")
@@ -51,6 +55,11 @@ _MIN_BACKOFF_SECONDS: Final = 0.05
 _MAX_SLEEP_SECONDS: Final = 5.0
 """Time after which the settings are read again."""
 _RETRY_SECONDS: Final = (10.0, 30.0, 90.0, 600.0)
+_ERASURE_WAIT_SECONDS: Final = 30.0
+"""Longest wait until a segment can be replaced."""
+_ERASURE_POLL_SECONDS: Final = 0.1
+FindErased = Callable[[Buffer], Awaitable[Set[int]]]
+"""Returns the offsets of the records to erase from some batches."""
 
 
 def retry_seconds(failures: int) -> float:
@@ -208,6 +217,8 @@ class Cleaner:
         self._failures: dict[Log, int] = {}
         self._load_offsets: dict[Log, int] = {}
         """The load offsets of the coordinators' logs that had dirty segments at the last scan."""
+        self._locks: WeakValueDictionary[Log, asyncio.Lock] = WeakValueDictionary()
+        """Held while a log is rewritten, because compaction and an erasure would use the same temporary file."""
 
     @property
     def set_aside(self) -> int:
@@ -282,6 +293,66 @@ class Cleaner:
 
     async def clean(self, work: CleanableLog) -> bool:
         """Compacts one log once. On failure, it logs the reason, schedules a retry and returns False."""
+        async with self._locks.setdefault(work.log, asyncio.Lock()):
+            return await self._clean(work)
+
+    async def erase(self, log: Log, find: FindErased) -> None:
+        """Rewrites the segments in which `find` finds records, including the active one.
+
+        Raises `ApiError`, `DamagedError`, `ProtocolError`, `OSError`.
+        """
+        async with self._locks.setdefault(log, asyncio.Lock()):
+            await log.make_stable()
+            end = log.log_end_offset
+            erased_until = 0
+            while erased_until < end and (
+                segment := next((later for later in log.segments.all if later.next_offset > erased_until), None)
+            ):
+                next_offset = segment.next_offset
+                try:
+                    await self._erase_from(log, segment, find)
+                except (ReadInvalidatedError, ValueError):
+                    if log.closed or log.segments.has([segment]):  # otherwise retention has deleted it
+                        raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{log} was truncated or closed") from None
+                erased_until = next_offset
+
+    async def _erase_from(self, log: Log, segment: Segment, find: FindErased) -> None:
+        truncations = segment.truncations
+        offsets: set[int] = set()
+        chunk = bytearray()
+        async for batch, _ in batches(log, segment, self._throttler):
+            chunk += batch
+            if len(chunk) >= _WRITE_BUFFER_BYTES:
+                offsets |= await find(bytes(chunk))
+                chunk.clear()
+        offsets |= await find(bytes(chunk))
+        if not offsets:
+            return
+
+        await log.bounds.record_compaction()
+        deadline = self._clock.monotonic() + _ERASURE_WAIT_SECONDS
+        while True:
+            if segment.truncations != truncations or not log.segments.has([segment]):
+                raise ReadInvalidatedError
+            if segment is log.segments.active:
+                log.roll()
+            if not (obstacle := self._why_not_replaceable(log, segment)):
+                await log.replacement.reindex_swapped(log.config.index_interval_bytes)
+                if await self._compact(log, [segment], Rules.for_erasure(offsets, log.producers.last_offsets()), set()):
+                    log_.info("%s: erased %d records from the segment at %d", log, len(offsets), segment.base_offset)
+                    return
+            if self._clock.monotonic() >= deadline:
+                raise ApiError(ErrorCode.REQUEST_TIMED_OUT, f"{log} {obstacle or 'is busy with an upload or fsync'}")
+            await sleep(_ERASURE_POLL_SECONDS)
+
+    def _why_not_replaceable(self, log: Log, segment: Segment) -> str:
+        if not log.is_steady() or segment is log.segments.active:
+            return "is damaged, or cannot be written"
+        if segment.next_offset > self._stable_offset(log):
+            return "has an open transaction, or records that are not replicated yet"
+        return ""
+
+    async def _clean(self, work: CleanableLog) -> bool:
         log = work.log
         before = work.log.size_bytes
         try:

@@ -16,6 +16,8 @@ log in order, and returns the bytes that replace them. Neither does I/O.
 - The batch with a producer's latest sequence number leaves an empty batch with that number (KIP-98), so that producer
   state can be rebuilt from the files.
 
+An erasure uses the same mechanics on any log, but removes only the records that it lists (`Rules.for_erasure`).
+
 Transactions follow Kafka's `CleanedTransactionMetadata`. Compaction stops at the last stable offset, so every
 transaction that it sees is complete:
 
@@ -30,10 +32,10 @@ transaction that it sees is complete:
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterable, Iterator, Mapping
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Set
 from dataclasses import dataclass, field
 from hashlib import blake2b
-from typing import Final
+from typing import Final, Self
 
 from sprawl.base.contract.unread import TombstoneSpan
 from sprawl.storage.files.tombstones import TombstoneTally
@@ -125,6 +127,30 @@ class Rules:
     """
     precedes_snapshot: bool = False
     """True if a later snapshot contains all live state of the range to compact."""
+    erased: Set[int] | None = None
+    """If set, the records at these offsets are removed, whether aborted or not, and all others are kept."""
+
+    @classmethod
+    def for_erasure(cls, offsets: Set[int], producer_last_offsets: Container[int]) -> Self:
+        """Returns rules under which no tombstone or marker expires, and no delete horizon changes."""
+        return cls(
+            newest=KeyMap(0),
+            until=INT64_MAX,
+            now_ms=0,
+            delete_retention_ms=0,
+            dated_from=INT64_MAX,
+            dated_until=0,
+            producer_last_offsets=producer_last_offsets,
+            epochs_without_batches={},
+            stable_end=0,
+            erased=offsets,
+        )
+
+    def retained(self, keys: Iterable[bytes | None], offsets: Iterable[int], base: int) -> list[int]:
+        """Returns the zero-based indices of the records to keep. `offsets` are relative to `base`."""
+        if self.erased is None:
+            return self.newest.newest_of(keys, offsets, base)
+        return [index for index, offset in enumerate(offsets) if base + offset not in self.erased]
 
     def mark_waiting(self, header: BatchHeader) -> None:
         """Records a batch whose tombstones are retained."""
@@ -166,7 +192,7 @@ class Compactor:
         """
         self._rules = rules
         self._epochs = epochs
-        self._aborted = aborted
+        self._aborted = aborted if rules.erased is None else AbortedBatches(())
         self._unfinished = unfinished
         self._empty_start = start
         self._empty_end = start
@@ -293,7 +319,7 @@ class Compactor:
         for chunk in keyed_records(records, header.record_count):
             begins = chunk.begins
             times = chunk.times
-            kept = rules.newest.newest_of(chunk.keys, chunk.offsets, header.base_offset)
+            kept = rules.retained(chunk.keys, chunk.offsets, header.base_offset)
             if rules.precedes_snapshot:
                 kept = sorted(set(chunk.tombstones).intersection(kept))
             if chunk.tombstones:

@@ -57,6 +57,11 @@ class RecordedBounds:
         first_segment = self._log.segments[0].base_offset
         await self._store(self._ending_by(end, first_segment))
 
+    async def record_compaction(self) -> None:
+        """Records that the log's segments may differ from those of other replicas, whatever its `cleanup.policy`."""
+        if not self.current.was_compacted:
+            await self._store(replace(self.current, was_compacted=True))
+
     async def record_tier_end(self, tier_end: TierEnd | None) -> None:
         if tier_end != self.current.tier_end:
             await self._store(replace(self.current, tier_end=tier_end))

@@ -13,7 +13,7 @@ import pytest
 from click.testing import CliRunner
 
 from sprawl.admin import cli
-from sprawl.admin.operations.errors import CONFLICT, NOT_FOUND, PARTIAL, UNHEALTHY
+from sprawl.admin.operations.errors import NOT_FOUND, PARTIAL, UNHEALTHY
 from sprawl_protocol.keys import usual_partitions
 from tests.broker.reading.newest_keys import ID, REGION, values_of
 from tests.broker.reading.producing import avro_record, command, erase, framed, register, send
@@ -62,9 +62,6 @@ async def test_all_readers_agree_with_a_dictionary(tmp_path):
             assert by_view(tmp_path / "lake/topics/t") == live
         for key in KEYS[1:]:
             assert (await api.ask("DELETE", f"/v1/topics/t/keys/{key}"))[1]["gaps"] == []
-        for key in KEYS[1:]:
-            while (await api.get(f"/v1/topics/t/keys/{key}/copies"))["readable"]:  # until compaction has run
-                await asyncio.sleep(0.05)
             assert not any(await values_of(api, "t", key, "?history=true"))
         assert (await erase(api, "--key", KEYS[1], "--check")).exit_code == 0
         assert await values_of(api, "t", KEYS[0]) == [newest[KEYS[0]]]
@@ -77,20 +74,27 @@ async def test_erase_plans_and_writes_a_tombstone_for_each_form_of_a_key(tmp_pat
         second, _ = await register(api, "t-key", avro_record("Key", ID, REGION))
         await send(api, "t", (framed(first, b"\x02"), b"a"), (framed(second, b"\x02\x04eu"), b"b"))
         await send(api, "t", (framed(first, b"\x02"), b"c"), (framed(first, b"\x04"), b"other"), partition=1)
-        for flags, state, code in (([], "missing", 0), (["--yes"], "written", 0), (["--check"], "present", UNHEALTHY)):
+        steps = (
+            ([], 0, 1, "missing", []),
+            (["--check"], UNHEALTHY, 1, "missing", [0, 0, 1]),
+            (["--yes"], 0, 1, "written", [0, 0, 1]),
+            (["--check"], 0, 0, "present", []),
+        )
+        for flags, code, values, state, on_disk in steps:
             result = await erase(api, "--key", '{"id": 1}', *flags)
             copies = json.loads(result.stdout)
             rows = [(row["partition"], row["records"], row["tombstone"]) for row in copies if row["place"] != "disk"]
-            assert (result.exit_code, rows) == (code, [(0, 1, state), (0, 1, state), (1, 1, state)])
-        assert [row["partition"] for row in copies if row["place"] == "disk"] == [0, 0, 1]
+            assert (result.exit_code, rows) == (code, [(partition, values, state) for partition in (0, 0, 1)])
+            assert [row["partition"] for row in copies if row["place"] == "disk"] == on_disk
         assert await values_of(api, "t", '{"id": 2}') == ["other"]
         assert (await erase(api, "--key", '{"id": 9}', "--yes")).exit_code == NOT_FOUND
         assert (await erase(api, "--key", '{"id": 9}', "--check")).exit_code == 0
         assert (await erase(api, "--key", '{"name": 1}', "--check")).exit_code == NOT_FOUND
         assert (await erase(api, "--key", "none", "--yes")).exit_code == NOT_FOUND
         assert (await command(api, "erase", "t", "--key", '{"id": 9}', "--check")).exit_code == PARTIAL, "without HTTP"
-        await api.world.create("plain")
-        assert (await command(api, "erase", "plain", "--key", "k", "--yes")).exit_code == CONFLICT
+        await send(api, "t", (framed(first, b"\x06"), b"d"))
+        without_http = await command(api, "erase", "t", "--key", '{"id": 3}', "--yes")
+        assert (without_http.exit_code, "--http" in without_http.stderr) == (UNHEALTHY, True)
 
 
 async def test_commands_name_the_other_partition_of_a_key(tmp_path):
@@ -125,7 +129,9 @@ async def test_tombstone_for_a_row_that_only_the_table_has_takes_the_rows_key(tm
         key = ("--key", '{"id": 1}')
         assert [row["records"] for row in json.loads((await erase(api, *key)).stdout)] == [1, 1]
         assert (await command(api, "trim", "t", "--yes")).exit_code == 0
-        (row,) = json.loads((await erase(api, *key, "--yes")).stdout)
+        erased = await erase(api, *key, "--yes")
+        assert erased.exit_code == 0, erased.output
+        (row,) = (row for row in json.loads(erased.stdout) if row["tombstone"])
         assert (row["place"], row["partition"], row["tombstone"]) == ("table", 1, "written")
         assert await values_of(api, "t", b64encode(framed(schema, b"\x02")).decode(), "?encoding=base64") == [None]
-        assert (await erase(api, *key, "--check")).exit_code == UNHEALTHY
+        assert (await erase(api, *key, "--check")).exit_code == 0

@@ -91,7 +91,7 @@ async def test_possibly_equal_key_is_reported_once_and_readably(tmp_path):
         assert result.exit_code == PARTIAL
         assert result.stderr.count("may be this key") == 1
         assert 'the key {"id":1} ' in result.stderr
-        assert "the tombstones were written" in result.stderr
+        assert "wrote 1 tombstone" in result.stderr
         assert "later" not in result.stderr
 
 

@@ -150,7 +150,7 @@ async def _two_commands(runtime: Runtime) -> None:
     await store.put("topics/orders/data/orphan.parquet", b"of a writer that died")
     for at in range(2):
         await asyncio.sleep(25 * HOUR_MS / 1000)
-        topic.partitions[0].append([b'{"at":%d}' % at], timestamp=runtime.clock.wall_ms())
+        topic.partitions[0].append([b'{"at":%d}' % at, b"no JSON"], timestamp=runtime.clock.wall_ms())
         writer = TableWriter(
             TopicReader(topic, "orders"),
             unguarded.lake(store, "", runtime),
@@ -160,6 +160,8 @@ async def _two_commands(runtime: Runtime) -> None:
         )
         await writer.run(once=True)
     assert [row["at"] for row in await rows_of(unguarded.lake_table(store, "topics/orders", "", runtime), store)] == [1]
+    invalid = await rows_of(unguarded.lake_table(store, "invalid/orders", "", runtime), store)
+    assert len(invalid) == 1, "invalid records expire too"
     assert "topics/orders/data/orphan.parquet" not in bucket.names()
 
 

@@ -65,15 +65,21 @@ async def test_hidden_keys_cannot_be_guessed_and_hidden_fields_stay_hidden(tmp_p
         assert await values(api, "/v1/topics/customers/keys/c77") == [{"card": "•••"}]
 
 
-async def test_erasure_of_set_aside_copies_requires_write_permission_and_a_compacted_topic(tmp_path: Path) -> None:
+@pytest.mark.parametrize("resource", ["set-aside-key?keys=aw==", "stored-key?keys=aw==&before=0:1", "keys/k"])
+async def test_erasure_requires_write_and_for_a_topic_without_compaction_delete(tmp_path: Path, resource: str) -> None:
     async with asked(tmp_path, **RESTRICTED) as api:
         await api.world.create("plain")
+        await keyed(api, "plain", ("k", 1))
         status, problem = await api.ask("DELETE", "/v1/topics/plain/set-aside-key")
         assert (status, "keys is missing" in problem["detail"]) == (400, True)
-        assert (await api.ask("DELETE", "/v1/topics/plain/set-aside-key?keys=aw=="))[0] == 400
-        await api.allow("User:*", "plain", "read")
-        assert (await api.ask("GET", "/v1/topics/plain/set-aside-key?keys=aw=="))[0] == 200
-        assert (await api.ask("DELETE", "/v1/topics/plain/set-aside-key?keys=aw=="))[0] == 403
+        await api.allow("User:*", "plain", "describe-configs")
+        for operation in ("read", "write"):
+            await api.allow("User:*", "plain", operation)
+            assert (await api.ask("GET", "/v1/topics/plain/set-aside-key?keys=aw=="))[0] == 200
+            assert (await api.ask("DELETE", f"/v1/topics/plain/{resource}"))[0] == 403
+        assert await values(api, "/v1/topics/plain/keys/k") == [1]
+        await api.allow("User:*", "plain", "delete")
+        assert (await api.ask("DELETE", f"/v1/topics/plain/{resource}"))[0] == 200
 
 
 async def test_a_search_by_key_reads_no_batches_without_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -115,13 +121,13 @@ async def test_erasure_search_does_not_confirm_the_masked_key_of_a_dead_letter(t
         assert (len(unmasked["values"]), unmasked["unsearched"]) == (1, [])
 
 
-@pytest.mark.parametrize(("key", "is_complete"), [(b'{"id":31}', False), (b"c77", True)])
-async def test_erasure_check_of_a_json_key_is_incomplete_if_an_older_broker_responds(key, is_complete):
+@pytest.mark.parametrize(("key", "gaps"), [(b'{"id":31}', 2), (b"c77", 1)])
+async def test_erasure_check_is_incomplete_if_an_older_broker_responds(key, gaps):
     async def search_on_0_8_0(query):
         return msgspec.json.decode(b'{"values": [], "unsearched": [], "removed_versions": 0}', type=KeyInFiles)
 
     result = await _search_files(search_on_0_8_0, StoredKeyQuery("t", key, [], 1))
-    assert (not result.unsearched) is is_complete
+    assert len(result.unsearched) == gaps, "it searches no other topics, and compares keys only by their bytes"
 
 
 async def test_erasure_check_of_a_json_key_is_complete_on_a_current_broker(tmp_path):

@@ -167,7 +167,11 @@ async def test_the_erase_command_splits_more_keys_into_several_searches() -> Non
     async def stored_key(query: StoredKeyQuery) -> KeyInFiles:
         keys = [query.key, *query.forms]
         assert len(keys) <= MAX_SEARCHED_KEYS
-        return KeyInFiles([StoredValues("disk", 0, 1, key.decode(), None, "file", 1) for key in keys], ["a gap"])
+        return KeyInFiles(
+            [StoredValues("disk", 0, 1, key.decode(), None, "file", 1) for key in keys],
+            ["a gap"],
+            covers_other_topics=True,
+        )
 
     result = await _search_files(stored_key, StoredKeyQuery("t", b"typed", list(numbered_keys(2500)), 1))
     assert (len(result.values), result.unsearched) == (2501, ["a gap"])

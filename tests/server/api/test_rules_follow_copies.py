@@ -10,10 +10,11 @@ from sprawl.admin.operations.access.acl_reasons import explain
 from sprawl.admin.operations.errors import CONFLICT
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.config.definitions import ConfigError
+from sprawl.base.contract.stored_keys import CopyKind
 from sprawl.base.security.access import ANONYMOUS, Operation, Principal, topic
 from sprawl.base.security.acl import AccessQuestion
 from sprawl.cluster.metadata.own_settings import OwnTopicSettings
-from sprawl.cluster.metadata.topic_copies import CopyKind, copies_of
+from sprawl.cluster.metadata.topic_copies import copies_of
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
 from sprawl_protocol.records import Record, build_batch

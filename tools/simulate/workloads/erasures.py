@@ -9,16 +9,22 @@ import asyncio
 import io
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
+from functools import partial
 from itertools import count
 from typing import Final
 
 from pyarrow import parquet
 
+from sprawl.admin.http.asking import ClusterClient
+from sprawl.admin.http.declarations import Caller
+from sprawl.admin.operations.errors import ClusterRefusedError
+from sprawl.base.contract.records import KeyErasure
 from sprawl.base.contract.stored_keys import KeyInFiles, StoredKeyQuery
 from sprawl.base.security.access import ANONYMOUS
 from sprawl.base.wire.client import ClientError
 from sprawl.cluster.calls.node_calls import CallUser
 from sprawl.features.erasure.feature import ErasureFeature
+from sprawl.features.erasure.operations import ErasureStep, erase_key
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.records import Record
 from tools.history.ledger import HistoryError
@@ -33,7 +39,6 @@ from tools.simulated_runtime import NodeDownError
 
 TOPIC: Final = "members"
 _SEARCH_SECONDS: Final = 20.0
-_CONCURRENT_ERASURES: Final = 2
 
 
 def stored_bytes(members: Iterable[SimulatedMember], buckets: Iterable[Bucket]) -> Iterator[tuple[str, bytes]]:
@@ -58,6 +63,21 @@ async def search_key(member: SimulatedMember, topic: str, key: bytes) -> KeyInFi
     """Searches the stored files for a key, through one node. Raises `ApiError`, `NodeDownError`."""
     query = StoredKeyQuery(topic, key, [], _SEARCH_SECONDS)
     return await member.machine.run(member.node.services.feature(ErasureFeature).search(CallUser(ANONYMOUS), query))
+
+
+async def erase_through(member: SimulatedMember, topic: str, key: bytes, step: ErasureStep) -> KeyErasure:
+    """Runs `topic erase` on one node, as its HTTP API does. Raises `ClusterRefusedError`, `NodeDownError`."""
+    node = member.node
+    assert node is not None and node.services is not None, "it is ready"
+    services = node.services
+
+    async def erase() -> KeyErasure:
+        client = ClusterClient(services, node.routes, services.runtime, node.listener)
+        caller = Caller(ANONYMOUS, "127.0.0.1")
+        search = partial(services.feature(ErasureFeature).search, caller)
+        return await erase_key(client.of(caller), search, client.readers.of(caller, topic, None), key, step)
+
+    return await member.machine.run(erase())
 
 
 def _value_of(key: bytes) -> bytes:
@@ -98,7 +118,9 @@ class ErasedKeys(Workload):
         await self._stage.create(TOPIC, settings=settings)
 
     async def run(self) -> None:
-        await run_all([self._write_kept_keys(), *(self._erase_keys() for _ in range(_CONCURRENT_ERASURES))])
+        await run_all(
+            [self._write_kept_keys(), *(self._erase_keys(by_command=by_command) for by_command in (False, True))]
+        )
 
     async def check(self, losses: NamedLosses) -> None:
         stored = await read_log(self._links, TOPIC)
@@ -136,7 +158,8 @@ class ErasedKeys(Workload):
             if written := await self._send(key, _value_of(key)):
                 self._kept[key] = written
 
-    async def _erase_keys(self) -> None:
+    async def _erase_keys(self, *, by_command: bool) -> None:
+        """Waits for compaction after each tombstone, or with `by_command` has the brokers remove the value."""
         while True:
             key = b"erased-%d" % next(self._numbers)
             if not await self._send(key, _value_of(key)):
@@ -144,9 +167,17 @@ class ErasedKeys(Workload):
             await asyncio.sleep(self._runtime.rng.uniform(0, 6))
             if written := await self._send(key, None):
                 self._tombstones[key] = written
+                if by_command:
+                    await self._run_command(key)
                 while not await self._is_gone(key):
                     await self._pause()
                 self._erased_count += 1
+
+    async def _run_command(self, key: bytes) -> None:
+        if ready := [member for member in self._stage.cluster.members.values() if member.ready]:
+            with suppress(ClusterRefusedError, ApiError, OSError, NodeDownError):
+                async with asyncio.timeout(_SEARCH_SECONDS):
+                    await erase_through(self._runtime.rng.choice(ready), TOPIC, key, ErasureStep.WRITE)
 
     async def _is_gone(self, key: bytes) -> bool:
         cluster = self._stage.cluster

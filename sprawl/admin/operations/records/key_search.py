@@ -52,6 +52,8 @@ class KeyRecords:
     has_more: bool = False
     """The key has older records than the limits allow."""
     searched: list[int] = field(default_factory=list)
+    ends: dict[int, int] = field(default_factory=dict)
+    """The offset before which each of the `searched` partitions was read."""
     unavailable: list[int] = field(default_factory=list)
     """Partitions whose leaders do not respond."""
     unfinished: list[int] = field(default_factory=list)
@@ -158,6 +160,7 @@ class KeySearch:
 
     async def _search_partition(self, part: Partition, leader: int, start: int, end: int) -> None:
         partition = part[1]
+        first_end = end
         quota = self._reader.quota
         step = 1 if quota is not None and quota.is_limited else _FIRST_OFFSETS  # an unfinished step gives nothing
         async with self._turns:
@@ -178,6 +181,7 @@ class KeySearch:
                 end = begin
                 step = min(2 * step, _MAX_OFFSETS)
         self._result.searched.append(partition)
+        self._result.ends[partition] = first_end
 
     async def _first_needed(self, part: Partition, leader: int, start: int, end: int) -> int:
         """Returns the offset before which no record can be newer than the newest one so far."""

@@ -22,11 +22,12 @@ from sprawl.base.config.definitions import split_list
 from sprawl.base.config.formats import KEY_FORMAT
 from sprawl.base.contract.deleted_topics import DELETED_TOPICS, KeptTopic
 from sprawl.base.contract.diagnosis import some_names
+from sprawl.base.contract.stored_keys import CopyKind
 from sprawl.base.contract.topics import NewTopic, PlannedDeletion, PlannedPurge, TopicOutline, TrimmedPartition
 from sprawl.cluster.metadata.deleted_topics import why_kind_is_not_kept
 from sprawl.cluster.metadata.image import INTERNAL_TOPICS
 from sprawl.cluster.metadata.own_settings import OwnTopicSettings
-from sprawl.cluster.metadata.topic_copies import CopyKind, copies_of
+from sprawl.cluster.metadata.topic_copies import copies_of
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
     CreatableTopic,

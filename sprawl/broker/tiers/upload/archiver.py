@@ -22,7 +22,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from asyncio.tasks import sleep
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Sequence, Set
 from contextlib import ExitStack
 from dataclasses import dataclass, field
 from functools import partial
@@ -35,11 +35,11 @@ from sprawl.base.wire.client import ClientError
 from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.tiers.backup.backup_age import BackupAges
 from sprawl.broker.tiers.bucket.bucket import TierBucket
-from sprawl.broker.tiers.catalog.catalog import Catalog
+from sprawl.broker.tiers.catalog.catalog import Catalog, SegmentState
 from sprawl.broker.tiers.catalog.divergence import divergence_from
 from sprawl.broker.tiers.catalog.manifest import BadSegment
 from sprawl.broker.tiers.catalog.records import RecordKind
-from sprawl.broker.tiers.catalog.segments import TierSegment
+from sprawl.broker.tiers.catalog.segments import SegmentName, TierSegment
 from sprawl.broker.tiers.upload.compacting import TierCompaction
 from sprawl.broker.tiers.upload.gap_repair import GapRepair
 from sprawl.broker.tiers.upload.joining import SegmentJoining
@@ -52,7 +52,7 @@ from sprawl.cluster.metadata.cluster_state import STATE_TOPICS
 from sprawl.storage.files.segment import Segment
 from sprawl.storage.log.log import Log
 from sprawl.storage.log.log_reader import ClosedPart, SegmentEnd
-from sprawl_protocol.errors import ApiError
+from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 
 log = logging.getLogger("sprawl.tiers.archiver")
 
@@ -142,6 +142,8 @@ class Archiver:
             lambda: dependencies.repair.damages.offsets(self._key),
         )
         self._trimming = TierTrimming(partition, dependencies.bucket, self._write, self._leads, dependencies.unwritten)
+        self._changing = asyncio.Lock()
+        """Held by a round and by an erasure, because each relies on an unchanged catalog."""
         self._claimed_epoch = -1
         self._failures = 0
         self._not_before = 0.0
@@ -178,7 +180,8 @@ class Archiver:
     async def round(self) -> None:
         """Runs one round of tiering. Expected errors are logged and cause a backoff instead of being raised."""
         try:
-            await self._round()
+            async with self._changing:
+                await self._round()
             self._failures = 0
         except ArchiverFenced:
             self._claimed_epoch = -1
@@ -304,6 +307,29 @@ class Archiver:
             compacted = await self._dependencies.compaction.step(self.partition, self._catalog, epoch)
         if compacted is not None:
             await self._write(epoch, RecordKind.COMPACTED, offset=compacted.until, dated=compacted.dated_until)
+
+    async def erase(self, name: SegmentName, offsets: Set[int]) -> None:
+        """Replaces a segment with one that lacks these records, unless it was replaced meanwhile. Raises `ApiError`."""
+        dependencies, epoch = self._dependencies, self.partition.leader_epoch
+        try:
+            async with self._changing, dependencies.slots, asyncio.timeout(dependencies.upload_seconds):
+                await self._claim(epoch)
+                if (page := self._catalog.page_at(name.base_offset)) is not None:
+                    await self._paging.open(page, epoch)
+                entry = self._catalog.get(name.id)
+                if entry is None or entry.state is not SegmentState.COPY_FINISHED:
+                    return
+                self._claimed_epoch = -1  # after a failure or a cancellation, the outcome of the writes is unknown
+                if not await dependencies.compaction.erase(self.partition, entry, epoch, offsets):
+                    raise ArchiverFenced
+                self._claimed_epoch = epoch
+        except ArchiverFenced:
+            self._claimed_epoch = -1
+            raise ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{self.partition} has a new leader") from None
+        except (ProtocolError, *ROUND_ERRORS) as problem:
+            raise ApiError(
+                ErrorCode.KAFKA_STORAGE_ERROR, f"{self.partition}: {str(problem) or 'timed out'}"
+            ) from problem
 
     def _may_join(self) -> bool:
         """Returns whether segments may be merged. Their boundaries must not change during a compaction run."""

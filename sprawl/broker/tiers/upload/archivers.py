@@ -51,6 +51,11 @@ class Archivers:
         finally:
             await cancel_all([*self._rounds.values(), *self._deletions.values()])
 
+    def of(self, key: TopicIdPartition) -> Archiver | None:
+        """Returns a partition's archiver, or None if this broker does not lead the partition, or is stopping."""
+        self._update_archivers()
+        return None if self._is_stopping else self._archivers.get(key)
+
     def _update_archivers(self) -> None:
         """Keeps one archiver for each led partition."""
         led = {

@@ -21,7 +21,7 @@ from __future__ import annotations
 
 import logging
 from asyncio.tasks import sleep
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Container, Iterable, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Container, Iterable, Sequence, Set
 from contextlib import aclosing
 from dataclasses import dataclass, field, replace
 from typing import Final
@@ -245,12 +245,27 @@ class TierCompaction:
         part, unfinished = _MergedSegments(sources), set(run.unfinished)
         if last is entry and not await self._would_change(run, part, rules, unfinished):
             run.unfinished = unfinished
-            return
+        elif not await self._replace(run, partition, part, rules):
+            self._run = None
+
+    async def erase(self, partition: Partition, entry: Entry, leader_epoch: int, offsets: Set[int]) -> bool:
+        """Replaces a segment with one that lacks these records. Returns False if the leadership has moved.
+
+        Raises `ProtocolError`, and the errors of `Uploads.publish`.
+        """
+        key = (partition.topic_id, partition.index)
+        rules = Rules.for_erasure(offsets, partition.log.producers.last_offsets())
+        run = _CompactionRun(key, leader_epoch, 0, rules.until, 0, 0, self._runtime.clock.monotonic(), rules.newest)
+        return await self._replace(run, partition, _MergedSegments([(entry, await self._manifest(key, entry))]), rules)
+
+    async def _replace(self, run: _CompactionRun, partition: Partition, part: _MergedSegments, rules: Rules) -> bool:
+        entry, _ = part.sources[0]
+        last, manifest = part.sources[-1]
         segment = replace(
             entry.segment,
             id=self._uploads.new_id(),
             end_offset=last.end_offset,
-            epochs=epochs_of(source.segment for source, _ in sources),
+            epochs=epochs_of(source.segment for source, _ in part.sources),
             manifest_crc32c=-1,
         )
         unfinished = set(run.unfinished)
@@ -265,8 +280,7 @@ class TierCompaction:
                 replaces=entry.segment.id,
             )
         run.unfinished = unfinished
-        if not published:
-            self._run = None
+        return published
 
     async def _would_change(
         self, run: _CompactionRun, part: _MergedSegments, rules: Rules, unfinished: set[int]

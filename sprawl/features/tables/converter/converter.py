@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 import numpy as np
@@ -64,7 +65,7 @@ from sprawl.features.tables.converter.schema import (
     with_types,
 )
 from sprawl.features.tables.converter.time_units import Path, TimeUnits
-from sprawl.features.tables.converter.tombstones import MarkedTombstones
+from sprawl.features.tables.converter.tombstones import MarkedTombstones, without_rows
 from sprawl.features.tables.converter.unchanged_values import incomplete_rows
 from sprawl.features.tables.converter.values import ConvertedValues, ValueColumns
 from sprawl.features.tables.table_columns import (
@@ -496,10 +497,12 @@ class Converter:
         return replace(counts, files=[file.description for file in self._finished])
 
     def _erase(self, request: EraseRows) -> SeenFile:
-        if not self._tombstones.erase_rows_of(request.content):
+        if not request.rows and not self._tombstones.erase_rows_of(request.content):
             return SeenFile()
         self._merge_schema = TableSchema(tuple(request.columns), request.last_id)
-        for rows in map(self._tombstones.kept, rows_of_file(request.content)):
+        listed = {(partition, offset) for partition, offset in request.rows}
+        kept = partial(without_rows, listed) if listed else self._tombstones.kept
+        for rows in map(kept, rows_of_file(request.content)):
             if len(rows):
                 self._merged.add(rows, self._merge_schema)
         return SeenFile(is_current=False)

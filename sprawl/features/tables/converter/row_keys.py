@@ -15,7 +15,7 @@ from sprawl.features.tables.conversion import RowKeys
 from sprawl.features.tables.table_columns import INVALID_RECORDS, KAFKA, NO_KEY
 from sprawl_protocol.records import Record, build_batch
 
-_COLUMNS: Final = [f"{KAFKA}.{name}" for name in ("partition", "key", "headers", "tombstone")]
+_COLUMNS: Final = [f"{KAFKA}.{name}" for name in ("partition", "offset", "key", "headers", "tombstone")]
 _ROWS_PER_BATCH: Final = 4096
 _KEPT_HEADERS: Final = {RecordPart.KEY.header, *ORIGIN_HEADERS}
 """The search needs the key's schema, and the original topic of a dead letter for its mask."""
@@ -34,6 +34,7 @@ def _keys_of(file: parquet.ParquetFile) -> RowKeys:
     if KAFKA not in file.schema_arrow.names:  # position deletes
         return RowKeys({}, "")
     batches: dict[int, bytearray] = defaultdict(bytearray)
+    offsets: dict[int, list[int]] = defaultdict(list)
     has_invalid_records = file.schema_arrow.names == [column["name"] for column in INVALID_RECORDS.columns]
     problem = ""
     for rows in file.iter_batches(_ROWS_PER_BATCH, columns=[*_COLUMNS, "reason"]):
@@ -47,6 +48,7 @@ def _keys_of(file: parquet.ParquetFile) -> RowKeys:
                 naming = [header for header in headers if header[0] in _KEPT_HEADERS]
                 records = by_partition[row["partition"]]
                 records.append(Record(len(records), 0, row["key"], b"", naming))
+                offsets[row["partition"]].append(row["offset"])
         for partition, records in by_partition.items():
-            batches[partition] += build_batch(records)
-    return RowKeys(dict(batches), problem)
+            batches[partition] += build_batch(records, base_offset=len(offsets[partition]) - len(records))
+    return RowKeys(dict(batches), problem, dict(offsets))

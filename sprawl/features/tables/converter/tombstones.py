@@ -7,7 +7,7 @@ compared by identity, not by their bytes.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Sequence, Set
 from typing import Final
 
 import pyarrow as pa
@@ -84,3 +84,10 @@ class MarkedTombstones:
         times = kafka.field("timestamp").cast(pa.int64()).fill_null(-1).to_pylist()
         for time, (partition, key, offset) in zip(times, self._key_offsets(kafka), strict=True):
             yield KeyRank(time, partition), key, offset
+
+
+def without_rows(erased: Set[tuple[int, int]], rows: pa.StructArray) -> pa.StructArray:
+    """Removes the rows with these partitions and offsets."""
+    kafka = rows.field(KAFKA)
+    places = zip(kafka.field("partition").to_pylist(), kafka.field("offset").to_pylist(), strict=True)
+    return rows.filter(pa.array([place not in erased for place in places], pa.bool_()))

@@ -3,13 +3,16 @@
 `erase` rewrites files without these rows, and commits a snapshot without any earlier ones. `sweep` later deletes the
 files that no snapshot references, so that running queries can finish. The tombstones are removed together with their
 rows. So the table itself shows the remaining work, and the next writer completes it after a crash.
+
+`erase_rows` serves `topic erase`, which removes the rows of one key and leaves those of other tombstones.
 """
 
 from __future__ import annotations
 
 import logging
 import math
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from posixpath import basename
 from typing import Final
 
 from sprawl.base.runtime import Clock
@@ -36,6 +39,8 @@ log = logging.getLogger("sprawl.lake.erasure")
 
 _RUNS_PER_LAG: Final = 3
 """One run erases, and the next one sweeps. The last third of the time is for the work itself."""
+RowsByFile = Mapping[str, Sequence[tuple[int, int]]]
+"""Partitions and offsets of rows, by the name of their file without its directory."""
 
 
 class TableErasure:
@@ -78,6 +83,31 @@ class TableErasure:
             return None
         self.due_at = began + self._interval
         return await topic.settled()
+
+    async def erase_rows(self, topic: TopicTable, rows: RowsByFile) -> bool:
+        """Removes rows, all earlier snapshots, and their files. Returns False if another writer committed first.
+
+        In an upsert table, a tombstone must have deleted the rows.
+        """
+        base = await topic.settled()
+        invalid = await topic.newest_invalid()
+        if invalid.snapshot is not None:
+            change = await self._without_rows(topic.invalid, invalid, rows)
+            await topic.invalid.newest()  # a commit needs a version read within the last minutes
+            if await topic.invalid.add(invalid, change) is None:
+                return False
+        if base.snapshot is not None:
+            if self._upserts is None:
+                change = await self._without_rows(topic.rows, base, rows)
+            else:
+                change = await self._upserts.erasure(topic.rows, base, {})
+            if await topic.change(change) is None:
+                return False
+        return await topic.sweep()
+
+    async def _without_rows(self, table: LakeTable, base: TableVersion, rows: RowsByFile) -> TableChange:
+        paths = {entry.file.path for entry in await table.files(base) if basename(entry.file.path) in rows}
+        return await self._without_erased(table, base, paths, rows)
 
     async def _erase_keys(self, topic: TopicTable, ends: Sequence[int]) -> bool:
         while True:
@@ -154,13 +184,17 @@ class TableErasure:
             if not (await self._ask(MarkOlderRows(await table.read(entry.file)), SeenFile)).is_current
         }
 
-    async def _without_erased(self, table: LakeTable, base: TableVersion, suspects: set[str]) -> TableChange:
+    async def _without_erased(
+        self, table: LakeTable, base: TableVersion, suspects: set[str], rows: RowsByFile | None = None
+    ) -> TableChange:
         schema = base.table_schema
         removed, added = [], []
         for entry in await table.files(base):
             if entry.file.path not in suspects:
                 continue
-            seen = await self._ask(EraseRows(schema.columns, schema.last_id, await table.read(entry.file)), SeenFile)
+            listed = () if rows is None else rows[basename(entry.file.path)]
+            request = EraseRows(schema.columns, schema.last_id, await table.read(entry.file), listed)
+            seen = await self._ask(request, SeenFile)
             if not seen.is_current:
                 removed.append(entry)
                 kept = await self._files.store(table, (await self._ask(FinishMerge(), Files)).rows)

@@ -148,6 +148,15 @@ class TableFiles:
             expired = {partition: position.offset for partition, position in base.positions.items()} | expired
         return await topic.change(replace(_replacement(base, [], old), properties={EXPIRED: json.dumps(expired)}))
 
+    async def remove_old_invalid(self, topic: TopicTable, before: int) -> None:
+        """Like `remove_old`, for the table of invalid records. After a conflict, the next cleanup repeats it."""
+        base = await topic.newest_invalid()
+        old = [
+            entry for entry in await topic.invalid.files(base) if entry.file.upper.get(TIMESTAMP_ID, before) < before
+        ]
+        if old:
+            await topic.invalid.add(base, _replacement(base, [], old))
+
     async def without_lost(self, table: LakeTable, base: TableVersion, positions: Positions) -> TableChange | None:
         """Returns the change that rewinds a table to earlier positions, or None if it is not past them."""
         earlier = {at: entry for at, entry in positions.items() if at in base.positions and entry < base.positions[at]}

@@ -578,6 +578,7 @@ class TableWriter:
         if self._settings.retention_ms >= 0:
             before = (self._clock.expiry_ms() - self._settings.retention_ms) * 1000
             base = await self._files.remove_old(topic, base, before, self._keys) or base
+            await self._files.remove_old_invalid(topic, before)
         for table in (topic.rows, topic.invalid):
             if (newest := await table.newest()) is not None:
                 await table.clean(newest)
