@@ -496,7 +496,7 @@ EXAMPLES: Final = [
     *_example("redriveLetters, planLetters", _once(_dead_letter)),
     *_example("searchRecords", {"filter": 'value.id == "x"'}),
     *_example("getKey, getKeyCopies, deleteKey, getStoredKey", _once(_compacted_topic), {"keys": "a2V5"}),
-    *_example("getSetAsideKey, deleteSetAsideKey", _once(_compacted_topic), {"keys": "a2V5"}),
+    *_example("getSetAsideKey, deleteSetAsideKey, deleteStoredKey", _once(_compacted_topic), {"keys": "a2V5"}),
     *_example("runSql", {"body.query": "select 1 -- "}),
     *_example("describeDue, planDelivery, deliverNow", _once(_delay_topic)),
     *_example("deleteGroup", _committed_group),
