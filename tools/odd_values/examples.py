@@ -197,8 +197,14 @@ async def _committed_group(setup: ExampleSetup, name: str = "") -> Values:
     return values
 
 
-async def _paused_group(setup: ExampleSetup) -> Values:
+async def _committing_member(setup: ExampleSetup) -> Values:
     values = await _stable_member(setup)
+    await setup.call("OffsetCommit", values, {"generation_id_or_member_epoch": values["generation_id"]})
+    return values
+
+
+async def _paused_group(setup: ExampleSetup) -> Values:
+    values = await _committing_member(setup)
     await setup.call("pauseGroup", values)
     await setup.call("LeaveGroup", values)
     return values
@@ -503,7 +509,7 @@ EXAMPLES: Final = [
     *_example("seekGroup, planSeek", _committed_group, {"to": "offset", "offset": 0}),
     *_example("seekGroup", _committed_group, {"to": "time", "time": 0}),
     *_example("cureGroup", _committed_group, {"kind": "rewind", "skipped": True}),
-    *_example("rebalanceGroup, pauseGroup", _stable_member),
+    *_example("rebalanceGroup, pauseGroup", _committing_member),
     *_example("describePause, resumeGroup, movePausedGroup", _paused_group),
     *_example("describeDeliveries, describeWaiting, receive", _share_group),
     *_example("acknowledge", _received_record),
