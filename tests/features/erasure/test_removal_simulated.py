@@ -123,6 +123,18 @@ def test_erasure_removes_dead_letters_and_waiting_records_of_its_topic_only(tier
     run_tiered_cluster(3, story, nodes=3, settings=BROKERS, limit=900)
 
 
+def test_erasure_rewrites_a_segment_in_a_catalog_page():
+    async def story(world):
+        await world.start(1, {"internal.segment.bytes": "400", "local.retention.bytes": "400"})
+        for number in range(30):
+            await produce(world, b"c%d" % number, ERASED if number == 12 else STAYS)
+        await world.until(lambda: world.catalog().page_at(12) is not None)
+        await must_erase(world)
+        assert set(await read_log(world.operator.links, TOPIC)) == set(range(30)) - {12}
+
+    run_tiered_cluster(7, story, settings=BROKERS | {"sprawl.tier.page.segments": "4"})
+
+
 def test_erasure_fails_while_a_replica_is_offline_and_succeeds_when_repeated():
     async def story(world):
         await fill(world, 3, PLAIN)

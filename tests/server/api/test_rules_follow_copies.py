@@ -83,6 +83,8 @@ async def test_mask_covers_the_delay_topic_and_both_rows_of_a_change_event(tmp_p
         await api.allow("User:ANONYMOUS", "orders", "read")
         assert await emails("orders") == ["•••", "•••"]
         assert await emails("later") == ["•••", "•••"]
+        _, answer = await api.ask("POST", "/v1/sql", {"query": "SELECT before.email, after.email FROM later"})
+        assert answer["rows"] == [["•••", "•••"]]
 
 
 async def test_mask_without_an_authorizer_is_rejected(tmp_path):
