@@ -269,13 +269,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} partitions on {{ $labels.instance }} have a hanging transaction, which blocks read_committed consumers. Run sprawl-admin txn hanging."
-      - alert: SprawlDeadLettersLost
+      - alert: SprawlDeadLettersBlocked
         expr: >-
-          increase(sprawl_share_dead_letters_lost_total[15m]) > 0
-        for: 0s
+          sprawl_share_dead_letters_blocked > 0
+        for: 30s
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} records of share groups on {{ $labels.instance }} were archived without a dead letter."
+          summary: "{{ $value }} records of share group {{ $labels.consumergroup }} wait for its dead-letter queue to accept them."
       - alert: SprawlShareGroupStuck
         expr: >-
           sprawl_sharegroup_waiting_records{reason="key"} >= 9000

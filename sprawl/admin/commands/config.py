@@ -96,4 +96,4 @@ def config_alter(
     click.echo(f"{kind} {name or '(all)'}: " + ("would be changed" if dry_run else "changed"))
     queue = changes.get(DEAD_LETTER_QUEUE)
     if queue and (problem := run(where, lambda session: dead_letter_problem(session, queue))):
-        click.echo(f"warning: dead letters for the topic {queue} would be lost: {problem}", err=True)
+        click.echo(f"warning: dead letters cannot be written to the topic {queue} yet: {problem}", err=True)

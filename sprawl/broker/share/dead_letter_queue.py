@@ -1,7 +1,7 @@
 """Sends archived records of a share group to the group's dead-letter queue, an ordinary topic (KIP-1191).
 
-A failed write is attempted five times. After that, the records are archived without a dead letter, so that
-the group can continue. `lost` counts them.
+A failed write is retried until it succeeds, or the group no longer has a dead-letter queue. Its records stay in the
+stored state ARCHIVING meanwhile, so that the next leader continues.
 
 A dead letter has no key and value if the queue's ACLs would show them to users who may not read the original.
 """
@@ -10,9 +10,7 @@ from __future__ import annotations
 
 import logging
 from asyncio.tasks import sleep
-from collections import deque
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
-from functools import partial
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple, Protocol
 
 from sprawl.base.client.topic_client import TopicClient
@@ -20,6 +18,7 @@ from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.config.share_groups import DEAD_LETTER_QUEUE
 from sprawl.base.config.topics import TopicConfig
 from sprawl.base.runtime.cooperative import InThread, without_thread
+from sprawl.base.runtime.pauses import backoff_delay
 from sprawl.base.security.name_protection import NameProtection
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.internal_topics.common_topic import NodeChannel, TopicDependencies
@@ -38,18 +37,23 @@ from sprawl_protocol.records import Record, build_batch
 log: Final = logging.getLogger("sprawl.share.dead_letter_queue")
 
 _COPY_RECORDS: Final = "errors.deadletterqueue.copy.record.enable"
-_RETRY_DELAYS: Final = (1.0, 2.0, 4.0, 8.0)
-"""Seconds before each further attempt."""
+_MIN_BACKOFF: Final = 1.0
+_MAX_BACKOFF: Final = 8.0
 _TIMEOUT: Final = 10.0
-_RECENT_SECONDS: Final = 900.0
 _COPIED_BYTES: Final = 1024 * 1024
 """Limits the records that are copied at once."""
 
 
 class DeadLetterSender(Protocol):
     async def send(self, group_id: str, partition: Partition, letters: DeadLetters) -> None:
-        """Waits until the queue has accepted or permanently rejected the records."""
+        """Waits until the queue has accepted the records."""
         ...
+
+
+class BlockedLetters(NamedTuple):
+    group_id: str
+    records: int
+    reason: str
 
 
 class DeadLetterQueue:
@@ -61,10 +65,8 @@ class DeadLetterQueue:
         in_thread: InThread = without_thread,
     ) -> None:
         """Creates the queue. `config` returns the current broker settings. `topic_config` may raise `ApiError`."""
-        self.lost = 0
-        """Number of records without a dead letter since the broker started."""
-        self._losses: deque[tuple[float, int]] = deque()
-        """Time and number of records of each loss, up to `_RECENT_SECONDS` ago."""
+        self._blocked: dict[object, BlockedLetters] = {}
+        """The calls of `send` whose last attempt has failed."""
         self._dependencies = dependencies
         self._cluster = NodeChannel(dependencies, "dead letters", _TIMEOUT)
         self._config = config
@@ -77,36 +79,48 @@ class DeadLetterQueue:
     async def send(self, group_id: str, partition: Partition, letters: DeadLetters) -> None:
         """Implements `DeadLetterSender`."""
         origin = DeadLetterOrigin(group_id, partition.topic, partition.index)
-        position = letters.first
-        own = group_settings(self._image, group_id)
+        call = object()
+        failures = 0
         try:
-            name, topic = await self._ensure_topic(group_id, own)
-            while position < letters.end:
-                originals: Mapping[int, Record] = {}
-                end = letters.end
-                if own.get(_COPY_RECORDS, False) and self._keeps_protection(partition.topic, name, topic):
-                    try:
-                        originals, end = await _read(partition, position, letters.end, self._in_thread)
-                    except ApiError as problem:
-                        log.warning("%s: writing dead letters without key and value: %s", partition, problem.message)
-                part = letters._replace(first=position, end=end)
-                now_ms = self._dependencies.clock.agreed_ms()
-                for batch in dead_letter_batches(
-                    origin, part, originals, now_ms, topic.max_message_bytes, _required_headers(topic)
-                ):
-                    await self._with_retries(name, partial(self._produce, name, partition.index, batch))
-                    position += len(batch)
-        except ApiError as error:
-            self._record_loss(letters.end - position)
-            log.error(
-                "group %s: records %d to %d of %s-%d archived without a dead letter: %s",
-                group_id,
-                position,
-                letters.end - 1,
-                partition.topic,
-                partition.index,
-                error.message,
-            )
+            while letters.first < letters.end and group_settings(self._image, group_id).get(DEAD_LETTER_QUEUE, ""):
+                try:
+                    async for written in self._write(origin, partition, letters):
+                        letters = letters._replace(first=letters.first + written)
+                except (ApiError, ClientError) as problem:
+                    if not self._blocked:
+                        log.warning(
+                            "group %s: cannot write dead letters of %s, retrying: %s", group_id, partition, problem
+                        )
+                    self._blocked[call] = BlockedLetters(group_id, letters.end - letters.first, str(problem))
+                    await sleep(backoff_delay(failures, _MIN_BACKOFF, _MAX_BACKOFF))
+                    failures += 1
+        finally:
+            self._blocked.pop(call, None)
+
+    def blocked(self) -> Iterable[BlockedLetters]:
+        """Returns, for each group, the records that wait for its queue."""
+        groups: dict[str, BlockedLetters] = {}
+        for letters in self._blocked.values():
+            earlier = groups[letters.group_id].records if letters.group_id in groups else 0
+            groups[letters.group_id] = letters._replace(records=earlier + letters.records)
+        return groups.values()
+
+    async def _write(self, origin: DeadLetterOrigin, partition: Partition, letters: DeadLetters) -> AsyncIterator[int]:
+        """Writes the first letters, and yields the size of each accepted batch. Raises `ApiError`, `ClientError`."""
+        own = group_settings(self._image, origin.group_id)
+        name, topic = await self._ensure_topic(origin.group_id, own)
+        originals: Mapping[int, Record] = {}
+        if own.get(_COPY_RECORDS, False) and self._keeps_protection(partition.topic, name, topic):
+            try:
+                originals, end = await _read(partition, letters.first, letters.end, self._in_thread)
+                letters = letters._replace(end=end)
+            except ApiError as problem:
+                log.warning("%s: writing dead letters without key and value: %s", partition, problem.message)
+
+        now_ms, headers = self._dependencies.clock.agreed_ms(), _required_headers(topic)
+        for batch in dead_letter_batches(origin, letters, originals, now_ms, topic.max_message_bytes, headers):
+            await self._produce(name, partition.index, batch)
+            yield len(batch)
 
     def _keeps_protection(self, origin: str, name: str, queue: TopicConfig) -> bool:
         """Returns whether only users who may read the original can read a copy in the queue."""
@@ -130,17 +144,6 @@ class DeadLetterQueue:
                 )
         return self._may_copy[origin, destination]
 
-    def _record_loss(self, records: int) -> None:
-        self.lost += records
-        self._losses.append((self._dependencies.clock.monotonic(), records))
-
-    def lost_recently(self) -> int:
-        """Returns the number of records without a dead letter in the last 15 minutes."""
-        oldest = self._dependencies.clock.monotonic() - _RECENT_SECONDS
-        while self._losses and self._losses[0][0] < oldest:
-            self._losses.popleft()
-        return sum(records for _, records in self._losses)
-
     @property
     def _image(self) -> MetadataImage:
         return self._dependencies.quorum.image
@@ -155,7 +158,7 @@ class DeadLetterQueue:
         creates = config.errors_deadletterqueue_auto_create_topics_enable
         check_queue_name(group_id, name, prefix)
         if creates:
-            await self._with_retries(name, lambda: self._create(name, config))
+            await self._create(name, config)
         topic = self._topic_config(self._image, name) if name in self._image.topics else None
         return name, check_queue(group_id, name, prefix, topic)
 
@@ -169,22 +172,6 @@ class DeadLetterQueue:
             replicas = configured if config.names_replicas else DEFAULT
             settings = {"errors.deadletterqueue.group.enable": "true", "message.timestamp.type": "CreateTime"}
             await self._dependencies.any_controller.make_topic(name, config.num_partitions, replicas, settings)
-
-    async def _with_retries(self, name: str, attempt: Callable[[], Awaitable[None]]) -> None:
-        """Retries `attempt` with backoff. Raises `ApiError` after the last attempt."""
-        for delay in (*_RETRY_DELAYS, None):
-            try:
-                await attempt()
-            except (ApiError, ClientError) as problem:
-                if delay is None:
-                    code = problem.code if isinstance(problem, ApiError) else ErrorCode.NETWORK_EXCEPTION
-                    raise ApiError(
-                        code, f"{name} did not accept them in {len(_RETRY_DELAYS) + 1} attempts: {problem}"
-                    ) from None
-                log.warning("dead-letter queue %s: attempt failed, retrying in %g s: %s", name, delay, problem)
-                await sleep(delay)
-            else:
-                return
 
     async def _produce(self, name: str, source: int, batch: list[Record]) -> None:
         """Writes a batch to the dead-letter partition for partition `source`. Raises `ApiError`, `ClientError`."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 from typing import Final
 
-from sprawl.base.contract.diagnosis import THIS_NODE, Level, Subject, counted
+from sprawl.base.contract.diagnosis import Level, Subject, counted
 from sprawl.base.reporting.alerts import ActiveCondition
 from sprawl.node.alerts.rule import AlertKind, Conditions, WatchedNode
 
@@ -13,19 +13,20 @@ _STATE_LOSS_ALERT_MS: Final = 24 * 3_600_000
 
 
 @AlertKind(
-    "SprawlDeadLettersLost",
+    "SprawlDeadLettersBlocked",
     Level.WARNING,
-    headline="Dead letters were lost",
-    expr="increase(sprawl_share_dead_letters_lost_total[15m]) > 0",
-    summary="$value records of share groups on $instance were archived without a dead letter.",
+    headline="Share group {name} cannot write its dead letters",
+    after=30,
+    expr="sprawl_share_dead_letters_blocked > 0",
+    summary="$value records of share group $consumergroup wait for its dead-letter queue to accept them.",
 )
-def dead_letters_lost(watch: WatchedNode) -> Conditions:
-    """A share group archived records, and its [dead-letter queue](share-groups.md#the-dead-letter-queue) did not
-    accept them in five attempts. The group continues with other records. The broker's log lists the offsets and the
-    reason; search it for `without a dead letter`. The records stay in their topic until retention deletes them."""
-    if count := watch.services.shares.dead_letters.lost_recently():
-        cause = f"share groups archived {counted(count, 'record')} without a dead letter"
-        yield ActiveCondition(THIS_NODE, count, cause, "find the offsets and the reason in the broker's log")
+def dead_letters_blocked(watch: WatchedNode) -> Conditions:
+    """A share group's [dead-letter queue](share-groups.md#the-dead-letter-queue) rejects its records, for the reason in
+    the alert. The broker keeps retrying, and the group stops once too many records wait. Repair the queue's topic, or
+    unset the group's `errors.deadletterqueue.topic.name` to archive the records without a dead letter."""
+    for group_id, records, reason in watch.services.shares.dead_letters.blocked():
+        cause = f"the dead-letter queue does not accept {counted(records, 'record')}: {reason}"
+        yield ActiveCondition(Subject.group(group_id), records, cause, "repair the dead-letter topic")
 
 
 @AlertKind(

@@ -253,10 +253,11 @@ def measure_shares(registry: Registry, shares: SharePartitions, dead_letters: De
         ("consumergroup", "deliveries"),
         lambda: _by_count(shares),
     )
-    registry.counter(
-        "sprawl_share_dead_letters_lost_total",
-        "Records that share groups archived, but that their dead-letter queue did not accept.",
-        lambda: dead_letters.lost,
+    registry.gauges_by(
+        "consumergroup",
+        "sprawl_share_dead_letters_blocked",
+        "Records that wait because their dead-letter queue rejects them.",
+        lambda: {letters.group_id: letters.records for letters in dead_letters.blocked()},
     )
 
 

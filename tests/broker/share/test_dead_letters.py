@@ -25,6 +25,7 @@ from sprawl_protocol.messages.produce import PartitionProduceResponse, TopicProd
 from sprawl_protocol.records import Record, records_of
 from tests.broker.partitions.building import partition, send
 from tests.broker.share.states import TOPIC
+from tools.harness.waiting import eventually
 
 ALLOWED = TopicConfig.of({"errors.deadletterqueue.group.enable": "true"})
 ORIGIN = DeadLetterOrigin("g", "orders", 3)
@@ -109,7 +110,6 @@ async def test_records_are_copied_if_the_group_wants_it(tmp_path: Path) -> None:
         queue = cluster.queue()
         await queue.send("g", led, DeadLetters(1, 3, 5, DeadLetterReason.DELIVERED_TOO_OFTEN))
     assert [(index, record.key, record.value) for index, record in cluster.written] == [(0, b"key", b"value")] * 2
-    assert queue.lost == 0
 
 
 @pytest.mark.parametrize(("readable", "value"), [("dlq.orders", None), ("*", b"value")])
@@ -126,28 +126,31 @@ async def test_record_is_not_copied_to_a_queue_with_further_readers(tmp_path: Pa
     assert [record.value for _, record in cluster.written] == [value]
 
 
-async def test_records_without_a_letter_are_counted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("sprawl.broker.share.dead_letter_queue._RETRY_DELAYS", (0.0, 0.0))
+@pytest.mark.parametrize("ending", ["recovers", "queue is unset"])
+async def test_letters_wait_while_the_queue_rejects_them(tmp_path: Path, monkeypatch, ending) -> None:
+    monkeypatch.setattr("sprawl.broker.share.dead_letter_queue._MAX_BACKOFF", 0.0)
     cluster = Cluster()
+    cluster.refusals = [ErrorCode.NOT_ENOUGH_REPLICAS] * 100_000
     async with partition(tmp_path) as led:
         queue = cluster.queue()
-        cluster.refusals = [ErrorCode.NOT_ENOUGH_REPLICAS] * 2
-        await queue.send("g", led, DeadLetters(0, 1, 1, DeadLetterReason.REJECTED))
-        assert (len(cluster.written), queue.lost) == (1, 0)
-        cluster.refusals = [ErrorCode.NOT_ENOUGH_REPLICAS] * 3
-        await queue.send("g", led, DeadLetters(1, 3, 1, DeadLetterReason.REJECTED))
-        assert (len(cluster.written), queue.lost, queue.lost_recently()) == (1, 2, 2)
-        cluster.now = 1000.0
-        assert (queue.lost, queue.lost_recently()) == (2, 0)
-        forbidden = cluster.queue(TopicConfig())
-        await forbidden.send("g", led, DeadLetters(3, 4, 1, DeadLetterReason.REJECTED))
-        assert (len(cluster.written), forbidden.lost) == (1, 1)
+        runs = (DeadLetters(0, 1, 1, DeadLetterReason.REJECTED), DeadLetters(1, 3, 1, DeadLetterReason.REJECTED))
+        sending = asyncio.gather(*(queue.send("g", led, letters) for letters in runs))
+        await eventually(lambda: sending.done() or len(cluster.refusals) < 99_950)
+        assert not sending.done()
+        assert [(letters.group_id, letters.records) for letters in queue.blocked()] == [("g", 3)]
+
+        if ending == "recovers":
+            cluster.refusals.clear()
+        else:
+            cluster.quorum.image = replace(cluster.quorum.image, configs={})
+        await sending
+    assert (len(cluster.written), list(queue.blocked())) == (3 if ending == "recovers" else 0, [])
 
 
 async def test_letters_of_two_partitions_create_the_queue_at_once(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("sprawl.broker.share.dead_letter_queue._RETRY_DELAYS", (0.0, 0.0))
+    monkeypatch.setattr("sprawl.broker.share.dead_letter_queue._MAX_BACKOFF", 0.0)
     cluster = Cluster()
     ready = cluster.quorum.image
     cluster.quorum.image = replace(ready, topics={}, topics_by_id={})
@@ -167,7 +170,7 @@ async def test_letters_of_two_partitions_create_the_queue_at_once(
     async with partition(tmp_path) as led:
         letters = DeadLetters(0, 1, 1, DeadLetterReason.REJECTED)
         await asyncio.gather(*(queue.send("g", led, letters) for _ in range(2)))
-    assert (len(cluster.written), queue.lost) == (2, 0)
+    assert len(cluster.written) == 2
 
 
 def test_a_copy_keeps_its_headers_before_those_of_the_letter() -> None:
@@ -189,4 +192,3 @@ async def test_dead_letters_are_written_without_content_if_the_records_cannot_be
     queue = cluster.queue()
     await queue.send("g", source, LETTERS)
     assert [record.value for _, record in cluster.written] == [None] * 3
-    assert queue.lost == 0

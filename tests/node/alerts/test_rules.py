@@ -113,7 +113,7 @@ STOPPED = {f"{LINKS}.stopped()": {"orders": ("old", "it was deleted: at the sour
         ("CertificateRefused", {"refused_certificates()": {"OUT": "it has expired"}}, {"OUT": 1}),
         ("ConnectionsFull", {"services.listeners.admission.full": "new clients wait"}, {"node": 1}),
         ("ClientThrottled", {"quotas.throttled": {"quota of shop": 9.0}}, {"quota of shop": 9}),
-        ("DeadLettersLost", {"services.shares.dead_letters.lost_recently()": 2}, {"node": 2}),
+        ("DeadLettersBlocked", {"services.shares.dead_letters.blocked()": [("jobs", 2, "offline")]}, {"jobs": 2}),
         ("ShareGroupStuck", {"services.shares.partitions.stuck()": {("g", "t", 0): "7"}}, {"group g, t-0": 1}),
         (
             "ShareGroupStateLost",
