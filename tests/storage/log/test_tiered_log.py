@@ -170,7 +170,7 @@ def test_leader_epochs_from_tier_precede_local_epochs() -> None:
     assert empty.entries == ((1, 0), (2, 10))
 
 
-async def test_retention_waits_up_to_a_day_for_the_table_writer(disk: Disk) -> None:
+async def test_retention_waits_for_the_table_writer(disk: Disk) -> None:
     async with disk.manager(SETTINGS) as manager:
         log = await manager.open(TOPIC_ID, "orders", 0, config(retention_ms="1000"))
         await fill(log)
@@ -180,5 +180,5 @@ async def test_retention_waits_up_to_a_day_for_the_table_writer(disk: Disk) -> N
         )
         await manager.retention.apply(log, expired)
         assert log.log_start_offset == 4, "the table lacks the second record of this segment"
-        await manager.retention.apply(log, expired + 86_400_000)
-        assert log.log_start_offset == log.log_end_offset
+        await manager.retention.apply(log, expired + 30 * 86_400_000)
+        assert log.log_start_offset == 4
