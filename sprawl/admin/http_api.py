@@ -24,6 +24,7 @@ from sprawl.admin.operations.errors import CONFLICT, DENIED, NOT_FOUND, REFUSED,
 from sprawl.admin.target import Target
 from sprawl.base.config import listeners
 from sprawl.base.config.listeners import is_loopback
+from sprawl_protocol.errors import ErrorCode
 
 if TYPE_CHECKING:
     from sprawl.admin.session import Session
@@ -73,7 +74,8 @@ def request(
                 "first"
             )
             raise OlderNodeError(message, exit_code)
-        raise ClusterRefusedError(f"{detail}", exit_code)
+        error = f"{content.get('error')}" if isinstance(content, dict) else ""
+        raise ClusterRefusedError(f"{detail}", exit_code, code=ErrorCode.__members__.get(error, ErrorCode.NONE))
     try:
         typed: A = convert(content, answer, str_keys=True)
     except ValidationError as problem:

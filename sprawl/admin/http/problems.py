@@ -70,6 +70,7 @@ _ERRORS: Final = {
     409: (
         ErrorCode.TOPIC_ALREADY_EXISTS,
         ErrorCode.NON_EMPTY_GROUP,
+        ErrorCode.UNSTABLE_OFFSET_COMMIT,
         ErrorCode.REASSIGNMENT_IN_PROGRESS,
         ErrorCode.NO_REASSIGNMENT_IN_PROGRESS,
         ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC,

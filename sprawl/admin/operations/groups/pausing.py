@@ -30,6 +30,8 @@ RELEASE_SECONDS: Final = 60
 LIVE_SECONDS: Final = 2 * RELEASE_SECONDS
 """The pause of a live move ends by itself after this time, because its command may be killed."""
 _FAILOVER_MS: Final = 30_000
+_FIRST_COMMIT_MS: Final = 12_000
+"""Time for new members to make their first commit, which clients do every 5 s by default."""
 _POLL_SECONDS: Final = 0.25
 
 
@@ -82,8 +84,8 @@ class GroupControl:
 
     async def pause(self, options: PauseOptions, seconds: float = RELEASE_SECONDS) -> PauseStatus:
         """Pauses the group, and waits up to `seconds` until it has stopped consuming."""
-        deadline_ms = self._cluster.now_ms() + seconds * 1000
         status = await self._insist(partial(self._orders.pause, options))
+        deadline_ms = self._cluster.now_ms() + seconds * 1000
         while not options.plan and status.pause and not status.stands_still and self._cluster.now_ms() < deadline_ms:
             await sleep(_POLL_SECONDS)
             status = await self._insist(self._orders.status)
@@ -134,13 +136,15 @@ class GroupControl:
             raise ClusterRefusedError(message, PARTIAL) from problem
 
     async def _insist(self, order: Callable[[], Awaitable[PauseStatus]]) -> PauseStatus:
-        deadline_ms = self._cluster.now_ms() + _FAILOVER_MS
+        began_ms = self._cluster.now_ms()
         while True:
             try:
                 return await order()
             except ClusterRefusedError as problem:
-                may_pass = problem.retriable or problem.exit_code == UNREACHABLE
-                if not may_pass or self._cluster.now_ms() >= deadline_ms:
+                awaits_commit = problem.code is ErrorCode.UNSTABLE_OFFSET_COMMIT
+                may_pass = awaits_commit or problem.retriable or problem.exit_code == UNREACHABLE
+                limit_ms = _FIRST_COMMIT_MS if awaits_commit else _FAILOVER_MS
+                if not may_pass or self._cluster.now_ms() >= began_ms + limit_ms:
                     raise
             await sleep(_POLL_SECONDS)
 
