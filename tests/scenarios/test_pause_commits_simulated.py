@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
+from functools import partial
 from unittest.mock import patch
 
 import pytest
@@ -32,7 +33,6 @@ SETTINGS = {
     "group.consumer.heartbeat.interval.ms": "1000",
     "group.consumer.min.heartbeat.interval.ms": "1000",
     "offsets.topic.num.partitions": "1",
-    "offsets.retention.check.interval.ms": "2000",
     "replica.fetch.wait.max.ms": "2000",
     "broker.session.timeout.ms": "4000",
     "broker.heartbeat.interval.ms": "1000",
@@ -174,6 +174,9 @@ class PauseScene:
         self.member = kind(self, client_id)
         self._heartbeats = asyncio.create_task(heartbeats(self.member))
 
+    def stop_member(self):
+        self._heartbeats.cancel()
+
     @property
     def image(self):
         images = (broker.node.image for broker in self.cluster.members.values() if broker.ready)
@@ -277,6 +280,19 @@ async def new_topic_resumes_at_its_start(scene):
     assert await scene.member.committed() == 0
 
 
+async def stopped_group_needs_its_commits_too(scene):
+    scene.stop_member()
+    while (await scene.call(PAUSE_STATUS, OneGroup(GROUP))).members:
+        await asyncio.sleep(1)
+
+    for partition in (1, 0):
+        with pytest.raises(ApiError, match="no committed offset"):
+            await scene.call(PAUSE_GROUP, PauseQuery(GROUP, PauseOptions()))
+        commit = commit_request(GROUP, {(TOPIC, partition): 0})
+        await eventually(partial(scene.tool.coordinator.ask, commit, messages.OffsetCommitResponse, 9), 60)
+    assert (await scene.call(PAUSE_GROUP, PauseQuery(GROUP, PauseOptions()))).stands_still
+
+
 def play(script, kind=ClassicClient):
     run_cluster(lambda cluster: PauseScene(cluster).play(script, kind, 2), 3, SETTINGS, strict=True)
 
@@ -292,6 +308,11 @@ PLANTED_BUGS = {
         Mutant("empty-partition-gets-no-commit", f"{CALLS}._pause", "if not options.plan", "if False"),
     ],
     added_partition_resumes_at_its_start: [],
+    stopped_group_needs_its_commits_too: [
+        Mutant(
+            "stopped-group-is-not-checked", f"{CALLS}._starts_of_empty_partitions", "not query.options.move_id", "False"
+        ),
+    ],
     new_topic_resumes_at_its_start: [
         Mutant("new-topic-gets-no-commit", f"{SHELL}._run", "await self._start_new_topics(group_id)", "pass"),
     ],

@@ -225,7 +225,7 @@ def check_queue(group_id: str, name: str, prefix: str, topic: TopicConfig | None
     """Returns the topic. Raises `ApiError` if the group may not write to it, or if it does not exist (None)."""
     check_queue_name(group_id, name, prefix)
     if topic is None:
-        raise _config_error(group_id, name, "does not exist: create it")
+        raise _config_error(group_id, name, "does not exist: create it with errors.deadletterqueue.group.enable=true")
     if not topic.errors_deadletterqueue_group_enable:
         raise _config_error(
             group_id, name, "is not enabled for dead letters: set errors.deadletterqueue.group.enable=true on the topic"

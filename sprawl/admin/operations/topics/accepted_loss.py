@@ -27,5 +27,6 @@ async def accept_loss(cluster: ClusterQueries, topic: str, *, execute: bool) -> 
         "Followers set aside the committed records that their leader lacks.",
         "The cloud tier drops records that conflict with a leader's log, and closes gaps that no replica can fill.",
         "The topic's table deletes the rows of lost records.",
+        "Nothing changes where all copies agree. `sprawl-admin alert list` shows the offsets that are at stake.",
     ]
     return ActionPlan(effects, [])

@@ -142,6 +142,16 @@ class GroupPauseShell:
 
     # Partitions without a commit
 
+    def check_topics_are_known(self, group_id: str) -> None:
+        """Rejects a group with neither members nor commits, whose partitions nothing shows. Raises `ApiError`."""
+        group = self._shard.committing_group(group_id)
+        if group is not None and group.is_empty and not len(self._shard.offsets(group_id)):
+            raise ApiError(
+                ErrorCode.INVALID_REQUEST,
+                f"group {group_id} cannot be paused: it has no committed offsets, so consumers that start during the "
+                "pause could skip records. Set its offsets with `group seek` first",
+            )
+
     async def commit_missing(self, group_id: str, offsets: Mapping[TopicIdPartition, int]) -> None:
         """Commits these offsets in the partitions that still have no commit. Raises `ApiError`."""
 

@@ -237,10 +237,10 @@ class ConsumerLag:
         )
         return [((topics[topic_id].name, index), state) for (topic_id, index), state in sorted(states.items())]
 
-    async def uncommitted(self, group_id: str) -> list[PartitionKey]:
-        """Returns the partitions in which running members have a position that is not stored. Raises `ApiError`."""
+    async def uncommitted(self, group_id: str, *, also_if_empty: bool = False) -> list[PartitionKey]:
+        """Returns the partitions in which the members have a position that is not stored. Raises `ApiError`."""
         group = self._coordinator.listing_of(group_id)
-        if group is None or not group.members or group.group_type == ShareGroup.group_type:
+        if group is None or not (group.members or also_if_empty) or group.group_type == ShareGroup.group_type:
             return []
         offsets = await self._coordinator.offsets(group_id, stable=False)
         return [key async for key in cooperatively(self._without_commit(group, offsets))]
