@@ -2,15 +2,36 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from contextlib import AbstractAsyncContextManager
+from dataclasses import replace
+
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.storage.cleanup.cleaner import CleanerSettings, due
 from sprawl.storage.log.log import Log
-from sprawl_protocol.records import BatchHeader, Record, headers, records_of
+from sprawl.storage.manager import StorageSettings
+from sprawl_protocol.compression import Codec
+from sprawl_protocol.records import BatchHeader, Record, build_batch, headers, records_of
 from tests import unguarded
+from tests.storage.conftest import SETTINGS, Disk
 
 QUICK = CleanerSettings(enabled=True, backoff=0.0, memory_bytes=1 << 24, bytes_per_second=1e12)
 Pair = tuple[bytes | None, bytes | None]
 RUNTIME = RealRuntime()
+NO_MEMORY = replace(SETTINGS, memory_bytes=0)
+
+
+def small(disk: Disk, settings: StorageSettings = SETTINGS, **configs: str) -> AbstractAsyncContextManager[Log]:
+    """A compacted log with many segments."""
+    asked = {"cleanup_policy": "compact", "internal_segment_bytes": "4000", "min_cleanable_dirty_ratio": "0"}
+    return disk.log(settings, **{**asked, **configs})
+
+
+def put(log: Log, pairs: Sequence[Pair], *, codec: Codec = Codec.NONE, epoch: int = 0, **batch: int) -> None:
+    """One batch."""
+    records = [Record(0, 1_000 + log.log_end_offset + n, key, value) for n, (key, value) in enumerate(pairs)]
+    view = memoryview(build_batch(records, compression=codec, **batch))  # type: ignore[arg-type]
+    log.append(view, headers(view), epoch, now_ms=5_000)
 
 
 async def batches(log: Log, offset: int = 0) -> list[tuple[BatchHeader, list[Record]]]:

@@ -6,7 +6,6 @@ import asyncio
 import random
 import shutil
 from collections.abc import Sequence
-from contextlib import AbstractAsyncContextManager
 from dataclasses import replace
 from typing import Any
 
@@ -16,28 +15,13 @@ from sprawl.storage.cleanup import cleaner
 from sprawl.storage.cleanup.cleaner import due
 from sprawl.storage.files.large_batches import inspect_content
 from sprawl.storage.log.log import Log
-from sprawl.storage.manager import StorageSettings
 from sprawl_protocol.compression import Codec, TooLargeError
-from sprawl_protocol.records import BatchHeader, Record, build_batch, headers
-from tests.storage.cleanup.compacting import QUICK, Pair, batches, compact, contents
-from tests.storage.conftest import SETTINGS, Disk, written
+from sprawl_protocol.records import BatchHeader, headers
+from tests.storage.cleanup.compacting import NO_MEMORY, QUICK, Pair, batches, compact, contents, put, small
+from tests.storage.conftest import Disk, written
 from tests.storage.transaction_model import marker
 
 HOUR_MS = 3_600_000
-NO_MEMORY = replace(SETTINGS, memory_bytes=0)
-
-
-def small(disk: Disk, settings: StorageSettings = SETTINGS, **configs: str) -> AbstractAsyncContextManager[Log]:
-    """A compacted log with many segments."""
-    asked = {"cleanup_policy": "compact", "internal_segment_bytes": "4000", "min_cleanable_dirty_ratio": "0"}
-    return disk.log(settings, **{**asked, **configs})
-
-
-def put(log: Log, pairs: Sequence[Pair], *, codec: Codec = Codec.NONE, epoch: int = 0, **batch: int) -> None:
-    """One batch."""
-    records = [Record(0, 1_000 + log.log_end_offset + n, key, value) for n, (key, value) in enumerate(pairs)]
-    view = memoryview(build_batch(records, compression=codec, **batch))  # type: ignore[arg-type]
-    log.append(view, headers(view), epoch, now_ms=5_000)
 
 
 def newest(pairs: Sequence[Pair], until: int) -> dict[int, Pair]:
