@@ -248,6 +248,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} replicas on {{ $labels.instance }} cannot be opened or are damaged. See the broker's log."
+      - alert: SprawlLogMaintenanceFailing
+        expr: >-
+          sprawl_alerts_firing{alertname="SprawlLogMaintenanceFailing"} > 0
+        for: 0s
+        labels: {severity: warning}
+        annotations:
+          summary: "See sprawl-admin alert list."
       - alert: SprawlRecordsMissing
         expr: >-
           sprawl_alerts_firing{alertname="SprawlRecordsMissing"} > 0

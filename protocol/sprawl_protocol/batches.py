@@ -54,6 +54,7 @@ MAGIC: Final = 2
 NO_PRODUCER_ID: Final = -1
 NO_SEQUENCE: Final = -1
 NO_TIMESTAMP: Final = -1
+_MAX_EMPTY_SPAN: Final = 2**31 - 1
 
 CODEC_MASK: Final = 0x07
 LOG_APPEND_TIME: Final = 0x08
@@ -308,6 +309,16 @@ def empty_batch(base_offset: int, next_offset: int, leader_epoch: int) -> bytear
         base_sequence=NO_SEQUENCE,
         record_count=0,
     )
+
+
+def empty_batches(base_offset: int, next_offset: int, leader_epoch: int) -> list[bytearray]:
+    """Returns the empty batches that span any offset range. One batch's offset delta has only 32 bits."""
+    found: list[bytearray] = []
+    while base_offset < next_offset:
+        end = min(next_offset, base_offset + _MAX_EMPTY_SPAN)
+        found.append(empty_batch(base_offset, end, leader_epoch))
+        base_offset = end
+    return found
 
 
 def with_records(batch: Buffer, header: BatchHeader, records: Iterable[Buffer], count: int) -> bytearray:

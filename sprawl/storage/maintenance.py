@@ -16,6 +16,7 @@ from sprawl.base.config.topics import FOREVER
 from sprawl.base.runtime import Clock
 from sprawl.base.runtime.cooperative import ITEMS_PER_ITERATION
 from sprawl.base.runtime.tasks import for_each_concurrently
+from sprawl.storage.cleanup.faults import confined_to
 from sprawl.storage.cleanup.log_retention import LogRetention
 from sprawl.storage.files.index import IndexStore
 from sprawl.storage.files.log_bounds import BoundsFile
@@ -104,7 +105,8 @@ class LogMaintenance:
         async def store_in_background(log: Log) -> None:
             async with self._volume.background(log.flusher.unsynced_bytes):
                 if not log.closed:
-                    await store(log)
+                    with confined_to(log, "checkpointing"):
+                        await store(log)
 
         due = [log async for log in self._iterate_logs() if log.failed is None and not log.checkpoints.is_current]
         if in_background:
@@ -160,7 +162,8 @@ class LogMaintenance:
                 next_slow_tick = now + _SLOW_TICK_SECONDS
                 due = self._open_logs()
             async for log in self._iterate_logs(due):
-                self._tick(log, now_ms)
+                with confined_to(log, "segment rolling"):
+                    self._tick(log, now_ms)
 
             if now >= next_high_watermarks:
                 next_high_watermarks = now + _HIGH_WATERMARK_SECONDS
@@ -195,10 +198,11 @@ class LogMaintenance:
                 continue
 
             async for log in self._iterate_logs():
-                if now >= first:
-                    await self._retention.apply(log, clock.expiry_ms())
-                else:
-                    await self._retention.drop_below_start(log)
+                with confined_to(log, "retention"):
+                    if now >= first:
+                        await self._retention.apply(log, clock.expiry_ms())
+                    else:
+                        await self._retention.drop_below_start(log)
 
     async def _checkpoint_loop(self) -> None:
         clock = self._clock

@@ -4,15 +4,22 @@ record, whichever replica leads."""
 from __future__ import annotations
 
 import asyncio
+from types import SimpleNamespace
 
 import pytest
 
+from sprawl.node.alerts.partitions import log_maintenance_failing
+from sprawl.storage.cleanup.cleaner import Cleaner
+from sprawl.storage.cleanup.log_retention import LogRetention
+from sprawl.storage.cleanup.scrubber import Scrubber
 from tests.scenarios.compacted_topic import Table
 from tests.scenarios.operating import Operator
 from tests.simulated_cluster import run_cluster
 from tools.simulate.clients import TOPIC
-from tools.simulate.cluster import SimulatedCluster
+from tools.simulate.cluster import SimulatedCluster, services_of
+from tools.simulate.planting import Mutant, planted
 from tools.simulate.transactions import TransactionWriter
+from tools.simulated_runtime.scheduler import TimeLimitError
 
 SETTINGS = {
     "log.cleanup.policy": "compact",
@@ -109,3 +116,52 @@ def test_the_cleaner_goes_by_settings_changed_while_it_runs() -> None:
         assert await table.check() < before + 60 * 20, "it need not sit out that pause"
 
     run_cluster(story, 1, {**SETTINGS, "min.insync.replicas": "1"}, limit=60, strict=True)
+
+
+@pytest.mark.parametrize(
+    ("owner", "method"), [(Cleaner, "_group_segments"), (Cleaner, "_due"), (LogRetention, "apply"), (Scrubber, "scrub")]
+)
+def test_fault_in_the_maintenance_of_one_log_raises_an_alert_and_stops_nothing(monkeypatch, owner, method) -> None:
+    original = getattr(owner, method)
+
+    def fail_for_the_topic(self, log, *rest):
+        if log.topic == TOPIC:
+            raise OverflowError
+        return original(self, log, *rest)
+
+    async def story(cluster: SimulatedCluster) -> None:
+        operator = Operator(cluster.world, cluster)
+        await operator.make_topic(1)
+        await operator.set(2, TOPIC, "internal.segment.bytes", "10000")
+        table = Table(operator, cluster)
+        await table.write(15)
+        member = cluster.members[1]
+        watch = SimpleNamespace(services=services_of(member))
+
+        monkeypatch.setattr(owner, method, fail_for_the_topic)
+        await table.write(15)
+        await asyncio.sleep(3)
+        assert member.up and not member.endings, "the broker has stopped"
+        [condition] = log_maintenance_failing.new_condition()(watch)
+        assert condition.subject.name == TOPIC and "OverflowError" in condition.cause
+
+        monkeypatch.undo()
+        await asyncio.sleep(12)
+        assert not list(log_maintenance_failing.new_condition()(watch))
+        assert await table.check() < table.next * 20 / 2
+
+    quick = {"log.retention.check.interval.ms": "1000", "sprawl.scrub.interval.ms": "1000"}
+    run_cluster(story, 1, SETTINGS | quick | {"min.insync.replicas": "1"}, limit=60)
+
+
+def test_compaction_fault_that_stops_the_broker_is_noticed(monkeypatch) -> None:
+    bug = Mutant(
+        "any exception ends the cleaner",
+        "sprawl.storage.cleanup.cleaner:Cleaner._clean",
+        "except Exception",
+        "except KeyError",
+    )
+    with planted(bug), pytest.raises((AssertionError, OverflowError, TimeLimitError)):
+        test_fault_in_the_maintenance_of_one_log_raises_an_alert_and_stops_nothing(
+            monkeypatch, Cleaner, "_group_segments"
+        )

@@ -32,7 +32,7 @@ from sprawl.broker.partitions.throttle import ReplicationThrottle
 from sprawl.storage.cleanup.snapshots import SNAPSHOT_TOPICS, find_replay_range
 from sprawl.storage.files.volume import SLICE_BYTES
 from sprawl.storage.log.log import Log
-from sprawl_protocol.batches import HEADER_SIZE, empty_batch
+from sprawl_protocol.batches import HEADER_SIZE, empty_batch, empty_batches
 from sprawl_protocol.buffers import cut
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.messages import FetchPartition, FetchResponse, PartitionData
@@ -49,8 +49,6 @@ _SMALL_FETCH_SECONDS: Final = 5.0
 
 Producers wait for each such fetch.
 """
-_MAX_GAP: Final = 2**31 - 1
-"""Maximum number of offsets that one empty batch can span."""
 _BATCHES_PER_ITERATION: Final = 500
 """Number of batches appended per event loop iteration, which takes about 3 ms even if they are small."""
 _FAST_PATH_BYTES: Final = _BATCHES_PER_ITERATION * HEADER_SIZE
@@ -545,12 +543,10 @@ def _append_some(
 
 
 def fill_gap(partition: Partition, offset: int) -> None:
-    """Advances the log end to `offset` by appending an empty batch. Raises `ApiError`."""
+    """Advances the log end to `offset` by appending empty batches. Raises `ApiError`."""
     log_ = partition.log
-    while log_.log_end_offset < offset:
-        end = min(offset, log_.log_end_offset + _MAX_GAP)
-        batch = memoryview(empty_batch(log_.log_end_offset, end, max(log_.last_epoch, 0)))
-        log_.append_replicated(batch, [(0, read_header(batch, 0))])
+    for batch in empty_batches(log_.log_end_offset, offset, max(log_.last_epoch, 0)):
+        log_.append_replicated(memoryview(batch), [(0, read_header(batch, 0))])
 
 
 def _is_compacted_away(header: BatchHeader) -> bool:

@@ -113,6 +113,18 @@ def replicas_offline(watch: WatchedNode) -> Conditions:
         yield ActiveCondition(THIS_NODE, count, cause, "find the reason in the broker's log")
 
 
+@AlertKind("SprawlLogMaintenanceFailing", Level.WARNING, headline="Maintenance of {name}-{part} fails", local=True)
+def log_maintenance_failing(watch: WatchedNode) -> Conditions:
+    """Compaction, retention or other background work on one replica has failed unexpectedly. The broker still serves
+    the partition and retries the work, but the log may grow and keep deleted values. Report the traceback in the
+    broker's log as a bug."""
+    for log in watch.services.logs.logs:
+        if log.maintenance_faults:
+            cause = "; ".join(f"{work} failed with {error}" for work, error in log.maintenance_faults.items())
+            step = "report the traceback in the broker's log as a bug"
+            yield ActiveCondition(Subject.partition(log.topic, log.partition), 1, cause, step)
+
+
 @AlertKind("SprawlRecordsMissing", Level.CRITICAL, headline="Records of {name}-{part} are missing", after=10)
 def records_missing(watch: WatchedNode) -> Conditions:
     """The cluster cannot restore committed records by itself, and discards nothing until you decide. The alert lists

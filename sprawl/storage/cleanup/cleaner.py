@@ -32,6 +32,7 @@ from sprawl.base.config.topics import TopicConfig
 from sprawl.base.runtime import Buffer, Runtime
 from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.storage.cleanup.compaction import BYTES_PER_KEY, Compactor, KeyMap, Rules
+from sprawl.storage.cleanup.faults import confined_to, record_fault
 from sprawl.storage.cleanup.log_retention import tombstones_kept_from
 from sprawl.storage.cleanup.snapshots import SNAPSHOT_TOPICS, find_replay_range
 from sprawl.storage.cleanup.walking import IoThrottler, batches
@@ -250,19 +251,26 @@ class Cleaner:
         self._waiting = {log: waiting for log, waiting in self._waiting.items() if not log.closed}
         self._failures = {log: count for log, count in self._failures.items() if not log.closed}
         await self._find_load_offsets()
-        found = [
-            work async for log in cooperatively(self._logs()) if not log.closed and (work := self._due(log)) is not None
-        ]
+        found: list[CleanableLog] = []
+        async for log in cooperatively(self._logs()):
+            if log.config.compacts and not log.closed:
+                with confined_to(log, "the compaction check"):
+                    if (work := self._due(log)) is not None:
+                        found.append(work)
+            else:
+                log.maintenance_faults.pop("compaction", None)
         return max(found, key=lambda work: (work.overdue, work.ratio), default=None)
 
     async def _find_load_offsets(self) -> None:
         self._load_offsets = {}
         async for log in cooperatively(self._logs()):
-            if log.topic in SNAPSHOT_TOPICS and not log.closed and self._due_below(log, self._stable_offset(log)):
-                try:
-                    self._load_offsets[log] = await self._load_offset(log)
-                except (ApiError, ProtocolError) as error:
-                    self._record_failure(log, error)
+            if log.topic in SNAPSHOT_TOPICS and not log.closed:
+                with confined_to(log, "the snapshot search"):
+                    try:
+                        if self._due_below(log, self._stable_offset(log)):
+                            self._load_offsets[log] = await self._load_offset(log)
+                    except (ApiError, ProtocolError) as error:
+                        self._record_failure(log, error)
 
     async def _load_offset(self, log: Log) -> int:
         """Returns the start of the latest snapshot that a `read_committed` consumer can read completely."""
@@ -380,8 +388,13 @@ class Cleaner:
         except (ApiError, DamagedError, ProtocolError, OSError) as error:
             self._record_failure(log, error)
             return False
+        except Exception as error:  # noqa: BLE001 - the event loop logs it
+            record_fault(log, "compaction", error)
+            self._record_failure(log, error)
+            return False
 
         self._failures.pop(log, None)
+        log.maintenance_faults.pop("compaction", None)
         self.counters.runs += 1
         self.counters.bytes_freed += max(before - log.size_bytes, 0)
         log_.info("%s: compacted up to offset %d: the log is now %d bytes (was %d)", log, until, log.size_bytes, before)

@@ -40,7 +40,7 @@ from typing import Final, Self
 from sprawl.base.contract.unread import TombstoneSpan
 from sprawl.storage.files.tombstones import TombstoneTally
 from sprawl.storage.files.transactions import AbortedBatches, TransactionIndexEntry
-from sprawl_protocol.batches import CODEC_MASK, DELETE_HORIZON, HEADER_SIZE, NO_TIMESTAMP, empty_batch, pack_batch
+from sprawl_protocol.batches import CODEC_MASK, DELETE_HORIZON, HEADER_SIZE, NO_TIMESTAMP, empty_batches, pack_batch
 from sprawl_protocol.compression import Codec, compress
 from sprawl_protocol.keyed_records import keyed_records, with_times_from
 from sprawl_protocol.primitives import INT64_MAX, Buffer
@@ -196,7 +196,7 @@ class Compactor:
         self._unfinished = unfinished
         self._empty_start = start
         self._empty_end = start
-        """The pending range of removed offsets, which becomes one empty batch with leader epoch `_epoch`."""
+        """The pending range of removed offsets, which becomes empty batches with leader epoch `_epoch`."""
         self._epoch = -1
         self.changed = False
         self.expired_aborts: list[TransactionIndexEntry] = []
@@ -274,9 +274,8 @@ class Compactor:
         self._rules.newest.has_skipped_records = True
 
     def finish(self) -> Iterator[Buffer]:
-        if self._empty_start < self._empty_end:
-            yield empty_batch(self._empty_start, self._empty_end, self._epoch)
-            self._empty_start = self._empty_end
+        yield from empty_batches(self._empty_start, self._empty_end, self._epoch)
+        self._empty_start = self._empty_end
 
     def _fill_gap(self, header: BatchHeader) -> Iterator[Buffer]:
         """Fills the gap before a batch with empty batches. Kafka's compaction leaves such gaps."""

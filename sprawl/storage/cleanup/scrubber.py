@@ -18,6 +18,7 @@ from typing import Final
 
 from sprawl.base.runtime import Clock
 from sprawl.base.runtime.cooperative import cooperatively
+from sprawl.storage.cleanup.faults import confined_to
 from sprawl.storage.cleanup.walking import IoThrottler, batches
 from sprawl.storage.files.segment import Segment
 from sprawl.storage.log.log import Log
@@ -62,17 +63,19 @@ class Scrubber:
         while True:
             await sleep(poll_seconds)
             async for log in cooperatively(self._logs(), _LOGS_PER_ITERATION):
-                try:
-                    await log.damage.check_files()
-                except OSError as error:
-                    log_.error("segment check: cannot restore the directory of %s: %s", log, error)
+                with confined_to(log, "the file check"):
+                    try:
+                        await log.damage.check_files()
+                    except OSError as error:
+                        log_.error("segment check: cannot restore the directory of %s: %s", log, error)
 
     async def _scrub_due_logs(self, poll_seconds: float) -> None:
         while True:
             await sleep(poll_seconds)
             async for log in cooperatively(self._logs(), _LOGS_PER_ITERATION):
-                if self._clock.wall_ms() - log.index.scrubbed_ms() >= self._settings.interval_ms:
-                    await self.scrub(log)
+                with confined_to(log, "the segment check"):
+                    if self._clock.wall_ms() - log.index.scrubbed_ms() >= self._settings.interval_ms:
+                        await self.scrub(log)
 
     async def scrub(self, log: Log) -> None:
         """Checks a log's segments. The first check skips the active one, which was just written or recovered."""

@@ -135,6 +135,7 @@ class Log:
         "index",
         "log_end_offset",
         "log_start_offset",
+        "maintenance_faults",
         "make_room",
         "may_use_reserve",
         "owner",
@@ -216,6 +217,8 @@ class Log:
         self.full = full
         """True while the disk is full. The log then rejects appends, unless it `may_use_reserve`."""
         self.closed = False
+        self.maintenance_faults: dict[str, str] = {}
+        """The type of the exception with which each kind of background work has last failed (`cleanup/faults.py`)."""
 
         end = segments.active.next_offset
         self.log_end_offset = end

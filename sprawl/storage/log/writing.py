@@ -15,6 +15,7 @@ from sprawl.base.config.append_rules import AppendRules
 from sprawl.base.config.topics import TopicConfig
 from sprawl.storage.files.index import Change, SegmentSummary
 from sprawl.storage.files.segment import Segment
+from sprawl.storage.files.segments import MAX_OFFSET_DELTA
 from sprawl.storage.log.log_state import LogState
 from sprawl.storage.log.recent_places import RecentPositions
 from sprawl.storage.log.syncing import LogSync
@@ -117,6 +118,8 @@ class LogWriter:
         for batch in batches:
             size += len(batch.data)
             if size > rules.max_segment_bytes or batch.max_timestamp > roll_timestamp:
+                break
+            if batch.next_offset - 1 - active.base_offset > MAX_OFFSET_DELTA:
                 break
             run.append(batch)
         return run

@@ -7,6 +7,7 @@ import asyncio
 import pytest
 
 from sprawl.base.objects.errors import StoreUnavailable
+from sprawl.broker.partitions.fetcher import fill_gap
 from sprawl.broker.tiers.catalog.catalog import SegmentState
 from sprawl.broker.tiers.upload.compacting import TierCompaction
 from tests.broker.tiers.store_faults import bad_day
@@ -165,3 +166,21 @@ def test_tombstones_of_a_backed_up_topic_wait_for_an_absent_replica_and_then_exp
 def test_tombstone_that_expires_too_early_is_noticed(bug: Mutant) -> None:
     with planted(bug), pytest.raises(AssertionError, match="too early"):
         test_tombstones_of_a_backed_up_topic_wait_for_an_absent_replica_and_then_expire_without_new_records()
+
+
+def test_tier_is_compacted_across_more_removed_offsets_than_one_batch_can_span() -> None:
+    async def story(world: TieredWorld) -> None:
+        await world.start(configs=CONFIGS | {"max.compaction.lag.ms": "2000"})
+        await produce(world, b"key", b"private")
+
+        async def skip_offsets() -> None:
+            assert world.leader is not None
+            fill_gap(world.leader, 5_000_000_000)
+
+        await world.cluster.members[1].machine.run(skip_offsets())
+        await produce(world, b"key", b"public")
+        await asyncio.sleep(30)
+        assert world.catalog().compacted_until > 5_000_000_000
+        assert list(await read_log(world.operator.links, TOPIC)) == [5_000_000_000]
+
+    run_tiered_cluster(1, story, settings=SETTINGS)
