@@ -162,13 +162,13 @@ def due(
 
 
 async def add_to_key_map(
-    keys: KeyMap, batch: memoryview, header: BatchHeader, aborted: AbortedBatches, in_thread: InThread
+    keys: KeyMap, batch: memoryview, header: BatchHeader, start: int, aborted: AbortedBatches, in_thread: InThread
 ) -> None:
     """Adds a batch's keys to the key map, unless it is a control batch or aborted. Raises `ProtocolError`."""
     if header.is_control or not header.record_count or aborted.transaction_of(header) is not None:
         return
     try:
-        await inspect_content(batch, header, lambda content: keys.observe(content, header), in_thread)
+        await inspect_content(batch, header, lambda content: keys.observe(content, header, start), in_thread)
     except TooLargeError:
         keys.has_skipped_records = True
 
@@ -429,7 +429,9 @@ class Cleaner:
                     continue
                 if not keys.has_room_for(header):
                     return keys, header.base_offset
-                await add_to_key_map(keys, batch, header, aborted, self._in_thread)
+                await add_to_key_map(keys, batch, header, work.start, aborted, self._in_thread)
+                if keys.full_at is not None:
+                    return keys, keys.full_at
         return keys, work.until
 
     def _group_segments(self, log: Log, until: int) -> list[list[Segment]]:

@@ -64,21 +64,25 @@ class KeyMap:
         self._max_keys = maximum
         self.has_skipped_records = False
         """True if records were skipped. They may have any key, so later tombstones and markers must be kept."""
+        self.full_at: int | None = None
+        """The offset within a batch at which the map became full. The run must end there."""
 
     def __len__(self) -> int:
         return len(self._latest_offsets)
 
     def has_room_for(self, header: BatchHeader) -> bool:
-        """Returns whether a batch fits. The first batch always does, although its last keys may be skipped."""
+        """Returns whether a batch fits. The first batch always does, but only up to `full_at`."""
         return not self._latest_offsets or len(self._latest_offsets) + header.record_count <= self._max_keys
 
-    def observe(self, content: Buffer, header: BatchHeader) -> None:
-        """Adds a batch's keys. Its offsets must follow all earlier ones. Raises `ProtocolError`."""
+    def observe(self, content: Buffer, header: BatchHeader, start: int = 0) -> None:
+        """Adds a batch's keys from about offset `start`. Batches must be in order. Raises `ProtocolError`."""
         latest_offsets = self._latest_offsets
         base = header.base_offset
         for chunk in keyed_records(bytes(content), header.record_count):
+            if base + chunk.offsets[-1] < start:
+                continue
             if len(latest_offsets) > self._max_keys:
-                self.has_skipped_records = True
+                self.full_at = base + chunk.offsets[0]
                 return
             for key, offset in zip(chunk.keys, chunk.offsets, strict=True):
                 if key is not None:
@@ -206,10 +210,13 @@ class Compactor:
         the markers."""
 
     def must_read(self, header: BatchHeader) -> bool:
-        """Returns True if the batch's records must be read and filtered by `compacted` before `take`."""
+        """Returns True if the batch's records must be read and filtered by `compacted` before `take`.
+
+        That includes a batch in which the run ends, because no later run maps its first keys again.
+        """
         return (
             bool(header.record_count)
-            and header.last_offset < self._rules.until
+            and header.base_offset < self._rules.until
             and not header.is_control
             and self._aborted.transaction_of(header) is None
         )

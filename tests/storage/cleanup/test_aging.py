@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
+from dataclasses import replace
+
 import pytest
 
+from sprawl.storage.cleanup.compaction import BYTES_PER_KEY
 from sprawl.storage.files.segments import MAX_OFFSET_DELTA
 from sprawl.storage.log.log import Log
 from sprawl_protocol.batches import empty_batch
 from sprawl_protocol.records import headers
-from tests.storage.cleanup.compacting import NO_MEMORY, batches, compact, contents, put, small
+from tests.storage.cleanup.compacting import NO_MEMORY, QUICK, batches, compact, contents, put, small
 from tests.storage.conftest import Disk
 from tools.simulate.planting import Mutant, planted
 
@@ -68,3 +72,42 @@ async def test_segment_that_is_written_too_wide_is_noticed(disk: Disk) -> None:
 async def test_empty_batch_that_overflows_is_noticed(disk: Disk) -> None:
     with planted(ONE_EMPTY_BATCH), pytest.raises(AssertionError, match="not compacted"):
         await test_segment_that_is_too_wide_opens_and_compacts(disk, has_index=True)
+
+
+async def test_batch_with_more_keys_than_the_key_map_revives_no_deleted_key(disk: Disk) -> None:
+    keys = [b"%d" % number for number in range(9000)]
+    few = replace(QUICK, memory_bytes=100 * BYTES_PER_KEY)
+    async with small(disk, delete_retention_ms="0") as log:
+        put(log, [(key, b"earlier batch") for key in keys[::9]])
+        put(log, [(b"twice", b"same batch"), (b"twice", None), *((key, None) for key in keys), (b"kept", b"1")])
+        for _ in range(3):
+            put(log, [(b"filler", b"1")])
+            log.roll()
+            for _ in range(10):
+                await compact(log, few)
+            assert log.index.compacted_until() == log.log_end_offset
+            await asyncio.sleep(0.002)  # the horizon is a time of the real clock, in whole milliseconds
+        assert set(dict((await contents(log)).values())) == {b"kept", b"filler"}, "revived"
+
+
+@pytest.mark.parametrize(
+    "bug",
+    [
+        Mutant(
+            "the rest counts as mapped",
+            "sprawl.storage.cleanup.cleaner:Cleaner._build_key_map",
+            "return keys, keys.full_at",
+            "return keys, header.next_offset",
+        ),
+        Mutant(
+            "a partly mapped batch is kept whole",
+            "sprawl.storage.cleanup.compaction:Compactor.must_read",
+            "header.base_offset",
+            "header.last_offset",
+        ),
+    ],
+    ids=lambda bug: bug.name,
+)
+async def test_revived_key_is_noticed(disk: Disk, bug: Mutant) -> None:
+    with planted(bug), pytest.raises(AssertionError, match="revived"):
+        await test_batch_with_more_keys_than_the_key_map_revives_no_deleted_key(disk)

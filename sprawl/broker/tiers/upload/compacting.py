@@ -213,7 +213,10 @@ class TierCompaction:
             if not run.newest.has_room_for(header):
                 run.until = header.base_offset
                 return
-            await add_to_key_map(run.newest, data, header, aborted, self._runtime.in_thread)
+            await add_to_key_map(run.newest, data, header, run.start, aborted, self._runtime.in_thread)
+            if run.newest.full_at is not None:
+                run.until = min(run.until, run.newest.full_at)
+                return
 
     async def _rewrite(self, run: _CompactionRun, catalog: Catalog, entry: Entry, partition: Partition) -> None:
         """Writes a segment again, or several small ones as one."""

@@ -10,6 +10,8 @@ from sprawl.base.objects.errors import StoreUnavailable
 from sprawl.broker.partitions.fetcher import fill_gap
 from sprawl.broker.tiers.catalog.catalog import SegmentState
 from sprawl.broker.tiers.upload.compacting import TierCompaction
+from sprawl.storage.cleanup.cleaner import CleanerSettings
+from sprawl_protocol.records import Record, build_batch, headers
 from tests.broker.tiers.store_faults import bad_day
 from tests.broker.tiers.world import TieredWorld, run_tiered_cluster
 from tests.scenarios.compacted_topic import Table
@@ -182,5 +184,30 @@ def test_tier_is_compacted_across_more_removed_offsets_than_one_batch_can_span()
         await asyncio.sleep(30)
         assert world.catalog().compacted_until > 5_000_000_000
         assert list(await read_log(world.operator.links, TOPIC)) == [5_000_000_000]
+
+    run_tiered_cluster(1, story, settings=SETTINGS)
+
+
+def test_tier_finishes_a_batch_with_more_keys_than_the_key_map(monkeypatch) -> None:
+    monkeypatch.setattr(CleanerSettings, "max_keys", 100)
+    keys = [b"%d" % number for number in range(9000)]
+
+    async def story(world: TieredWorld) -> None:
+        quick = {"max.compaction.lag.ms": "2000", "delete.retention.ms": "1000", "internal.segment.bytes": "500000"}
+        await world.start(configs=CONFIGS | quick)
+        await produce(world, b"kept", b"value")
+
+        async def append(records: list[Record]) -> None:
+            assert world.leader is not None
+            batch = memoryview(build_batch(records))
+            world.leader.log.append(batch, headers(batch), world.leader.leader_epoch, now_ms=0)
+
+        now_ms = world.world.driver.runtime.clock.wall_ms()
+        machine = world.cluster.members[1].machine
+        await machine.run(append([Record(0, now_ms, key, b"deleted") for key in keys[::9]]))
+        await machine.run(append([Record(0, now_ms, key, None) for key in keys]))
+        await asyncio.sleep(60)
+        assert world.catalog().compacted_until == 10_001
+        assert list(await read_log(world.operator.links, TOPIC)) == [0]
 
     run_tiered_cluster(1, story, settings=SETTINGS)
