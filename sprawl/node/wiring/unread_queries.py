@@ -9,7 +9,6 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 from uuid import UUID
@@ -33,7 +32,7 @@ from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.reading.key_sample import frequent_keys, shown_key
 from sprawl.broker.transactions.coordinator import TransactionCoordinator
 from sprawl.node.feature import NodeParts
-from sprawl.storage.cleanup.log_retention import retention_hold_of, tombstones_kept_from
+from sprawl.storage.cleanup.log_retention import SegmentExtent, aging_since, retention_hold_of, tombstones_kept_from
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.records import headers
 
@@ -45,13 +44,6 @@ log: Final = logging.getLogger("sprawl.handlers.unread_queries")
 _READ_BYTES: Final = 16 * 1024
 _PAGE_SECONDS: Final = 0.5
 _QUESTIONS_PER_ITERATION: Final = 16
-
-
-@dataclass(frozen=True, slots=True)
-class _SegmentExtent:
-    size: int
-    newest_ms: int
-    next_offset: int
 
 
 class UnreadQueries:
@@ -137,11 +129,19 @@ class UnreadQueries:
         if here.segments.active.next_offset <= offset < partition.high_watermark:
             with suppress(ApiError):  # the record is in no segment then, and gets no countdown
                 here.flusher.write_logged()
-        local = [_SegmentExtent(segment.size, segment.newest_ms, segment.next_offset) for segment in here.segments.all]
+        now_ms = self._runtime.clock.wall_ms()
+        local = [
+            SegmentExtent(
+                segment.size, aging_since(segment.newest_ms, segment.modified_ms, now_ms), segment.next_offset
+            )
+            for segment in here.segments.all
+        ]
         cold = [
-            _SegmentExtent(entry.segment.size, entry.segment.max_timestamp, entry.end_offset)
+            SegmentExtent(
+                entry.segment.size, aging_since(entry.segment.max_timestamp, entry.since_ms, now_ms), entry.end_offset
+            )
             if entry.segment.max_timestamp > 0
-            else _SegmentExtent(entry.segment.size, entry.since_ms, entry.end_offset)
+            else SegmentExtent(entry.segment.size, entry.since_ms, entry.end_offset)
             for entry in chain
             if here.log_start_offset < entry.end_offset <= here.local_start_offset
         ]

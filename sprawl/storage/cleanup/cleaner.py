@@ -33,7 +33,7 @@ from sprawl.base.runtime import Buffer, Runtime
 from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.storage.cleanup.compaction import BYTES_PER_KEY, Compactor, KeyMap, Rules
 from sprawl.storage.cleanup.faults import confined_to, record_fault
-from sprawl.storage.cleanup.log_retention import tombstones_kept_from
+from sprawl.storage.cleanup.log_retention import aging_since, expire_together, tombstones_kept_from
 from sprawl.storage.cleanup.snapshots import SNAPSHOT_TOPICS, find_replay_range
 from sprawl.storage.cleanup.walking import IoThrottler, batches
 from sprawl.storage.files.large_batches import InThread, inspect_content
@@ -115,12 +115,13 @@ class CleanableLog:
     """True if the range ends before the load offset of a coordinator's log."""
 
 
-def is_uncleanable(config: TopicConfig, age_ms: int, end: int, table_end_offset: int | None) -> bool:
+def is_uncleanable(config: TopicConfig, age_ms: int, stored_ms: int, end: int, table_end_offset: int | None) -> bool:
     """Returns True if records before offset `end` must not be compacted yet.
 
-    `table_end_offset` is the first offset that is not in the topic's Iceberg table, or None without a table.
+    `table_end_offset` is the first offset that is not in the topic's Iceberg table, or None without a table. The wait
+    for it counts `stored_ms`, the time since the records were written, because backfilled ones are old on arrival.
     """
-    if table_end_offset is not None and end > table_end_offset and age_ms < config.max_compaction_lag_ms:
+    if table_end_offset is not None and end > table_end_offset and stored_ms < config.max_compaction_lag_ms:
         return True
     return config.min_compaction_lag_ms > max(age_ms, 0)
 
@@ -141,11 +142,13 @@ def due(
     for segment in log.segments:
         if segment is log.segments.active or segment.next_offset > stable_offset:
             break
-        newest_ms = segment.newest_ms
+        newest_ms = aging_since(segment.newest_ms, segment.modified_ms, now_ms)
         if segment.next_offset <= start:
             clean += segment.size
             continue
-        if is_uncleanable(config, now_ms - newest_ms, segment.next_offset, table_end_offset):
+        if is_uncleanable(
+            config, now_ms - newest_ms, now_ms - segment.modified_ms, segment.next_offset, table_end_offset
+        ):
             break
         dirty += segment.size
         oldest = min(oldest, segment.created_ms, newest_ms)
@@ -438,16 +441,20 @@ class Cleaner:
         """Groups the segments into runs, each of which is merged into one segment."""
         runs: list[list[Segment]] = []
         size = 0
+        newest = log.segments[0]  # the segment that determines the age of the last run
         for segment in log.segments.all[:]:
             if segment.base_offset >= until or segment is log.segments.active:
                 break
             fits = runs and size + segment.size <= log.config.max_segment_bytes
+            fits = fits and _may_merge(log.config, newest, segment)
             if fits and segment.next_offset - runs[-1][0].base_offset <= MAX_OFFSET_DELTA:
                 runs[-1].append(segment)
                 size += segment.size
+                newest = segment if segment.max_timestamp > 0 else newest
             else:
                 runs.append([segment])
                 size = segment.size
+                newest = segment
         return runs
 
     def _rules(self, work: CleanableLog, keys: KeyMap, until: int) -> Rules:
@@ -516,6 +523,12 @@ class Cleaner:
         if buffered:
             await log.replacement.write(new, buffered)
             await self._throttler.throttle(size)
+
+
+def _may_merge(config: TopicConfig, first: Segment, second: Segment) -> bool:
+    """A segment without timestamps, such as one whose records are all removed, takes the age of any with timestamps."""
+    only_one_has_timestamps = (first.max_timestamp > 0) != (second.max_timestamp > 0)
+    return only_one_has_timestamps or expire_together(config, first.newest_ms, second.newest_ms)
 
 
 def _aborted_in(log: Log, run: Sequence[Segment]) -> AbortedBatches:

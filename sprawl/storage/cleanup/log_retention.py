@@ -12,8 +12,9 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from dataclasses import dataclass
-from typing import Protocol
+from typing import Final, Protocol
 
+from sprawl.base.config.topics import TopicConfig
 from sprawl.base.runtime import FileSystem
 from sprawl.storage.files.segment import Segment
 from sprawl.storage.log.log import Log
@@ -21,6 +22,31 @@ from sprawl_protocol.errors import ApiError
 from sprawl_protocol.primitives import INT64_MAX
 
 log_ = logging.getLogger("sprawl.storage.log_retention")
+
+_MAX_AHEAD_MS: Final = 3_600_000
+"""How far an ordinary timestamp may be in the future: the default of `message.timestamp.after.max.ms`."""
+_MERGE_WINDOWS: Final = 10
+"""Number of windows into which `retention.ms` is divided. Merging delays a deletion by at most one."""
+
+
+def aging_since(newest_ms: int, written_ms: int, now_ms: int) -> int:
+    """Returns the time from which a segment's age counts: its newest timestamp, unless that is far in the future.
+
+    Such a timestamp would stop retention and compaction of all later segments, so the time of writing replaces it.
+    That time decides nothing else, because copies of a file and wrong clocks change it.
+    """
+    return written_ms if newest_ms - now_ms > _MAX_AHEAD_MS else newest_ms
+
+
+def expire_together(config: TopicConfig, newest_ms: int, other_newest_ms: int) -> bool:
+    """Returns True if two segments with these newest timestamps may be merged.
+
+    The result has the age of the younger one. The windows are fixed, so that repeated merges do not add up.
+    """
+    if not config.deletes or config.retention_ms < 0:
+        return True
+    window_ms = max(config.retention_ms // _MERGE_WINDOWS, 1)
+    return newest_ms // window_ms == other_newest_ms // window_ms
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,7 +150,10 @@ class LogRetention:
             return
 
         retention_ms = log.config.local_ms
-        if 0 <= retention_ms < now_ms - log.segments.active.newest_ms and not log.config.diskless_enable:
+        if (
+            0 <= retention_ms < now_ms - _extent_of(log.segments.active, now_ms).newest_ms
+            and not log.config.diskless_enable
+        ):
             _run_logging_errors(log, log.roll)  # only closed segments are uploaded, and deleted then
 
         until = min(self._limits.high_watermark_of(log), self._limits.tiered_until(log))
@@ -141,7 +170,7 @@ class LogRetention:
         """Returns the number of segments that may be deleted, none of which ends after `until`."""
         config = log.config
         count = expired(
-            log.segments.all,
+            [_extent_of(segment, now_ms) for segment in log.segments.all],
             retention_ms=config.local_ms if local else config.retention_ms,
             retention_bytes=config.local_bytes if local else config.retention_bytes,
             now_ms=now_ms,
@@ -260,6 +289,17 @@ class Extent(Protocol):
 
     @property
     def next_offset(self) -> int: ...
+
+
+@dataclass(frozen=True, slots=True)
+class SegmentExtent:
+    size: int
+    newest_ms: int
+    next_offset: int
+
+
+def _extent_of(segment: Segment, now_ms: int) -> SegmentExtent:
+    return SegmentExtent(segment.size, aging_since(segment.newest_ms, segment.modified_ms, now_ms), segment.next_offset)
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,15 +7,17 @@ from dataclasses import replace
 
 import pytest
 
+from sprawl.storage.cleanup.cleaner import due
 from sprawl.storage.cleanup.compaction import BYTES_PER_KEY
 from sprawl.storage.files.segments import MAX_OFFSET_DELTA
 from sprawl.storage.log.log import Log
 from sprawl_protocol.batches import empty_batch
-from sprawl_protocol.records import headers
+from sprawl_protocol.records import Record, build_batch, headers
 from tests.storage.cleanup.compacting import NO_MEMORY, QUICK, batches, compact, contents, put, small
-from tests.storage.conftest import Disk
+from tests.storage.conftest import TOPIC_ID, Disk, config
 from tools.simulate.planting import Mutant, planted
 
+DAY_MS = 86_400_000
 FAR = 5_000_000_000
 ONE_EMPTY_BATCH = Mutant(
     "one empty batch for any gap",
@@ -111,3 +113,90 @@ async def test_batch_with_more_keys_than_the_key_map_revives_no_deleted_key(disk
 async def test_revived_key_is_noticed(disk: Disk, bug: Mutant) -> None:
     with planted(bug), pytest.raises(AssertionError, match="revived"):
         await test_batch_with_more_keys_than_the_key_map_revives_no_deleted_key(disk)
+
+
+async def write_segment(log: Log, key: bytes, timestamp: int) -> None:
+    batch = memoryview(build_batch([Record(0, timestamp, key, b"value")]))
+    log.append(batch, headers(batch), 0, now_ms=timestamp)
+    log.roll()
+    await log.make_stable()
+
+
+async def keys_of(log: Log) -> set[bytes]:
+    return {bytes(record.key or b"") for _, records in await batches(log, log.log_start_offset) for record in records}
+
+
+async def test_old_record_of_a_busy_compacted_topic_expires(disk: Disk) -> None:
+    settings = config(cleanup_policy="compact,delete", retention_ms=str(7 * DAY_MS), min_cleanable_dirty_ratio="0")
+    async with disk.manager() as manager:
+        log = await manager.open(TOPIC_ID, "orders", 0, settings)
+        await write_segment(log, b"old", DAY_MS)
+        for now_ms in range(DAY_MS, 9 * DAY_MS, DAY_MS // 3):
+            assert now_ms > 8 * DAY_MS or b"old" in await keys_of(log)
+            await write_segment(log, b"busy", now_ms)
+            assert await compact(log)
+            await manager.retention.apply(log, now_ms)
+        await manager.retention.apply(log, 9 * DAY_MS)
+        assert await keys_of(log) == {b"busy"}, "never expires"
+
+
+@pytest.mark.parametrize(("ahead_ms", "kept_ms"), [(365 * DAY_MS, 1000), (3_000_000, 3_001_000)])
+async def test_retention_waits_only_for_ordinary_timestamps(disk: Disk, ahead_ms: int, kept_ms: int) -> None:
+    async with disk.manager() as manager:
+        log = await manager.open(TOPIC_ID, "orders", 0, config(retention_ms="1000"))
+        now_ms = log._clock.wall_ms()
+        await write_segment(log, b"key", now_ms + ahead_ms)
+        log.segments[0].modified_ms = now_ms
+        for waited_ms in (kept_ms // 2, kept_ms):
+            await manager.retention.apply(log, now_ms + waited_ms)
+        assert log.log_start_offset == 0, "too early"
+        await manager.retention.apply(log, now_ms + kept_ms + 1)
+        assert log.log_start_offset == 1, "never expires"
+
+
+async def test_old_modification_time_deletes_nothing(disk: Disk) -> None:
+    async with disk.manager() as manager:
+        log = await manager.open(TOPIC_ID, "orders", 0, config(retention_ms=str(DAY_MS)))
+        now_ms = log._clock.wall_ms()
+        await write_segment(log, b"key", now_ms)
+        log.segments[0].modified_ms = 1
+        await manager.retention.apply(log, now_ms)
+        assert log.log_start_offset == 0
+
+
+async def test_future_timestamp_does_not_stop_compaction(disk: Disk) -> None:
+    async with small(disk, min_compaction_lag_ms="1000") as log:
+        await write_segment(log, b"key", log._clock.wall_ms() + 365 * DAY_MS)
+        written_ms = log.segments[0].modified_ms
+        assert due(log, 1, written_ms + 999) is None
+        assert due(log, 1, written_ms + 1000) is not None, "never compacted"
+
+
+async def test_backfilled_records_wait_for_the_table_as_long_as_others(disk: Disk) -> None:
+    async with small(disk, max_compaction_lag_ms=str(DAY_MS)) as log:
+        await write_segment(log, b"key", log._clock.wall_ms() - 30 * DAY_MS)
+        written_ms = log.segments[0].modified_ms
+        assert due(log, 1, written_ms + DAY_MS - 1, table_end_offset=0) is None, "too early"
+        assert due(log, 1, written_ms + DAY_MS, table_end_offset=0) is not None
+
+
+async def test_merge_that_renews_old_records_is_noticed(disk: Disk) -> None:
+    bug = Mutant("any ages merge", "sprawl.storage.cleanup.log_retention:expire_together", "not config.deletes", "True")
+    with planted(bug), pytest.raises(AssertionError, match="never expires"):
+        await test_old_record_of_a_busy_compacted_topic_expires(disk)
+
+
+@pytest.mark.parametrize(
+    ("limit", "ahead_ms", "kept_ms", "symptom"),
+    [("INT64_MAX", 365 * DAY_MS, 1000, "never expires"), ("0", 3_000_000, 3_001_000, "too early")],
+)
+async def test_wrong_limit_for_future_timestamps_is_noticed(disk: Disk, limit, ahead_ms, kept_ms, symptom) -> None:
+    bug = Mutant("another limit", "sprawl.storage.cleanup.log_retention:aging_since", "_MAX_AHEAD_MS", limit)
+    with planted(bug), pytest.raises(AssertionError, match=symptom):
+        await test_retention_waits_only_for_ordinary_timestamps(disk, ahead_ms, kept_ms)
+
+
+async def test_table_wait_that_counts_from_timestamps_is_noticed(disk: Disk) -> None:
+    bug = Mutant("timestamps count", "sprawl.storage.cleanup.cleaner:is_uncleanable", "stored_ms <", "age_ms <")
+    with planted(bug), pytest.raises(AssertionError, match="too early"):
+        await test_backfilled_records_wait_for_the_table_as_long_as_others(disk)

@@ -299,7 +299,7 @@ async def test_compaction_waits_for_the_table_writer(
         await log.make_stable()
         begins = [segment.base_offset for segment in log.segments]
         assert len(begins) > 3
-        now = max(segment.newest_ms for segment in log.segments) + age_ms
+        now = max(segment.modified_ms for segment in log.segments) + age_ms
         work = due(log, log.durable_offset, now, table_end_offset=begins[2])
         assert work is not None and work.until == (begins[2] if waits else begins[-1])
 

@@ -28,6 +28,7 @@ from typing import Final
 
 from crc32c import crc32c
 
+from sprawl.base.config.topics import TopicConfig
 from sprawl.base.objects.store import ObjectStore
 from sprawl.base.objects.streaming import stream
 from sprawl.base.objects.uploading import take
@@ -40,7 +41,7 @@ from sprawl.broker.tiers.upload.uploads import Uploads
 from sprawl.cluster.metadata.image import TopicIdPartition
 from sprawl.storage.cleanup.cleaner import CleanerSettings, add_to_key_map, compacted, is_uncleanable, retry_seconds
 from sprawl.storage.cleanup.compaction import Compactor, KeyMap, Rules
-from sprawl.storage.cleanup.log_retention import tombstones_kept_from
+from sprawl.storage.cleanup.log_retention import aging_since, expire_together, tombstones_kept_from
 from sprawl.storage.cleanup.walking import IoThrottler
 from sprawl.storage.files.epochs import LeaderEpochs
 from sprawl.storage.files.large_batches import cost_of
@@ -225,7 +226,7 @@ class TierCompaction:
             run.newest.has_skipped_records = True
             return  # the log was truncated within the segment
         sources: list[tuple[Entry, Manifest]] = []
-        for neighbor in mergeable_entries(catalog, entry, run.until, partition.config.max_segment_bytes):
+        for neighbor in mergeable_entries(catalog, entry, run.until, partition.config):
             manifest = await self._manifest(run.key, neighbor)
             if sources and manifest.chunks[0].offset < neighbor.segment.base_offset:
                 break  # its first batch is also the last one of the segment before
@@ -358,11 +359,13 @@ def _aborted_in(manifests: Iterable[Manifest]) -> AbortedBatches:
     return AbortedBatches(aborted for manifest in manifests for aborted in manifest.aborted)
 
 
-def mergeable_entries(catalog: Catalog, first: Entry, until: int, segment_bytes: int) -> list[Entry]:
+def mergeable_entries(catalog: Catalog, first: Entry, until: int, config: TopicConfig) -> list[Entry]:
     """Returns `first` and the following entries that can be merged with it into one segment. Pure.
 
-    Only entries smaller than half of `segment_bytes` are merged.
+    Only entries smaller than half of `segment.bytes` are merged, and only if retention would delete them together.
     """
+    segment_bytes = config.max_segment_bytes
+    newest_ms = first.segment.max_timestamp
     run, size = [first], first.segment.size
     for following in (entry for entry in catalog.chain if entry.segment.base_offset > first.segment.base_offset):
         size += following.segment.size
@@ -372,6 +375,10 @@ def mergeable_entries(catalog: Catalog, first: Entry, until: int, segment_bytes:
         small = 2 * max(run[-1].segment.size, following.segment.size) < segment_bytes and size <= segment_bytes
         if not follows or not small or following.end_offset > until:
             break
+        if (following_ms := following.segment.max_timestamp) > 0:
+            if newest_ms > 0 and not expire_together(config, newest_ms, following_ms):
+                break
+            newest_ms = following_ms
         run.append(following)
     return run
 
@@ -390,7 +397,8 @@ def dirty_until(partition: Partition, catalog: Catalog, now_ms: int, table_end_o
             clean += entry.segment.size
             continue
         newest = entry.segment.max_timestamp if entry.segment.max_timestamp >= 0 else entry.since_ms
-        if is_uncleanable(config, now_ms - newest, entry.end_offset, table_end_offset):
+        newest = aging_since(newest, entry.since_ms, now_ms)
+        if is_uncleanable(config, now_ms - newest, now_ms - entry.since_ms, entry.end_offset, table_end_offset):
             break
         dirty += entry.segment.size
         until = entry.end_offset

@@ -8,7 +8,6 @@ from __future__ import annotations
 import itertools
 import logging
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass
 from typing import Final
 
 from sprawl.base.config.topics import TopicConfig
@@ -21,7 +20,7 @@ from sprawl.broker.tiers.catalog.divergence import divergence
 from sprawl.broker.tiers.catalog.records import RecordKind
 from sprawl.broker.tiers.catalog.segments import object_name
 from sprawl.broker.tiers.cleanup.trash_keeper import must_be_erased
-from sprawl.storage.cleanup.log_retention import RetentionHold, expired, retention_hold_of
+from sprawl.storage.cleanup.log_retention import RetentionHold, SegmentExtent, aging_since, expired, retention_hold_of
 from sprawl.storage.files.segment import Segment
 from sprawl.storage.log.log import Log
 
@@ -202,13 +201,6 @@ def untiered_bytes(segments: Sequence[Segment], chain: Sequence[Entry]) -> int:
     )
 
 
-@dataclass(frozen=True, slots=True)
-class _Extent:
-    size: int
-    newest_ms: int
-    next_offset: int
-
-
 def start_after_retention(
     chain: Sequence[Entry],
     untiered: int,
@@ -228,7 +220,7 @@ def start_after_retention(
     extents = _extents(chain, now_ms)
     end = extents[-1].next_offset
     count = expired(
-        [*extents, _Extent(untiered, now_ms, end + 1)],
+        [*extents, SegmentExtent(untiered, now_ms, end + 1)],
         retention_ms=config.retention_ms,
         retention_bytes=config.retention_bytes,
         now_ms=now_ms,
@@ -240,16 +232,16 @@ def start_after_retention(
     return max(log_start, extents[count - 1].next_offset) if count else log_start
 
 
-def _extents(chain: Sequence[Entry], now_ms: int) -> list[_Extent]:
+def _extents(chain: Sequence[Entry], now_ms: int) -> list[SegmentExtent]:
     """Returns the size, timestamp and end offset by which retention evaluates each segment.
 
     A segment without timestamps ages from its upload, but never counts as newer than the next segment, because
     compaction uploads old segments again.
     """
-    extents: list[_Extent] = []
+    extents: list[SegmentExtent] = []
     following = now_ms
     for entry in reversed(chain):
-        newest = entry.segment.max_timestamp
+        newest = aging_since(entry.segment.max_timestamp, entry.since_ms, now_ms)
         following = newest if newest > 0 else min(entry.since_ms, following)
-        extents.append(_Extent(entry.segment.size, following, entry.end_offset))
+        extents.append(SegmentExtent(entry.segment.size, following, entry.end_offset))
     return extents[::-1]

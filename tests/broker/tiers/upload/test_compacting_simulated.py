@@ -211,3 +211,31 @@ def test_tier_finishes_a_batch_with_more_keys_than_the_key_map(monkeypatch) -> N
         assert list(await read_log(world.operator.links, TOPIC)) == [0]
 
     run_tiered_cluster(1, story, settings=SETTINGS)
+
+
+@pytest.mark.parametrize(
+    "configs",
+    [
+        {"min.compaction.lag.ms": "1000", "max.compaction.lag.ms": "3000"},
+        {"cleanup.policy": "delete", "retention.ms": "5000", "segment.ms": "1000"},
+    ],
+    ids=["compaction", "retention"],
+)
+def test_future_timestamp_keeps_no_later_record_in_the_tier(configs: dict[str, str]) -> None:
+    async def story(world: TieredWorld) -> None:
+        await world.start(configs=CONFIGS | configs)
+        await produce(world, b"first", b"value")
+
+        async def append_future_record() -> None:
+            assert world.leader is not None
+            batch = memoryview(build_batch([Record(0, 2**50, b"future", b"value")]))
+            world.leader.log.append(batch, headers(batch), world.leader.leader_epoch, now_ms=0)
+
+        await world.cluster.members[1].machine.run(append_future_record())
+        await produce(world, b"key", b"private")
+        await produce(world, b"key", None)
+        await asyncio.sleep(90)
+        assert not [name for name in holders(world, b"private") if "topics/" in name and "trash" not in name]
+        assert max(world.catalog().compacted_until, world.leader.log.log_start_offset) == 4
+
+    run_tiered_cluster(1, story, settings=SETTINGS)
