@@ -7,6 +7,7 @@ import random
 import subprocess
 import time
 from collections.abc import Callable, Iterator
+from pathlib import Path
 
 import pytest
 from aiokafka import AIOKafkaConsumer
@@ -18,6 +19,7 @@ from kafka import TopicPartition as PyPartition
 
 from compat_tests import brokers
 from compat_tests.java_tools.tools import call
+from compat_tests.programs import building
 from tools.harness.waiting import until
 
 RECORDS, KEYS, DEADLINE = 3_000, 40, 90.0
@@ -148,6 +150,30 @@ def read_java(bootstrap: str, topic: str) -> list[tuple[str, str | None]]:
     return [_line(each) for each in told.splitlines() if "\t" in each]
 
 
+def read_kafka_go(bootstrap: str, topic: str) -> list[tuple[str, str | None]]:
+    return _read_with([building.go_program("table")], bootstrap, topic)
+
+
+def read_kafkajs(bootstrap: str, topic: str) -> list[tuple[str, str | None]]:
+    installed = building.npm_installed(Path(building.__file__).resolve().with_name("node"))
+    return _read_with(["node", installed / "table.js"], bootstrap, topic)
+
+
+def _read_with(program: list[str | Path], bootstrap: str, topic: str) -> list[tuple[str, str | None]]:
+    consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": "none"})
+    _, end = consumer.get_watermark_offsets(TopicPartition(topic, 0), DEADLINE)
+    consumer.close()
+    command = [*program, bootstrap, topic, str(end - 1)]
+    output = subprocess.run(command, stdout=subprocess.PIPE, text=True, timeout=DEADLINE, check=True).stdout
+    return [_line(line) for line in output.splitlines()]
+
+
+GO_AND_NODE = [
+    pytest.param(read_kafka_go, marks=pytest.mark.needs("go")),
+    pytest.param(read_kafkajs, marks=pytest.mark.needs("npm")),
+]
+
+
 def _text(key: bytes, value: bytes | None) -> tuple[str, str | None]:
     return key.decode(), None if value is None else value.decode()
 
@@ -165,6 +191,7 @@ def _line(line: str) -> tuple[str, str | None]:
         read_aiokafka,
         pytest.param(read_kcat, marks=pytest.mark.needs("kcat")),
         pytest.param(read_java, marks=pytest.mark.needs("java")),
+        *GO_AND_NODE,
     ],
 )
 @pytest.mark.timeout(400, func_only=True)
@@ -189,6 +216,28 @@ def test_compacted_topic_survives_a_kill_and_its_tombstones_expire(broker: broke
         return not any(key in {f"key{n}" for n in range(10)} for key, _ in found)
 
     until("tombstones are past their time", deleted_are_gone, DEADLINE)
+
+
+@pytest.mark.parametrize("read", GO_AND_NODE)
+@pytest.mark.timeout(400, func_only=True)
+def test_client_reads_past_removed_records_at_segment_ends_and_restarts(broker: brokers.Server, read: Reader) -> None:
+    topic = read.__name__
+    admin = AdminClient({"bootstrap.servers": broker.bootstrap})
+    admin.create_topics([NewTopic(topic, 1, 1, config=TABLE)])[topic].result(30)
+    expected = {f"lasting{number}": "x" * 15_000 for number in range(3)} | {"busy": "y" * 3000, "last": "z" * 19_000}
+
+    def write(*keys: str) -> None:
+        producer = Producer({"bootstrap.servers": broker.bootstrap})
+        for key in keys:
+            producer.produce(topic, expected[key], key)
+            assert producer.flush(DEADLINE) == 0
+
+    write("lasting0", "busy", "lasting1", "busy")
+    broker.kill()
+    broker.start()
+    write("busy", "lasting2", "busy", "last")
+    until("the topic is compacted", lambda: len(read_confluent(broker.bootstrap, topic)) == len(expected), DEADLINE)
+    assert dict(read(broker.bootstrap, topic)) == expected
 
 
 def test_compacted_topic_rejects_null_keys_and_delete_records(broker: brokers.Server, table: Table) -> None:

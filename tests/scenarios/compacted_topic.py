@@ -84,7 +84,6 @@ class Table:
                 continue
             end, records = data.high_watermark, bytes(data.records or b"")
             for pos, header in headers(records):
-                assert header.base_offset <= offset, "no offset is left out"
                 for one in records_of(records, pos):
                     assert one.key is not None
                     number = -1 if one.value is None else int(bytes(one.value).split()[0])

@@ -293,6 +293,7 @@ class ConsumerFetch(PendingFetch):
             context.connection,
             prefetch_remote,
             with_aborted=self.with_aborted,
+            hides_fillers=not _is_repair(context),
             is_piece=context.has_window and self.request.max_bytes > INITIAL_WINDOW,
         )
 
@@ -416,8 +417,12 @@ def _readable(router: Router, context: RequestContext, entry: SessionPartition) 
     index = entry.position.partition
     if context.api_version < ANY_REPLICA_SINCE:
         return router.find(named.name, named.id, index)
-    is_repair = context.peer is not None and not context.is_forwarded  # another broker's own fetch
-    return router.replica(named.name, named.id, index, whole=not is_repair)
+    return router.replica(named.name, named.id, index, whole=not _is_repair(context))
+
+
+def _is_repair(context: RequestContext) -> bool:
+    """Returns True for another broker's own fetch."""
+    return context.peer is not None and not context.is_forwarded
 
 
 def _prefetch_remote(router: Router, context: RequestContext, session: FetchSession) -> None:

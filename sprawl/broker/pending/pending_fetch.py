@@ -272,6 +272,8 @@ class PendingFetch(Later):
             return None
 
         records = log.tail.newest(position.fetch_offset, until, room)
+        if position.fetch_offset < log.fillers_until:
+            records = None
         if records is None or position.fetch_offset < log.log_start_offset or entry in self.sent_until:
             return partial(self.read_slowly, entry, partition, until, self.max_bytes)
 

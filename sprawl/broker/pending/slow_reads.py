@@ -2,10 +2,14 @@
 
 Such a read may wait for the disk, the tier, memory, or a pause in produce traffic. Followers wait only for the disk,
 because producers may be waiting for their fetch.
+
+Consumers get no fillers, the empty batches that keep a log's offsets contiguous. Kafka has gaps instead, and some
+clients stall or panic on fillers. Only one that ends the readable log is sent, because consumers wait for that offset.
 """
 
 from __future__ import annotations
 
+from asyncio.tasks import sleep
 from collections.abc import Callable, Iterable
 from typing import Final
 
@@ -17,6 +21,7 @@ from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.pending.read_scheduler import PASS_BYTES, ReadScheduler
 from sprawl.storage.files.transactions import TransactionIndexEntry
 from sprawl.storage.log.reading import LogRead, LogRegion
+from sprawl_protocol.batches import HEADER_SIZE, begins_with_filler, between_fillers
 from sprawl_protocol.messages import AbortedTransaction, PartitionData
 from sprawl_protocol.primitives import Buffer
 
@@ -53,6 +58,10 @@ def aborted_of(entries: Iterable[TransactionIndexEntry]) -> list[AbortedTransact
     return [AbortedTransaction(producer_id=entry.producer_id, first_offset=entry.first_offset) for entry in entries]
 
 
+def _has_filler(read: LogRead) -> bool:
+    return sum([len(run) for buffer in read.buffers for run in between_fillers(buffer)]) < read.size
+
+
 class SlowReads:
     """The slow reads of one fetch, and the memory that the fetch holds while it waits."""
 
@@ -65,6 +74,7 @@ class SlowReads:
         *,
         by_follower: bool = False,
         with_aborted: bool = False,
+        hides_fillers: bool = False,
         is_piece: bool = False,
     ) -> None:
         """Creates the slow path of one fetch.
@@ -86,6 +96,7 @@ class SlowReads:
         self._prefetch_remote = prefetch_remote
         self._by_follower = by_follower
         self._with_aborted = with_aborted
+        self._hides_fillers = hides_fillers
         self._is_piece = is_piece
         self._size_in_files = 0
         self._yield_at_size = 0
@@ -122,6 +133,8 @@ class SlowReads:
             else:
                 read = self._file_region(partition, offset, until, room, not size)
                 read = read or await self._read_for_consumer(partition, offset, until, room, size)
+                if isinstance(read, LogRead) and self._must_filter(partition, offset, read):
+                    read = await self._without_fillers(partition, read, offset, until, room, size)
                 self.is_behind = self.is_behind or (read.next_offset < until and read.size >= LARGE_READ_BYTES)
 
             if isinstance(read, LogRead):
@@ -131,6 +144,37 @@ class SlowReads:
             return read
         finally:
             self.held.end_reservation()
+
+    def _may_have_fillers(self, partition: Partition, offset: int) -> bool:
+        log = partition.log
+        return log.config.compacts or log.bounds.current.was_compacted or offset < log.fillers_until
+
+    def _must_filter(self, partition: Partition, offset: int, read: LogRead) -> bool:
+        """Returns True if the batches must be searched for fillers. In other logs, only the first one is checked."""
+        if not self._hides_fillers or not read.size:
+            return False
+        is_remote = offset < partition.log.local_start_offset
+        return is_remote or self._may_have_fillers(partition, offset) or begins_with_filler(read.buffers[0])
+
+    async def _without_fillers(
+        self, partition: Partition, first: LogRead, offset: int, until: int, room: int, size: int
+    ) -> LogRead | LogRegion:
+        """Removes the fillers from `first`. If nothing remains, it reads on to the next records."""
+        read = first
+        while read.size:
+            runs = [run for buffer in read.buffers for run in between_fillers(buffer)]
+            if runs:
+                return LogRead(runs, sum([len(run) for run in runs]), read.next_offset, read.aborted)
+            if read.next_offset >= until:
+                return LogRead([b"".join(read.buffers)[-HEADER_SIZE:]], HEADER_SIZE, read.next_offset)
+
+            self.held.end_reservation()
+            await sleep(0)
+            following = await self._read_for_consumer(partition, read.next_offset, until, room, size)
+            if isinstance(following, LogRegion):
+                return following
+            read = following
+        return LogRead([], 0, offset)
 
     def _file_region(
         self, partition: Partition, offset: int, until: int, room: int, minimum_one: bool
@@ -145,10 +189,11 @@ class SlowReads:
             return None
         if not short and (room < LARGE_READ_BYTES or connection.certificate_hash):
             return None  # encrypting records from memory is faster
+        if offset < partition.log.fillers_until:
+            return None
 
-        part = partition.file_region_now(
-            offset, room, until, minimum_one, self._with_aborted, verify=short and minimum_one
-        )
+        verify = short and minimum_one and not self._may_have_fillers(partition, offset)
+        part = partition.file_region_now(offset, room, until, minimum_one, self._with_aborted, verify=verify)
         if part is None or not part.size or (isinstance(part, LogRegion) and not self._supports_file_regions()):
             return None
         return part
@@ -191,7 +236,8 @@ class SlowReads:
         loaded = await partition.read(offset, room, until, minimum_one, with_aborted)
         self.has_timed_out = self.has_timed_out or (is_remote and loaded.next_offset <= offset)
         read: LogRead | LogRegion = loaded
-        if loaded.size >= LARGE_READ_BYTES and memory.is_low and self._supports_file_regions():
+        needs_region = loaded.size >= LARGE_READ_BYTES and memory.is_low and self._supports_file_regions()
+        if needs_region and not (self._must_filter(partition, offset, loaded) and _has_filler(loaded)):
             read = await partition.unified_log.as_file_region(loaded)
         if yields:
             await self._scheduler.acquire()

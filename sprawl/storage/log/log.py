@@ -128,6 +128,7 @@ class Log:
         "durable_offset",
         "epochs",
         "failed",
+        "fillers_until",
         "flusher",
         "full",
         "generation",
@@ -223,6 +224,8 @@ class Log:
         end = segments.active.next_offset
         self.log_end_offset = end
         self.durable_offset = end
+        self.fillers_until = 0
+        """End of the last empty batch that was appended since the log was opened. Later records in memory have none."""
         self.high_watermark = 0
         """End of the records that are known to be committed. The log's replica raises it, and the log stores it."""
 
@@ -399,6 +402,8 @@ class Log:
         end = header.base_offset + header.last_offset_delta + 1
         self.log_end_offset = end
         self.tail.append(header.base_offset, end, header.max_timestamp, batch)
+        if not header.record_count:
+            self.fillers_until = end
 
         if header.producer_id >= 0:
             if last_seen_ms is None:
