@@ -165,3 +165,75 @@ def test_compaction_fault_that_stops_the_broker_is_noticed(monkeypatch) -> None:
         test_fault_in_the_maintenance_of_one_log_raises_an_alert_and_stops_nothing(
             monkeypatch, Cleaner, "_group_segments"
         )
+
+
+@pytest.mark.parametrize("missed", ["tombstone", "marker"])
+@pytest.mark.parametrize("leader", ["same", "new"])
+def test_replica_that_missed_an_expired_tombstone_or_marker_starts_again(missed: str, leader: str) -> None:
+    """A stopped broker's replica is taken away, and given back before it starts. A new leader has removed nothing."""
+
+    async def story(cluster: SimulatedCluster) -> None:
+        operator = Operator(cluster.world, cluster)
+        await operator.make_topic(2, 1)
+        await operator.set(2, TOPIC, "internal.segment.bytes", "10000")
+        await operator.until(lambda now: len(now.isr_nodes) == 2)
+        table = Table(operator, cluster)
+        writer = TransactionWriter(cluster.world.driver.runtime, ["n2", "n3"], "aborting", keyed=True)
+        if missed == "marker":
+            await writer.start()
+            await writer.write(0, b"1")
+        await table.write_to(b"deleted")
+        await cluster.members[1].stop()
+        await (writer.end(commit=False) if missed == "marker" else table.delete(b"deleted"))
+        await operator.move([2])
+        await operator.moved()
+        for _ in range(5):
+            await table.write(2)
+            await asyncio.sleep(1.5)
+
+        await operator.set(2, TOPIC, "min.cleanable.dirty.ratio", "1")
+        if leader == "new":
+            await operator.move([3])
+            await operator.moved()
+        await operator.move([(await operator.partition()).leader_id, 1])
+        cluster.members[1].start()
+        await operator.moved()
+        await operator.move([1])
+        await operator.moved()
+        await operator.until(lambda now: now.leader_id == 1)
+        assert {key for _, key, _ in await table.read()} == set(table.state), "revived"
+
+    run_cluster(story, 3, SETTINGS | {"min.insync.replicas": "1"}, limit=300)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("where", "old", "missed", "leader"),
+    [
+        (
+            "storage.cleanup.compaction:Compactor.compacted",
+            "self.expired_until = header.next_offset",
+            "tombstone",
+            "same",
+        ),
+        (
+            "storage.cleanup.compaction:Compactor._compact_marker",
+            "self.expired_until = header.next_offset",
+            "marker",
+            "same",
+        ),
+        (
+            "broker.partitions.leader_checks:_adopt_expiry",
+            "await follower.bounds.record_expiry(expired_until)",
+            "tombstone",
+            "new",
+        ),
+    ],
+    ids=["tombstone", "marker", "follower"],
+)
+def test_expiry_that_is_not_recorded_is_noticed(where: str, old: str, missed: str, leader: str) -> None:
+    with (
+        planted(Mutant("not recorded", f"sprawl.{where}", old, "pass")),
+        pytest.raises(AssertionError, match="revived"),
+    ):
+        test_replica_that_missed_an_expired_tombstone_or_marker_starts_again(missed, leader)

@@ -365,7 +365,8 @@ class ReplicaFetcher:
                 copy,
             )
 
-        loses_state = await _truncation_loses_state(partition, target)
+        misses_expiry = partition.log.log_start_offset < target < partition.log.bounds.current.expired_until
+        loses_state = misses_expiry or await _truncation_loses_state(partition, target)
         if partition.leader_epoch != leader_epoch:
             return  # the next leader may have the records
         if loses_state:
@@ -377,7 +378,7 @@ class ReplicaFetcher:
         start = partition.log.log_start_offset
         copy = await partition.log.damage.copies.begin()
         log.warning(
-            "%s: fetching the whole log from broker %d, which may lack the snapshot that compaction has relied on; "
+            "%s: fetching the whole log from broker %d, which may lack records that compaction has relied on; "
             "the old segments are in %s",
             partition,
             self._leader,

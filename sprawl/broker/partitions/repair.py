@@ -113,6 +113,8 @@ class Repair:
         async def check(partition: Partition) -> None:
             if partition.replica.awaits_loss_check and partition.log.damaged is None:
                 await self._leaders.check_accepted_loss(partition, self._image().brokers.get(partition.replica.leader))
+                if partition.log.damage.copies.exist:
+                    self._repair_due.set()
             await sleep(0)
 
         waiting = [partition for partition in self._partitions if partition.replica.awaits_loss_check]

@@ -112,7 +112,9 @@ class Replica(LogOwner):
         self.disputed: tuple[int, int] | None = None
         """Start and exclusive end of the committed records that this follower keeps, although its leader lacks them."""
         self.awaits_loss_check = False
-        """True on a follower that may have missed an accepted loss. It does not fetch until its leader has told it."""
+        """True on a follower that may have missed an accepted loss, or an expired tombstone or marker.
+
+        It does not fetch until its leader has told it."""
         self._is_removing = False
         """True if the current reassignment removes this replica."""
         self._adding: tuple[int, ...] = ()
@@ -214,11 +216,14 @@ class Replica(LogOwner):
         self.end_hold()
         self.waiting.reject(_leader_changed_error(self, image.leader_epoch))
         self.watchers.changed()
-        checked_epoch = max(self.log.last_epoch, self.log.bounds.current.checked_epoch)
+        may_miss_expiry = not self.in_isr and self.log.config.compacts and not self.log.config.remote_storage_enable
         is_replicated = self.leader != NO_LEADER and self.log.config.durability is not Durability.STORE
-        self.awaits_loss_check = is_replicated and checked_epoch < self.unclean_epoch
+        self.awaits_loss_check = is_replicated and (may_miss_expiry or self.may_miss_accepted_loss())
         if self.awaits_loss_check:
             self._events.damaged()
+
+    def may_miss_accepted_loss(self) -> bool:
+        return max(self.log.last_epoch, self.log.bounds.current.checked_epoch) < self.unclean_epoch
 
     def _observe(self, image: PartitionImage) -> None:
         self.lost = self._node_id in image.lost

@@ -485,6 +485,9 @@ class Cleaner:
                 log.forget_aborted(compactor.expired_aborts)
                 return True
             await new.segment.file.sync()
+            if not await self._record_expiry(log, compactor.expired_until):
+                log.replacement.drop(new)
+                return False
         except BaseException:
             log.replacement.drop(new)
             raise
@@ -494,6 +497,16 @@ class Cleaner:
         if swapped:
             log.forget_aborted(compactor.expired_aborts)
         return swapped
+
+    async def _record_expiry(self, log: Log, until: int) -> bool:
+        """Records removed tombstones and markers for `LeaderChecks`. Returns False if they must stay after all.
+
+        A replica that was assigned during the run may have asked before, so the replicas are checked afterward.
+        """
+        if not until or log.config.remote_storage_enable:
+            return True
+        await log.bounds.record_expiry(until)
+        return until <= self._expirable_until(log)
 
     async def _write(self, log: Log, run: Sequence[Segment], compactor: Compactor, new: Replacement) -> None:
         buffered: list[Buffer] = []

@@ -203,6 +203,8 @@ class Compactor:
         """The pending range of removed offsets, which becomes empty batches with leader epoch `_epoch`."""
         self._epoch = -1
         self.changed = False
+        self.expired_until = 0
+        """End of the last batch from which a tombstone or a marker was removed."""
         self.expired_aborts: list[TransactionIndexEntry] = []
         """Aborted transactions that can be removed from the index. A later run removes their markers."""
         self.removed_abort_markers: list[int] = []
@@ -274,6 +276,7 @@ class Compactor:
         marker = read_marker(batch, 0, header)
         if marker is not None and not marker.commit:
             self.removed_abort_markers.append(header.base_offset)
+        self.expired_until = header.next_offset
         return None
 
     def mark_skipped(self) -> None:
@@ -304,7 +307,7 @@ class Compactor:
         return header.producer_id >= 0 and header.last_offset in self._rules.producer_last_offsets
 
     def compacted(self, batch: memoryview, header: BatchHeader, content: Buffer) -> Buffer | None:
-        """Returns the batch without its removed records, or None if none remain. Only the tally is modified.
+        """Returns the batch without its removed records, or None if none remain. It only records what expires.
 
         `content` is the decompressed records. Raises `ProtocolError`.
         """
@@ -335,6 +338,8 @@ class Compactor:
                     last_offset = header.base_offset + chunk.offsets[max(deletions)]
                     dated_ms = horizon_ms - rules.delete_retention_ms
                     rules.tally.observe(TombstoneSpan(last_offset, dated_ms, horizon_ms, is_expired))
+                    if is_expired:
+                        self.expired_until = header.next_offset
                 if is_expired:
                     kept = [index for index in kept if index not in tombstones]
                 else:

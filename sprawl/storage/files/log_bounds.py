@@ -72,6 +72,8 @@ class LogBounds(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The accepted losses that this log reflects. Followers copy the value, because any of them may lead later."""
     checked_epoch: int = 0
     """The leader epoch in which this follower has last compared `accepted_loss` with its leader's."""
+    expired_until: int = 0
+    """End of the last tombstone or marker that compaction has removed, here or in a leader that this log has copied."""
 
     @property
     def local_start(self) -> int:

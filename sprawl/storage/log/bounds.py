@@ -62,6 +62,10 @@ class RecordedBounds:
         if not self.current.was_compacted:
             await self._store(replace(self.current, was_compacted=True))
 
+    async def record_expiry(self, until: int) -> None:
+        """Records that the log may lack tombstones and markers below `until`."""
+        await self._store(replace(self.current, expired_until=max(self.current.expired_until, until)))
+
     async def record_tier_end(self, tier_end: TierEnd | None) -> None:
         if tier_end != self.current.tier_end:
             await self._store(replace(self.current, tier_end=tier_end))

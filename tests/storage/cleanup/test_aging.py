@@ -13,7 +13,8 @@ from sprawl.storage.files.segments import MAX_OFFSET_DELTA
 from sprawl.storage.log.log import Log
 from sprawl_protocol.batches import empty_batch
 from sprawl_protocol.records import Record, build_batch, headers
-from tests.storage.cleanup.compacting import NO_MEMORY, QUICK, batches, compact, contents, put, small
+from tests import unguarded
+from tests.storage.cleanup.compacting import NO_MEMORY, QUICK, RUNTIME, batches, compact, contents, put, small
 from tests.storage.conftest import TOPIC_ID, Disk, config
 from tools.simulate.planting import Mutant, planted
 
@@ -200,3 +201,25 @@ async def test_table_wait_that_counts_from_timestamps_is_noticed(disk: Disk) -> 
     bug = Mutant("timestamps count", "sprawl.storage.cleanup.cleaner:is_uncleanable", "stored_ms <", "age_ms <")
     with planted(bug), pytest.raises(AssertionError, match="too early"):
         await test_backfilled_records_wait_for_the_table_as_long_as_others(disk)
+
+
+async def test_tombstone_stays_for_a_replica_that_is_assigned_during_the_run(disk: Disk) -> None:
+    async with small(disk, delete_retention_ms="0") as log:
+        put(log, [(b"key", None)])
+        log.roll()
+        assert await compact(log)
+        await asyncio.sleep(0.002)  # the horizon is a time of the real clock, in whole milliseconds
+
+        limits = iter([log.log_end_offset, 0])
+        cleaner = unguarded.cleaner(
+            lambda: QUICK, RUNTIME, lambda: [log], lambda _: 1, expirable_until=lambda _: next(limits)
+        )
+        await cleaner.clean(due(log, 1, log._clock.wall_ms(), for_tombstones=True))
+        assert await contents(log) == {0: (b"key", None)}, "too early"
+
+
+async def test_tombstone_that_expires_despite_a_new_replica_is_noticed(disk: Disk) -> None:
+    where = "sprawl.storage.cleanup.cleaner:Cleaner._record_expiry"
+    bug = Mutant("no second check", where, "until <= self._expirable_until(log)", "True")
+    with planted(bug), pytest.raises(AssertionError, match="too early"):
+        await test_tombstone_stays_for_a_replica_that_is_assigned_during_the_run(disk)
