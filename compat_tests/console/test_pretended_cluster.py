@@ -27,7 +27,7 @@ from sprawl.base.contract.alerts import Alert
 from sprawl.base.contract.cures import Cure, CuredPartition, CurePlan
 from sprawl.base.contract.events import ClusterEvent
 from sprawl.base.contract.verdicts import GroupMemberChange, MemberChangeKind, VerdictKind
-from tests.node.alerts.staged import holding, verdict_of
+from tests.node.alerts.staged import FULL_DISK, holding, verdict_of
 from tools.console.pretended_cluster import PretendedCluster, served
 
 pytestmark = pytest.mark.needs("browser")
@@ -192,8 +192,7 @@ def test_console_shows_each_problem_with_its_fix(page: Browser) -> None:
         "cluster.leaderless()": [lone],
         "cluster.lost()": (4,),
         "cluster.too_few_replicas()": {"orders.placed": (3, 2)},
-        "services.logs.full": True,
-        "free_bytes()": 0,
+        **FULL_DISK,
         "health.warnings()": [growing],
     }
     names = ("PartitionsLeaderless", "BrokerLost", "DiskFull", "TooFewReplicas", "LagGrowing")
@@ -251,7 +250,7 @@ def test_console_shows_each_problem_with_its_fix(page: Browser) -> None:
 
 def test_identical_alerts_of_several_brokers_are_merged(page: Browser) -> None:
     cluster = PretendedCluster()
-    [alert] = msgspec.to_builtins(list(holding("SprawlDiskFull", {"services.logs.full": True, "free_bytes()": 0})))
+    [alert] = msgspec.to_builtins(list(holding("SprawlDiskFull", FULL_DISK)))
     cluster.answers["/v1/alerts"] = lambda of="node": [alert | {"node": node} for node in (3, 1)]
     with served(cluster) as url:
         page.open(f"{url}/console/#/alerts")

@@ -40,3 +40,11 @@ def holding(name: str, watch: object) -> list[Alert]:
     rule = RULES[name]
     conditions = rule.new_condition()(node_with(watch) if isinstance(watch, dict) else watch)
     return [rule.kind.alert(1, held) for held in conditions]
+
+
+FULL_DISK = {
+    "services.logs.full": True,
+    "free_bytes()": 0,
+    "stray_directories": [],
+    "services.runtime.clock.in_doubt": False,
+}

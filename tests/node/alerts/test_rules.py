@@ -16,7 +16,7 @@ from sprawl.base.contract.verdicts import VerdictKind
 from sprawl.node import alerts
 from sprawl.node.alerts import catalog
 from sprawl.node.alerts.tiers import TierLagging
-from tests.node.alerts.staged import alert_of, holding, node_with, verdict_of
+from tests.node.alerts.staged import FULL_DISK, alert_of, holding, node_with, verdict_of
 from tests.server.api.asked import asked
 from tools.docs.alerts import RULES, prometheus_rule, section
 
@@ -58,7 +58,6 @@ def kept(*rows):
     }
 
 
-FULL_DISK = {"services.logs.full": True, "free_bytes()": 0, "stray_directories": [], **clock(90_000)}
 LEADERLESS = {"cluster.leaderless()": [SimpleNamespace(replicas=(3,))] * 2, "cluster.lost()": (3, 4)}
 STOPPED = {f"{LINKS}.stopped()": {"orders": ("old", "it was deleted: at the source")}}
 
@@ -147,7 +146,7 @@ def test_rule_finds_its_subjects_and_values(name, values, expected):
     ("name", "values", "words"),
     [
         ("PartitionsLeaderless", LEADERLESS, "Fix: start broker 3, or restart it"),
-        ("DiskFull", FULL_DISK, "Retention by age is suspended"),
+        ("DiskFull", FULL_DISK | {"services.runtime.clock.in_doubt": True}, "Retention by age is suspended"),
         ("NoController", quorum(3, seconds=75.0), "start voters"),
         ("NoController", quorum(1, seconds=75.0), "its object store"),
         ("ClockWrong", clock(400_000 * DAY), "is 400 days ahead"),
