@@ -44,7 +44,8 @@ def test_recover_quorum_rebuilds_the_cluster_from_the_last_node(tmp_path: Path, 
             second.kill()
             _, findings = run("sprawl-admin", "-b", last.bootstrap, "cluster", "doctor", "-o", "json")
             worst = json.JSONDecoder().raw_decode(findings)[0][0]
-            assert worst["command"] == f"sprawl {' '.join(map(str, command))}"
+            assert worst["command"] is None
+            assert f"`sprawl {' '.join(map(str, command))}`" in json.dumps(worst)
             assert "in a few seconds" not in findings
             assert "a-node-hangs" not in findings
             assert "a running broker is using" in run("sprawl", *command, "--yes")[1]

@@ -235,8 +235,8 @@ def test_deleted_topic_keeps_its_table_until_it_is_purged() -> None:
 def test_undeletion_finds_a_planted_early_deletion() -> None:
     bug = Mutant(
         "the table is deleted with its topic",
-        "sprawl.features.tables.writer.node_requests:kept_topics_with_tables",
-        "not topic.obstacle",
+        "sprawl.features.tables.node_tables:NodeTables._deletable",
+        "not kept.obstacle",
         "False",
     )
     with planted(bug), pytest.raises(AssertionError):
