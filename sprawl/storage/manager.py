@@ -361,6 +361,8 @@ class LogManager:
         if log.damaged is not None or was_damage_found(self._files, path):
             await verify_suspects(log, suspect_segments(self._files, path))
             log.damage.update_markers()
+            if log.damaged is None:  # if a power failure restored the marker, a torn write would count as damage
+                await self._disk.run(self._files.sync_dir, path)
 
         self._logs[key] = log
         if log.full:

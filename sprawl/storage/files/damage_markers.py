@@ -66,13 +66,10 @@ def forget_no_other_replica(files: FileSystem, directory: str) -> None:
         files.remove(f"{directory}/{_NO_OTHER_REPLICA}")
 
 
-def forget_damage(files: FileSystem, directory: str) -> bool:
-    """Returns True if it removed a marker. Sync the directory then, or a later torn write could count as damage."""
-    paths = [f"{directory}/{name}" for name in (RECORDS_LOST, _NO_OTHER_REPLICA, _DAMAGE_FOUND)]
-    existing = list(filter(files.exists, paths))
-    for path in existing:
-        files.remove(path)
-    return bool(existing)
+def forget_damage(files: FileSystem, directory: str) -> None:
+    for name in (RECORDS_LOST, _NO_OTHER_REPLICA, _DAMAGE_FOUND):
+        if files.exists(f"{directory}/{name}"):
+            files.remove(f"{directory}/{name}")
 
 
 def _read_text(files: FileSystem, path: str) -> str:

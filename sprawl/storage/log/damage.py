@@ -188,6 +188,7 @@ class LogDamage:
             log.damaged_from = max(log.damaged_from, min(log.damaged_segments))
             return
 
+        # If a power failure restored the marker file, a torn write after the repair would count as damage.
         forget_damage(self._state.files, log.directory)
         await self._state.sync_directory()
 
@@ -237,10 +238,10 @@ class LogDamage:
 
         files = self._state.files
         try:
-            if log.damaged is not None:
+            if log.damaged is None:
+                forget_damage(files, log.directory)
+            else:
                 mark_damage_found(files, log.directory, log.damaged_segments)
-            elif forget_damage(files, log.directory):
-                files.sync_dir(log.directory)
         except OSError as error:
             log_.error("%s: cannot record the damage state of the log for the next start: %s", log, error)
         self._sync.directory_changed()
