@@ -36,6 +36,7 @@ from confluent_kafka.serialization import MessageField, SerializationContext
 from google.protobuf import descriptor_pool, message_factory
 from google.protobuf.descriptor_pb2 import FieldDescriptorProto, FileDescriptorProto
 
+from sprawl.admin.operations.errors import PARTIAL
 from tools.harness.sprawl_server import SprawlServer
 from tools.sql_answers.schema_evolution import FORMATS, EvolvingSchema, is_same
 
@@ -320,10 +321,10 @@ def answered(kind: ComparedKind, http: str, sums: Sequence[bool]) -> list[Any]:
     return rows_of(f'SELECT {", ".join(parts)} FROM "{kind.name}"', http)[0]
 
 
-def rows_of(query: str, http: str) -> list[list[Any]]:
+def rows_of(query: str, http: str, *options: str) -> list[list[Any]]:
     command = [_ADMIN, "sql", query, "--http", http, "--output", "json", "--timeout", "120", "--rows", "100000"]
-    done = subprocess.run(command, capture_output=True, text=True)
-    if done.returncode:
+    done = subprocess.run([*command, *options], capture_output=True, text=True)
+    if done.returncode not in (0, PARTIAL):
         raise SystemExit(f"{done.stderr}\n{query}")
     return [list(row.values()) for row in json.loads(done.stdout)]
 
@@ -375,12 +376,13 @@ class ComparedNode:
                 producer.produce(topic, b"\0" + number.to_bytes(4) + records[-1][0])
             producer.flush()
         names = schema.names()
-        rows = rows_of(f'SELECT {", ".join(names)} FROM "{topic}" ORDER BY kafka.offset', self._http)
+        # A value that the newest version narrows is also in `rest`, which fails a query that is not partial.
+        rows = rows_of(f'SELECT {", ".join(names)} FROM "{topic}" ORDER BY kafka.offset', self._http, "--partial")
         judged = [schema.judge(value, writer) for value, writer in records]
         return [
             (offset, name, cell, fields[name])
             for offset, (row, fields) in enumerate(zip(rows, judged, strict=True))
-            for name, cell in zip(names, row, strict=True)
+            for name, cell in zip(names, row[: len(names)], strict=True)  # without `_coverage`
             if not is_same(cell, fields[name])
         ]
 
