@@ -32,7 +32,13 @@ from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.reading.key_sample import frequent_keys, shown_key
 from sprawl.broker.transactions.coordinator import TransactionCoordinator
 from sprawl.node.feature import NodeParts
-from sprawl.storage.cleanup.log_retention import SegmentExtent, aging_since, retention_hold_of, tombstones_kept_from
+from sprawl.storage.cleanup.log_retention import (
+    SegmentExtent,
+    aging_since,
+    extent_of,
+    retention_hold_of,
+    tombstones_kept_from,
+)
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.records import headers
 
@@ -130,12 +136,7 @@ class UnreadQueries:
             with suppress(ApiError):  # the record is in no segment then, and gets no countdown
                 here.flusher.write_logged()
         now_ms = self._runtime.clock.wall_ms()
-        local = [
-            SegmentExtent(
-                segment.size, aging_since(segment.newest_ms, segment.modified_ms, now_ms), segment.next_offset
-            )
-            for segment in here.segments.all
-        ]
+        local = [extent_of(segment, now_ms) for segment in here.segments.all]
         cold = [
             SegmentExtent(
                 entry.segment.size, aging_since(entry.segment.max_timestamp, entry.since_ms, now_ms), entry.end_offset

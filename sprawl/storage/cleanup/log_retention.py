@@ -151,7 +151,7 @@ class LogRetention:
 
         retention_ms = log.config.local_ms
         if (
-            0 <= retention_ms < now_ms - _extent_of(log.segments.active, now_ms).newest_ms
+            0 <= retention_ms < now_ms - extent_of(log.segments.active, now_ms).newest_ms
             and not log.config.diskless_enable
         ):
             _run_logging_errors(log, log.roll)  # only closed segments are uploaded, and deleted then
@@ -170,7 +170,7 @@ class LogRetention:
         """Returns the number of segments that may be deleted, none of which ends after `until`."""
         config = log.config
         count = expired(
-            [_extent_of(segment, now_ms) for segment in log.segments.all],
+            [extent_of(segment, now_ms) for segment in log.segments.all],
             retention_ms=config.local_ms if local else config.retention_ms,
             retention_bytes=config.local_bytes if local else config.retention_bytes,
             now_ms=now_ms,
@@ -298,7 +298,7 @@ class SegmentExtent:
     next_offset: int
 
 
-def _extent_of(segment: Segment, now_ms: int) -> SegmentExtent:
+def extent_of(segment: Segment, now_ms: int) -> SegmentExtent:
     return SegmentExtent(segment.size, aging_since(segment.newest_ms, segment.modified_ms, now_ms), segment.next_offset)
 
 
