@@ -38,8 +38,7 @@ if TYPE_CHECKING:
 
 _TIMED_OUT: Final = "the search timed out"
 _WAIT_SECONDS: Final = 30.0
-"""Longest wait for the table's writer, and for the write-ahead log."""
-_CATCH_UP_SECONDS: Final = 300.0
+"""Longest wait for the write-ahead log."""
 _ERASING_STEPS: Final = (
     KeySearchStep.ERASE_DISK,
     KeySearchStep.ERASE_BUCKETS,
@@ -215,8 +214,7 @@ class ErasureFeature(OptionalFeature):
             return
         writers = await self._tables.begun()
         if is_written and writers is not None:
-            async with asyncio.timeout(_WAIT_SECONDS):
-                await writers.catch_up_here(topic.name)  # the writer may hold rows that compaction has removed since
+            await writers.catch_up_here(topic.name)  # the writer may hold rows that compaction has removed since
         async with self._lake() as lake:
             from sprawl.features.erasure.table_search import search_table
 
@@ -228,8 +226,7 @@ class ErasureFeature(OptionalFeature):
             from sprawl.features.erasure.table_search import erase_from_table
 
             if writers is not None:
-                async with asyncio.timeout(_CATCH_UP_SECONDS):
-                    await writers.catch_up_here(topic.name)  # an upsert table needs the tombstone
+                await writers.catch_up_here(topic.name)  # an upsert table needs the tombstone
             async with nullcontext() if writers is None else writers.suspended(topic.id):
                 await erase_from_table(removal, self.services.runtime, lake, topic)
 
