@@ -616,7 +616,7 @@ def accepted_loss_text(topic_id: UUID, leader_epochs: Iterable[int]) -> str:
 
 
 def default_min_isr(replicas: int) -> int:
-    """Requires a second copy of each record as soon as one replica can still be offline."""
+    """Returns 2 if writes can then still succeed with one replica offline, and otherwise 1."""
     return 2 if replicas >= 3 else 1
 
 

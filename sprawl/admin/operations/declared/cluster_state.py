@@ -81,8 +81,8 @@ async def _host_count(cluster: ClusterQueries) -> int:
     brokers = await list_brokers(cluster)
     try:
         return len(set((await machines_of(cluster, brokers)).values()))
-    except ClusterRefusedError as refusal:
-        if refusal.exit_code != DENIED:
+    except ClusterRefusedError as error:
+        if error.exit_code != DENIED:
             raise
         return len({broker.host for broker in brokers})
 

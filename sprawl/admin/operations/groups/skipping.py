@@ -89,7 +89,7 @@ async def skip_records(
 
 
 async def _mark_as_dead_letter_topic(cluster: ClusterQueries, topic: str) -> None:
-    """Lets erasures find the copies. Older releases of Kafka lack the setting. Raises `ClusterRefusedError`."""
+    """Lets erasures find the dead letters, if the cluster has the setting. Raises `ClusterRefusedError`."""
     settings = await topic_settings(cluster, [topic], [TAKES_DEAD_LETTERS])
     if settings.get(topic, {TAKES_DEAD_LETTERS: "false"}).get(TAKES_DEAD_LETTERS) != "false":
         return
