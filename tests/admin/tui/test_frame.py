@@ -42,11 +42,18 @@ async def produce(hands: Hands, topic: str, *lines: RecordLine) -> None:
     await hands.app.connection.ask(lambda access: Writer(access.session, topic, Codec.NONE).write(lines))
 
 
-def assert_intact(hands: Hands) -> None:
-    """Checks that every line has the window's width, and that the right border is unbroken."""
-    width = hands.app.size.width
-    assert {cell_len(line) for line in hands.lines} == {width}, hands.text
-    assert all(line[-1] in "╮│╯─" for line in hands.lines[2:-1]), hands.text
+async def until_intact(hands: Hands) -> None:
+    """Waits until every line has the window's width, and the right border is unbroken.
+
+    A pane that collapses loses its border one frame before it gets its new height.
+    """
+
+    def is_intact() -> bool:
+        lines = hands.lines
+        widths = {cell_len(line) for line in lines}
+        return widths == {hands.app.size.width} and all(line[-1] in "╮│╯─" for line in lines[2:-1])
+
+    await hands.until(is_intact, "the frame is intact")
     assert hands.text.replace("\n", "").isprintable()
     assert hands.lines[-1].startswith(" ? help")
 
@@ -56,11 +63,11 @@ async def test_overview_answers_the_four_questions_at_every_size(cluster: Cluste
     async with screens(cluster.bootstrap_servers) as hands:
         await produce(hands, "orders", *[RecordLine(None, b"x", partition=0)] * 72)
         await hands.app.connection.ask(lambda access: seek(access.session, "billing", {("orders", 0): 0}))
-        for size in ((80, 24), (120, 36), (200, 50)):
+        for size, boxes in (((80, 24), 3), ((120, 36), 6), ((200, 50), 6)):
             await hands.pilot.resize_terminal(*size)
             await hands.shows("1/1 brokers", "Throughput", "Hotspots", "billing", "72", "backup current")
-            assert_intact(hands)
-            assert hands.text.count("╭") == (3 if size == (80, 24) else 6)
+            await hands.until(lambda boxes=boxes: hands.text.count("╭") == boxes, f"{boxes} panes are expanded")
+            await until_intact(hands)
 
 
 @pytest.mark.long
@@ -98,7 +105,7 @@ async def test_tabs_and_every_screen_keep_the_frame(cluster: Cluster) -> None:
             await hands.until(lambda: hands.screen.is_loaded, f"{name} is loaded")
             await hands.pilot.pause()
             assert not hands.screen.problem, name
-            assert_intact(hands)
+            await until_intact(hands)
 
 
 @pytest.mark.long
@@ -124,14 +131,14 @@ async def test_markup_control_and_wide_characters_stay_text(cluster: Cluster) ->
         header = (UNTRUSTED, b"[/]")
         await produce(hands, "odd", RecordLine("[b]漢字[/i]".encode(), value.encode(), (header,)))
         await hands.shows("[b]漢字[/i]", ESCAPED, '"[red]名前": "[/]界界')
-        assert_intact(hands)
+        await until_intact(hands)
         await hands.press("enter", "G")
         await hands.shows('"field-59": 59')
 
         await hands.app.connection.ask(lambda access: seek(access.session, UNTRUSTED, {("odd", 0): 0}))
         await hands.press("3", "slash", *"[b]", "enter", "r")
         await hands.until(lambda: hands.text.count(ESCAPED) >= 2, "the row and the detail's title show the name")
-        assert_intact(hands)
+        await until_intact(hands)
         await hands.press("X")
         await hands.shows(f"Delete group {ESCAPED}?")
         await hands.press("y")
@@ -148,7 +155,7 @@ async def test_twenty_alerts_take_one_line_each_and_leave_the_rest_visible(monke
             cluster.create_topic(f"shop.orders.{number}", config={"min.insync.replicas": "2"})
         async with screens(cluster.bootstrap_servers) as hands:
             await hands.shows("▲ Warning", "20 warnings", "Throughput", "shop.orders.")
-            assert_intact(hands)
+            await until_intact(hands)
             await hands.press("enter")
             await hands.shows("min.insync.replicas", "Fix", "SprawlTooFewReplicas on broker 1")
 
@@ -158,7 +165,7 @@ async def test_panes_that_need_the_http_api_give_up_their_space() -> None:
         await hands.shows("no alerts API", "Create a topic", "Busiest partitions", "Consumer lag", "1 of 1 online")
         await hands.until(lambda: "Storage tiers" not in hands.text, "the storage pane is hidden")
         await hands.pilot.pause()
-        assert_intact(hands)
+        await until_intact(hands)
         await hands.press("6")
         assert hands.screen.view.name == "tiers"
 
@@ -169,7 +176,7 @@ async def test_user_who_may_not_read_alerts_never_sees_healthy(tmp_path: Path) -
     with SprawlServer(tmp_path, settings={"authorizer.class.name": authorizer, "super.users": "User:root"}) as server:
         async with screens(server.bootstrap) as hands:
             await hands.shows("? Unknown", "alerts unavailable", "Storage tiers ─ ? permission denied", "1 of 1 online")
-            assert_intact(hands)
+            await until_intact(hands)
 
 
 async def test_keys_that_arrive_in_one_burst_reach_the_right_prompt(cluster: Cluster) -> None:
