@@ -7,6 +7,8 @@
   or a value from its tombstone. A batch that compaction has changed may therefore follow only batches of its own copy,
   as on a follower. The result is the most complete copy, with unchanged batches of the others after its compacted part.
   Another copy takes its place only if that result has the same offsets and more, or is less compacted.
+- **A coordinator's state** is only in unchanged batches, because its compaction keeps nothing but tombstones. Its
+  copies can therefore also be merged without their compacted parts (`merge_unchanged`).
 """
 
 from __future__ import annotations
@@ -15,7 +17,7 @@ from bisect import bisect_left, bisect_right, insort
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from operator import attrgetter
-from typing import Final
+from typing import Final, Self
 
 from sprawl.base.contract.replica_copies import CopyListing
 from sprawl.storage.files.epochs import LeaderEpochs
@@ -58,12 +60,21 @@ class RunPiece:
 
 def merge_copies(copies: Sequence[LogCopy], wanted: range, unclean_epoch: int, *, is_compacted: bool) -> list[RunPiece]:
     """Returns the pieces for the `wanted` offsets, in order. The first copy is the log's own, which wins a tie."""
-    ranked = [copies[0], *sorted(copies[1:], key=attrgetter("newest"), reverse=True)]
+    ranked = _ranked(copies)
     bases = [copy for copy in ranked if not copy.is_from_bucket] if is_compacted else ranked[:1]
-    merges = [_Merge(ranked, base, wanted, unclean_epoch, is_compacted=is_compacted) for base in bases]
+    merges = [_Merge(ranked, wanted, unclean_epoch).around(base, is_compacted=is_compacted) for base in bases]
     required = max(merges, key=attrgetter("offsets_from_base")).pieces
     candidates = (merge.pieces for merge in merges if _covers(merge.pieces, required, wanted.start))
     return max(candidates, key=lambda pieces: (_offset_count(pieces, wanted.start), -_compacted_until(pieces)))
+
+
+def merge_unchanged(copies: Sequence[LogCopy], wanted: range, unclean_epoch: int) -> list[RunPiece]:
+    """Returns pieces like `merge_copies`, but leaves a gap wherever all copies are compacted."""
+    return _Merge(_ranked(copies), wanted, unclean_epoch).of_unchanged_batches().pieces
+
+
+def _ranked(copies: Sequence[LogCopy]) -> list[LogCopy]:
+    return [copies[0], *sorted(copies[1:], key=attrgetter("newest"), reverse=True)]
 
 
 def _covers(pieces: Sequence[RunPiece], required: Sequence[RunPiece], start: int) -> bool:
@@ -131,12 +142,10 @@ class _History:
 
 
 class _Merge:
-    """Takes all records of the `base` copy, and fills its gaps from the others."""
-
-    def __init__(
-        self, ranked: Sequence[LogCopy], base: LogCopy, wanted: range, unclean_epoch: int, *, is_compacted: bool
-    ) -> None:
+    def __init__(self, ranked: Sequence[LogCopy], wanted: range, unclean_epoch: int) -> None:
         self.pieces: list[RunPiece] = []
+        self.offsets_from_base = 0
+        self._ranked = ranked
         self._wanted = wanted
         self._unclean_epoch = unclean_epoch
         self._history = _History()
@@ -154,13 +163,22 @@ class _Merge:
         for history in (self._history, self._proven):
             history.add_listed(own.listing, own.listing.end)
 
+    def around(self, base: LogCopy, *, is_compacted: bool) -> Self:
+        """Takes all records of the `base` copy, and fills its gaps from the others."""
         for run in self._live_runs(base):
             self._fill(base, run, run.start)
-        self.offsets_from_base = _offset_count(self.pieces, wanted.start)
+        self.offsets_from_base = _offset_count(self.pieces, self._wanted.start)
         compacted_until = _compacted_until(self.pieces)
-        for copy in ranked:
+        for copy in self._ranked:
             for run in self._live_runs(copy) if copy is not base else ():
                 self._fill(copy, run, max(run.compacted_until, compacted_until) if is_compacted else run.start)
+        return self
+
+    def of_unchanged_batches(self) -> Self:
+        for copy in self._ranked:
+            for run in self._live_runs(copy):
+                self._fill(copy, run, run.compacted_until)
+        return self
 
     def _live_runs(self, copy: LogCopy) -> list[IntactRun]:
         """Returns the runs of the epochs that are part of the history, the most reliable ones first.

@@ -50,7 +50,9 @@ class LogRebuilder:
         self._segments = [range(base, stop) for base, stop in pairwise([*bases, end])]
 
         former = survey.bounds
-        start = max(former.start, bases[0]) if skips_start and not former.is_tiered else former.start
+        skips_history = survey.offsets.start > former.local_start
+        start = max(former.start, bases[0]) if (skips_start or skips_history) and not former.is_tiered else former.start
+        has_lost_start = skips_start and start > former.start
         self.bounds: LogBounds = replace(
             former,
             start=start,
@@ -60,7 +62,7 @@ class LogRebuilder:
             tier_end=None,
             is_sealed=False,
             in_segments=end,
-            lost_from=former.start if former.lost_from is None and start > former.start else former.lost_from,
+            lost_from=former.start if former.lost_from is None and has_lost_start else former.lost_from,
             accepted_loss=self._accepted_loss(),
         )
         """The bounds of the new log."""

@@ -2,6 +2,9 @@
 
 The broker surveys a log to decide what to fetch from other replicas, and `sprawl accept-loss` to list what is lost.
 Both therefore see the same files, and reach the same result.
+
+A coordinator's log is judged by the state that it can load. Records before its newest complete snapshot are not needed,
+and compacted records without such a snapshot after them count as lost.
 """
 
 from __future__ import annotations
@@ -14,13 +17,14 @@ from functools import partial
 from sprawl.base.contract.replica_copies import CopyListing, SegmentVersion
 from sprawl.base.contract.replica_loss import ReplicaLoss
 from sprawl.base.runtime import Buffer, FileSystem, Runtime
+from sprawl.storage.cleanup.snapshots import SNAPSHOT_TOPICS, batches_with_load_offsets
 from sprawl.storage.files.damage_markers import lost_records
-from sprawl.storage.files.intact_runs import ScannedSegment, batches_of, scan_segment
+from sprawl.storage.files.intact_runs import IntactRun, ScannedSegment, batches_of, scan_segment
 from sprawl.storage.files.log_bounds import LogBounds
 from sprawl.storage.files.log_copies import CopySources, broker_copy, collected_copies, former_copies, is_bucket_copy
 from sprawl.storage.files.segment import base_offsets_in, file_name
 from sprawl.storage.files.volume import Volume
-from sprawl.storage.merge import LogCopy, RunPiece, committed_end, gaps_between, merge_copies
+from sprawl.storage.merge import LogCopy, RunPiece, committed_end, gaps_between, merge_copies, merge_unchanged
 from sprawl_protocol.batches import empty_batch
 from sprawl_protocol.primitives import INT64_MAX
 from sprawl_protocol.records import BatchHeader, read_header
@@ -94,6 +98,8 @@ class _CachedScan:
     segment: ScannedSegment
     aligned: dict[tuple[int, int], range] = field(default_factory=dict)
     """The offsets of the whole batches within each range that a piece has had."""
+    snapshots: dict[int, list[range]] = field(default_factory=dict)
+    """The offsets of the coordinator's snapshots that end in each run, by the run's position."""
 
 
 class LogSurveyor:
@@ -139,6 +145,10 @@ class LogSurveyor:
             pieces = await self._merged(merge, range(start, stop), is_clipped=True)
 
         end = max(min_end, committed, start, known_end or 0, *(piece.end for piece in pieces[-1:]))
+        if bounds.topic in SNAPSHOT_TOPICS and gaps_between(_proven(pieces), range(start, max(end, stop))):
+            unchanged = partial(merge_unchanged, copies, unclean_epoch=sources.unclean_epoch)
+            start, pieces = await self._loadable(pieces, unchanged, range(start, stop))
+            end = max([end, *(piece.end for piece in pieces[-1:])])
         return LogSurvey(
             directory=self._directory,
             bounds=bounds,
@@ -146,7 +156,7 @@ class LogSurveyor:
             newest_epoch=newest_epoch,
             own_segments=[segment for name in ("", *former) for segment in scanned[name]],
             collected_segments=[segment for name in collected for segment in scanned[name]],
-            pieces=[piece for piece in pieces if piece.is_proven],
+            pieces=_proven(pieces),
             offsets=range(start, end),
             is_end_known=stop != INT64_MAX,
             is_compacted=is_compacted,
@@ -163,6 +173,36 @@ class LogSurveyor:
             if last.has_intact_end and last.end >= min_end and all(run.epoch <= newest_epoch for run in last.runs[-1:]):
                 return last.end
         return min_end if sources.own.is_end_known else None
+
+    async def _loadable(
+        self, pieces: list[RunPiece], unchanged: Callable[[range], list[RunPiece]], wanted: range
+    ) -> tuple[int, list[RunPiece]]:
+        """Returns the start and the pieces of a coordinator's log. Keeps `pieces` if they load the same state."""
+        load_offset = await self._load_offset(await self._merged(unchanged, wanted), wanted.start)
+        has_history = not gaps_between(_proven(pieces), range(wanted.start, load_offset))
+        if has_history and all(piece.run.compacted_until <= max(piece.start, load_offset) for piece in pieces):
+            return wanted.start, pieces
+        return load_offset, await self._merged(unchanged, range(load_offset, wanted.stop), is_clipped=True)
+
+    async def _load_offset(self, unchanged: list[RunPiece], start: int) -> int:
+        """Returns the start of the newest snapshot of which the pieces have every record, or else `start`."""
+        proven = _proven(unchanged)
+        for piece in reversed(proven):
+            for snapshot in reversed(await self._snapshots_in(piece.run)):
+                if piece.start < snapshot.stop <= piece.end and not gaps_between(proven, snapshot):
+                    return max(snapshot.start, start)
+        return start
+
+    async def _snapshots_in(self, run: IntactRun) -> list[range]:
+        cached = self._scans[run.path].snapshots
+        if run.position not in cached:
+            cached[run.position] = [
+                range(load_offset, header.next_offset)
+                async for _, batch in batches_of(self._files, run)
+                for header, load_offset in batches_with_load_offsets(batch)
+                if load_offset is not None
+            ]
+        return cached[run.position]
 
     async def _scan(self, directory: str, end: int | None) -> list[ScannedSegment]:
         """Returns a directory's segments. `end` is where the last one should end, if the directory has all of them."""
@@ -218,6 +258,10 @@ async def batches_in(files: FileSystem, piece: RunPiece) -> AsyncIterator[tuple[
             assert _is_divisible(header), "a survey's pieces consist of whole batches"
             part = empty_batch(start, end, header.partition_leader_epoch)
             yield read_header(part), part
+
+
+def _proven(pieces: Sequence[RunPiece]) -> list[RunPiece]:
+    return [piece for piece in pieces if piece.is_proven]
 
 
 def _is_divisible(header: BatchHeader) -> bool:

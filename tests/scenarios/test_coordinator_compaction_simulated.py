@@ -11,6 +11,7 @@ from sprawl.broker.groups.records import OffsetRecord, decode
 from sprawl.broker.partitions.fetcher import ReplicaFetcher
 from sprawl.cluster.metadata import settings as topic_settings
 from sprawl.storage.cleanup.snapshots import find_replay_range
+from sprawl.storage.salvage import salvage_logs
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
     DeleteGroupsRequest,
@@ -23,7 +24,8 @@ from sprawl_protocol.records import headers, records_of
 from tests.scenarios.group_scene import GROUP, OFFSETS, Consumer
 from tests.scenarios.operating import Operator
 from tests.simulated_cluster import run_cluster
-from tools.simulate.cluster import services_of
+from tools.harness.waiting import eventually
+from tools.simulate.cluster import DIRECTORY, services_of
 from tools.simulate.planting import Mutant, planted
 
 pytestmark = pytest.mark.long
@@ -37,6 +39,9 @@ UNCLEAN = {"offsets.topic.replication.factor": "2", "unclean.leader.election.ena
 METADATA_BYTES = 4000
 COMMITS_PER_SNAPSHOT = 60
 _FETCHER = "sprawl.broker.partitions.fetcher:_truncation_loses_state"
+_SURVEY = "sprawl.storage.survey:LogSurveyor.survey"
+JUDGED_BY_OFFSETS = Mutant("coordinator-log-is-judged-by-its-offsets", _SURVEY, "in SNAPSHOT_TOPICS", "in ()")
+FOLDER = f"{DIRECTORY}/{OFFSETS}-0"
 
 
 @pytest.fixture(autouse=True)
@@ -202,6 +207,62 @@ def test_replica_that_truncates_its_snapshot_after_an_unclean_election_keeps_idl
     bug = Mutant("truncation-keeps-a-log-without-snapshot", _FETCHER, f"return {condition}", "return False")
     with planted(bug) if has_planted_bug else nullcontext():
         simulate(story, UNCLEAN)
+
+
+def segments_of(broker):
+    names = broker.machine.disk.names
+    paths = sorted(f"{FOLDER}/{name}" for name in names.entries(FOLDER) if name.endswith(".log"))
+    return [path for path in paths if names.get(path).data]
+
+
+@pytest.mark.parametrize("has_planted_bug", [False, True])
+def test_lost_snapshot_is_replaced_with_the_history_of_a_lagging_replica(has_planted_bug):
+    async def story(scene):
+        leader = await scene.leader()
+        (lagging,) = scene.replicas().keys() - {leader}
+        await lagging.stop()
+        await scene.compact()
+        await leader.stop()
+        leader.machine.disk.delete(segments_of(leader)[-1])
+
+        leader.restart()
+        lagging.restart()
+        await eventually(lambda: (part := scene.replicas().get(leader)) and is_final(part.log.damage.loss), 60)
+        await leader.stop()
+        [loss] = await leader.machine.run(salvage_logs(leader.machine.boot(), DIRECTORY, dry_run=False))
+        assert len(loss.lost) == 1
+        leader.restart()
+        assert await scene.client.committed() == (-1 if has_planted_bug else 7)
+
+    def is_final(loss):
+        return loss is not None and not loss.unasked
+
+    with planted(JUDGED_BY_OFFSETS) if has_planted_bug else nullcontext():
+        simulate(story, {"offsets.topic.replication.factor": "2"})
+
+
+@pytest.mark.parametrize("has_planted_bug", [False, True])
+def test_damage_before_the_newest_snapshot_is_discarded_without_an_operator(monkeypatch, has_planted_bug):
+    async def story(scene):
+        leader = await scene.leader()
+        for _ in range(3):
+            await scene.cause_snapshot()
+        await leader.stop()
+        data = leader.machine.disk.names.get(segments_of(leader)[0]).data
+        data[data.index(b"x" * METADATA_BYTES)] ^= 1
+
+        leader.restart()
+        await eventually(lambda: leader in scene.replicas(), 60)
+        log = scene.partition_on(leader).log
+        await eventually(lambda: log.damage.loss or scene.partition_on(leader).log.log_start_offset, 60)
+        assert bool(log.damage.loss) == has_planted_bug
+        if not has_planted_bug:
+            await scene.commit("busy", 1000)
+            assert await scene.client.committed() == 7
+
+    monkeypatch.delitem(topic_settings._FIXED_ATTRIBUTES, "segment_ms")
+    with planted(JUDGED_BY_OFFSETS) if has_planted_bug else nullcontext():
+        simulate(story, {"offsets.topic.replication.factor": "1", "sprawl.scrub.interval.ms": "2000"})
 
 
 @pytest.mark.parametrize("older_brokers", [[], [3]])

@@ -447,8 +447,9 @@ async def _truncation_loses_state(partition: Partition, target: int) -> bool:
     The replica would then lack state that the leader has. Raises `ApiError`, `ProtocolError`.
     """
     log_ = partition.log
-    if log_.topic not in SNAPSHOT_TOPICS or len(log_.segments) == 1 or target <= log_.log_start_offset:
-        return False  # the cleaner never changes the active segment
+    has_all_history = len(log_.segments) == 1 and log_.log_start_offset == 0  # the active segment is never compacted
+    if log_.topic not in SNAPSHOT_TOPICS or has_all_history or target <= log_.log_start_offset:
+        return False
     if target < partition.high_watermark:
         return True  # even without gaps, because a compaction may be running
     if partition.replica.in_isr or log_.damaged is not None:

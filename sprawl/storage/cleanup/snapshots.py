@@ -47,7 +47,7 @@ class ReplayRange:
     load_offset: int
     """Start of the latest complete snapshot, or the log start offset if there is none."""
     has_gaps: bool
-    """True if a record at or after the load offset is missing."""
+    """True if a record is missing that no complete snapshot replaces."""
 
 
 class SnapshotSearch:
@@ -76,7 +76,7 @@ class SnapshotSearch:
 
     def without_snapshot(self, start: int) -> ReplayRange:
         """Returns the result for a search that has reached the log start offset."""
-        return ReplayRange(start, self._has_gaps or self._position > start)
+        return ReplayRange(start, self._has_gaps or self._position > 0)
 
 
 async def find_replay_range(log: Log, end: int) -> ReplayRange:
@@ -104,14 +104,14 @@ async def _read_window(log: Log, offset: int, end: int) -> list[tuple[BatchHeade
     while offset < end:
         read = await log.reader.read(offset, _READ_BYTES, end)
         for buffer in read.buffers:
-            window.extend(_batches_in(buffer))
+            window.extend(batches_with_load_offsets(buffer))
         if read.next_offset <= offset:
             break  # the next batch ends after `end`
         offset = read.next_offset
     return window
 
 
-def _batches_in(buffer: Buffer) -> Iterator[tuple[BatchHeader, int | None]]:
+def batches_with_load_offsets(buffer: Buffer) -> Iterator[tuple[BatchHeader, int | None]]:
     """Yields the header of each batch, and the load offset that it records. Decodes only batches that may have one."""
     data = bytes(buffer)
     for position, header in headers(data):
