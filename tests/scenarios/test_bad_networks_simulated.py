@@ -38,6 +38,8 @@ def world(fault, **options):
         ("udp-only", {}),
         ("outages", {"layout": (2, 2, 1), "victim": "controller"}),
         ("outages", {"earlier_outage": True}),
+        ("outages", {"scope": "link"}),
+        ("outages-beside-a-stopped-host", {"layout": (1, 1, 1), "rhythm": (3, 7)}),
         ("outages-everywhere", {}),
         ("overloads", {"latency": 0.03}),
         ("restarts", {}),
@@ -45,6 +47,11 @@ def world(fault, **options):
 )
 def test_cluster_keeps_its_promises_while_a_fault_lasts(fault, options):
     world(fault, **options)
+
+
+@pytest.mark.parametrize("fault", ["stop-during-demotion", "crash-during-demotion"])
+def test_demoted_host_replaces_one_that_fails(fault):
+    assert world(fault)["end of a host during a demotion"] == 1
 
 
 def test_demotion_ends_the_stalls_that_continue_without_it():

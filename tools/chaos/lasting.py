@@ -116,6 +116,8 @@ class LastingFault:
         self._outcome = LastingOutcome()
         self._faulty: Host = ()
         """The brokers that may be demoted."""
+        self._may_keep_stalling = False
+        """True for a single unstable link, which demotes neither end."""
         self._expected_finding = ""
         """A pattern for the headline that the doctor must show."""
 
@@ -191,7 +193,7 @@ class LastingFault:
         return between(self._victim, self._brokers_outside(self._victim))
 
     def _link_to_peer(self) -> list[tuple[int, int]]:
-        self._faulty = [*self._victim, *self._peer]
+        self._may_keep_stalling = True
         self._expected_finding = "Network link between"
         return between(self._victim, self._peer)
 
@@ -279,7 +281,7 @@ class LastingFault:
         seconds = range(int(end - start))
         outcome.stalled_seconds = sum(any(stall.start <= at + 0.5 < stall.end for stall in stalls) for at in seconds)
         outcome.last_stall_ends = max((stall.end for stall in stalls), default=0.0)
-        if violations := availability.violations(start, end):
+        if not self._may_keep_stalling and (violations := availability.violations(start, end)):
             outcome.problems.append(f"{len(violations)} stalls after {RECOVERY_SECONDS:g} s, such as {violations[-1]}")
 
     def _judge_diagnosis(self) -> None:

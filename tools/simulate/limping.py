@@ -2,7 +2,7 @@
 
 In every world:
 
-- A demotion never shrinks an ISR below min.insync.replicas.
+- A demotion never shrinks an ISR below two replicas, or below min.insync.replicas.
 - A demotion lasts at least the first probation period, and ends within the longest one once all faults are over.
 
 In worlds whose only faults are limps, one at a time:
@@ -40,7 +40,7 @@ _PROPAGATION_SECONDS: Final = 3.0
 """The time within which all leaders learn that a broker is demoted."""
 _MIN_ISR: Final = 2
 _PAIRS: Final = "pairs"
-"""A topic that needs both of its replicas."""
+"""A topic with two replicas, of which min.insync.replicas requires only one."""
 _CHECKED_TOPICS: Final = (_PAIRS, RECORDS)
 
 
@@ -110,7 +110,7 @@ class LimpingDisks:
 
     async def begin(self, links: ClientLinks) -> None:
         if self._limps:
-            await create(links, partitions=len(self._cluster.members), replicas=2, min_isr=_MIN_ISR, topic=_PAIRS)
+            await create(links, partitions=len(self._cluster.members), replicas=2, min_isr=1, topic=_PAIRS)
 
     async def run(self) -> None:
         """Injects the disk slowdowns one after another. Raises `InvariantError`."""
@@ -221,7 +221,7 @@ class LimpingDisks:
                 self._problems.append(f"node {node} is aside, and joins {before.isr} in {RECORDS}-{after.index}")
 
     def _check_min_isr(self, image: MetadataImage, before: PartitionImage | None, after: PartitionImage) -> None:
-        """Checks that replacing a slow leader does not shrink the ISR below min.insync.replicas.
+        """Checks that replacing a slow leader does not shrink the ISR below two replicas.
 
         It considers only single changes, because a follower may also leave the ISR for lagging.
         """

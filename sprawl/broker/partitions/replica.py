@@ -29,6 +29,7 @@ from sprawl.broker.partitions.insync import DISK_FULL_EPOCH, FollowerState, InSy
 from sprawl.broker.partitions.unified_log import ResumePoint
 from sprawl.broker.partitions.waiting import Commit, PartitionWaiters
 from sprawl.broker.partitions.watchers import Watchers
+from sprawl.cluster.controller.demotion import MIN_ISR_AFTER_DEMOTION
 from sprawl.cluster.controller.elections import HANDED_OVER_SECONDS
 from sprawl.cluster.metadata.image import PartitionImage
 from sprawl.cluster.metadata.mirrors import reject_producer
@@ -518,8 +519,10 @@ class Replica(LogOwner):
         )
 
     def needs(self, follower: int) -> bool:
-        """Returns True if commits, or the completion of a reassignment, are waiting for this follower to catch up."""
-        return self.insync is not None and (follower in self._adding or not self.may_commit)
+        """Returns True if commits, a reassignment or a failover depend on this demoted follower."""
+        return self.insync is not None and (
+            follower in self._adding or not self.may_commit or len(self.insync.isr) < MIN_ISR_AFTER_DEMOTION
+        )
 
     def expect_joining(self, eligible: Callable[[int, int], bool]) -> bool:
         """Makes the high watermark wait for followers that are about to join the ISR. Returns whether there are any."""

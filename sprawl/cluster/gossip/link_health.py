@@ -3,8 +3,9 @@
 A link is the path from one broker to another. Gossip's indirect probes deliver each broker's reports even if some of
 its links are broken. The table decides two things, and `node/wiring/link_health_feature.py` acts on them:
 
-- **Which host to demote.** It is the one that is part of most unstable links. No host is demoted if most links between
-  the others are unstable too, and a second one is never demoted.
+- **Which host to demote.** It has unstable links to at least two running hosts, and to more than any other host has. A
+  single link demotes neither end, because either may be the cause. No host is demoted if most links between the others
+  are unstable too, and a second one is never demoted.
 - **Which voter should be the controller**, if one reaches more hosts than the current controller.
 
 A peer that does not respond may have stopped. Such a link therefore counts as down only after both brokers have sent
@@ -16,7 +17,6 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Set
 from dataclasses import dataclass, replace
-from itertools import chain
 from math import comb
 from typing import Final
 
@@ -25,8 +25,7 @@ from sprawl.cluster.gossip.probation import Probation
 
 CONFIRM_SECONDS: Final = 2.0
 """The time for which evidence must hold, so that the reports of other brokers can arrive."""
-_SINGLE_LINK_AGE_SECONDS: Final = 15.0
-"""Either end explains a single unstable link, so it counts only after a second link has had time to tell them apart."""
+_MIN_WITNESSES: Final = 2
 _INCIDENT_SECONDS: Final = 10.0
 """Stalls that end further apart than this have different causes."""
 _NEW_SECONDS: Final = 10.0
@@ -140,18 +139,15 @@ class HostDemotion:
         """Updates `wanted`. `hosts` has all registered brokers, and `demoted` those that are marked in the metadata."""
         self._probation.observe(demoted, now)
         demoted_hosts = {hosts[broker] for broker in demoted}
-        unstable = [link for link in table.impaired() if link.fault & LinkFault.UNSTABLE]
-        pairs = _host_pairs(unstable, LinkFault.UNSTABLE, hosts)
-        suspect = _host_that_explains(pairs, table, hosts, demoted_hosts)
+        pairs = _host_pairs(table.impaired(), LinkFault.UNSTABLE, hosts)
+        running = {hosts[broker] for broker in table.reporting_brokers() & hosts.keys()}
+        suspect = _host_that_explains(pairs, running, demoted_hosts)
         if suspect != self._suspect:
             self._suspect, self._suspected_at = suspect, now
 
         suspects = frozenset(broker for broker, host in hosts.items() if host == suspect)
-        is_confirmed = now - self._suspected_at >= CONFIRM_SECONDS and (
-            len(pairs) > 1 or any(now - link.since >= _SINGLE_LINK_AGE_SECONDS for link in unstable)
-        )
         if not demoted:
-            self.wanted = suspects if is_confirmed else frozenset()
+            self.wanted = suspects if now - self._suspected_at >= CONFIRM_SECONDS else frozenset()
             self._healthy_since = None
         elif suspect in demoted_hosts:
             self.wanted = suspects
@@ -159,25 +155,22 @@ class HostDemotion:
         else:
             self._healthy_since = now if self._healthy_since is None else self._healthy_since
             has_recovered = now - self._healthy_since >= max(map(self._probation.seconds, demoted))
-            own_pairs = [pair for pair in pairs if not demoted_hosts.isdisjoint(pair)]
-            was_blamed_wrongly = is_confirmed and bool(own_pairs) and all(suspect in pair for pair in own_pairs)
-            self.wanted = frozenset() if has_recovered or was_blamed_wrongly else frozenset(demoted)
+            self.wanted = frozenset() if has_recovered else frozenset(demoted)
 
 
-def _host_that_explains(
-    pairs: Set[frozenset[str]], table: LinkTable, hosts: Mapping[int, str], demoted_hosts: Set[str]
-) -> str | None:
-    if not pairs:
+def _host_that_explains(pairs: Set[frozenset[str]], running: Set[str], demoted_hosts: Set[str]) -> str | None:
+    """Returns the host that the unstable links implicate. A link is evidence only if its other end is running."""
+    witnesses = Counter(host for pair in pairs for host in pair if pair - {host} <= running)
+    most = max(witnesses.values(), default=0)
+    implicated = {host for host, count in witnesses.items() if count == most}
+    implicated = implicated & demoted_hosts or implicated
+    if most < _MIN_WITNESSES or len(implicated) > 1:
         return None
-    bad_links = Counter(chain.from_iterable(pairs))
-    stalled_seconds = Counter[str]()
-    for broker, seconds in table.stalled_seconds().items():
-        stalled_seconds[hosts.get(broker, "")] += seconds
 
-    host = max(bad_links, key=lambda host: (bad_links[host], host in demoted_hosts, stalled_seconds[host], host))
-    unexplained = len(pairs) - bad_links[host]
-    links_between_others = comb(len(set(hosts.values())) - 1, 2)
-    return host if bad_links[host] > unexplained and 2 * unexplained < links_between_others else None
+    host = implicated.pop()
+    others = running - {host}
+    unexplained = sum(pair <= others for pair in pairs)
+    return host if most > unexplained and 2 * unexplained < comb(len(others), 2) else None
 
 
 def better_controller(

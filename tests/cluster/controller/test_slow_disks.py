@@ -27,6 +27,7 @@ def rules_of(image: MetadataImage, min_isr: int = 2) -> leadership.RulesOf:
         pytest.param({1}, [1, 2, 3], 3, 2, {1, 2, 3}, id="all are needed"),
         pytest.param({1}, [1, 3], 2, 3, {1, 3}, id="another replica is missing"),
         pytest.param({1, 2}, [1, 2, 3], 2, 3, {1, 3}, id="one of two is needed"),
+        pytest.param({1}, [1, 3], 1, 3, {1, 3}, id="two stay, although one would suffice"),
         pytest.param({1}, [1], 1, 1, {1}, id="the last one"),
         pytest.param({1, 2, 3}, [1, 2, 3], 1, 1, {1, 2, 3}, id="all are slow"),
     ],

@@ -80,14 +80,14 @@ class Observed:
         self.table, self.demotion = LinkTable(), HostDemotion()
         self.history = [frozenset()]
 
-    def run(self, seconds, fault=UNSTABLE, pairs=(), *, stopped=(), paused=(), age=20.0):
+    def run(self, seconds, fault=UNSTABLE, pairs=(), *, stopped=(), paused=()):
         links = [ends for pair in pairs for ends in (pair, pair[::-1])]
         for _ in range(seconds):
             self.now += 1
             digests = {
                 broker: Digest(
                     wall_ms=self.now,
-                    links=tuple(LinkReport(peer, fault, 9.0, age) for source, peer in links if source == broker),
+                    links=tuple(LinkReport(peer, fault, 9.0, 20.0) for source, peer in links if source == broker),
                     is_steady=broker not in paused,
                 )
                 for broker in self.hosts.keys() - set(stopped)
@@ -106,10 +106,22 @@ def test_all_brokers_of_the_host_that_explains_the_links_are_demoted():
     assert observed.run(3, pairs=[(1, 3), (2, 5)]) == {1, 2}
 
 
-def test_single_unstable_link_demotes_one_end_after_a_longer_wait():
+def test_single_unstable_link_demotes_neither_end():
     observed = Observed(hosts_of(5))
-    assert observed.run(5, pairs=[(1, 2)], age=9.0) == set()
-    assert observed.run(1, pairs=[(1, 2)], age=15.0) == {2}
+    observed.run(120, pairs=[(1, 2)])
+    assert not any(observed.history)
+
+
+def test_stopped_host_is_no_witness():
+    observed = Observed(hosts_of(3))
+    observed.run(60, pairs=[(1, 2), (2, 3)], stopped=[3])
+    assert not any(observed.history)
+
+
+def test_hosts_with_equal_evidence_are_not_demoted():
+    observed = Observed(hosts_of(9))
+    observed.run(60, pairs=[(1, 2), (1, 3), (1, 4), (2, 5), (2, 6)])
+    assert not any(observed.history)
 
 
 @pytest.mark.parametrize("count", [2, 3, 5, 9])
@@ -128,13 +140,6 @@ def test_second_host_is_demoted_only_after_the_first_is_restored():
     observed = Observed(hosts_of(5))
     assert observed.run(5, pairs=[(1, 3), (1, 4)]) == {1}
     assert observed.run(60, pairs=[(2, 3), (2, 4)]) == {2}
-    assert max(map(len, observed.history)) == 1
-
-
-def test_demotion_moves_without_probation_once_another_host_explains_the_links():
-    observed = Observed(hosts_of(5))
-    assert observed.run(5, pairs=[(1, 2)]) == {2}
-    assert observed.run(5, pairs=[(1, 2), (1, 3)]) == {1}
     assert max(map(len, observed.history)) == 1
 
 

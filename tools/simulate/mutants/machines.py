@@ -63,10 +63,10 @@ MUTANTS: Final = (
         world=_SLOW_CONTROLLER,
     ),
     Mutant(
-        "slow-node-leaves-below-min-isr",
+        "demotion-leaves-one-in-sync-replica",
         "sprawl.cluster.controller.demotion:without_slow",
-        "(*healthy, *needed)",
-        "tuple(healthy)",
+        "max(min_isr, MIN_ISR_AFTER_DEMOTION)",
+        "min_isr",
         world=_SLOW_CONTROLLER,
     ),
     Mutant(

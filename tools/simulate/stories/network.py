@@ -1,7 +1,7 @@
 """One fault that lasts, in a cluster of five brokers or more with default timeouts.
 
 - Partitions and coordinators are available from 30 s on (`tools/history/availability.py`).
-- At most one host is demoted, and only one that has a faulty link. None is demoted if all links are faulty.
+- At most one host is demoted, and only the faulty one. None is demoted for one link, or if all links are faulty.
 - Pauses, overload, restarts and distance demote no broker, and make no controller resign.
 - After the repair, all brokers are restored and in sync.
 """
@@ -12,6 +12,7 @@ import asyncio
 import itertools
 import logging
 from collections.abc import Awaitable, Callable, Collection, Sequence
+from functools import partial
 from typing import Final
 
 from sprawl.base.contract.calls import NoQuery
@@ -64,6 +65,9 @@ class NetworkStory(Story):
             "loss": self._lose_packets,
             "outages": self._repeat_outages,
             "outages-of-two-hosts": self._repeat_outages_of_two_hosts,
+            "outages-beside-a-stopped-host": self._repeat_outages_beside_a_stopped_host,
+            "stop-during-demotion": partial(self._end_host_during_demotion, is_crash=False),
+            "crash-during-demotion": partial(self._end_host_during_demotion, is_crash=True),
             "outages-everywhere": self._repeat_outages_everywhere,
             "cut": self._cut,
             "udp-only": self._block_tcp,
@@ -231,7 +235,8 @@ class NetworkStory(Story):
         With the scope "link", its heartbeats still reach the controller in time.
         """
         targets = [host for host in self._other_hosts if self._scope == "host" or host is not self._controller_host]
-        self._faulty_hosts = [self._victim] if self._scope == "host" else [self._victim, *targets]
+        self._faulty_hosts = [self._victim] if len(targets) > 1 else []
+        self._is_available = len(targets) > 1
         led = [part.index for part in self._image().topics[TOPIC].partitions if part.leader in _ids(self._victim)]
         self._probes.record_bytes = dict.fromkeys(led, 80_000)
         self._limit(self._links(self._victim, [*itertools.chain(*targets)]), bytes_per_second=25_000)
@@ -246,7 +251,12 @@ class NetworkStory(Story):
     async def _lose_packets(self) -> None:
         for link in self._faulty_links():
             link.packet_loss = link.udp_loss = 0.2
-        self._faulty_hosts = [self._victim] if self._scope == "host" else [self._victim, self._peer]
+        self._expect_demotion_unless_one_link()
+
+    def _expect_demotion_unless_one_link(self) -> None:
+        """The partitions that use a single unstable link keep stalling, because neither end is proven to be faulty."""
+        self._is_available = self._scope == "host"
+        self._faulty_hosts = [self._victim] if self._scope == "host" else []
 
     async def _isolate_peer_once(self) -> None:
         """Leaves one long stall on the links of a healthy host, which must not be blamed for the next fault."""
@@ -273,8 +283,35 @@ class NetworkStory(Story):
         _set_blocked(self._both_ways(self._controller_host, [*others[0], *others[1]]), True)
 
     async def _repeat_outages(self) -> None:
-        self._faulty_hosts = [self._victim] if self._scope == "host" else [self._victim, self._peer]
+        self._expect_demotion_unless_one_link()
         await self._flap(self._faulty_links())
+
+    async def _repeat_outages_beside_a_stopped_host(self) -> None:
+        self._is_available = False
+        self._faulty_hosts = [self._victim] if len(self._other_hosts) > 2 else []
+        await asyncio.gather(*(member.stop() for member in self._peer))
+        await self._flap(self._both_ways(self._victim, list(self._cluster.members.values())))
+
+    async def _end_host_during_demotion(self, *, is_crash: bool) -> None:
+        """Ends the outages with the demotion, and stops another host. The demoted one must replace it in the ISRs."""
+        self._faulty_hosts = [self._victim]
+        links = self._both_ways(self._victim, list(self._cluster.members.values()))
+        flapping = self.spawn(self._flap(links))
+        try:
+            while not self._demoted:
+                await asyncio.sleep(0.5)
+        finally:
+            await cancel_all([flapping])
+        _set_blocked(links, False)
+        self._recovery_seconds += self._now() - self._started_at
+        await asyncio.sleep(3)
+
+        self.done["end of a host during a demotion"] += 1
+        if is_crash:
+            for member in self._peer:
+                member.kill()
+        else:
+            await asyncio.gather(*(member.stop() for member in self._peer))
 
     async def _repeat_outages_of_two_hosts(self) -> None:
         self._is_available = False
