@@ -25,6 +25,10 @@ MAX_RELEASE_BACKOFF: Final = "share.release.backoff.max.ms"
 """Group settings for a record's backoff after a failed delivery (KIP-1395)."""
 DEAD_LETTER_QUEUE: Final = "errors.deadletterqueue.topic.name"
 """Setting of a group: the topic for dead letters."""
+MAX_HOLD_MS: Final = 12 * 3_600_000
+"""The longest lock or backoff."""
+DEFAULT_MAX_BACKOFF_MS: Final = 60_000
+_MAX_DELIVERIES: Final = 1_000
 _BOUNDED: Final = (
     SESSION_TIMEOUT,
     HEARTBEAT_INTERVAL,
@@ -71,18 +75,18 @@ class ShareGroupConfig(GroupSettingChecks):
         5,
         "Maximum number of delivery attempts in a share group, after which a record is archived and not delivered "
         "again.",
-        between(2, 10),
+        between(2, _MAX_DELIVERIES),
     )
     group_share_min_delivery_count_limit: int = lowest(2, DELIVERY_LIMIT, between(2, 5))
-    group_share_max_delivery_count_limit: int = highest(10, DELIVERY_LIMIT, between(5, 25))
+    group_share_max_delivery_count_limit: int = highest(_MAX_DELIVERIES, DELIVERY_LIMIT, between(5, _MAX_DELIVERIES))
     group_share_record_lock_duration_ms: int = setting(
         INT,
         30_000,
         "How long a member of a share group has to acknowledge a record before the record's lock expires, in ms.",
-        between(1_000, 3_600_000),
+        between(1_000, MAX_HOLD_MS),
     )
     group_share_min_record_lock_duration_ms: int = lowest(15_000, LOCK_DURATION, between(1_000, 30_000))
-    group_share_max_record_lock_duration_ms: int = highest(60_000, LOCK_DURATION, between(30_000, 3_600_000))
+    group_share_max_record_lock_duration_ms: int = highest(MAX_HOLD_MS, LOCK_DURATION, between(30_000, MAX_HOLD_MS))
     group_share_partition_max_record_locks: int = setting(
         INT,
         2_000,
@@ -93,7 +97,7 @@ class ShareGroupConfig(GroupSettingChecks):
     group_share_max_partition_max_record_locks: int = highest(4_000, MAX_LOCKS, between(2_000, 10_000))
     group_share_max_release_backoff_ms: int = setting(
         INT,
-        60_000,
+        MAX_HOLD_MS,
         "Maximum backoff, in ms, before a record is redelivered. Limits `share.release.backoff.max.ms` of every "
         "share group.",
         at_least(1),
@@ -146,7 +150,7 @@ class ShareGroupConfig(GroupSettingChecks):
 
     def _long_pause(self, own: Mapping[str, str]) -> tuple[str, str] | None:
         limit = self.group_share_max_release_backoff_ms
-        maximum = int(own.get(MAX_RELEASE_BACKOFF, limit))
+        maximum = int(own.get(MAX_RELEASE_BACKOFF, min(DEFAULT_MAX_BACKOFF_MS, limit)))
         if maximum > limit:
             return MAX_RELEASE_BACKOFF, f"must be at most group.share.max.release.backoff.ms ({limit})."
         if int(own.get(RELEASE_BACKOFF, 0)) > maximum:

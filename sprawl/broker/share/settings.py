@@ -10,9 +10,11 @@ from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.config.groups import duration_ms
 from sprawl.base.config.share_groups import (
     DEAD_LETTER_QUEUE,
+    DEFAULT_MAX_BACKOFF_MS,
     DELIVERY_LIMIT,
     KEY_ORDER,
     LOCK_DURATION,
+    MAX_HOLD_MS,
     MAX_LOCKS,
     MAX_RELEASE_BACKOFF,
     RELEASE_BACKOFF,
@@ -53,8 +55,8 @@ class ShareSettings:
     delivery: DeliverySettings = field(default_factory=DeliverySettings)
     reset: OffsetReset = field(default_factory=OffsetReset)
     read_committed: bool = False
-    max_backoff_ms: int = 60_000
-    """The maximum backoff of a record after a failed delivery."""
+    max_backoff_ms: int = MAX_HOLD_MS
+    """The broker's limit on the backoff of a record after a failed delivery."""
 
     @classmethod
     def of(cls, config: BrokerConfig) -> ShareSettings:
@@ -91,8 +93,9 @@ class ShareSettings:
         mode = own.get(RELEASE_BACKOFF_MODE, "off")
         if mode == "off":
             return None
-        max_ms = own.get(MAX_RELEASE_BACKOFF, self.max_backoff_ms)
-        return ReleaseBackoff(min(own.get(RELEASE_BACKOFF, 2_000), max_ms), max_ms, grows=mode == "exponential")
+        first_ms = own.get(RELEASE_BACKOFF, 2_000)
+        max_ms = own.get(MAX_RELEASE_BACKOFF, min(max(DEFAULT_MAX_BACKOFF_MS, first_ms), self.max_backoff_ms))
+        return ReleaseBackoff(min(first_ms, max_ms), max_ms, grows=mode == "exponential")
 
 
 @dataclass(frozen=True, slots=True)
