@@ -37,8 +37,10 @@ replica = partial(Replica, holds_lease=lambda: True)
 partition_manager = partial(PartitionManager, holds_lease=lambda: True)
 led_partitions = partial(LedPartitions, clock_in_doubt=lambda: False)
 coordinator_node = partial(CoordinatorNode, clock_in_doubt=lambda: False)
-produce_handlers = partial(ProduceHandlers, guard=None, settings_of=_nothing, check_schemas=_nothing)
-check_produce = partial(append.check_produce, settings_of=_nothing)
+produce_handlers = partial(
+    ProduceHandlers, guard=None, settings_of=_nothing, partition_count_of=lambda topic: 1, check_schemas=_nothing
+)
+check_produce = partial(append.check_produce, settings_of=_nothing, partition_count_of=lambda topic: 1)
 topic_handlers = partial(TopicHandlers, check_may_grow=_may_grow)
 lake = partial(Lake, confirm=without_history)
 lake_table = partial(LakeTable, confirm=without_history)

@@ -70,9 +70,9 @@ def test_record_without_dead_letter_headers_has_no_origin() -> None:
 def test_a_redrive_is_not_begun_again_after_a_lost_connection(monkeypatch: pytest.MonkeyPatch) -> None:
     seen: list[bool] = []
 
-    def run(*_: object, once: bool = False) -> tuple[list[dict[str, Any]], int]:
+    def run(*_: object, once: bool = False) -> tuple[list[dict[str, Any]], None]:
         seen.append(once)
-        return [], 0
+        return [], None
 
     monkeypatch.setattr(topic, "run", run)
     assert CliRunner().invoke(cli.app, ["topic", "redrive", "dlq", "-b", "a:1", "--yes"]).exit_code == 0
@@ -122,6 +122,8 @@ def test_dead_letters_are_redriven_only_with_yes(cluster: Cluster) -> None:
     assert again | {"offset": 0, "timestamp": first["timestamp"]} == first, "with its key and headers"
     assert (whole["partition"], whole["value"]) == (2, "whole")
     assert whole["headers"] == [{"name": "trace", "value": "1"}], "why it was a dead letter is not told again"
+    assert "0 of 2 were written" in run_topic_command(cluster, "redrive", "dlq", "--yes").stderr
+    assert len(orders(cluster)) == 3
 
 
 def test_dead_letter_is_selected_by_partition_and_offset(cluster: Cluster) -> None:

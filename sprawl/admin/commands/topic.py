@@ -20,11 +20,11 @@ from sprawl.admin.operations.plans.topics import (
     deletion_plan,
     partitions_plan,
     reassignment_plan,
-    redrive_plan,
     undeletion_plan,
 )
-from sprawl.admin.operations.records.dead_letters import LetterSource, plan_redrive, read_letters, redrive
+from sprawl.admin.operations.records.dead_letters import Letter, LetterSource, read_letters
 from sprawl.admin.operations.records.record_reading import StartPosition
+from sprawl.admin.operations.records.redrives import Redrive
 from sprawl.admin.operations.topics.accepted_loss import accept_loss
 from sprawl.admin.operations.topics.partitions import set_replicas
 from sprawl.admin.operations.topics.topic_description import full_description
@@ -65,6 +65,7 @@ from sprawl.base.contract.deleted_topics import DELETED_TOPICS, KeptTopic, Undel
 from sprawl.base.contract.deliveries import ListedLetter, ReturnedLetter
 from sprawl.base.contract.diagnosis import some_names
 from sprawl.base.contract.formats import TopicFormats
+from sprawl.base.contract.plans import ActionPlan
 from sprawl.base.contract.topics import (
     WANTED_REPLICAS,
     GrowingTopic,
@@ -421,47 +422,63 @@ def topic_redrive(
     where: Target,
     topic: Letters,
     places: Annotated[
-        list[str] | None, Argument(help="Only these dead letters. Default: all.", metavar="[PARTITION@OFFSET]...")
+        list[str] | None,
+        Argument(help="Only these dead letters. Default: all new ones.", metavar="[PARTITION@OFFSET]..."),
     ] = None,
     partition: Partition = None,
+    group: Annotated[str, Option("--group", help="Only the dead letters of this group.")] = "",
     first: Annotated[int, Option("--from", help="Start at this offset.", min=0)] = 0,
     into: Annotated[
         str,
         Option("--into", help="Target topic. Default: the original topic of each letter.", complete=completion.topics),
     ] = "",
+    again: Annotated[bool, Option("--again", help="Include dead letters that were already redriven.")] = False,
     drop_protection: DropProtection = False,
     yes: Yes = False,
     output: OutputOption = None,
 ) -> None:
     """Write dead letters to their original topics again. Without `--yes`, only show them.
 
-    All groups that read these topics get the records again. The dead letters stay in their topic until you delete them
-    with `topic trim`. The command handles at most 1,000 letters. Continue with `--from`.
+    Each letter is sent once, so the command is safe to repeat. All groups that read these topics get the records again.
+    The dead letters stay in their topic until you delete them with `topic trim`.
 
     Example: `sprawl-admin topic redrive dlq.orders 0@17 0@19 --yes`
     """
-    wanted = [_place(place) for place in places or ()]
+    wanted = list(dict.fromkeys(_place(place) for place in places or ()))
 
-    async def work(session: Session) -> tuple[list[ReturnedLetter], int]:
+    async def work(session: Session) -> tuple[list[ReturnedLetter], ActionPlan | None]:
+        redrive = Redrive(session, topic, again=again)
+        await redrive.begin(execute=yes)
+        rows: list[ReturnedLetter] = []
+        checked: set[str] = set()
+
+        async def handle(letters: list[Letter]) -> None:
+            if into:
+                origins = {topic if letter.origin is None else letter.origin[0] for letter in letters} - checked
+                checked.update(origins)
+                for warning in await check_new_name(session, origins, into, drop_protection=drop_protection):
+                    click.echo(f"warning: {warning}", err=True)
+            returns = await redrive.returns(LetterSource(session), letters, into)
+            if yes:
+                await redrive.send(returns)
+            rows.extend(planned.row(with_reason=True) for planned in returns)
+
         if wanted:
-            letters = await LetterSource(session).letters_at(topic, wanted)
+            await handle(await LetterSource(session).letters_at(topic, wanted))
         else:
-            letters = await read_letters(session, topic, StartPosition(offset=first), partition)
-        if into:
-            origins = {topic if letter.origin is None else letter.origin[0] for letter in letters}
-            for warning in await check_new_name(session, origins, into, drop_protection=drop_protection):
-                click.echo(f"warning: {warning}", err=True)
-        returns = await plan_redrive(LetterSource(session), letters, into)
-        done = await redrive(session, returns) if yes else 0
-        return [planned.row(with_reason=True) for planned in returns], done
+            source = partial(LetterSource, session)
+            async for page in redrive.pending(source, group=group, partition=partition, first=first):
+                await handle(page)
+        return rows, None if yes else await redrive.plan(rows)
 
-    rows, done = run(where, work, once=True)  # a retry would write some of them twice
+    rows, plan = run(where, work, once=True)  # a retry with --again would write some of them twice
     show_rows(rows, output)
-    if not yes:
-        print_plan(redrive_plan(rows))
+    if plan is not None:
+        print_plan(plan)
         click.echo("nothing was written; add --yes to proceed", err=True)
         return
-    click.echo(f"{done} of {len(rows)} were written", err=True)
+    done = sum(row.problem is None for row in rows)
+    click.echo(f"{done} of {len(rows)} were written" if rows else "no new dead letters to redrive", err=True)
     if done < len(rows):
         raise CommandExit(PARTIAL)
 

@@ -7,6 +7,7 @@ from typing import Final
 
 DELIVER_TO: Final = "sprawl.deliver.to"
 DELIVER_AFTER: Final = "sprawl.deliver.after.ms"
+KEY_CHECK: Final = "sprawl.deliver.key.check"
 LONGEST_DELAY_MS: Final = 10 * 366 * 86_400_000
 PROGRESS_GROUP: Final = "sprawl-delays-"
 """Prefix of the groups whose offsets track which records of a delay topic have been delivered."""

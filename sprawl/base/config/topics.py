@@ -346,6 +346,12 @@ class TopicConfig(_Derives):
         "rejects such records. Can be set only when the topic is created.",
         between(0, LONGEST_DELAY_MS),
     )
+    sprawl_deliver_key_check: bool = setting(
+        BOOLEAN,
+        False,
+        "Makes a compacted delay topic reject records that are not in the partition that Java's producer chooses for "
+        "their key, because other clients could not cancel them. New compacted delay topics get `true`.",
+    )
     confluent_value_schema_validation: bool = setting(
         BOOLEAN,
         False,

@@ -75,7 +75,13 @@ class LetterPlace(Struct, frozen=True):
 
 
 class ChosenLetters(Struct):
-    letters: Annotated[list[LetterPlace], Spec(1, 1000)]
+    letters: Annotated[
+        Omittable[list[LetterPlace]],
+        "Default: the next letters that were not redriven, about 1,000. Repeat the request until it sends none.",
+        Spec(1, 1000),
+    ] = UNSET
+    group: Annotated[str, "Without `letters`: only the dead letters of this group."] = ""
+    again: Annotated[bool, "With `letters`: also send those that were already redriven."] = False
 
 
 class ReturnedLetter(Struct, kw_only=True):

@@ -11,6 +11,8 @@ from sprawl.base.config.delays import PROGRESS_GROUP
 from sprawl.base.security.access import NODE, Authorizer, Operation, Requester, check_access, transaction
 from sprawl_protocol.errors import ApiError, ErrorCode
 
+REDRIVE_GROUP: Final = "sprawl-redrive-"
+"""Prefix of the groups that store which dead letters were redriven. Clients commit their offsets."""
 TABLE_GROUP: Final = "sprawl-table-"
 """Prefix of the groups whose offsets track the progress of tables. Retention waits for these offsets."""
 

@@ -141,6 +141,7 @@ class ProduceHandlers(ApiHandlers):
         expiry_ms: Callable[[], int] | None = None,
         guard: TransactionGuard | None,
         settings_of: TopicSettings,
+        partition_count_of: Callable[[str], int],
         check_schemas: CheckSchemas,
         pass_on: ForwardToSource = lambda *_: None,
         traffic: ProducerTraffic | None = None,
@@ -157,6 +158,7 @@ class ProduceHandlers(ApiHandlers):
         """
         self._queued_appends = set() if queued_appends is None else queued_appends
         self._settings_of = settings_of
+        self._partition_count_of = partition_count_of
         self._router = router
         self._open_partitions = router.open_partitions
         self._authorizer = authorizer
@@ -277,7 +279,15 @@ class ProduceHandlers(ApiHandlers):
                             yield from _await_handover(partition)
                         appended = partition.append_imported(buffer, positions)
                     else:
-                        checked = check_produce(data.records, partition, version, now_ms, budget, self._settings_of)
+                        checked = check_produce(
+                            data.records,
+                            partition,
+                            version,
+                            now_ms,
+                            budget,
+                            self._settings_of,
+                            self._partition_count_of,
+                        )
                         batch, header = checked if isinstance(checked, tuple) else (yield checked)
                         if partition.log.rules.may_validate_schemas:
                             remaining_check = self._check_schemas(context, partition, memoryview(batch), header)

@@ -14,7 +14,7 @@ from functools import partial
 from typing import Final, NoReturn
 
 from sprawl.base.config.topics import TopicConfig
-from sprawl.broker.partitions.delayed_records import check_delays, check_deliverable
+from sprawl.broker.partitions.delayed_records import check_delays, check_deliverable, check_key_partitions
 from sprawl.broker.partitions.partition import Partition
 from sprawl_protocol.batches import CODEC_MASK, CONTROL, TRANSACTIONAL
 from sprawl_protocol.buffers import writable
@@ -69,6 +69,7 @@ def check_produce(
     now_ms: int,
     budget: ValidationBudget,
     settings_of: TopicSettings,
+    partition_count_of: Callable[[str], int],
 ) -> ValidatedBatch | Callable[[], ValidatedBatch]:
     """Returns the validated batch, or the remaining work for a thread.
 
@@ -89,11 +90,12 @@ def check_produce(
         )
 
     target = settings_of(rules.sprawl_deliver_to) if rules.sprawl_deliver_to else None
+    partitions = partition_count_of(partition.topic) if rules.sprawl_deliver_to else 0
     limit = WorkLimit(_BATCH_NS)
     try:
-        checked = _check_records(records, header, partition, now_ms, target, limit)
+        checked = _check_records(records, header, partition, now_ms, target, partitions, limit)
     except TooMuchWorkError:
-        return partial(_check_records, records, header, partition, now_ms, target, WorkLimit())
+        return partial(_check_records, records, header, partition, now_ms, target, partitions, WorkLimit())
     except ApiError:
         budget.spent_ns += _BATCH_NS  # the work spent on a corrupt batch is unknown
         raise
@@ -107,6 +109,7 @@ def _check_records(
     partition: Partition,
     now_ms: int,
     target: TopicConfig | None,
+    partitions: int,
     limit: WorkLimit,
 ) -> ValidatedBatch:
     """Returns the batch to store. `target` is a delay topic's target, or None while that is deleted.
@@ -127,6 +130,8 @@ def _check_records(
             )
         limit.spend(len(content) * _DELAYED_BYTE_NS + header.record_count * _DELAYED_RECORD_NS)
         check_delays(memoryview(content), header, partition.config)
+        if partitions > 1 and partition.config.sprawl_deliver_key_check:
+            check_key_partitions(memoryview(content), stored_header, partition.index, partitions, limit)
         if target is not None:
             check_deliverable(memoryview(content), stored_header, rules.sprawl_deliver_to, target)
     return stored, stored_header

@@ -20,6 +20,7 @@ from sprawl_protocol.batches import pack_batch
 from sprawl_protocol.compression import Codec, compress
 from sprawl_protocol.contents import read_varint
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError, RecordsRefused
+from sprawl_protocol.keys import partition_of
 from sprawl_protocol.primitives import Buffer
 from sprawl_protocol.produced import check_records
 from sprawl_protocol.records import BatchHeader, read_header, read_record_headers, varint
@@ -45,6 +46,9 @@ _REFUSED_HEADER_PREFIX: Final = varint(len(REFUSED)) + REFUSED.encode() + varint
 _RETRY_HEADER_PREFIX: Final = varint(len(AT)) + AT.encode() + varint(_TIMESTAMP_DIGITS)
 POSTPONEMENT_BYTES: Final = len(_REFUSED_HEADER_PREFIX) + len(_RETRY_HEADER_PREFIX) + 2 * _TIMESTAMP_DIGITS
 """Size of the two headers at the end of a postponed record."""
+_KEY_NS: Final = 3_000
+_KEY_BYTE_NS: Final = 100
+"""Time to hash a key."""
 _DELAY_NAMES: Final = (AT.encode(), AFTER.encode())
 
 
@@ -170,6 +174,35 @@ def check_delays(content: Buffer, header: BatchHeader, config: TopicConfig) -> N
         raise RecordsRefused(ErrorCode.INVALID_RECORD, reason, tuple(wrong))
 
 
+def check_key_partitions(content: Buffer, header: BatchHeader, partition: int, count: int, limit: WorkLimit) -> None:
+    """Raises `RecordsRefused` if a key belongs in another of the `count` partitions, or `TooMuchWorkError`.
+
+    A record replaces or cancels only those of its own partition, so all clients must agree on the partition of a key.
+    """
+    content = bytes(content)
+    expected: dict[int, int] = {}
+    for index, (_, _, key_at, headers_at, end) in enumerate(_record_positions(content, header)):
+        size, at = read_varint(content, key_at)
+        limit.spend(_KEY_NS + size * _KEY_BYTE_NS)
+        if size >= 0 and (proper := partition_of(content[at : at + size], count)) != partition:
+            headers, _ = read_record_headers(memoryview(content), headers_at, end)
+            if not _is_reappended(header, headers):
+                expected[index] = proper
+
+    if expected:
+        first = min(expected)
+        message = (
+            f"record {first} of the batch: its key belongs in partition {expected[first]}, not {partition}, where "
+            "other clients could not cancel it. Use Java's partitioner; in librdkafka, set partitioner=murmur2_random"
+        )
+        raise RecordsRefused(ErrorCode.INVALID_RECORD, message, tuple(expected))
+
+
+def _is_reappended(batch: BatchHeader, headers: Sequence[tuple[str, Buffer | None]]) -> bool:
+    """Returns whether the copier is re-appending a record that was already accepted."""
+    return batch.is_transactional and any(name in (MOVED, REFUSED) for name, _ in headers)
+
+
 def check_deliverable(content: Buffer, header: BatchHeader, name: str, target: TopicConfig) -> None:
     """Raises `RecordsRefused` if the topic `name` would reject the copy of a produced record."""
     safe_bytes = min(target.max_batch_bytes, target.max_decompressed_message_bytes) // 2
@@ -183,8 +216,8 @@ def check_deliverable(content: Buffer, header: BatchHeader, name: str, target: T
         if not lacks_key and end - key_at <= safe_bytes:
             continue
         headers, _ = read_record_headers(memoryview(content), headers_at, end)
-        if header.is_transactional and any(header_name in (MOVED, REFUSED) for header_name, _ in headers):
-            continue  # the copier is re-appending a record that was already accepted
+        if _is_reappended(header, headers):
+            continue
 
         if lacks_key:
             reason = "the target topic is compacted, so give every record a key"

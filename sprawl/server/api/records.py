@@ -13,20 +13,18 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Annotated, Final
 
-from msgspec import to_builtins
+from msgspec import UNSET, to_builtins
 
 from sprawl.admin.http.declarations import ApiCall, EncodedAnswer, HttpRoutes, LongRunning, PathNumber, route
 from sprawl.admin.http.decoded_records import shown_record
 from sprawl.admin.http.problems import Problem, problem_of
 from sprawl.admin.operations.cluster_queries import ClusterQueries
 from sprawl.admin.operations.offsets import EARLIEST, LATEST
-from sprawl.admin.operations.plans.topics import (
-    redrive_plan,
-)
-from sprawl.admin.operations.records.dead_letters import LetterSource, Return, plan_redrive, redrive
+from sprawl.admin.operations.records.dead_letters import Letter, LetterSource
 from sprawl.admin.operations.records.record_lines import Content, RecordLine
 from sprawl.admin.operations.records.record_reading import refusal_for
 from sprawl.admin.operations.records.record_writing import Writer
+from sprawl.admin.operations.records.redrives import Redrive
 from sprawl.base.contract.deliveries import ChosenLetters, ReturnedLetter
 from sprawl.base.contract.fields import INT64, Spec, or_none
 from sprawl.base.contract.plans import ActionPlan
@@ -153,27 +151,52 @@ class RecordRoutes(HttpRoutes):
             lambda: EncodedAnswer.of(RecordPage(list(map(shown_record, records)), following, data.high_watermark))
         )
 
-    @route("POST", "/v1/topics/{topic}/redrive", problems=(404, 413, 429), long=LongRunning(WorkKind.SEARCH))
+    @route("POST", "/v1/topics/{topic}/redrive", problems=(404, 409, 413, 429), long=LongRunning(WorkKind.SEARCH))
     async def redrive_letters(self, call: ApiCall, topic: str, body: ChosenLetters) -> list[ReturnedLetter]:
-        """Write dead letters to their original topics again. The letters stay in this topic."""
-        returns = await self._returns(call, topic, body)
-        await redrive(self._cluster.of(call.caller), returns, partial(self._cluster.budget.in_thread, call.caller))
-        return [planned.row(with_reason=False) for planned in returns]  # reasons may quote masked fields
+        """Write dead letters to their original topics, unless they were already redriven. The letters stay."""
+        _, rows = await self._redrive(call, topic, body, execute=True)
+        return rows
 
-    @route("POST", "/v1/topics/{topic}/redrive-plan", problems=(404, 413, 429), long=LongRunning(WorkKind.SEARCH))
+    @route("POST", "/v1/topics/{topic}/redrive-plan", problems=(404, 409, 413, 429), long=LongRunning(WorkKind.SEARCH))
     async def plan_letters(self, call: ApiCall, topic: str, body: ChosenLetters) -> ActionPlan:
         """What redriving these dead letters would do. Changes nothing."""
-        return redrive_plan([planned.row(with_reason=False) for planned in await self._returns(call, topic, body)])
+        redrive, rows = await self._redrive(call, topic, body, execute=False)
+        return await redrive.plan(rows, is_complete=body.letters is not UNSET or len(rows) < MAX_RECORDS)
 
-    async def _returns(self, call: ApiCall, topic: str, body: ChosenLetters) -> list[Return]:
+    async def _redrive(
+        self, call: ApiCall, topic: str, body: ChosenLetters, *, execute: bool
+    ) -> tuple[Redrive, list[ReturnedLetter]]:
+        """Returns rows without the letters' reasons, which may quote masked fields."""
+        if body.again if body.letters is UNSET else body.group:
+            raise Problem(400, "`again` requires `letters`, and `group` cannot be combined with `letters`")
         cluster = self._cluster.of(call.caller)
         in_thread = partial(self._cluster.budget.in_thread, call.caller)
-        places = list(dict.fromkeys((letter.partition, letter.offset) for letter in body.letters))
         quota = self._cluster.readers.quota(call.caller, QUOTA_SECONDS)
-        source = LetterSource(
-            cluster, partial(RecordReader, mask=None, quota=quota, in_thread=in_thread), _REDRIVE_BYTES
-        )
-        return await plan_redrive(source, await source.letters_at(topic, places))
+        reader_of = partial(RecordReader, mask=None, quota=quota, in_thread=in_thread)
+        new_source = partial(LetterSource, cluster, reader_of, _REDRIVE_BYTES)
+        redrive = Redrive(cluster, topic, again=body.again, in_thread=in_thread)
+
+        async def handle(source: LetterSource, letters: Sequence[Letter]) -> list[ReturnedLetter]:
+            returns = await redrive.returns(source, letters)
+            if execute:
+                await redrive.send(returns)
+            return [planned.row(with_reason=False) for planned in returns]
+
+        if body.letters is not UNSET:
+            source = new_source()
+            places = dict.fromkeys((letter.partition, letter.offset) for letter in body.letters)
+            letters = await source.letters_at(topic, list(places))
+            await redrive.begin(execute=execute)
+            return redrive, await handle(source, letters)
+
+        await redrive.begin(execute=execute)
+        rows: list[ReturnedLetter] = []
+        async for page in redrive.pending(new_source, group=body.group):
+            is_full = len(rows) >= MAX_RECORDS
+            rows += [row for row in await handle(new_source(), page) if not (is_full and row.problem)]
+            if len(rows) >= MAX_RECORDS and not all(row.problem for row in rows):
+                break
+        return redrive, rows
 
 
 async def read_partition(

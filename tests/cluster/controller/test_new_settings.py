@@ -1,5 +1,6 @@
 """A setting that no release has yet needs a `Capability`, because older brokers would ignore it or fail on it."""
 
+from dataclasses import replace
 from uuid import UUID
 
 import pytest
@@ -12,7 +13,14 @@ from sprawl.base.config.groups import GROUP_DEFINITIONS
 from sprawl.base.config.topics import TOPIC_DEFINITIONS
 from sprawl.cluster.controller.config_changes import ConfigChange, ConfigOperation, ConfigTarget, alter
 from sprawl.cluster.metadata.capabilities import Capability
-from sprawl.cluster.metadata.image import BrokerImage, ConfigKind, MetadataImage, PartitionImage, TopicImage
+from sprawl.cluster.metadata.image import (
+    BrokerImage,
+    ConfigKind,
+    MetadataImage,
+    PartitionImage,
+    StoredSettings,
+    TopicImage,
+)
 from sprawl_protocol.errors import ApiError
 from tests.released import released
 
@@ -43,6 +51,9 @@ def set_example(kind, name, capabilities):
     value = text_of(not default) if isinstance(default, bool) else EXAMPLE_VALUES.get(name)
     assert value is not None, f"add a value for {name} to EXAMPLE_VALUES"
     target = ConfigTarget(kind, "" if kind is ConfigKind.BROKER else topic.name)
+    if name == "sprawl.deliver.key.check":  # only for compacted delay topics
+        own = {"sprawl.deliver.to": "target", "cleanup.policy": "compact"}
+        image = replace(image, configs={kind: {topic.name: StoredSettings(own)}})
     return alter(image, BrokerConfig(), target, [ConfigChange(name, ConfigOperation.SET, value)])
 
 

@@ -20,7 +20,7 @@ from sprawl_protocol.errors import ApiError, ErrorCode, RecordsRefused
 from sprawl_protocol.records import Record, build_batch
 from tests.features.delays.delay_topics import DUE, FAR, HOUR, create, delaying, produce, send, until, waiting
 from tests.node.alerts.staged import holding
-from tests.server.api.asked import Asked
+from tests.server.api.asked import Asked, asked
 
 
 async def delivered(api: Asked, count: int) -> list[str]:
@@ -301,3 +301,24 @@ async def test_damaged_store_is_rebuilt_and_delivers_each_record_once(tmp_path: 
         await waiting(api, 2)
         await api.ask("POST", DUE)
         assert await delivered(api, 3) == ["a", "b", "c"]
+
+
+async def test_a_key_is_accepted_only_in_the_partition_where_every_client_cancels_it(tmp_path: Path) -> None:
+    async with asked(tmp_path, transaction_state_log_num_partitions="1") as api:
+        await api.world.create("orders", partitions=3)
+        await create(api, "compact")
+
+        async def post(value: str | None, **fields: int) -> tuple[int, Any]:
+            record = {"key": "order-1", "value": value, "headers": [{"name": "deliverAt", "value": str(FAR)}]}
+            return await api.ask("POST", "/v1/topics/later/records", {"records": [record | fields]})
+
+        _, (position,) = await post("pay")
+        other = (position["partition"] + 1) % 3
+        for value in ("pay later", None):
+            assert (await post(value, partition=other))[1]["error"] == "INVALID_RECORD"
+        await waiting(api, 1)
+        assert (await post(None))[0] == 200
+        await waiting(api, 0)
+
+        assert (await api.ask("PATCH", "/v1/topics/later/configs", {"sprawl.deliver.key.check": "false"}))[0] < 300
+        assert (await post("pay", partition=other))[0] == 200

@@ -208,6 +208,9 @@ async def test_a_rejected_record_goes_back_with_its_headers(tmp_path: Path, copi
         again = (await receive(api))["a0"]
         assert (again["offset"], again["headers"]) == (1, headers)
 
+        assert await api.ask(*redrive) == (200, [row | {"problem": "it was already redriven"}])
+
+        redrive[2]["again"] = True
         await api.world.delete("orders")
         await api.world.create("orders")
         if copies == "false":

@@ -12,7 +12,7 @@ from decimal import Decimal, InvalidOperation
 from typing import Final
 
 from sprawl.admin.operations.declared.state import DeclaredKind, DeclaredState, DeclaredTopic, DeclaringFiles, Settings
-from sprawl.base.config.delays import DELIVER_TO
+from sprawl.base.config.delays import DELIVER_TO, KEY_CHECK
 from sprawl.base.security.acl import AclEntry, Permission
 from sprawl.cluster.controller.topic_rules.delays import DELAY_TOPIC_SETTINGS
 
@@ -129,7 +129,7 @@ def _topic_steps(name: str, wanted: DeclaredTopic, present: DeclaredTopic | None
 
 def _implied(present: Settings, wanted: Settings) -> Settings:
     """Returns the settings that the cluster has added for this kind of topic. A file need not list them."""
-    implied = dict(DELAY_TOPIC_SETTINGS) if DELIVER_TO in present else {}
+    implied = DELAY_TOPIC_SETTINGS | {KEY_CHECK: "true"} if DELIVER_TO in present else {}
     if "remote.log.delete.on.disable" not in wanted:  # without it, no topic can leave the tier
         implied["remote.storage.enable"] = "true"
     if present.get("diskless.enable") == "true":

@@ -11,7 +11,7 @@ from sprawl.admin.operations.errors import DENIED, ClusterRefusedError
 from sprawl.admin.operations.offsets import leaders_of
 from sprawl.admin.operations.plans.details import limited
 from sprawl.admin.operations.topics.topics import add_partitions, create_topic, undo_notes
-from sprawl.base.contract.diagnosis import counted
+from sprawl.base.contract.diagnosis import counted, some_names
 from sprawl.base.contract.partitions import ReplicaPlan
 from sprawl.base.contract.plans import ActionPlan
 from sprawl.base.contract.topics import NewTopic, PlannedDeletion
@@ -119,14 +119,17 @@ async def settings_plan(
     return ActionPlan(effects, [warning.message for warning in unread])
 
 
-def redrive_plan(letters: Sequence[ReturnedLetter]) -> ActionPlan:
+def redrive_plan(letters: Sequence[ReturnedLetter], other_groups: Sequence[str], *warnings: str) -> ActionPlan:
     targets = [letter.into for letter in letters if letter.into and not letter.problem]
     topics = f" to {', '.join(sorted(set(targets)))}" if targets else ""
+    if other_groups:
+        warnings += (f"other groups also receive these records again: {some_names(other_groups, 20)}",)
     return ActionPlan(
         [
             f"Writes {len(targets):,} of {counted(len(letters), 'dead letter')}{topics}.",
-            "Every group that consumes there receives the records again. The dead letters are not deleted.",
+            "Every group that consumes there receives the records again. The dead letters stay, marked as redriven.",
         ],
+        list(warnings),
         details=limited(
             [f"{letter.id}: {letter.problem or f'from {letter.origin} into {letter.into}'}" for letter in letters]
         ),

@@ -1,4 +1,4 @@
-"""Reads dead letters, and writes them back to their original topics.
+"""Reads dead letters, and finds the records that a redrive writes back.
 
 A dead letter is a record that a consumer could not process and moved to a separate topic. Its headers contain its
 origin and the reason. The header names of four sources are supported: share groups (KIP-1191), Kafka Connect, Kafka
@@ -8,7 +8,6 @@ Streams (KIP-1034) and Spring for Apache Kafka.
 from __future__ import annotations
 
 import math
-from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
@@ -17,17 +16,14 @@ from typing import Final
 from msgspec import UNSET
 
 from sprawl.admin.operations.cluster_queries import ClusterQueries
-from sprawl.admin.operations.errors import DENIED, NOT_FOUND, PARTIAL, ClusterRefusedError, must_succeed
+from sprawl.admin.operations.errors import DENIED, NOT_FOUND, ClusterRefusedError, must_succeed
 from sprawl.admin.operations.offsets import Partition, leaders_of
 from sprawl.admin.operations.records.record_lines import RecordLine
 from sprawl.admin.operations.records.record_reading import Reader, StartPosition, begins, refusal_for
-from sprawl.admin.operations.records.record_writing import Writer
 from sprawl.base.contract.deliveries import ReturnedLetter
-from sprawl.base.runtime.cooperative import InThread, without_thread
 from sprawl.broker.reading.budget import ANY_SIZE, ReadBudget, size_of
 from sprawl.broker.reading.left_out import LeftOut
 from sprawl.broker.reading.reader import RecordReader
-from sprawl_protocol.compression import Codec
 from sprawl_protocol.errors import ErrorCode, ProtocolError
 from sprawl_protocol.messages import PartitionData
 from sprawl_protocol.records import Record
@@ -35,7 +31,8 @@ from sprawl_protocol.text import whole_number
 
 MAXIMUM: Final = 1000
 """Maximum number of dead letters per read."""
-_BATCH: Final = 100
+_PAGE: Final = 500
+_PAGE_BYTES: Final = 1024 * 1024
 
 
 @dataclass(frozen=True, slots=True)
@@ -159,7 +156,7 @@ def _tool_reader(topic: str) -> RecordReader:
 
 
 class LetterSource:
-    """Reads single letters and their originals, which all stay in memory until they are written."""
+    """Reads letters and their originals, which all stay in memory until they are written."""
 
     def __init__(
         self,
@@ -185,58 +182,45 @@ class LetterSource:
 
     async def record_at(self, part: Partition, offset: int) -> Record | None:
         """Returns the committed record at an offset, or None. Raises `ClusterRefusedError`, `QuotaUsedUp`."""
+        records, _ = await self.page(part, offset, offset + 1)
+        return records[0] if records else None
+
+    async def page(self, part: Partition, start: int, end: int) -> tuple[list[Record], int]:
+        """Returns the first committed records of a range, and the offset after them. Raises as `record_at` does."""
         reader = self._reader_of(part[0])
-        name = f"{part[0]}-{part[1]}@{offset}"
-        data = await self._cluster.with_retries(partial(self._fetch, reader, part, offset), only_reads=True)
+        name = f"{part[0]}-{part[1]}@{start}"
+        max_bytes = _PAGE_BYTES if end > start + 1 else 1
+        fetch = partial(self._fetch, reader, part, start, max_bytes)
+        data = await self._cluster.with_retries(fetch, only_reads=True)
+        if data is None:
+            return [], start
         try:
-            page = [] if data is None else await reader.page(reader.batches(data, offset, offset + 1), 1, 1)
+            batches = reader.batches(data, start, end)
+            page = await reader.page(batches, max_bytes, _PAGE)
         except ProtocolError as problem:
             raise ClusterRefusedError(f"{name} cannot be read: {problem}") from None
-        if not page:
-            return None
-        [record] = page
-        if isinstance(record, LeftOut):
-            raise refusal_for(name, record)
-        if not self._budget.take(size_of(record)):
-            reason = f"the dead letters exceed {self._max_bytes:,} bytes when decompressed: redrive fewer at a time"
-            raise ClusterRefusedError.of(name, ErrorCode.RECORD_LIST_TOO_LARGE, reason)
-        return record
+        records = []
+        for record in page:
+            if isinstance(record, LeftOut):
+                raise refusal_for(f"{part[0]}-{part[1]}@{record.offset}", record)
+            if not self._budget.take(size_of(record)):
+                reason = f"the dead letters exceed {self._max_bytes:,} bytes when decompressed: redrive fewer at a time"
+                raise ClusterRefusedError.of(name, ErrorCode.RECORD_LIST_TOO_LARGE, reason)
+            records.append(record)
+        return records, records[-1].offset + 1 if records else batches.next_offset
 
-    async def _fetch(self, reader: RecordReader, part: Partition, offset: int) -> PartitionData | None:
+    async def _fetch(self, reader: RecordReader, part: Partition, offset: int, max_bytes: int) -> PartitionData | None:
         leader = (await leaders_of(self._cluster, [part[0]])).get(part)
         if leader is None:
             return None
-        data = await reader.fetch(self._cluster, part[1], leader, offset, max_bytes=1)
+        data = await reader.fetch(self._cluster, part[1], leader, offset, max_bytes=max_bytes)
         if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
             return None
         must_succeed(f"{part[0]}-{part[1]}", data)
         return data
 
 
-async def plan_redrive(source: LetterSource, letters: Sequence[Letter], into: str = "") -> list[Return]:
-    """Plans where each dead letter is sent. `into` overrides the original topic."""
-    return [await _planned(source, letter, into) for letter in letters]
-
-
-async def redrive(cluster: ClusterQueries, returns: Sequence[Return], in_thread: InThread = without_thread) -> int:
-    """Writes the records back and returns their number. Raises `ClusterRefusedError` with the number written before."""
-    by_topic: defaultdict[str, list[RecordLine]] = defaultdict(list)
-    for planned in returns:
-        if planned.line is not None:
-            by_topic[planned.into].append(planned.line)
-    written = 0
-    for topic, lines in by_topic.items():
-        writer = Writer(cluster, topic, Codec.NONE, in_thread=in_thread)
-        for at in range(0, len(lines), _BATCH):
-            try:
-                await writer.write(lines[at : at + _BATCH])
-            except ClusterRefusedError as problem:
-                raise ClusterRefusedError(f"{written} were redriven before this error: {problem}", PARTIAL) from None
-            written += len(lines[at : at + _BATCH])
-    return written
-
-
-async def _planned(source: LetterSource, letter: Letter, into: str) -> Return:
+async def plan_return(source: LetterSource, letter: Letter, into: str) -> Return:
     target = into or ("" if letter.origin is None else letter.origin[0])
     if not target:
         return Return(letter, "", None, "it has no header with its original topic: specify a target topic")

@@ -16,6 +16,7 @@ from typing import Final
 from sprawl.admin.operations.cluster_queries import ClusterQueries
 from sprawl.admin.operations.errors import NOT_FOUND, PARTIAL, ClusterRefusedError, must_succeed
 from sprawl.admin.operations.offsets import Partition, RetryingQueries
+from sprawl.admin.operations.records.offset_transaction import OffsetTransaction
 from sprawl.admin.operations.records.record_lines import RecordLine
 from sprawl.base.client.topic_client import Leader, TopicClient
 from sprawl.base.runtime.cooperative import InThread, without_thread
@@ -55,6 +56,7 @@ class Writer:
         codec: Codec,
         leaders: Mapping[Partition, int] | None = None,
         in_thread: InThread = without_thread,
+        transaction: OffsetTransaction | None = None,
     ) -> None:
         """Creates a producer for one topic.
 
@@ -65,6 +67,7 @@ class Writer:
         known = {partition: Leader(node) for (_, partition), node in (leaders or {}).items()}
         self._client = TopicClient(RetryingQueries(cluster), topic, leaders=known)
         self._codec = codec
+        self._transaction = transaction
         self._in_thread = in_thread
         self._turn = int.from_bytes(cluster.random_bytes(4))
 
@@ -81,9 +84,11 @@ class Writer:
             await self._client.find()
         written: list[Written] = []
         batches = await self._in_thread(partial(self._batches, lines))
+        if self._transaction is not None:
+            await self._transaction.add_partitions(self._client.name, batches)
         work = (self._write_to(partition, some, written) for partition, some in batches.items())
         refusal = next(filter(None, await asyncio.gather(*work, return_exceptions=True)), None)
-        if isinstance(refusal, ClusterRefusedError) and refusal.code and written:
+        if isinstance(refusal, ClusterRefusedError) and refusal.code and written and self._transaction is None:
             message = f"{refusal.reason}; other records were written"
             raise ClusterRefusedError(message, PARTIAL, code=refusal.code, reason=message)
         if refusal is not None:
@@ -107,19 +112,27 @@ class Writer:
             by_partition[partition].append((place, Record(0, timestamp, line.key, line.value, list(line.headers))))
         return {
             partition: [
-                ([place for place, _ in batch], build_batch([record for _, record in batch], compression=self._codec))
+                ([place for place, _ in batch], self._batch(partition, [record for _, record in batch]))
                 for batch in _parts(records)
             ]
             for partition, records in by_partition.items()
         }
+
+    def _batch(self, partition: int, records: Sequence[Record]) -> bytearray:
+        if self._transaction is None:
+            return build_batch(records, compression=self._codec)
+        return self._transaction.batch((self._client.name, partition), records, self._codec)
 
     async def _write_to(
         self, partition: int, batches: Sequence[tuple[list[int], bytearray]], written: list[Written]
     ) -> None:
         """Adds each batch to `written` as soon as the leader has it, because a later one may fail."""
         seconds = self._cluster.timeout_ms / 1000
+        name = None if self._transaction is None else self._transaction.name
         for places, batch in batches:
-            response = await self._client.produce(partition, batch, seconds=seconds, wait_limit=seconds)
+            response = await self._client.produce(
+                partition, batch, seconds=seconds, transactional_id=name, wait_limit=seconds
+            )
             must_succeed(f"{self._client.name}-{partition}", response)
             written.append(Written(partition, response.base_offset, places))
 

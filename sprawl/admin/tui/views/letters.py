@@ -5,17 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from sprawl.admin.operations.plans.topics import (
-    redrive_plan,
-)
-from sprawl.admin.operations.records.dead_letters import (
-    Letter,
-    LetterSource,
-    plan_redrive,
-    read_letters,
-    redrive,
-)
+from sprawl.admin.operations.records.dead_letters import Letter, LetterSource, read_letters
 from sprawl.admin.operations.records.record_reading import StartPosition
+from sprawl.admin.operations.records.redrives import Redrive
 from sprawl.admin.times import local
 from sprawl.admin.tui.listing import Row, header, matching
 from sprawl.admin.tui.record_text import Shape, line_of
@@ -63,18 +55,25 @@ class LettersView(View):
         ]
         if not chosen:
             raise ValueError(f"No dead letter matches {answer!r}.")
-        returns = await plan_redrive(LetterSource(access.session), chosen)
+        redrive = Redrive(access.session, self._topic)
+        await redrive.begin(execute=False)
+        returns = await redrive.returns(LetterSource(access.session), chosen)
         able = [entry for entry in returns if entry.line is not None]
         if not able:
             raise ValueError(returns[0].problem)
         topics = ", ".join(sorted({entry.into for entry in able}))
         return Plan(
             f"Redrive {len(able)} of {len(returns)} dead letters to {topics}?",
-            redrive_plan([entry.row(with_reason=False) for entry in returns]),
+            await redrive.plan([entry.row(with_reason=False) for entry in returns]),
             _command(self._topic, chosen),
-            lambda access: redrive(access.session, able),
+            lambda access: self._send(access, [entry.letter for entry in able]),
             f"Produced {counted(len(able), 'record')} to {topics}.",
         )
+
+    async def _send(self, access: ClusterAccess, letters: Sequence[Letter]) -> None:
+        redrive = Redrive(access.session, self._topic)
+        await redrive.begin(execute=True)
+        await redrive.send(await redrive.returns(LetterSource(access.session), letters))
 
 
 def _row(letter: Letter) -> Row:

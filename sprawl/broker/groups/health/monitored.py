@@ -19,7 +19,7 @@ from typing import Final, NamedTuple
 from sprawl.base.config.delays import PROGRESS_GROUP
 from sprawl.base.config.topics import WAIT_GROUPS
 from sprawl.base.runtime.cooperative import cooperatively
-from sprawl.base.security.reserved_names import TABLE_GROUP
+from sprawl.base.security.reserved_names import REDRIVE_GROUP, TABLE_GROUP
 from sprawl.broker.groups.coordinator.coordinator import GroupCoordinator, GroupListing
 from sprawl.broker.groups.coordinator.coordinator_shard import GroupCoordinatorShard
 from sprawl.broker.groups.health.symptom import expects_consumers, is_service
@@ -95,7 +95,9 @@ class MonitoredGroups:
         candidates = dict(self._monitored)
         total = 0
         for shard in shards:
-            group_ids = [group_id for group_id in shard.groups if not group_id.startswith(PROGRESS_GROUP)]
+            group_ids = [
+                group_id for group_id in shard.groups if not group_id.startswith((PROGRESS_GROUP, REDRIVE_GROUP))
+            ]
             total += len(group_ids)
             candidates |= await self._scan(shard, group_ids, now_ms)
         self._polled_ms = now_ms
