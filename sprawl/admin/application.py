@@ -45,6 +45,7 @@ COMMANDS: Final = (
         has_verbs=False,
     ),
     _core("schema", HelpSection.DATA, "Manage schemas in the built-in or an external registry."),
+    _core("queue", HelpSection.DATA, "Create and purge job queues."),
     _core("share", HelpSection.DATA, "Manage share groups (Kafka queues)."),
     _core("acl", HelpSection.SECURITY, "Manage permissions (ACLs)."),
     _core("user", HelpSection.SECURITY, "Manage SCRAM users and their passwords."),

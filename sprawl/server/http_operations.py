@@ -23,6 +23,7 @@ from sprawl.server.api.group_pauses import PauseRoutes
 from sprawl.server.api.groups import GroupRoutes
 from sprawl.server.api.histories import HistoryRoutes
 from sprawl.server.api.http_logins import HttpLogins
+from sprawl.server.api.job_queues import JobQueueRoutes
 from sprawl.server.api.keys import KeyRoutes
 from sprawl.server.api.loads import BackupRoutes, DiskRoutes, LoadRoutes
 from sprawl.server.api.login_routes import LoginRoutes
@@ -54,6 +55,7 @@ ROUTES: Final[tuple[type[HttpRoutes], ...]] = (
     GroupRoutes,
     PauseRoutes,
     QueueRoutes,
+    JobQueueRoutes,
     NodeRoutes,
     DiagnosisRoutes,
     AclRoutes,

@@ -170,6 +170,12 @@ async def _delay_topic(setup: ExampleSetup) -> Values:
     return await _topic(setup, configs={"sprawl.deliver.to": "orders", "sprawl.deliver.after.ms": "86400000"})
 
 
+async def _job_queue(setup: ExampleSetup) -> Values:
+    name = setup.new_name()
+    await setup.call("createQueue", {"body.name": name, "configs": OMITTED})
+    return {"queue": name}
+
+
 async def _table_topic(setup: ExampleSetup) -> Values:
     values = await _topic(setup, configs={"sprawl.table.mode": "key_value"})
     await setup.call("Iceberg table", values)
@@ -498,8 +504,10 @@ EXAMPLES: Final = [
     *_example("alterTopicConfigs", _once(_topic), {"body": {"sprawl.retention.wait.groups": "billing"}}),
     *_example("alterBrokerConfigs", {"body": {"sprawl.masked.fields": "cards:value.number"}}),
     *_example("alterGroupConfigs", {"group": NEW_NAME, "body": {"errors.deadletterqueue.topic.name": "dlq.orders"}}),
+    *_example("createQueue", {"body.name": NEW_NAME, "configs": {"share.delivery.count.limit": "3"}}),
+    *_example("purgeQueue", _once(_job_queue)),
     *_example("produce", _once(_topic)),
-    *_example("redriveLetters, planLetters", _once(_dead_letter)),
+    *_example("redriveLetters, planLetters", _once(_dead_letter), {"group": OMITTED}),
     *_example("searchRecords", {"filter": 'value.id == "x"'}),
     *_example("getKey, getKeyCopies, deleteKey, getStoredKey", _once(_compacted_topic), {"keys": "a2V5"}),
     *_example("getSetAsideKey, deleteSetAsideKey, deleteStoredKey", _once(_compacted_topic), {"keys": "a2V5"}),

@@ -1,0 +1,100 @@
+"""One call creates a job queue, and can be repeated."""
+
+from __future__ import annotations
+
+from contextlib import AbstractAsyncContextManager
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from sprawl.admin.operations import job_queues
+from sprawl.admin.operations.errors import ClusterRefusedError
+from tests.features.delays.delay_topics import FAR, until
+from tests.server.api.asked import Asked, asked
+from tests.server.api.queues import LONG_MS, SETTINGS, produce
+
+QUEUE = {"name": "mails", "partitions": 1, "delay_topic": "mails.later", "dead_letter_topic": "dlq.mails"}
+LIMIT = "share.delivery.count.limit"
+
+
+def broker(tmp_path: Path) -> AbstractAsyncContextManager[Asked]:
+    return asked(tmp_path, **SETTINGS, num_partitions="3")
+
+
+async def create(api: Asked, **fields: Any) -> tuple[int, Any]:
+    return await api.ask("POST", "/v1/queues", {"name": "mails", **fields})
+
+
+async def receive(api: Asked) -> list[Any]:
+    _, answer = await api.ask("POST", "/v1/groups/mails/receive", {"topics": ["mails"], "wait_ms": LONG_MS})
+    return answer["records"]
+
+
+async def topics(api: Asked) -> set[str]:
+    return {topic["name"] for topic in await api.get("/v1/topics") if not topic["internal"]}
+
+
+async def test_a_new_queue_has_a_lag_without_workers_and_keeps_its_dead_letters(tmp_path: Path) -> None:
+    async with broker(tmp_path) as api:
+        assert await create(api) == (200, QUEUE)
+        await produce(api, "ab", "mails")
+        await until(api, "/v1/groups/mails/lag", lambda rows: [row["lag"] for row in rows] == [2])
+        first, _ = await receive(api)
+        assert (await api.ask("POST", "/v1/groups/mails/acknowledge", {"reject": [first["receipt"]]}))[0] == 200
+        (letter,) = (await api.get(f"/v1/topics/dlq.mails/partitions/0/records?wait_ms={LONG_MS}"))["records"]
+        assert letter["value"] == "a0"
+
+
+async def test_creating_a_queue_again_keeps_its_settings_and_its_position(tmp_path: Path) -> None:
+    async with broker(tmp_path) as api:
+        await create(api, configs={LIMIT: "3"})
+        await produce(api, "a", "mails")
+        (job,) = await receive(api)
+        await api.ask("POST", "/v1/groups/mails/acknowledge", {"accept": [job["receipt"]]})
+        assert await create(api) == (200, QUEUE)
+        assert {row["name"]: row["value"] for row in await api.get("/v1/groups/mails/configs")}[LIMIT] == "3"
+        await produce(api, "b", "mails")
+        assert [job["value"] for job in await receive(api)] == ["b0"]
+
+
+@pytest.mark.parametrize("failing", ["dlq.mails", "mails", "mails.later"])
+async def test_an_interrupted_creation_is_completed_by_the_next(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, failing: str
+) -> None:
+    async with broker(tmp_path) as api:
+        create_topic = job_queues.create_topic
+
+        async def create_or_fail(cluster, topic, *, only_check):
+            if topic.name == failing and not only_check:
+                raise ClusterRefusedError("no controller", retriable=True)
+            return await create_topic(cluster, topic, only_check=only_check)
+
+        with monkeypatch.context() as patched:
+            patched.setattr(job_queues, "create_topic", create_or_fail)
+            assert (await create(api))[0] == 503
+        assert await create(api) == (200, QUEUE)
+        assert await topics(api) == {"mails", "mails.later", "dlq.mails"}
+
+
+async def test_an_invalid_queue_leaves_nothing_behind(tmp_path: Path) -> None:
+    async with broker(tmp_path) as api:
+        for fields in ({"configs": {LIMIT: "0"}}, {"replicas": 9}, {"name": "no mails"}):
+            assert (await create(api, **fields))[0] == 400
+        assert await topics(api) == set()
+        await api.world.create("mails.later")
+        assert (await create(api))[0] == 409
+        assert (await api.ask("DELETE", "/v1/queues/mails/jobs"))[0] == 404
+        assert await topics(api) == {"mails.later"}
+
+
+async def test_a_purge_deletes_due_and_delayed_jobs(tmp_path: Path) -> None:
+    async with broker(tmp_path) as api:
+        await create(api)
+        await produce(api, "ab", "mails")
+        await produce(api, "c", "mails.later", headers=[{"name": "deliverAt", "value": str(FAR)}])
+        await until(api, "/v1/topics/mails.later/due", lambda due: due["records"] == 1)
+        assert await api.ask("DELETE", "/v1/queues/mails/jobs") == (200, {"jobs": 2})
+        await until(api, "/v1/topics/mails.later/due", lambda due: due["records"] == 0 and not due["problems"])
+        await produce(api, "d", "mails")
+        assert [job["value"] for job in await receive(api)] == ["d0"]
