@@ -20,10 +20,10 @@ from sprawl.admin.operations.groups.group_lags import read_by_groups
 from sprawl.admin.operations.offsets import Partition
 from sprawl.admin.operations.plans.topics import redrive_plan
 from sprawl.admin.operations.records.dead_letters import Letter, LetterSource, Return, letter_of, plan_return
-from sprawl.admin.operations.records.offset_transaction import OffsetTransaction
 from sprawl.admin.operations.records.record_lines import RecordLine
 from sprawl.admin.operations.records.record_reading import StartPosition, begins
 from sprawl.admin.operations.records.record_writing import Writer
+from sprawl.admin.operations.records.transactional_producer import TransactionalProducer
 from sprawl.base.contract.deliveries import ReturnedLetter
 from sprawl.base.contract.plans import ActionPlan
 from sprawl.base.runtime.cooperative import InThread, without_thread
@@ -76,7 +76,7 @@ class Redrive:
         self._topic = topic
         self._again = again
         self._in_thread = in_thread
-        self._transaction = OffsetTransaction(cluster, REDRIVE_GROUP + topic)
+        self._transaction = TransactionalProducer(cluster, REDRIVE_GROUP + topic)
         self._redriven: defaultdict[Partition, RedrivenOffsets] = defaultdict(RedrivenOffsets)
         self._senders: set[str] = set()
         self.written = 0

@@ -156,9 +156,9 @@ class MonitoredGroups:
         return due
 
     def _standing(self, group_id: str) -> GroupStanding | None:
-        """Returns None if the group was deleted, or has moved to another coordinator."""
+        """Returns None if the group was deleted, has moved to another coordinator, or never has consumers."""
         shard = self._coordinator.find_shard(group_id)
-        if shard is None:
+        if shard is None or group_id.startswith(REDRIVE_GROUP):
             return None
 
         history = shard.history(group_id)

@@ -38,7 +38,7 @@ from sprawl_protocol.messages import (
 )
 from sprawl_protocol.records import Record, build_batch
 
-log: Final = logging.getLogger("sprawl.admin.offset_transaction")
+log: Final = logging.getLogger("sprawl.admin.transactional_producer")
 
 R = TypeVar("R", bound=Response)
 
@@ -50,7 +50,7 @@ _EXPLICIT: Final = 3
 _BY_NAME: Final = 9
 
 
-class OffsetTransaction:
+class TransactionalProducer:
     """A transactional producer whose transactional ID is also its group ID. Methods raise `ClusterRefusedError`."""
 
     def __init__(self, cluster: ClusterQueries, name: str) -> None:
