@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from sprawl.admin.operations.errors import ClusterRefusedError
 from sprawl.admin.operations.records import dead_letters
 from sprawl.admin.operations.records.redrives import RedrivenOffsets
-from sprawl.admin.operations.records.transactional_producer import TransactionalProducer
+from sprawl.admin.operations.records.transactional_producer import OffsetCommittingProducer
 from tests.server.api.asked import Asked
 from tests.server.api.queues import LONG_MS, queue
 
@@ -76,16 +76,16 @@ async def test_later_redrives_send_only_new_letters_however_many_there_are(tmp_p
 
 
 async def test_an_interrupted_redrive_can_be_repeated(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    commit = TransactionalProducer.commit
+    commit = OffsetCommittingProducer.commit
     outcomes = iter([True, False, True, True])
 
-    async def commit_or_fail(transaction: TransactionalProducer) -> None:
+    async def commit_or_fail(transaction: OffsetCommittingProducer) -> None:
         if not next(outcomes):
             raise ClusterRefusedError("no answer")
         await commit(transaction)
 
     monkeypatch.setattr(dead_letters, "_PAGE", 2)
-    monkeypatch.setattr(TransactionalProducer, "commit", commit_or_fail)
+    monkeypatch.setattr(OffsetCommittingProducer, "commit", commit_or_fail)
     async with with_letters(tmp_path, 5) as api:
         assert (await api.ask("POST", REDRIVE, {}))[0] >= 400
         assert await redrive(api) == 3
@@ -93,15 +93,15 @@ async def test_an_interrupted_redrive_can_be_repeated(tmp_path: Path, monkeypatc
 
 
 async def test_a_second_redrive_stops_the_first(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    commit = TransactionalProducer.commit
+    commit = OffsetCommittingProducer.commit
 
-    async def commit_after_another(transaction: TransactionalProducer) -> None:
+    async def commit_after_another(transaction: OffsetCommittingProducer) -> None:
         monkeypatch.undo()
         assert await redrive(api) == 3
         await commit(transaction)
 
     async with with_letters(tmp_path, 3) as api:
-        monkeypatch.setattr(TransactionalProducer, "commit", commit_after_another)
+        monkeypatch.setattr(OffsetCommittingProducer, "commit", commit_after_another)
         assert (await api.ask("POST", REDRIVE, {}))[0] == 409
         assert await received(api, 3) == [0, 1, 2]
 

@@ -17,7 +17,7 @@ from sprawl.admin.operations.cluster_queries import ClusterQueries
 from sprawl.admin.operations.errors import NOT_FOUND, PARTIAL, ClusterRefusedError, must_succeed
 from sprawl.admin.operations.offsets import Partition, RetryingQueries
 from sprawl.admin.operations.records.record_lines import RecordLine
-from sprawl.admin.operations.records.transactional_producer import TransactionalProducer
+from sprawl.admin.operations.records.transactional_producer import OffsetCommittingProducer
 from sprawl.base.client.topic_client import Leader, TopicClient
 from sprawl.base.runtime.cooperative import InThread, without_thread
 from sprawl.base.runtime.tasks import shielded
@@ -56,7 +56,7 @@ class Writer:
         codec: Codec,
         leaders: Mapping[Partition, int] | None = None,
         in_thread: InThread = without_thread,
-        transaction: TransactionalProducer | None = None,
+        transaction: OffsetCommittingProducer | None = None,
     ) -> None:
         """Creates a producer for one topic.
 

@@ -23,7 +23,7 @@ from sprawl.admin.operations.records.dead_letters import Letter, LetterSource, R
 from sprawl.admin.operations.records.record_lines import RecordLine
 from sprawl.admin.operations.records.record_reading import StartPosition, begins
 from sprawl.admin.operations.records.record_writing import Writer
-from sprawl.admin.operations.records.transactional_producer import TransactionalProducer
+from sprawl.admin.operations.records.transactional_producer import OffsetCommittingProducer
 from sprawl.base.contract.deliveries import ReturnedLetter
 from sprawl.base.contract.plans import ActionPlan
 from sprawl.base.runtime.cooperative import InThread, without_thread
@@ -76,7 +76,7 @@ class Redrive:
         self._topic = topic
         self._again = again
         self._in_thread = in_thread
-        self._transaction = TransactionalProducer(cluster, REDRIVE_GROUP + topic)
+        self._transaction = OffsetCommittingProducer(cluster, REDRIVE_GROUP + topic)
         self._redriven: defaultdict[Partition, RedrivenOffsets] = defaultdict(RedrivenOffsets)
         self._senders: set[str] = set()
         self.written = 0

@@ -50,7 +50,7 @@ _EXPLICIT: Final = 3
 _BY_NAME: Final = 9
 
 
-class TransactionalProducer:
+class OffsetCommittingProducer:
     """A transactional producer whose transactional ID is also its group ID. Methods raise `ClusterRefusedError`."""
 
     def __init__(self, cluster: ClusterQueries, name: str) -> None:
