@@ -6,8 +6,23 @@ from uuid import UUID
 
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.items import Items
-from sprawl_protocol.message import Request, Response, Struct, array, field, int8, int16, int32, int64, string, uuid
-from sprawl_protocol.primitives import NO_ID
+from sprawl_protocol.message import (
+    OWN_TAG,
+    Request,
+    Response,
+    Struct,
+    array,
+    binary,
+    boolean,
+    field,
+    int8,
+    int16,
+    int32,
+    int64,
+    string,
+    uuid,
+)
+from sprawl_protocol.primitives import NO_ID, Buffer
 
 
 class PartitionResult(Struct):
@@ -54,6 +69,8 @@ class StateBatch(Struct):
     last_offset: int = field(int64, default=0)
     delivery_state: int = field(int8, default=0)
     delivery_count: int = field(int16, default=0)
+    hold: Buffer = field(binary, default=b"", tagged="0+", tag=OWN_TAG, ignorable=True)
+    """The lock or backoff of the records."""
 
 
 class ReadShareGroupStateResponsePartitionResult(Struct):
@@ -63,6 +80,8 @@ class ReadShareGroupStateResponsePartitionResult(Struct):
     state_epoch: int = field(int32, default=0)
     start_offset: int = field(int64, default=0)
     state_batches: list[StateBatch] = field(array(StateBatch), default_factory=list)
+    has_more: bool = field(boolean, default=False, tagged="0+", tag=OWN_TAG, ignorable=True)
+    """More batches may follow this page."""
 
 
 class ReadStateResult(Struct):
@@ -79,6 +98,8 @@ class ReadShareGroupStateResponse(Response, api_key=ApiKey.READ_SHARE_GROUP_STAT
 class ReadStatePartition(Struct):
     partition: int = field(int32, default=0)
     leader_epoch: int = field(int32, default=0)
+    page_start: int = field(int64, default=-1, tagged="0+", tag=OWN_TAG, ignorable=True)
+    """Asks for only the first batches that end after this offset."""
 
 
 class ReadStateData(Struct):

@@ -11,6 +11,7 @@ from sprawl.base.contract.calls import NodeCall
 from sprawl.base.contract.fields import Spec
 from sprawl.base.contract.records import MAX_RECORDS, FoundRecord, LeftOutRecord
 
+MAX_RETRY_DELAY_MS: Final = 12 * 3_600_000
 _Receipt = Annotated[str, "Receipt for acknowledging this delivery on any broker."]
 _DeliveryCount = Annotated[int, "1 for the first delivery."]
 _Receipts = Annotated[tuple[str, ...], "Receipts.", Spec(maximum=MAX_RECORDS)]
@@ -49,11 +50,24 @@ class QueueRecords(Struct):
     unavailable: Annotated[list[UnavailablePartition], "Partitions that could not be read now."]
 
 
+class ReceiptRetry(Struct):
+    receipt: _Receipt
+    delay_ms: Annotated[
+        int, "Time until the next delivery, instead of the backoff. Default: 0.", Spec(0, MAX_RETRY_DELAY_MS)
+    ] = 0
+    count_attempt: Annotated[bool, "Whether this delivery counts toward the delivery limit. Default: true."] = True
+
+
 class ReceiptLists(Struct):
     accept: _Receipts = ()
     release: _Receipts = ()
     reject: _Receipts = ()
     renew: _Receipts = ()
+    retry: Annotated[
+        tuple[ReceiptRetry, ...],
+        "Releases with a chosen delay, for groups with backoff or key order.",
+        Spec(maximum=MAX_RECORDS),
+    ] = ()
 
 
 class AcknowledgedCount(Struct):
@@ -68,6 +82,8 @@ class ReceivedRecords(Struct):
     member_id: str
     types: list[tuple[int, int]]
     """Ascending offsets, each with Kafka's acknowledge type."""
+    retries: list[tuple[int, int, bool]] = []
+    """Released offsets, each with its delay in ms, and whether the delivery counts."""
 
 
 class ReceiptsQuery(Struct):

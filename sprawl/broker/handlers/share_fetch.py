@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import asyncio
 from asyncio.tasks import sleep
-from collections.abc import Iterable, Mapping
+from collections.abc import AsyncIterator, Iterable, Mapping
+from contextlib import asynccontextmanager
 from typing import Any, Final, cast
 from uuid import UUID
 
@@ -25,6 +26,7 @@ from sprawl.broker.routing.old_rights import OldRights
 from sprawl.broker.share.led_share_partition import LedSharePartition
 from sprawl.broker.share.partition_state import SharePartitionKey
 from sprawl.broker.share.queue_reading import QueueReader
+from sprawl.broker.share.queued_share_partition import QueuedSharePartition
 from sprawl.broker.share.reading import Delivered, DeliveryLimits, deliver, readable_bytes
 from sprawl.broker.share.record_states import read_acknowledgements
 from sprawl.broker.share.share_partitions import SharePartitions
@@ -55,6 +57,8 @@ EXACT: Final = 1
 
 _LOADING_SECONDS: Final = 1.0
 """Minimum time that an empty fetch waits for share partitions that are loading."""
+_LOCKING_SECONDS: Final = 2.5
+"""Time in which a queue must store its locks. It is short enough that an HTTP worker's broker still waits."""
 _HOLDER_SECONDS: Final = 0.02
 """Maximum wait of a member whose record blocks others, because clients cannot acknowledge during a fetch."""
 _COORDINATOR_AWAY: Final = frozenset(
@@ -217,7 +221,8 @@ class ShareFetchHandlers(ApiHandlers):
             while True:
                 now = self._clock.monotonic()
                 if now >= deadline or self._has_enough(request, member, shares.values()):
-                    await self._take_all(context, request, member, shares, fetched, records)
+                    async with _storing_locks(member, shares, fetched):
+                        await self._take_all(context, request, member, shares, fetched, records)
                 is_loading = any(share.is_loading for share in shares.values())
                 end = max(deadline, began + _LOADING_SECONDS) if is_loading else deadline
                 if fetched or now >= end:
@@ -328,6 +333,12 @@ class ShareFetchHandlers(ApiHandlers):
 
     # ShareAcknowledge
 
+    async def prepare_acknowledgements(self, share: LedSharePartition) -> None:
+        """Waits until a share partition can check acknowledgements. Raises `ApiError`."""
+        await share.loaded()
+        if isinstance(share.records, QueuedSharePartition) and share.records.lacks_held_keys:
+            await self._queue_reader(share).read_held_keys()
+
     @api(ApiKey.SHARE_ACKNOWLEDGE, access=Access.PER_ITEM)
     async def share_acknowledge(
         self, context: RequestContext, request: ShareAcknowledgeRequest
@@ -376,7 +387,7 @@ class ShareFetchHandlers(ApiHandlers):
             try:
                 acknowledgements = read_acknowledgements(batches, may_renew=may_renew)
                 share = self._share(context, member, partition)
-                await share.loaded()
+                await self.prepare_acknowledgements(share)
                 await share.acknowledge(member.member_id, acknowledgements)
             except ApiError as refusal:
                 return refusal
@@ -408,6 +419,35 @@ class ShareFetchHandlers(ApiHandlers):
         if not member_id or len(member_id) > _LONGEST_MEMBER_ID:
             raise ApiError(ErrorCode.INVALID_REQUEST, f"a member ID must have 1 to {_LONGEST_MEMBER_ID} characters")
         return ShareMember(group_id, member_id)
+
+
+@asynccontextmanager
+async def _storing_locks(
+    member: ShareMember,
+    shares: Mapping[TopicIdPartition, LedSharePartition],
+    fetched: dict[TopicIdPartition, Delivered | ApiError],
+) -> AsyncIterator[None]:
+    """Waits until queues have stored the locks of the block, and takes back the records of those that have not."""
+
+    def writes() -> list[tuple[TopicIdPartition, Delivered, asyncio.Future[None]]]:
+        return [
+            (partition, delivered, delivered.locks_stored)
+            for partition, delivered in fetched.items()
+            if isinstance(delivered, Delivered) and delivered.locks_stored is not None
+        ]
+
+    responds = False
+    try:
+        yield
+        if pending := [stored for _, _, stored in writes()]:
+            await asyncio.wait(pending, timeout=_LOCKING_SECONDS)
+        responds = True
+    finally:
+        for partition, delivered, stored in writes():
+            is_sent = not stored.cancel() and stored.exception() is None and responds
+            shares[partition].end_delivery(member.member_id, delivered.acquired, is_sent=is_sent)
+            if not is_sent:
+                del fetched[partition]
 
 
 def acknowledged_in(request: ShareFetchRequest) -> dict[TopicIdPartition, list[AcknowledgementBatch]]:

@@ -31,6 +31,7 @@ from sprawl.broker.handlers.consumer_groups import assignment_of, described_assi
 from sprawl.broker.handlers.groups import described_groups
 from sprawl.broker.handlers.served_by import CoordinatorOfGroup, CoordinatorsOfGroups, CoordinatorsOfShares
 from sprawl.broker.share.partition_state import (
+    PAGE_BATCHES,
     UNKNOWN_OFFSET,
     PartitionState,
     SharePartitionKey,
@@ -389,11 +390,13 @@ class ShareStateHandlers(ApiHandlers):
         self, context: RequestContext, request: ReadShareGroupStateRequest
     ) -> ReadShareGroupStateResponse:
         async def read(key: SharePartitionKey, asked: Any) -> dict[str, Any]:
-            state = await self._coordinator.read(key, asked.leader_epoch)
+            page_start = asked.page_start if asked.page_start >= 0 else None
+            state = await self._coordinator.read(key, asked.leader_epoch, page_start)
             return {
                 "state_epoch": state.state_epoch,
                 "start_offset": state.start_offset,
                 "state_batches": structs_of(state.batches),
+                "has_more": page_start is not None and len(state.batches) == PAGE_BATCHES,
             }
 
         kind = ReadShareGroupStateResponsePartitionResult

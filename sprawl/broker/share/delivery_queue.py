@@ -8,16 +8,18 @@ a crash cannot redeliver it after its successor.
 from __future__ import annotations
 
 from collections.abc import Collection, Container, Iterable, Mapping, Sequence
-from heapq import heapify, heappop, heappush
+from heapq import heappop, heappush
 from math import inf
 from typing import Final
 from zlib import crc32
 
 from sprawl.broker.share.key_order import KeyOrder
-from sprawl.broker.share.record_states import KeyOrderMode, QueueSettings, ReleaseBackoff
+from sprawl.broker.share.record_states import Hold, HoldKind, KeyOrderMode, QueueSettings, ReleaseBackoff
 
 MAX_RUNS: Final = 100_000
 """Limit on runs of consecutive offsets in all key backlogs (1.6 MB). Beyond it, the broker stops reading."""
+MAX_BACKOFFS: Final = 100_000
+"""Limit on the records in backoff, which take about 500 bytes each. Beyond it, the broker stops reading."""
 _BUSY_KEY_THRESHOLD: Final = 9_000
 """Number of waiting records at which a busy key is reported, as in `deploy/prometheus/rules.yaml`."""
 _BUSY_KEY_DIVISOR: Final = 10
@@ -41,7 +43,7 @@ class DeliveryQueue:
         """The keys of records that were acquired before the queue was created, while an earlier record with the key
         was unfinished. A key is blocked until all such records are finished."""
         self._backoff_heap: list[tuple[float, int]] = []
-        """A heap of backoff deadlines, which may include records that have since finished."""
+        """A heap of backoff deadlines, which may include backoffs that have ended early."""
         self._backoff_ends: dict[int, float] = {}
         """Records in backoff, with the time at which they become deliverable."""
 
@@ -59,12 +61,14 @@ class DeliveryQueue:
 
     @property
     def is_full(self) -> bool:
-        """Returns whether so many records wait for their keys that the broker reads no further ones."""
-        return self.room <= 0
+        """Returns whether so many records wait for their keys or backoffs that the broker reads no further ones."""
+        return self.room <= 0 or len(self._backoff_ends) > MAX_BACKOFFS
 
     def busy_record(self) -> int | None:
-        """Returns the first record of a key for which many records wait."""
+        """Returns the first record of a key for which many records wait, or the oldest one of too many backoffs."""
         order = self.order
+        if len(self._backoff_ends) > MAX_BACKOFFS:
+            return order.oldest(0)
         first = order.busiest() if order.waiting >= _BUSY_KEY_THRESHOLD else None
         return first if first is not None and order.waiting_for(first) * _BUSY_KEY_DIVISOR > order.waiting else None
 
@@ -103,12 +107,12 @@ class DeliveryQueue:
         """Adds records that were never delivered, after all others."""
         self._ready += self.order.add(first, keys)
 
-    def add_delivered(self, offset: int, key: int | None, deliveries: int, now_ms: float) -> None:
+    def add_delivered(self, offset: int, key: int | None, deliveries: int, hold: Hold | None, now_ms: float) -> None:
         """Appends a record that is acquired, or was delivered before."""
         is_first = bool(self.order.add(offset, [key]))
         if offset not in self._held:
             if is_first:
-                self._release(offset, deliveries, now_ms)
+                self._release(offset, deliveries, hold, now_ms)
         elif key is not None and not is_first:
             self.order.move_backlog_to_chain(key)
             self._acquired_out_of_order[offset] = key
@@ -121,13 +125,13 @@ class DeliveryQueue:
         else:
             self._withdraw(frozenset(offsets))
 
-    def released(self, offsets: Iterable[int], deliveries: int, now_ms: float) -> None:
-        """Makes released records available to other members, after a backoff if they have `deliveries`."""
+    def released(self, offsets: Iterable[int], deliveries: int, hold: Hold, now_ms: float) -> None:
+        """Makes released records available to other members once their hold has ended."""
         for offset in offsets:
             if self._acquired_out_of_order:
                 self._forget_out_of_order(offset)
             if not self.order.is_waiting(offset):
-                self._release(offset, deliveries, now_ms)
+                self._release(offset, deliveries, hold, now_ms)
 
     def ended(self, offsets: Sequence[int]) -> None:
         """Removes records whose final state is stored, or that are no longer in the log."""
@@ -140,30 +144,37 @@ class DeliveryQueue:
         for offset in offsets:
             self._forget_out_of_order(offset)
 
-    def lost(self, offsets: Sequence[int]) -> None:
-        """Removes records that are neither in the log nor acquired by a member."""
+    def reclaimed(self, offsets: Sequence[int]) -> None:
+        """Marks records that are deliverable or in backoff as acquired."""
         self._withdraw(frozenset(offsets))
         for offset in offsets:
             self._backoff_ends.pop(offset, None)
-        self._backoff_heap = [(end_ms, offset) for end_ms, offset in self._backoff_heap if offset in self._backoff_ends]
-        heapify(self._backoff_heap)
+
+    def lost(self, offsets: Sequence[int]) -> None:
+        """Removes records that are neither in the log nor acquired by a member."""
+        self.reclaimed(offsets)
         self.ended(offsets)
 
     def resume(self, now_ms: float) -> None:
         """Makes the records deliverable whose backoff has ended."""
         while self._backoff_heap and self._backoff_heap[0][0] <= now_ms:
-            _, offset = heappop(self._backoff_heap)
-            del self._backoff_ends[offset]
-            self._offer(offset)
+            end_ms, offset = heappop(self._backoff_heap)
+            if self._backoff_ends.get(offset) == end_ms:
+                del self._backoff_ends[offset]
+                self._offer(offset)
 
     # Steps that several changes share
 
-    def _release(self, offset: int, deliveries: int, now_ms: float) -> None:
+    def _release(self, offset: int, deliveries: int, hold: Hold | None, now_ms: float) -> None:
+        """Starts or continues a backoff. A record has no hold if it was released before its group had a queue."""
+        end_ms = now_ms if hold is None else hold.since_ms + hold.duration_ms
         backoff = self.settings.backoff
-        if backoff is None or not deliveries:
+        if backoff is not None and deliveries and (hold is None or hold.kind is HoldKind.BACKOFF):
+            end_ms += _backoff_ms(backoff, offset, deliveries)
+        if end_ms <= now_ms:
             self._offer(offset)
         else:
-            self._backoff_ends[offset] = end_ms = now_ms + _backoff_ms(backoff, offset, deliveries)
+            self._backoff_ends[offset] = end_ms
             heappush(self._backoff_heap, (end_ms, offset))
 
     def _offer(self, offset: int) -> None:

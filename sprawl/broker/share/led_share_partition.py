@@ -2,38 +2,50 @@
 
 `SharePartition` makes the decisions. Changes are stored in order, and those that queue up during a write are sent
 together. Fetches that found nothing wait here for records that other members release.
+
+A queue also stores each lock before its member receives the records. A former leader therefore cannot deliver a record
+that the next one would take for available.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from math import isinf
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sprawl.base.contract.client_facts import LONGEST_NAME, ClientFact, ClientFactKind
 from sprawl.base.contract.deliveries import WaitingRecord
 from sprawl.base.reporting.client_counters import ClientCounters
 from sprawl.base.runtime import Clock
 from sprawl.base.runtime.cooperative import InThread, without_thread
+from sprawl.broker.coordinators.writer import settle
 from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.partitions.watchers import Watchers
 from sprawl.broker.reading.mask_rules import MaskRules
 from sprawl.broker.share.dead_letter_queue import DeadLetterSender
 from sprawl.broker.share.open_delivery import AcquiredRange, FetchedRecords
-from sprawl.broker.share.partition_state import UNKNOWN_OFFSET, SharePartitionKey, StateUpdate, change_batches
-from sprawl.broker.share.queued_share_partition import OutOfOrderError, QueuedSharePartition
+from sprawl.broker.share.partition_state import (
+    PAGE_BATCHES,
+    UNKNOWN_OFFSET,
+    SharePartitionKey,
+    StateUpdate,
+    apply_changes,
+)
+from sprawl.broker.share.queued_share_partition import NO_RETRIES, OutOfOrderError, QueuedSharePartition
 from sprawl.broker.share.record_states import (
     Acknowledgement,
     DeadLetters,
     DeliverySettings,
     RecordStateBatch,
+    RetryChoice,
     StateWrite,
 )
 from sprawl.broker.share.settings import OffsetReset, ResetPoint, ShareSettings
 from sprawl.broker.share.share_partition import DeliverySummary, SharePartition
 from sprawl.broker.share.state_client import ShareStateClient
+from sprawl.broker.share.stored_holds import restored_states, stored_batches
 from sprawl.broker.share.waiting_records import StuckKey, waiting_records
 from sprawl_protocol.errors import ApiError, ErrorCode
 
@@ -48,9 +60,16 @@ _STALE_STATE_ERRORS: Final = frozenset(
 """Errors that mean that another leader or an administrator has changed or deleted the state."""
 _RETRY_SECONDS: Final = 1.0
 """Seconds before a failed write of releases is retried."""
+NOT_A_QUEUE: Final = "cannot retry records at a chosen time: set its share.release.backoff.mode, or release them"
 
-_QueuedWrite = tuple[StateWrite, asyncio.Future[None] | None]
-"""A write, and the acknowledgement that waits for it. Releases have none, because they take effect immediately."""
+
+class _PendingWrite(NamedTuple):
+    write: StateWrite
+    batches: Sequence[RecordStateBatch]
+    """What the share coordinator gets."""
+    stored: asyncio.Future[None] | None
+    """The request that waits for the write. Releases have none, because they take effect immediately."""
+    is_delivery: bool = False
 
 
 class LedSharePartition:
@@ -80,13 +99,19 @@ class LedSharePartition:
         self._counters = counters
         self._records: SharePartition | QueuedSharePartition | None = None
         self._state_epoch = 0
-        self._stored: tuple[RecordStateBatch, ...] = ()
+        self._stored: list[RecordStateBatch] = []
         """The ranges that the share coordinator has. Only groups with a queue add their writes, to limit the size."""
+        self._stored_start = UNKNOWN_OFFSET
+        self._hold_time_us = 0
+        """The time of the latest hold that this or an earlier leader has written."""
+        self.is_stalled = False
+        """True from a delivery whose locks could not be stored until the next successful write."""
         self._stop_error: ApiError | None = None
         """Set once the share partition is not served any more."""
         self.watchers = Watchers()
-        self._queue: list[_QueuedWrite] = []
-        self._unstored: list[StateWrite] = []
+        self._queue: list[_PendingWrite] = []
+        self._in_flight: list[_PendingWrite] = []
+        self._unstored: list[_PendingWrite] = []
         """Releases that the share coordinator failed to store. Every later write includes them."""
         self._timer: asyncio.TimerHandle | None = None
         self._retry: asyncio.TimerHandle | None = None
@@ -109,9 +134,41 @@ class LedSharePartition:
             # Stored immediately, because the next leader would otherwise choose again, and skip newer records.
             await self._states.write(self.key, state.state_epoch, StateUpdate(self.leader_epoch, start))
         self._state_epoch = state.state_epoch
-        self._stored = state.batches
-        records = self._records = SharePartition(self._delivery_settings, start, state.batches)
+        self._stored, self._stored_start = list(state.batches), start
+        if self._settings().delivery.queue is None:
+            records = SharePartition(self._delivery_settings, start, state.batches)
+        else:
+            wall_ms = self._clock.agreed_ms()
+            states, self._hold_time_us = await restored_states(start, state.batches, wall_ms, self._now_ms())
+            records = SharePartition.with_states(self._delivery_settings, states, 0)
+        self._records = records
+        self.queued()
         self._send_dead_letters(records.unsent_dead_letters())
+        self.arm()
+
+    def verify(self) -> None:
+        """Starts to reload a queue's state if an administrator has reset or deleted it."""
+        if self._records is not None and self.is_stored:
+            self._loading = asyncio.create_task(self._verify(), name=f"share partition {self.key}: verifying")
+            self._loading.add_done_callback(self._on_loading_ended)
+
+    async def _verify(self) -> None:
+        expected = self._stored_start, self._stored[:1]
+        try:
+            state, _ = await self._states.read_page(self.key, self.leader_epoch, 0)
+        except ApiError:
+            self._drop(self)  # the next request loads the state, and reports the error
+            return
+        is_changing = self._writing is not None or (self._stored_start, self._stored[:1]) != expected
+        differs = (state.start_offset, list(state.batches[:1])) != expected
+        if state.state_epoch == self._state_epoch and (is_changing or not differs):
+            return
+        if self._writing is not None or self._unstored or self._sending:
+            self._drop(self)
+            return
+        self._stop_timers_and_reader()
+        self._records = self.reader = None
+        await self._load()
 
     def _on_loading_ended(self, loading: asyncio.Task[None]) -> None:
         """Wakes the waiting fetches, for which `loaded` raises the error if loading has failed."""
@@ -158,21 +215,33 @@ class LedSharePartition:
             raise ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{self.partition} has a new leader: retry")
 
     def stop(self, error: ApiError) -> None:
-        """Fails all waiting requests with `error`."""
+        """Fails all waiting requests with `error`.
+
+        Deliveries whose locks are being written still get the result, because the next leader may restore these locks.
+        """
         if self._stop_error is not None:
             return
         self._stop_error = error
-        for task in (self._loading, self._writing, *self._sending):
-            if task is not None:
-                task.cancel()
+        for task in (self._loading, *self._sending):
+            task.cancel()
+        _reject([entry for entry in self._in_flight if not entry.is_delivery], error)
+        self._end_needless_write()
+        self._stop_timers_and_reader()
+        _reject(self._queue, error)
+        self._queue.clear()
+        self.watchers.changed()
+
+    def _stop_timers_and_reader(self) -> None:
         for timer in (self._timer, self._retry):
             if timer is not None:
                 timer.cancel()
         if self.reader is not None:
             self.reader.stop()
-        _reject(self._queue, error)
-        self._queue.clear()
-        self.watchers.changed()
+
+    def _end_needless_write(self) -> None:
+        is_awaited = any(entry.stored is not None and not entry.stored.done() for entry in self._in_flight)
+        if self._stop_error is not None and self._writing is not None and not is_awaited:
+            self._writing.cancel()
 
     # Deliveries
 
@@ -185,9 +254,13 @@ class LedSharePartition:
         return 0 if self._records is None else self._records.locked_records()
 
     @property
+    def has_queue(self) -> bool:
+        return self._records is not None and self._records.has_queue
+
+    @property
     def has_locks_or_backoffs(self) -> bool:
         records = self._records
-        has_backoffs = isinstance(records, QueuedSharePartition) and bool(records.queue.backoffs)
+        has_backoffs = isinstance(records, QueuedSharePartition) and records.has_backoffs
         return has_backoffs or self.locked_records() > 0
 
     @property
@@ -239,6 +312,20 @@ class LedSharePartition:
         self.arm()
         return acquired
 
+    def store_locks(self) -> asyncio.Future[None]:
+        """Stores the locks of the records that a queue has just acquired. Call `end_delivery` afterwards."""
+        self.arm()
+        return self._store(StateWrite(), is_delivery=True)
+
+    def end_delivery(self, member_id: str, acquired: Iterable[AcquiredRange], *, is_sent: bool) -> None:
+        """Takes the records back unless they are sent to the member."""
+        self._end_needless_write()
+        records = self._records
+        if not is_sent and self._stop_error is None and isinstance(records, QueuedSharePartition):
+            records.undo_delivery(member_id, [offset for first, end, _ in acquired for offset in range(first, end)])
+            self.is_stalled = True
+            self._store_in_background(StateWrite())
+
     def queued(self) -> QueuedSharePartition | None:
         """Returns the share partition with a queue, or None if the group's settings ask for none.
 
@@ -268,17 +355,31 @@ class LedSharePartition:
 
     # Acknowledgements
 
-    async def acknowledge(self, member_id: str, acknowledgements: Sequence[Acknowledgement]) -> None:
-        """Returns once the new states are replicated. Raises `ApiError`."""
+    async def acknowledge(
+        self,
+        member_id: str,
+        acknowledgements: Sequence[Acknowledgement],
+        retries: Mapping[int, RetryChoice] = NO_RETRIES,
+    ) -> None:
+        """Returns once the new states are replicated. Only a queue accepts `retries`. Raises `ApiError`."""
+        records = (self.queued() if retries else None) or self.records
+        if isinstance(records, SharePartition):
+            if retries:
+                raise ApiError(ErrorCode.INVALID_CONFIG, f"group {self.key.group_id} {NOT_A_QUEUE}")
+            if (write := records.acknowledge(member_id, acknowledgements, self._now_ms())) is not None:
+                await self._store(write)
+            return
         try:
-            write = self.records.acknowledge(member_id, acknowledgements, self._now_ms())
+            write = records.acknowledge(member_id, acknowledgements, self._now_ms(), retries)
         except OutOfOrderError as error:
             self.watchers.changed()  # records were taken back
-            if error.write is not None:
-                await self._store(error.write)
+            await self._store(error.write or StateWrite())
             raise
-        if write is not None:
-            await self._store(write)
+        except ApiError:
+            self._store_holds()
+            raise
+        if write is not None or records.has_holds:
+            await self._store(write or StateWrite())
 
     def release_member(self, member_id: str, *, closes: bool) -> None:
         """Releases the records of a member that has left."""
@@ -314,17 +415,32 @@ class LedSharePartition:
 
     def _store_in_background(self, write: StateWrite | None) -> None:
         """Stores states in the background that are already in effect, so that released records are not delayed."""
-        if write is not None and self._stop_error is None:
-            self._queue.append((write, None))
+        if write is None:
+            self._store_holds()
+        elif self._stop_error is None:
+            self._queue.append(_PendingWrite(write, self._batches_of(write), None))
             self._start_writing()
             self.watchers.changed()
 
-    def _store(self, write: StateWrite) -> asyncio.Future[None]:
+    def _store_holds(self) -> None:
+        """Stores the locks and backoffs that have changed without a write, because records were taken back."""
+        if isinstance(self._records, QueuedSharePartition) and self._records.has_holds:
+            self._store_in_background(StateWrite())
+
+    def _batches_of(self, write: StateWrite) -> Sequence[RecordStateBatch]:
+        """Returns the batches of a write that was just decided, with the holds of a queue."""
+        if not isinstance(self._records, QueuedSharePartition):
+            return write.batches
+        gaps, holds = self._records.take_changes()
+        self._hold_time_us = max(self._hold_time_us + 1, self._clock.agreed_ms() * 1000)
+        return stored_batches((*gaps, *write.batches), holds, self._hold_time_us)
+
+    def _store(self, write: StateWrite, *, is_delivery: bool = False) -> asyncio.Future[None]:
         stored: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         if self._stop_error is not None:
             stored.set_exception(self._stop_error)
             return stored
-        self._queue.append((write, stored))
+        self._queue.append(_PendingWrite(write, self._batches_of(write), stored, is_delivery))
         self._start_writing()
         return stored
 
@@ -335,26 +451,28 @@ class LedSharePartition:
     async def _write_all(self) -> None:
         while self._queue or self._unstored:
             entries, self._queue = self._queue, []
+            self._in_flight = entries
             try:
-                problem = await self._write([write for write, _ in entries])
+                problem = await self._write(entries)
             except asyncio.CancelledError:
                 _reject(entries, self._stop_error)
                 raise
-            for write, stored in entries:
-                if write.released and (stored is None or problem is None):
-                    self._observe_releases(write)
-                if stored is None and problem is not None:
-                    self._unstored.append(write)
-                    continue
-                self._send_dead_letters(self._apply_write_result(write, problem))
-                if stored is None or stored.done():  # done: the request was cancelled
-                    continue
-                if problem is None:
-                    stored.set_result(None)
+            finally:
+                self._in_flight = []
+            if self._stop_error is not None:
+                _settle(entries, problem and self._stop_error)
+                return
+            for entry in entries:
+                if entry.write.released and (entry.stored is None or problem is None):
+                    self._observe_releases(entry.write)
+                if entry.stored is None and problem is not None:
+                    self._unstored.append(entry)
                 else:
-                    stored.set_exception(problem)
+                    self._send_dead_letters(self._apply_write_result(entry.write, problem))
+            _settle(entries, problem)
             if problem is not None and self.records.has_queue:
                 self._reject_queued_acknowledgements(problem)
+            self._store_holds()
             self.arm()
             self.watchers.changed()
             if problem is not None and problem.code in _STALE_STATE_ERRORS:
@@ -377,38 +495,38 @@ class LedSharePartition:
     def _reject_queued_acknowledgements(self, problem: ApiError) -> None:
         """Rejects the queued acknowledgements after a failed write, because they may depend on it for key order."""
         waiting, self._queue = self._queue, []
-        for write, stored in waiting:
-            if stored is None:
-                self._queue.append((write, None))
+        for entry in waiting:
+            if entry.stored is None:
+                self._queue.append(entry)
             else:
-                self.records.write_failed(write)
-                _reject([(write, stored)], problem)
+                self.records.write_failed(entry.write)
+                _reject([entry], problem)
 
     def _schedule_retry(self) -> None:
         if self._retry is not None:
             self._retry.cancel()
         self._retry = asyncio.get_running_loop().call_later(_RETRY_SECONDS, self._start_writing)
 
-    async def _write(self, writes: Sequence[StateWrite]) -> ApiError | None:
+    async def _write(self, entries: Sequence[_PendingWrite]) -> ApiError | None:
         unstored = tuple(self._unstored)
-        earlier = [batch for write in unstored for batch in write.batches]
-        update = StateUpdate(
-            self.leader_epoch,
-            self.records.start_offset,
-            self.records.finished_records(writes),
-            batches=(*earlier, *(batch for write in writes for batch in write.batches)),
-        )
-        try:
-            await self._states.write(self.key, self._state_epoch, update)
-        except ApiError as error:
-            log.warning("share partition %s: cannot store its state: %s", self.key, error.message)
-            return error
-        if isinstance(self._records, QueuedSharePartition):
-            self._stored = change_batches(self._stored, update.batches, update.start_offset)
-            self._records.stored_ranges = len(self._stored)
+        batches = tuple(batch for entry in (*unstored, *entries) for batch in entry.batches)
+        start = self.records.start_offset
+        finished = self.records.finished_records([entry.write for entry in entries])
+        size = PAGE_BATCHES if self.records.has_queue else len(batches) + 1
+        for at in range(0, len(batches) or 1, size):
+            update = StateUpdate(self.leader_epoch, start, finished, batches=batches[at : at + size])
+            try:
+                await self._states.write(self.key, self._state_epoch, update)
+            except ApiError as error:
+                log.warning("share partition %s: cannot store its state: %s", self.key, error.message)
+                return error
+            if isinstance(self._records, QueuedSharePartition):
+                apply_changes(self._stored, update.batches, start)
+                self._stored_start, self._records.stored_ranges = start, len(self._stored)
+        self.is_stalled = False
         del self._unstored[: len(unstored)]
-        for write in unstored:
-            self._send_dead_letters(self.records.written(write))
+        for entry in unstored if self._stop_error is None else ():
+            self._send_dead_letters(self.records.written(entry.write))
         return None
 
     def _apply_write_result(self, write: StateWrite, problem: ApiError | None) -> list[DeadLetters]:
@@ -428,7 +546,11 @@ class LedSharePartition:
         self._store_in_background(self.records.dead_letters_sent(letters))
 
 
-def _reject(entries: Iterable[_QueuedWrite], error: ApiError | None) -> None:
-    for _, stored in entries:
-        if stored is not None and not stored.done():
-            stored.set_exception(error or ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, "this broker is stopping"))
+def _settle(entries: Iterable[_PendingWrite], error: ApiError | None) -> None:
+    for entry in entries:
+        if entry.stored is not None:
+            settle(entry.stored, error)
+
+
+def _reject(entries: Iterable[_PendingWrite], error: ApiError | None) -> None:
+    _settle(entries, error or ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, "this broker is stopping"))

@@ -7,7 +7,7 @@ writers: the leader epoch, and the state epoch, which increases when an administ
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable, Iterator, Set
+from collections.abc import Iterable, Iterator, Sequence, Set
 from dataclasses import dataclass, replace
 from operator import attrgetter
 from typing import Any, Final, NamedTuple, Protocol
@@ -15,13 +15,19 @@ from uuid import UUID
 
 from sprawl.broker.share.offset_ranges import OffsetRanges
 from sprawl.broker.share.record_states import RecordState, RecordStateBatch
+from sprawl.broker.share.stored_holds import TIME_BYTES
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.identifiers import text_of
+from sprawl_protocol.primitives import Buffer
 
 UNKNOWN_OFFSET: Final = -1
 """The start offset of a share partition until its leader has applied `share.auto.offset.reset`."""
+PAGE_BATCHES: Final = 2_000
+"""Batches in one record or message. A larger state is divided, so that no part takes long to encode."""
 _end_of: Final = attrgetter("end")
 _NO_BATCH: Final = RecordStateBatch(-1, -1, RecordState.AVAILABLE, 0)
+_Rank = tuple[int, RecordState, bytes]
+"""The delivery count, state and hold of a batch."""
 
 
 class SharePartitionKey(NamedTuple):
@@ -64,6 +70,8 @@ class StateRecord:
     key: SharePartitionKey
     value: PartitionState | StateUpdate | None
     """A whole state, changes to it, or None for a deletion."""
+    is_partial: bool = False
+    """True for a state in a snapshot whose other batches follow as updates."""
 
 
 class ShareStates:
@@ -71,21 +79,52 @@ class ShareStates:
 
     def __init__(self) -> None:
         self._states: dict[SharePartitionKey, PartitionState] = {}
+        """The states without their batches."""
+        self._batches: dict[SharePartitionKey, list[RecordStateBatch]] = {}
+        """Changed in place, because copying the batches of a large queue for each write would take milliseconds."""
 
     def __iter__(self) -> Iterator[SharePartitionKey]:
         return iter(tuple(self._states))
 
     def get(self, key: SharePartitionKey) -> PartitionState | None:
+        state = self._states.get(key)
+        return state and replace(state, batches=tuple(self._batches[key]))
+
+    def summary(self, key: SharePartitionKey) -> PartitionState | None:
+        """Returns a state without its batches."""
         return self._states.get(key)
+
+    def page(self, key: SharePartitionKey, offset: int) -> PartitionState | None:
+        """Returns a state with its first batches that end after `offset`. More may follow `PAGE_BATCHES` of them."""
+        state = self._states.get(key)
+        if state is None:
+            return None
+        index = bisect_right(self._batches[key], offset, key=_end_of)
+        return replace(state, batches=tuple(self._batches[key][index : index + PAGE_BATCHES]))
+
+    def snapshot(self, key: SharePartitionKey) -> Iterator[StateRecord]:
+        """Yields the records that restore a state. The state may change or be deleted between two of them."""
+        state = self.page(key, UNKNOWN_OFFSET)
+        if state is None:
+            return
+        yield StateRecord(key, state, is_partial=len(state.batches) == PAGE_BATCHES)
+        while len(state.batches) == PAGE_BATCHES and (state := self.page(key, state.batches[-1].end - 1)):
+            start, finished = state.start_offset, state.finished_records
+            yield StateRecord(
+                key, StateUpdate(state.leader_epoch, start, finished, state.snapshot_epoch, state.batches)
+            )
 
     def apply(self, record: StateRecord) -> None:
         key, value = record.key, record.value
         if value is None:
             self._states.pop(key, None)
-        elif isinstance(value, PartitionState):
-            self._states[key] = value
-        elif key in self._states:
-            self._states[key] = _updated(self._states[key], value)
+            self._batches.pop(key, None)
+        elif isinstance(value, StateUpdate):
+            if key in self._states:
+                self._states[key] = _updated(self._states[key], self._batches[key], value)
+        elif not record.is_partial or key not in self._states:  # the rest is missing if the snapshot was interrupted
+            self._states[key] = replace(value, batches=())
+            self._batches[key] = list(value.batches)
 
     # Decisions
 
@@ -144,7 +183,8 @@ class ShareStates:
             )
 
 
-def _updated(state: PartitionState, update: StateUpdate) -> PartitionState:
+def _updated(state: PartitionState, batches: list[RecordStateBatch], update: StateUpdate) -> PartitionState:
+    """Applies an update to `batches`, and returns the rest of the new state."""
     start, finished = max(state.start_offset, update.start_offset), update.finished_records
     if update.start_offset < state.start_offset:
         finished = state.finished_records
@@ -155,35 +195,32 @@ def _updated(state: PartitionState, update: StateUpdate) -> PartitionState:
         leader_epoch=max(state.leader_epoch, update.leader_epoch),
         start_offset=start,
         finished_records=finished,
-        batches=change_batches(state.batches, update.batches, start),
     )
-    return updated if state.finished_records == UNKNOWN_OFFSET else counted(updated)
+    apply_changes(batches, update.batches, start)
+    return updated if state.finished_records == UNKNOWN_OFFSET else counted(updated, batches)
 
 
-def counted(state: PartitionState) -> PartitionState:
+def counted(state: PartitionState, batches: Sequence[RecordStateBatch]) -> PartitionState:
     """Adds the number of finished records to a state that an earlier release wrote without it.
 
     It stays unknown while the leader has only chosen where to begin, which is an update of an unknown start offset.
     """
     if state.finished_records != UNKNOWN_OFFSET or state.start_offset == UNKNOWN_OFFSET:
         return state
-    finished = sum(batch.end - max(batch.first, state.start_offset) for batch in state.batches if batch.state.is_final)
+    finished = sum(batch.end - max(batch.first, state.start_offset) for batch in batches if batch.state.is_final)
     return replace(state, finished_records=finished)
 
 
-def change_batches(
-    known: Iterable[RecordStateBatch], changes: Iterable[RecordStateBatch], start_offset: int
-) -> tuple[RecordStateBatch, ...]:
+def apply_changes(merged: list[RecordStateBatch], changes: Iterable[RecordStateBatch], start_offset: int) -> None:
     """Applies changes to batches that are sorted and do not overlap.
 
     It visits only the batches that a change touches, because members may acknowledge 2,000 records one by one.
     """
-    merged = list(known)
     del merged[: bisect_right(merged, start_offset, key=_end_of)]
     if merged and merged[0].first < start_offset:
         merged[0] = merged[0]._replace(first=start_offset)
     for change in changes:
-        first, end, state, deliveries = change
+        first, end, state, deliveries, hold = change
         index = bisect_left(merged, (first,))
         before = merged[index - 1] if index else _NO_BATCH
         after = merged[index] if index < len(merged) else _NO_BATCH
@@ -191,41 +228,44 @@ def change_batches(
             low, high = bisect_left(merged, first, key=_end_of), bisect_left(merged, (end + 1,))
             merged[low:high] = merge_batches((*merged[low:high], change), start_offset)
             continue
-        joins = before.end == first and before.state is state and before.deliveries == deliveries
-        if after.first == end and after.state is state and after.deliveries == deliveries:
-            merged[index] = RecordStateBatch(before.first if joins else first, after.end, state, deliveries)
+        joins = before.end == first and before[2:] == change[2:]
+        if after.first == end and after[2:] == change[2:]:
+            merged[index] = RecordStateBatch(before.first if joins else first, after.end, state, deliveries, hold)
             if joins:
                 del merged[index - 1]
         elif joins:
-            merged[index - 1] = RecordStateBatch(before.first, end, state, deliveries)
+            merged[index - 1] = RecordStateBatch(before.first, end, state, deliveries, hold)
         else:
             merged.insert(index, change)
-    return tuple(merged)
 
 
 def merge_batches(batches: Iterable[RecordStateBatch], start_offset: int) -> tuple[RecordStateBatch, ...]:
     """Returns batches that do not overlap, in order, from the start offset on.
 
-    The state with more deliveries wins, and of two such states the later one. So a write that arrives twice or late
-    changes nothing.
+    The state with more deliveries wins, and of two such states the later one. Of two holds, the one that was written
+    later wins. So a write that arrives twice or late changes nothing.
     """
     wanted = [batch for batch in batches if batch.end > start_offset]
     if not wanted:
         return ()
-    merged: OffsetRanges[tuple[int, int] | None] = OffsetRanges(max(start_offset, min(entry.first for entry in wanted)))
+    merged: OffsetRanges[_Rank | None] = OffsetRanges(max(start_offset, min(entry.first for entry in wanted)))
     for batch in wanted:
-        first, rank = max(batch.first, merged.start), (batch.deliveries, int(batch.state))
+        first, rank = max(batch.first, merged.start), (batch.deliveries, batch.state, batch.hold)
         if first > merged.end:
             merged.put(merged.end, first, None)
         known_until = merged.end
         for entry in list(merged.between(first, batch.end)):
-            if entry.value is None or entry.value < rank:
+            if entry.value is None or _replaces(rank, entry.value):
                 merged.put(entry.first, entry.end, rank)
         if batch.end > known_until:
             merged.put(max(first, known_until), batch.end, rank)
     return tuple(
-        RecordStateBatch(first, end, RecordState(rank[1]), rank[0]) for first, end, rank in merged if rank is not None
+        RecordStateBatch(first, end, rank[1], rank[0], rank[2]) for first, end, rank in merged if rank is not None
     )
+
+
+def _replaces(new: _Rank, old: _Rank) -> bool:
+    return new[2][:TIME_BYTES] >= old[2][:TIME_BYTES] if new[2] and old[2] else new > old
 
 
 class BatchStruct(Protocol):
@@ -243,6 +283,9 @@ class BatchStruct(Protocol):
     @property
     def delivery_count(self) -> int: ...
 
+    @property
+    def hold(self) -> Buffer: ...
+
 
 def structs_of(batches: Iterable[RecordStateBatch]) -> list[Any]:
     """Returns batches for a message without copying them."""
@@ -255,7 +298,11 @@ def batches_of(structs: Iterable[BatchStruct]) -> tuple[RecordStateBatch, ...]:
         struct
         if isinstance(struct, RecordStateBatch)
         else RecordStateBatch(
-            struct.first_offset, struct.last_offset + 1, RecordState(struct.delivery_state), struct.delivery_count
+            struct.first_offset,
+            struct.last_offset + 1,
+            RecordState(struct.delivery_state),
+            struct.delivery_count,
+            bytes(struct.hold),
         )
         for struct in structs
     )

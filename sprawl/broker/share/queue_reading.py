@@ -4,8 +4,8 @@ The queue reads the keys of new records until enough are deliverable. Those are 
 batches are delivered in several parts, so the reader caches recent batches with the positions of their records. A
 response contains whole batches or, if it needs less than half of one, a new batch with only the delivered records.
 
-After a busy key, the next deliverable record may be far ahead. A background task then continues reading, so that no
-fetch waits for it.
+After a busy key or many backoffs, the next deliverable record may be far ahead. A background task then continues
+reading, so that no fetch waits for it.
 """
 
 from __future__ import annotations
@@ -54,6 +54,8 @@ _MAX_CACHED_POSITIONS: Final = 50_000
 """Maximum number of records whose positions are cached, even after their batches are evicted."""
 _MAX_READS: Final = 16
 """Limit on the reads of evicted batches for one response."""
+_MAX_PIECES: Final = 16
+"""Pieces that a fetch reads in search of deliverable records, before a background task continues."""
 _EMPTY: Final = memoryview(b"")
 
 
@@ -186,7 +188,7 @@ class QueueReader:
         self._watch_compaction()
         records = await self._with_deliverable(limits.max_records)
         max_reads = _MAX_READS
-        while records is not None and (offsets := records.next_records(limits.max_records)):
+        while records is not None and not share.is_stalled and (offsets := records.next_records(limits.max_records)):
             delivered, reads = await self._gather(records, offsets, limits, max_reads)
             if delivered.size > limits.max_bytes and not limits.minimum_one:
                 break
@@ -196,7 +198,7 @@ class QueueReader:
             are_next = not has_waited or records.next_records(len(offsets)) == offsets
             if offsets and share.records is records and are_next:
                 delivered.acquired = records.acquire(member_id, offsets)
-                share.arm()
+                delivered.locks_stored = share.store_locks()
                 return delivered
             max_reads = 1  # Records were removed, or other requests acquired them first. Keep the retry short.
             await sleep(0)
@@ -277,6 +279,15 @@ class QueueReader:
 
     # Keys
 
+    async def read_held_keys(self) -> None:
+        """Reads the keys that a new leader needs to check the order of acknowledgements. Raises `ApiError`."""
+        async with self._key_reading:
+            while (records := self._share.queued()) and records.lacks_held_keys:
+                if not await self._read_more_keys(records, 1):
+                    break
+                await sleep(0)
+        await self._share.loaded()
+
     async def _with_deliverable(self, count: int) -> QueuedSharePartition | None:
         """Returns the share partition, with `count` deliverable records if the log has them. Raises `ApiError`.
 
@@ -286,11 +297,13 @@ class QueueReader:
         records = share.queued()
         if records is None or not records.needs(count):
             return records
-        if self._key_reading.locked() and (records.queue.ready or records.queue.order.is_crowded):
+        if self._is_reading_ahead or (self._key_reading.locked() and records.queue.ready):
             return records
+        pieces = 0
         async with self._key_reading:
             while (records := share.queued()) is not None and await self._read_more_keys(records, count):
-                if records.queue.order.is_crowded:
+                pieces += 1
+                if records.queue.order.is_crowded or pieces >= _MAX_PIECES:
                     self._start_read_ahead(count)
                     return share.queued()
                 await sleep(0)  # other requests must not wait for many pieces
@@ -324,8 +337,12 @@ class QueueReader:
                 share.store_start()
         return True
 
+    @property
+    def _is_reading_ahead(self) -> bool:
+        return self._read_ahead_task is not None and not self._read_ahead_task.done()
+
     def _start_read_ahead(self, count: int) -> None:
-        if self._read_ahead_task is None or self._read_ahead_task.done():
+        if not self._is_reading_ahead:
             name = f"share partition {self._share.key}: behind busy keys"
             self._read_ahead_task = asyncio.create_task(self._read_ahead(count), name=name)
 
@@ -334,12 +351,11 @@ class QueueReader:
         async with self._key_reading:
             try:
                 while (records := share.queued()) is not None and await self._read_more_keys(records, count):
-                    if not records.queue.order.is_crowded:
-                        share.watchers.changed()  # the waiting fetches continue reading
-                        break
                     if records.queue.ready:
                         share.watchers.changed()
                     await sleep(0)
+                if records is None or records.queue.ready:
+                    share.watchers.changed()
             except ApiError as error:
                 log.info("%s: cannot read past a blocked key, retrying on the next fetch: %s", share.partition, error)
 

@@ -1,7 +1,8 @@
 """A share partition with key ordering, or with backoff after a failed delivery.
 
 `DeliveryQueue` decides which records are deliverable. They are scattered over the log, so only unfinished records have
-entries here. The stored state has the ordinary format, so that a leader of an older version can take over.
+entries here. Each change of a lock or backoff also yields a `HeldRange`, which the owner of this object stores, so that
+the next leader continues them. A member that has lost a lock may acknowledge the record until it is delivered again.
 
 With `share.key.order.mode=batch`, a member may hold several records of one key, which complete in order. If it releases
 one, it also loses the later ones of that key, which are redelivered after the released record has completed.
@@ -11,11 +12,12 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections import Counter, deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import chain, groupby
 from math import inf
 from operator import itemgetter
+from types import MappingProxyType
 from typing import Final, NamedTuple
 
 from sprawl.broker.share.delivery_queue import DeliveryQueue
@@ -29,11 +31,15 @@ from sprawl.broker.share.record_states import (
     DeadLetters,
     Delivery,
     DeliverySettings,
+    HeldRange,
+    Hold,
+    HoldKind,
     KeyOrderMode,
     QueueSettings,
     RecordState,
     RecordStateBatch,
     RecordStatus,
+    RetryChoice,
     StateWrite,
 )
 from sprawl.broker.share.share_partition import DeliverySummary, SharePartition, count_finished
@@ -48,14 +54,17 @@ from sprawl.broker.share.transitions import (
 )
 from sprawl_protocol.errors import ApiError, ErrorCode
 
-MAX_STORED_RANGES: Final = 30_000
-"""Number of stored ranges at which only the oldest records are delivered. Finished records between waiting ones need a
-range each, of 20 bytes, and the whole state must fit into one batch of 1 MiB."""
+MAX_STORED_RANGES: Final = 250_000
+"""Number of stored ranges at which only the oldest records are delivered, to limit memory and loading time.
+A record in backoff needs a range, and so do the finished records between two unfinished ones."""
 _MIN_KEYS_PER_STEP: Final = 1_000
 """Keys that are added at once even to a nearly full queue, because slicing the keys for each record would take long."""
 _ONLY_ACCEPTED: Final = frozenset({AcknowledgeType.ACCEPT})
 _NO_RECORDS: Final = FetchedRecords(0, (), ())
 _AVAILABLE: Final = RecordState.AVAILABLE
+NO_RETRIES: Final[Mapping[int, RetryChoice]] = MappingProxyType({})
+_UNTIL_RELEASED: Final = -inf
+"""The time for `lock_violation`, because a lock in a queue holds until `expire` has released its record."""
 
 
 class KeyedRun(NamedTuple):
@@ -92,6 +101,8 @@ class AcquisitionLock:
     locked_until_ms: float
     write: StateWrite | None = None
     """The pending write of the records' next state."""
+    retry: RetryChoice | None = None
+    """The member's choices, if that write releases the records."""
 
 
 class QueuedSharePartition:
@@ -121,18 +132,25 @@ class QueuedSharePartition:
         """Records from `read_until` on that were read, but do not fit into the queue yet."""
         self._held: Final[dict[int, AcquisitionLock]] = {}
         """The locks of acquired records, by offset."""
+        self._is_batch_mode: Final = queue.order is KeyOrderMode.BATCH
+        self._held_until = 0
+        """The end of the records that members could already acknowledge when the queue was created."""
         for first, end, status in self._unread:
             if status.state is RecordState.ACQUIRED:
                 lock = AcquisitionLock(status.last, status.deliveries, status.locked_until_ms, status.write)
                 self._held.update(dict.fromkeys(range(first, end), lock))
-        self._held_until = max(self._held, default=-1) + 1
-        """The end of the records that were already acquired when the queue was created."""
+                self._held_until = end
+            elif self._is_batch_mode and status.hold is not None and status.hold.member_id:
+                self._held_until = end
         self._delivered: Final[dict[int, RecordStatus]] = {}
         """Records that were delivered before, and are not acquired now."""
         self._archiving: Final[dict[int, int]] = {}
         """Records on their way to the dead-letter queue, with their delivery counts."""
+        self._holds: list[HeldRange] = []
+        """Changes of locks and backoffs, until `take_changes` returns them."""
+        self._gaps: list[RecordStateBatch] = []
+        """Offsets without records, which are stored as finished so that they do not divide the finished ranges."""
         self._wake_at_ms = min((lock.locked_until_ms for lock in self._held.values()), default=inf)
-        self._is_batch_mode: Final = queue.order is KeyOrderMode.BATCH
         self.queue: Final = DeliveryQueue(queue, self._held)
         self.log_start_moved(other.deleted_before)
 
@@ -169,7 +187,31 @@ class QueuedSharePartition:
             states.put(states.end, self.read_until, GONE)
         for first, end, status in self._unread.between(states.end, self._unread.end):
             states.put(first, end, status)
+        for offset in self._held:
+            if offset >= self.read_until:
+                states.put(offset, offset + 1, self.status_of(offset))
         return states
+
+    @property
+    def lacks_held_keys(self) -> bool:
+        """Whether keys must be read before acknowledgements can be checked for their order."""
+        return self._is_batch_mode and self.read_until < self._held_until
+
+    @property
+    def has_backoffs(self) -> bool:
+        """Whether records are in backoff, or may be found in backoff once their keys are read."""
+        return bool(self.queue.backoffs) or self.read_until < self._unread.end
+
+    @property
+    def has_holds(self) -> bool:
+        """Whether changes of locks or backoffs wait for `take_changes`."""
+        return bool(self._holds)
+
+    def take_changes(self) -> tuple[list[RecordStateBatch], list[HeldRange]]:
+        """Returns the gaps and holds since the last call, which belong in the next write."""
+        gaps, holds = [gap for gap in self._gaps if gap.end > self.start_offset], self._holds
+        self._gaps, self._holds = [], []
+        return gaps, holds
 
     def status_of(self, offset: int) -> RecordStatus:
         """Returns the state of a record below `read_until` that is not in the backlog of its key."""
@@ -210,7 +252,7 @@ class QueuedSharePartition:
     def summary(self, now_ms: float) -> DeliverySummary:
         began = [lock.last.began_ms for lock in self._held.values() if lock.last is not None]
         counts = Counter(lock.deliveries for lock in self._held.values())
-        counts.update(status.deliveries for status in self._delivered.values())
+        counts.update(status.deliveries for status in self._delivered.values() if status.deliveries)
         return DeliverySummary(
             locked=len(self._held),
             oldest_lock_ms=now_ms - min(began) if began else None,
@@ -252,6 +294,8 @@ class QueuedSharePartition:
             if first < self.read_until:
                 keys, first = keys[self.read_until - first :], self.read_until
             self._enqueue_missing(first)
+            if first > (gap := max(self.read_until, self._unread.end)) and len(self.queue.order) + len(self._archiving):
+                self._gaps.append(RecordStateBatch(gap, first, RecordState.ARCHIVED, 0))
             room = max(self.queue.room, self._held_until - first, _MIN_KEYS_PER_STEP)
             if len(keys) > room:
                 self._pending_runs.appendleft(KeyedRun(first + room, keys[room:]))
@@ -263,6 +307,9 @@ class QueuedSharePartition:
                 keys, first = keys[known:], first + known
             if keys:
                 self.queue.add(first, keys)
+        following = next(self._unread.between(self.read_until, self._unread.end), None)
+        if following is not None and following.value.state.is_final:
+            self.read_until = following.end  # a day of finished records may follow one in backoff
         self._advance_start_offset()
 
     def _enqueue_known(self, first: int, keys: Sequence[int | None]) -> None:
@@ -275,15 +322,15 @@ class QueuedSharePartition:
                 self.queue.add(begin, keys[begin - first : end - first])
             elif not status.state.is_final:
                 for offset in range(begin, end):
-                    if status.deliveries and offset not in self._held:
+                    if (status.deliveries or status.hold) and offset not in self._held:
                         self._delivered[offset] = status
-                    self.queue.add_delivered(offset, keys[offset - first], status.deliveries, now_ms)
+                    self.queue.add_delivered(offset, keys[offset - first], status.deliveries, status.hold, now_ms)
 
     def _enqueue_missing(self, until: int) -> None:
         """Enqueues acquired records from `read_until` on without keys, because the log no longer has them."""
         if self.read_until < min(until, self._held_until):
             for offset in sorted(offset for offset in self._held if self.read_until <= offset < until):
-                self.queue.add_delivered(offset, None, self._held[offset].deliveries, 0.0)
+                self.queue.add_delivered(offset, None, self._held[offset].deliveries, None, 0.0)
 
     def lose(self, offsets: Iterable[int]) -> None:
         """Drops queued records that compaction has removed from the log."""
@@ -335,7 +382,7 @@ class QueuedSharePartition:
         """Returns the records that are deliverable to a member in one response, in order: at most `count` of them."""
         settings = self._settings()
         self.queue.resume(self._now_ms())
-        limit = min(count, settings.max_locks - len(self._held) - len(self.queue.backoffs))
+        limit = min(count, settings.max_locks - len(self._held))
         if limit <= 0 or self.read_until < self._held_until:
             return []
         offsets = self.queue.next(limit, failed=self._delivered)
@@ -369,20 +416,35 @@ class QueuedSharePartition:
         self.queue.taken(offsets)
         if not self._delivered or self._delivered.keys().isdisjoint(offsets):
             self._held.update(dict.fromkeys(offsets, AcquisitionLock(delivery, 1, locked_until_ms)))
-            return [AcquiredRange(first, end, 1) for first, end in runs_of(offsets)]
-        acquired: list[AcquiredRange] = []
-        for count, group in groupby(offsets, lambda offset: self._delivered.pop(offset, NEW).deliveries + 1):
-            same_count = list(group)
-            self._held.update(dict.fromkeys(same_count, AcquisitionLock(delivery, count, locked_until_ms)))
-            acquired += [AcquiredRange(first, end, count) for first, end in runs_of(same_count)]
+            acquired = [AcquiredRange(first, end, 1) for first, end in runs_of(offsets)]
+        else:
+            acquired = []
+            for count, group in groupby(offsets, lambda offset: self._delivered.pop(offset, NEW).deliveries + 1):
+                same_count = list(group)
+                self._held.update(dict.fromkeys(same_count, AcquisitionLock(delivery, count, locked_until_ms)))
+                acquired += [AcquiredRange(first, end, count) for first, end in runs_of(same_count)]
+        hold = self._lock_hold(member_id, now_ms)
+        self._holds += [HeldRange(*run, hold) for run in acquired]
         return acquired
+
+    def _lock_hold(self, member_id: str, now_ms: float) -> Hold:
+        return Hold(HoldKind.LOCK, now_ms, self._settings().lock_ms, member_id)
+
+    def undo_delivery(self, member_id: str, offsets: Iterable[int]) -> None:
+        """Takes back acquired records that their member will not receive, without counting the delivery."""
+        self._take_back([offset for offset in offsets if self._may_acknowledge(member_id, offset)])
+        self._advance_start_offset()
 
     # Acknowledgements
 
     def acknowledge(
-        self, member_id: str, acknowledgements: Sequence[Acknowledgement], now_ms: float
+        self,
+        member_id: str,
+        acknowledgements: Sequence[Acknowledgement],
+        now_ms: float,
+        retries: Mapping[int, RetryChoice] = NO_RETRIES,
     ) -> StateWrite | None:
-        """Accepts all acknowledgements or none. Returns None if there is nothing to store.
+        """Accepts all acknowledgements or none. Returns None if no state changes. `retries` apply to releases.
 
         Raises `ApiError`: INVALID_REQUEST for offsets that were never delivered, INVALID_RECORD_STATE if the member has
         no lock on a record. Raises `OutOfOrderError` for records that are taken back; all others are then acknowledged,
@@ -394,40 +456,96 @@ class QueuedSharePartition:
             offsets = [offset for first, end, _ in acknowledgements for offset in range(first, end)]
         locks = set(map(self._held.get, offsets)) or {None}
         rejected: list[int] = []
-        if not all(lock is not None and lock_violation(lock, member_id, now_ms) is None for lock in locks):
+        if not all(lock is not None and lock_violation(lock, member_id, _UNTIL_RELEASED) is None for lock in locks):
+            self._reclaim(member_id, acknowledgements, now_ms)
             acknowledgements = self._without_taken_back(member_id, acknowledgements, rejected)
-            acknowledgements = self._validated(member_id, acknowledgements, now_ms)
+            acknowledgements = self._validated(member_id, acknowledgements)
         elif len(locks) == 1 and not self._is_batch_mode and {kind for *_, kind in acknowledgements} == _ONLY_ACCEPTED:
             return self._accept(acknowledgements, offsets)
         if self._is_batch_mode and self.queue.order.waiting:
             acknowledgements = self._without_out_of_order(acknowledgements, rejected)
-        write = self._apply(acknowledgements, now_ms)
+        write = self._apply(member_id, acknowledgements, retries, now_ms)
         if rejected:
             raise OutOfOrderError(rejected, write)
         return write
 
-    def _apply(self, acknowledgements: Iterable[Acknowledgement], now_ms: float) -> StateWrite | None:
+    def _may_acknowledge(self, member_id: str, offset: int) -> bool:
+        lock = self._held.get(offset)
+        return lock is not None and lock_violation(lock, member_id, _UNTIL_RELEASED) is None
+
+    def _reclaim(self, member_id: str, acknowledgements: Iterable[Acknowledgement], now_ms: float) -> None:
+        """Restores the locks that a member has lost, unless one of the records has been delivered since."""
+        late: dict[int, RecordStatus] = {}
+        taken_back: set[int] = set()
+        for first, end, _ in acknowledgements:
+            for offset in range(max(first, self._deleted_before), end):
+                if (status := self._lost_by(member_id, offset)) is not None:
+                    late[offset] = status
+                    taken_back.update(status.last.taken_back if status.last else ())
+                elif offset not in taken_back and not self._may_acknowledge(member_id, offset):
+                    return
+        if not late:
+            return
+        hold = self._lock_hold(member_id, now_ms)
+        locked_until_ms = now_ms + hold.duration_ms
+        self.queue.reclaimed(list(late))
+        for offset, status in late.items():
+            self._delivered.pop(offset, None)
+            last = status.last if status.last and status.last.member_id else Delivery(member_id, 1, now_ms)
+            self._held[offset] = AcquisitionLock(last, status.deliveries, locked_until_ms)
+            self._holds.append(HeldRange(offset, offset + 1, status.deliveries, hold))
+        self._held_until = max(self._held_until, max(late) + 1)
+        self._wake_at_ms = min(self._wake_at_ms, locked_until_ms)
+
+    def _lost_by(self, member_id: str, offset: int) -> RecordStatus | None:
+        """Returns the status of a record whose last delivery ended because this member lost the lock."""
+        status = self._delivered.get(offset)
+        if offset >= self.read_until and not self._is_batch_mode and offset not in self._held:
+            status = self._unread.at(offset)
+        is_lost = status is not None and status.hold is not None and status.hold.member_id == member_id
+        return status if is_lost and not self.queue.order.is_waiting(offset) else None
+
+    def _apply(
+        self,
+        member_id: str,
+        acknowledgements: Iterable[Acknowledgement],
+        retries: Mapping[int, RetryChoice],
+        now_ms: float,
+    ) -> StateWrite | None:
         """Applies acknowledgements that were checked."""
         held = self._held
-        settings = self._settings()
         write = StateWrite()
-        changed: dict[AcquisitionLock, AcquisitionLock] = {}
-        renewed: dict[AcquisitionLock, AcquisitionLock] = {}
         for first, end, kind in acknowledgements:
-            parts = self._runs_by_lock(range(first, end))
-            for begin, until, lock in parts:
-                if kind is AcknowledgeType.RENEW:
-                    after = renewed.get(lock)
-                    if after is None:
-                        after = renewed[lock] = AcquisitionLock(lock.last, lock.deliveries, now_ms + settings.lock_ms)
-                else:
-                    after = changed.get(lock)
-                    if after is None:
-                        after = changed[lock] = AcquisitionLock(lock.last, lock.deliveries, lock.locked_until_ms, write)
-                    end_delivery(write, begin, until, lock.deliveries, kind, settings)
-                for offset in range(begin, until):
-                    held[offset] = after
+            for retry, offsets in groupby(range(first, end), retries.get):
+                for begin, until, lock in self._runs_by_lock(offsets):
+                    if kind is AcknowledgeType.RENEW:
+                        hold = self._lock_hold(member_id, now_ms)
+                        self._holds.append(HeldRange(begin, until, lock.deliveries, hold))
+                        after = AcquisitionLock(lock.last, lock.deliveries, now_ms + hold.duration_ms)
+                        self._wake_at_ms = min(self._wake_at_ms, after.locked_until_ms)
+                    else:
+                        self._end_delivery(write, begin, until, lock.deliveries, kind, retry, now_ms)
+                        after = AcquisitionLock(lock.last, lock.deliveries, lock.locked_until_ms, write, retry)
+                    for offset in range(begin, until):
+                        held[offset] = after
         return write if write.batches else None
+
+    def _end_delivery(
+        self,
+        write: StateWrite,
+        first: int,
+        end: int,
+        deliveries: int,
+        kind: AcknowledgeType,
+        retry: RetryChoice | None,
+        now_ms: float,
+    ) -> None:
+        if retry is not None and not retry.counts:
+            deliveries -= 1
+            write.batches.append(RecordStateBatch(first, end, _AVAILABLE, deliveries))
+        elif end_delivery(write, first, end, deliveries, kind, self._settings()) is not _AVAILABLE:
+            return
+        self._holds.append(HeldRange(first, end, deliveries, _hold_after_release(retry, now_ms)))
 
     def _accept(self, acknowledgements: Iterable[Acknowledgement], offsets: Sequence[int]) -> StateWrite:
         """Accepts records with one lock, as most consumers do. Takes a third of the time of other acknowledgements."""
@@ -448,16 +566,18 @@ class QueuedSharePartition:
             for first, end in runs_of(list(group))
         ]
 
-    def _validated(
-        self, member_id: str, acknowledgements: Iterable[Acknowledgement], now_ms: float
-    ) -> list[Acknowledgement]:
+    def _validated(self, member_id: str, acknowledgements: Iterable[Acknowledgement]) -> list[Acknowledgement]:
         """Validates acknowledgements, omitting deleted records that the member no longer holds. Raises `ApiError`."""
         checked: list[Acknowledgement] = []
         for first, end, kind in acknowledgements:
             kept = [offset for offset in self._held if first <= offset < min(end, self._deleted_before)]
             for offset in chain(kept, range(max(first, self._deleted_before), end)):
                 lock = self._held.get(offset)
-                problem = "is not acquired by any member" if lock is None else lock_violation(lock, member_id, now_ms)
+                problem = (
+                    "is not acquired by any member"
+                    if lock is None
+                    else lock_violation(lock, member_id, _UNTIL_RELEASED)
+                )
                 if problem is not None:
                     raise invalid_state_error(offset, problem)
             kept += range(max(first, self._deleted_before), end)
@@ -470,10 +590,11 @@ class QueuedSharePartition:
         """Applies a write that has been stored. Returns the dead letters to send now."""
         held = self._held
         ended: list[int] = []
-        for first, end, state, deliveries in write.batches:
+        for first, end, state, deliveries, _ in write.batches:
             offsets = [offset for offset in range(first, end) if (lock := held.get(offset)) and lock.write is write]
             if state is _AVAILABLE:
-                self._requeue(offsets)
+                for offset in offsets:
+                    self._requeue(offset, deliveries, _hold_after_release(held[offset].retry, self._now_ms()))
                 continue
             ended += offsets
             for offset in offsets:
@@ -552,45 +673,46 @@ class QueuedSharePartition:
     def _release(self, offsets: Iterable[int], *, with_backoff: bool = True) -> StateWrite | None:
         write = StateWrite()
         settings = self._settings()
-        released: list[int] = []
+        now_ms = self._now_ms()
+        released: list[HeldRange] = []
         ordered = sorted(offsets)
         for first, end, lock in self._runs_by_lock(
             self._first_of_each_key(ordered) if self._is_batch_mode else ordered
         ):
             state = end_delivery(write, first, end, lock.deliveries, AcknowledgeType.RELEASE, settings)
             if state is RecordState.AVAILABLE:
-                released += range(first, end)
+                owner = "" if lock.last is None else lock.last.member_id
+                hold = Hold(HoldKind.BACKOFF, now_ms, 0, owner) if with_backoff else Hold(HoldKind.DELAY, now_ms)
+                released.append(HeldRange(first, end, lock.deliveries, hold))
             else:  # the next record of its key must wait until this is stored
                 ending = AcquisitionLock(lock.last, lock.deliveries, lock.locked_until_ms, write)
                 self._held.update(dict.fromkeys(range(first, end), ending))
-        self._requeue(released, with_backoff=with_backoff)
+        self._holds += released
+        for first, end, deliveries, hold in released:
+            for offset in range(first, end):
+                self._requeue(offset, deliveries, hold)
         self._advance_start_offset()
         return write if write.batches else None
 
-    def _requeue(self, offsets: Sequence[int], *, with_backoff: bool = True) -> None:
-        """Releases records. In batch mode, it also takes back the later records of their keys."""
-        for offset in offsets:
-            later = self._later_held(offset) if self._is_batch_mode else ()
-            self._end_lock(offset, RecordEvent.RELEASE, with_backoff=with_backoff)
-            self._take_back(later)
+    def _requeue(self, offset: int, deliveries: int, hold: Hold) -> None:
+        """Releases a record. In batch mode, it also takes back the later records of its key."""
+        later = self._later_held(offset) if self._is_batch_mode else ()
+        self._end_lock(offset, deliveries, hold)
+        self._take_back(later)
 
-    def _end_lock(self, offset: int, event: RecordEvent, *, with_backoff: bool) -> None:
+    def _end_lock(self, offset: int, deliveries: int, hold: Hold) -> None:
         """Ends the lock on a record that is released or taken back."""
         lock = self._held.pop(offset)
-        deliveries = lock.deliveries
-        if event is RecordEvent.TAKE_BACK:
-            deliveries -= 1
-            if lock.last is not None:
-                lock.last.taken_back.append(offset)
-        status = RecordStatus(state_after(RecordState.ACQUIRED, event), deliveries, lock.last) if deliveries else NEW
+        is_new = not deliveries and not hold.duration_ms
+        status = NEW if is_new else RecordStatus(_AVAILABLE, deliveries, lock.last, hold=hold)
         if offset < self._deleted_before:
             self.queue.ended([offset])
         elif offset >= self.read_until:
             self._unread.put(offset, offset + 1, status)
         else:
-            if deliveries:
+            if not is_new:
                 self._delivered[offset] = status
-            self.queue.released([offset], deliveries if with_backoff else 0, self._now_ms())
+            self.queue.released([offset], deliveries, hold, self._now_ms())
 
     # Several records of a key with one member
 
@@ -676,7 +798,15 @@ class QueuedSharePartition:
         """Revokes these records and the later ones with their keys, without counting the deliveries."""
         for first in offsets:
             for offset in (first, *self._later_held(first)) if self._is_held(first) else ():
-                self._end_lock(offset, RecordEvent.TAKE_BACK, with_backoff=False)
+                lock, hold = self._held[offset], Hold(HoldKind.DELAY, self._now_ms())
+                if lock.last is not None:
+                    lock.last.taken_back.append(offset)
+                self._holds.append(HeldRange(offset, offset + 1, lock.deliveries - 1, hold))
+                self._end_lock(offset, lock.deliveries - 1, hold)
+
+
+def _hold_after_release(retry: RetryChoice | None, now_ms: float) -> Hold:
+    return Hold(HoldKind.BACKOFF, now_ms) if retry is None else Hold(HoldKind.DELAY, now_ms, retry.delay_ms)
 
 
 def runs_of(offsets: Sequence[int]) -> list[tuple[int, int]]:

@@ -6,6 +6,7 @@ enough records, and the response contains only the batches with acquired records
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
@@ -47,6 +48,8 @@ class Delivered:
     records: int = 0
     decompressed: int = 0
     """Bytes of the records, if `DeliveryLimits.is_decompressed` is set."""
+    locks_stored: asyncio.Future[None] | None = None
+    """The write of a queue's locks, which must succeed before the member receives the records."""
 
     @property
     def counted(self) -> int:

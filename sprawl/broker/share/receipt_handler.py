@@ -7,7 +7,7 @@ not make a worker reprocess the others.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 
 from sprawl.base.contract.queues import ReceiptsQuery, ReceivedRecords, RecordRefusal
 from sprawl.base.runtime.cooperative import cooperatively
@@ -15,13 +15,17 @@ from sprawl.base.security.access import Authorizer, Operation, Requester, check_
 from sprawl.broker.share.led_share_partition import LedSharePartition
 from sprawl.broker.share.partition_state import SharePartitionKey
 from sprawl.broker.share.queued_share_partition import OutOfOrderError
-from sprawl.broker.share.record_states import Acknowledgement, AcknowledgeType
+from sprawl.broker.share.record_states import Acknowledgement, AcknowledgeType, RetryChoice
 from sprawl.broker.share.share_partitions import SharePartitions
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 
 class ReceiptHandler:
-    def __init__(self, shares: SharePartitions, authorizer: Authorizer) -> None:
+    def __init__(
+        self, shares: SharePartitions, authorizer: Authorizer, prepare: Callable[[LedSharePartition], Awaitable[None]]
+    ) -> None:
+        """`prepare` waits until a share partition can check acknowledgements."""
+        self._prepare = prepare
         self._shares = shares
         self._authorizer = authorizer
 
@@ -38,18 +42,19 @@ class ReceiptHandler:
             if name := self._shares.topic_name(part.topic_id):
                 check_access(self._authorizer, requester, Operation.READ, topic(name))
             share = self._shares.get(SharePartitionKey(group_id, part.topic_id, part.partition))
-            await share.loaded()
+            await self._prepare(share)
         except ApiError as error:
             return [RecordRefusal(offset, error.code, error.message) for offset, _ in part.types]
-        return await _acknowledge(share, part.member_id, part.types)
+        retries = {offset: RetryChoice(delay_ms, counts) for offset, delay_ms, counts in part.retries}
+        return await _acknowledge(share, part.member_id, part.types, retries)
 
 
 async def _acknowledge(
-    share: LedSharePartition, member_id: str, types: Sequence[tuple[int, int]]
+    share: LedSharePartition, member_id: str, types: Sequence[tuple[int, int]], retries: Mapping[int, RetryChoice]
 ) -> list[RecordRefusal]:
     """Acknowledges all records together. If the member lacks the lock on some, it tries each record alone."""
     try:
-        await share.acknowledge(member_id, _runs(types))
+        await share.acknowledge(member_id, _runs(types), retries)
     except OutOfOrderError as error:
         return [RecordRefusal(offset, error.code, error.message) for offset in error.offsets]
     except ApiError as error:
@@ -57,7 +62,8 @@ async def _acknowledge(
             return [RecordRefusal(offset, error.code, error.message) for offset, _ in types]
         async with asyncio.TaskGroup() as tasks:
             attempts = [
-                tasks.create_task(_acknowledge(share, member_id, [single])) async for single in cooperatively(types)
+                tasks.create_task(_acknowledge(share, member_id, [single], retries))
+                async for single in cooperatively(types)
             ]
         return [failure for attempt in attempts for failure in attempt.result()]
     return []

@@ -53,6 +53,8 @@ class RecordStateBatch(NamedTuple):
     """The offset after the last one."""
     state: RecordState
     deliveries: int
+    hold: bytes = b""
+    """The lock or backoff of a queue's records, as `stored_holds.py` encodes it."""
 
     # Aliases for the fields of messages and stored records, so that they can use these objects without copying.
     @property
@@ -149,6 +151,41 @@ class Delivery:
     """Records that were revoked from the member, because an earlier one of their key was released."""
 
 
+class HoldKind(IntEnum):
+    """The reason why a queue withholds a record. The values are stored."""
+
+    LOCK = 0
+    BACKOFF = 1
+    """The group's current backoff settings determine the duration."""
+    DELAY = 2
+    """A fixed duration, which is 0 for a record that is available immediately."""
+
+
+class Hold(NamedTuple):
+    """A lock or backoff, which a queue stores for its next leader."""
+
+    kind: HoldKind
+    since_ms: float
+    duration_ms: int = 0
+    member_id: str = ""
+    """The member that has the lock, or that lost it and may still acknowledge the record."""
+
+
+class HeldRange(NamedTuple):
+    first: int
+    end: int
+    deliveries: int
+    hold: Hold
+
+
+class RetryChoice(NamedTuple):
+    """A member's choices for a record that it releases."""
+
+    delay_ms: int
+    counts: bool
+    """False if the delivery does not count toward the delivery limit."""
+
+
 class RecordStatus(NamedTuple):
     state: RecordState
     deliveries: int = 0
@@ -157,6 +194,8 @@ class RecordStatus(NamedTuple):
     locked_until_ms: float = 0.0
     write: StateWrite | None = None
     """The pending write of the record's next state."""
+    hold: Hold | None = None
+    """The backoff of an available record in a queue."""
 
     @property
     def is_held(self) -> bool:

@@ -161,17 +161,20 @@ class SharePartitions:
         The stored states are reloaded for a group's first member, because an administrator may have set offsets or
         deleted the group while it had no members.
 
-        Also drops other groups without members, which may never have any again. Keeps the locks and backoffs of
-        HTTP workers, which have no sessions.
+        Also drops other groups without members, which may never have any again. Keeps the locks of HTTP workers,
+        which have no sessions, and queues with locks or backoffs, which may take long to load.
         """
         since = self._clock.monotonic() - SESSIONLESS_SECONDS
         served = self.sessions.groups() | {group for group, time in self._sessionless.items() if time > since}
         if group_id in served:
             return
         for key, share in tuple(self._led.items()):
-            is_in_use = key.group_id in served or (key.group_id in self._sessionless and share.has_locks_or_backoffs)
+            may_keep = share.has_queue or key.group_id in self._sessionless
+            is_in_use = key.group_id in served or (may_keep and share.has_locks_or_backoffs)
             if not is_in_use and share.is_stored:
                 self._drop(share)
+            elif key.group_id == group_id and share.has_queue:
+                share.verify()
         for group in self._sessionless.keys() - served - {key.group_id for key in self._led}:
             del self._sessionless[group]
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Mapping, Sequence
+from dataclasses import replace
 from typing import Any, Final, Protocol, TypeVar
 from uuid import UUID
 
@@ -91,10 +92,19 @@ class ShareStateClient:
 
     async def read(self, key: SharePartitionKey, leader_epoch: int) -> PartitionState:
         """Reads a share partition's state, which fences the partition's earlier leaders. Raises `ApiError`."""
-        requested = ReadStatePartition(partition=key.partition, leader_epoch=leader_epoch)
+        state, has_more = await self.read_page(key, leader_epoch, 0)
+        batches = list(state.batches)
+        while has_more:
+            page, has_more = await self.read_page(key, leader_epoch, batches[-1].end)
+            batches += page.batches
+        return replace(state, batches=tuple(batches))
+
+    async def read_page(self, key: SharePartitionKey, leader_epoch: int, offset: int) -> tuple[PartitionState, bool]:
+        """Reads a state with its first batches from `offset` on, and whether more may follow. Raises `ApiError`."""
+        requested = ReadStatePartition(partition=key.partition, leader_epoch=leader_epoch, page_start=offset)
         result = await self._request_one(ReadShareGroupStateRequest, key, requested)
         batches = batches_of(result.state_batches)
-        return PartitionState(result.state_epoch, result.start_offset, leader_epoch, batches=batches)
+        return PartitionState(result.state_epoch, result.start_offset, leader_epoch, batches=batches), result.has_more
 
     async def write(self, key: SharePartitionKey, state_epoch: int, update: StateUpdate) -> None:
         """Sends a state update to the share coordinator. Raises `ApiError`."""

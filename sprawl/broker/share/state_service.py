@@ -35,7 +35,20 @@ from sprawl.broker.share.settings import ShareStateSettings
 from sprawl.cluster.metadata.deleted_topics import is_live_or_kept
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
-from sprawl_protocol.message import StoredRecord, Struct, array, field, int8, int16, int32, int64, string, uuid
+from sprawl_protocol.message import (
+    StoredRecord,
+    Struct,
+    array,
+    binary,
+    boolean,
+    field,
+    int8,
+    int16,
+    int32,
+    int64,
+    string,
+    uuid,
+)
 from sprawl_protocol.primitives import NO_ID, Buffer
 from sprawl_protocol.unencodable import rejects_unencodable
 
@@ -59,8 +72,8 @@ class ShareStateCoordinator:
             raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"share partition {key}: the topic does not exist")
         await self._with_timeout(self._shard(key).initialize(key, state_epoch, start_offset))
 
-    async def read(self, key: SharePartitionKey, leader_epoch: int) -> PartitionState:
-        return await self._with_timeout(self._shard(key).read(key, leader_epoch))
+    async def read(self, key: SharePartitionKey, leader_epoch: int, page_start: int | None = None) -> PartitionState:
+        return await self._with_timeout(self._shard(key).read(key, leader_epoch, page_start))
 
     async def write(self, key: SharePartitionKey, state_epoch: int, update: StateUpdate) -> None:
         await self._with_timeout(self._shard(key).write(key, state_epoch, update))
@@ -147,13 +160,7 @@ class ShareStateShard:
         """Does nothing, because the shard has no timers to start."""
 
     def snapshot(self) -> Iterator[Sequence[KeyValue]]:
-        return ([record] for record in self._records())
-
-    def _records(self) -> Iterator[KeyValue]:
-        for key in self._states:
-            state = self._states.get(key)
-            if state is not None:  # it may be deleted since the snapshot began
-                yield encode(StateRecord(key, state))
+        return ([encode(record)] for key in self._states for record in self._states.snapshot(key))
 
     def end(self, error: ApiError) -> None:
         """Does nothing, because all pending requests wait for the writer, which fails them."""
@@ -161,19 +168,19 @@ class ShareStateShard:
     # Requests
 
     def summary(self, key: SharePartitionKey) -> PartitionState | None:
-        return self._states.get(key)
+        return self._states.summary(key)
 
     def start_offsets(self) -> dict[SharePartitionKey, int]:
-        return {key: state.start_offset for key in self._states if (state := self._states.get(key)) is not None}
+        return {key: state.start_offset for key in self._states if (state := self._states.summary(key)) is not None}
 
     async def initialize(self, key: SharePartitionKey, state_epoch: int, start_offset: int) -> None:
         """Stores the initial state of a share partition. Raises `ApiError`."""
         await self._write_in_order(key, lambda: self._states.initialize(key, state_epoch, start_offset, self._now_ms()))
 
-    async def read(self, key: SharePartitionKey, leader_epoch: int) -> PartitionState:
-        """Returns a share partition's state, and fences the partition's earlier leaders. Raises `ApiError`."""
+    async def read(self, key: SharePartitionKey, leader_epoch: int, page_start: int | None = None) -> PartitionState:
+        """Returns a state or a page of it, and fences the partition's earlier leaders. Raises `ApiError`."""
         await self._write_in_order(key, lambda: self._states.read(key, leader_epoch))
-        state = self._states.get(key)
+        state = self._states.get(key) if page_start is None else self._states.page(key, page_start)
         assert state is not None, "the state was read"
         return state
 
@@ -187,7 +194,7 @@ class ShareStateShard:
 
     async def delete(self, key: SharePartitionKey) -> None:
         """Deletes a share partition's state, if it has any. Raises `ApiError`."""
-        await self._write_in_order(key, lambda: None if self._states.get(key) is None else StateRecord(key, None))
+        await self._write_in_order(key, lambda: None if self._states.summary(key) is None else StateRecord(key, None))
 
     async def forget_topics(self, topic_ids: Set[UUID]) -> None:
         """Deletes the states of deleted topics. Raises `ApiError`."""
@@ -230,6 +237,7 @@ class StoredStateBatch(Struct):
     last_offset: int = field(int64, default=0)
     delivery_state: int = field(int8, default=0)
     delivery_count: int = field(int16, default=0)
+    hold: Buffer = field(binary, default=b"", tagged="0+", tag=100)
 
 
 class ShareSnapshotValue(StoredRecord, versions="0", flexible="0+"):
@@ -241,6 +249,7 @@ class ShareSnapshotValue(StoredRecord, versions="0", flexible="0+"):
     create_timestamp: int = field(int64, default=0)
     write_timestamp: int = field(int64, default=0)
     state_batches: list[StoredStateBatch] = field(array(StoredStateBatch), default_factory=list)
+    is_partial: bool = field(boolean, default=False, tagged="0+", tag=100)
 
 
 class ShareUpdateValue(StoredRecord, versions="0", flexible="0+"):
@@ -264,7 +273,7 @@ def encode(record: StateRecord) -> tuple[bytes, bytes | None]:
     group_id, topic_id, partition = record.key
     kind = _UPDATE if isinstance(record.value, StateUpdate) else _SNAPSHOT
     key = ShareStateKey(group_id=group_id, topic_id=topic_id, partition=partition).stored(kind=kind)
-    value = None if record.value is None else _value_of(record.value).stored()
+    value = None if record.value is None else _value_of(record.value, is_partial=record.is_partial).stored()
     return key, value
 
 
@@ -277,10 +286,12 @@ def decode(key: Buffer, value: Buffer | None) -> StateRecord | None:
     partition_key = SharePartitionKey(decoded.group_id, decoded.topic_id, decoded.partition)
     if value is None:
         return StateRecord(partition_key, None)
-    return StateRecord(partition_key, _read_snapshot(value) if kind == _SNAPSHOT else _read_update(value))
+    return (
+        _read_snapshot(partition_key, value) if kind == _SNAPSHOT else StateRecord(partition_key, _read_update(value))
+    )
 
 
-def _value_of(value: PartitionState | StateUpdate) -> StoredRecord:
+def _value_of(value: PartitionState | StateUpdate, *, is_partial: bool) -> StoredRecord:
     if isinstance(value, StateUpdate):
         return ShareUpdateValue(
             snapshot_epoch=value.snapshot_epoch,
@@ -297,23 +308,23 @@ def _value_of(value: PartitionState | StateUpdate) -> StoredRecord:
         delivery_complete_count=value.finished_records,
         create_timestamp=value.created_ms,
         write_timestamp=value.created_ms,
+        is_partial=is_partial,
         state_batches=structs_of(value.batches),
     )
 
 
-def _read_snapshot(value: Buffer) -> PartitionState:
+def _read_snapshot(key: SharePartitionKey, value: Buffer) -> StateRecord:
     decoded = ShareSnapshotValue.restore(value)
-    return counted(
-        PartitionState(
-            state_epoch=decoded.state_epoch,
-            start_offset=decoded.start_offset,
-            leader_epoch=decoded.leader_epoch,
-            finished_records=decoded.delivery_complete_count,
-            snapshot_epoch=decoded.snapshot_epoch,
-            created_ms=decoded.create_timestamp,
-            batches=_read_batches(decoded.state_batches),
-        )
+    state = PartitionState(
+        state_epoch=decoded.state_epoch,
+        start_offset=decoded.start_offset,
+        leader_epoch=decoded.leader_epoch,
+        finished_records=decoded.delivery_complete_count,
+        snapshot_epoch=decoded.snapshot_epoch,
+        created_ms=decoded.create_timestamp,
+        batches=_read_batches(decoded.state_batches),
     )
+    return StateRecord(key, counted(state, state.batches), decoded.is_partial)
 
 
 def _read_update(value: Buffer) -> StateUpdate:

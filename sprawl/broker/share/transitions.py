@@ -32,13 +32,12 @@ class RecordEvent(Enum):
     """The member releases the record, leaves, or lets the lock expire."""
     LAST_RELEASE = auto()
     """A release after `share.delivery.count.limit` deliveries."""
-    TAKE_BACK = auto()
-    """An earlier record of the same key was released. This delivery does not count."""
     GAP = auto()
     """The log has no record for members at this offset."""
     DEAD_LETTER_DONE = auto()
     """The dead-letter queue has the record or has permanently rejected it, or the group has no such queue."""
     NEW_LEADER = auto()
+    """Applies only to a group without a queue, because a queue stores its locks."""
 
 
 TRANSITIONS: Final[Mapping[tuple[RecordState, RecordEvent], RecordState]] = {
@@ -48,7 +47,6 @@ TRANSITIONS: Final[Mapping[tuple[RecordState, RecordEvent], RecordState]] = {
     (RecordState.ACQUIRED, RecordEvent.REJECT): RecordState.ARCHIVING,
     (RecordState.ACQUIRED, RecordEvent.RELEASE): RecordState.AVAILABLE,
     (RecordState.ACQUIRED, RecordEvent.LAST_RELEASE): RecordState.ARCHIVING,
-    (RecordState.ACQUIRED, RecordEvent.TAKE_BACK): RecordState.AVAILABLE,
     (RecordState.ACQUIRED, RecordEvent.GAP): RecordState.ARCHIVED,
     (RecordState.ACQUIRED, RecordEvent.NEW_LEADER): RecordState.AVAILABLE,
     (RecordState.ARCHIVING, RecordEvent.DEAD_LETTER_DONE): RecordState.ARCHIVED,

@@ -87,7 +87,8 @@ class SharesFeature(NodeFeature):
         )
         self._old_rights = metadata.old_rights
         self._memory = node.listeners.answers
-        metadata.calls.serve(ACKNOWLEDGE_RECEIPTS, ReceiptHandler(self.partitions, metadata.authorizer).acknowledge)
+        receipts = ReceiptHandler(self.partitions, metadata.authorizer, self.fetch.prepare_acknowledgements)
+        metadata.calls.serve(ACKNOWLEDGE_RECEIPTS, receipts.acknowledge)
         metadata.calls.serve(DELIVERIES, self._deliveries)
         metadata.calls.serve(WAITING, self._waiting)
         self._budget = node.long_requests

@@ -40,9 +40,11 @@ from sprawl.broker.quotas.request_throttle import MAX_REQUEST_TIME
 from sprawl.broker.reading.budget import LARGEST_RECORD, ReadBudget
 from sprawl.broker.reading.left_out import LeftOut
 from sprawl.broker.reading.quota import ReadQuota
+from sprawl.broker.share.led_share_partition import NOT_A_QUEUE
 from sprawl.broker.share.receipts import ReceiptSigner
-from sprawl.broker.share.record_states import AcknowledgeType
+from sprawl.broker.share.record_states import AcknowledgeType, RetryChoice
 from sprawl.cluster.controller.security_changes import QuotaKey
+from sprawl.cluster.metadata.capabilities import Capability, require
 from sprawl.cluster.metadata.image import TopicImage
 from sprawl.server.api.queue_leaders import LockedRecord, LockedRecords, QueueLeaders
 from sprawl.server.api.queue_members import QueueMember, QueueMembers
@@ -61,7 +63,8 @@ _MASKED_BYTES: Final = 2 * LARGEST_RECORD
 """Size limit for a response's records. A mask turns Avro and Protobuf into JSON, which may be much larger than what the
 leaders counted."""
 _LATE: Final = (
-    "A receipt becomes invalid when its lock expires, its record is acknowledged, or the partition's leader changes"
+    "A receipt becomes invalid when its record is acknowledged or delivered again. In a group without backoff or key "
+    "order, it also does when its lock expires or the partition's leader changes"
 )
 
 
@@ -186,7 +189,7 @@ class QueueRoutes(HttpRoutes):
 
     @route("POST", "/v1/groups/{group}/acknowledge", any_content_type=True, problems=(404, 409))
     async def acknowledge(self, call: ApiCall, group: str, body: ReceiptLists) -> AcknowledgedCount:
-        """Accept, release, reject or renew received records. An error lists invalid receipts; the rest apply."""
+        """Accept, release, reject, renew or retry records. An error lists invalid receipts; the rest apply."""
         quota = self._cluster.readers.quota(call.caller, 0)
         try:
             return await self._charged(quota, self._acknowledge(call, group, body))
@@ -197,10 +200,19 @@ class QueueRoutes(HttpRoutes):
     async def _acknowledge(self, call: ApiCall, group_id: str, lists: ReceiptLists) -> AcknowledgedCount:
         check_access(self._cluster.authorizer, call.caller, Operation.READ, group(group_id))
         types = _types_of(lists)
+        if lists.retry:
+            require(self._cluster.services.image(), Capability.CHOSEN_RETRIES)
+            if self._cluster.services.shares.partitions.settings(group_id).delivery.queue is None:
+                raise Problem(400, f"group {group_id} {NOT_A_QUEUE}", ErrorCode.INVALID_CONFIG.name)
         signer = ReceiptSigner(self._cluster.services.secrets, group_id)
         receipts = {signed: signer.read(signed) async for signed in cooperatively(types)}
         valid = {receipt: types[signed] for signed, receipt in receipts.items() if receipt is not None}
-        refusals = await self._leaders.acknowledge(call.caller, group_id, valid)
+        retries = {
+            receipt: RetryChoice(retry.delay_ms, retry.count_attempt)
+            for retry in lists.retry
+            if (receipt := receipts[retry.receipt]) is not None
+        }
+        refusals = await self._leaders.acknowledge(call.caller, group_id, valid, retries)
         problems = {
             signed: _problem_with(group_id, None if receipt is None else refusals[receipt])
             for signed, receipt in receipts.items()
@@ -242,6 +254,10 @@ def _types_of(lists: ReceiptLists) -> dict[str, AcknowledgeType]:
             if (other := types.setdefault(signed, kind)) is not kind:
                 both = f"in {other.name.lower()} and in {kind.name.lower()}"
                 raise Problem(400, f"a receipt is listed both {both}: {signed[:100]}")
+    for retry in lists.retry:
+        if retry.receipt in types:
+            raise Problem(400, f"a receipt is listed in retry and once more: {retry.receipt[:100]}")
+        types[retry.receipt] = AcknowledgeType.RELEASE
     if len(types) > MAX_RECORDS:
         raise Problem(400, f"the request has {len(types)} receipts, but at most {MAX_RECORDS} are allowed")
     return types

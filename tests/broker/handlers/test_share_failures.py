@@ -37,7 +37,9 @@ async def append_corrupt_batch(partition, content):
 
 async def accept_receipts(member, *accepted, authorizer=None):
     """Returns the error codes by offset."""
-    handler = ReceiptHandler(member.node.partitions, authorizer or AllowAll())
+    handler = ReceiptHandler(
+        member.node.partitions, authorizer or AllowAll(), member.node.handlers.prepare_acknowledgements
+    )
     records = ReceivedRecords(TOPIC, 0, member.member_id, [(offset, ACCEPT) for offset in accepted])
     (errors,) = await handler.acknowledge(member.context, ReceiptsQuery("g", [records]))
     return {error.offset: error.code for error in errors}

@@ -90,8 +90,8 @@ MISTAKES = (
     Mutant(
         "new-leader-forgets-finished-records",
         "sprawl.broker.share.led_share_partition:LedSharePartition._load",
-        "start, state.batches",
-        "start, ()",
+        "self._delivery_settings, start, state.batches",
+        "self._delivery_settings, start, ()",
     ),
     Mutant(
         "released-record-forgotten",

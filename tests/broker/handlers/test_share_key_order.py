@@ -107,7 +107,10 @@ async def test_a_new_leader_keeps_the_order(tmp_path: Path) -> None:
         assert offsets(await member.fetch()) == [0, 1, 4]
         assert await member.acknowledge((1, 1, ACCEPT), (4, 4, ACCEPT)) is ErrorCode.NONE
         node.partitions.stop()
-        assert offsets(await Member(node, "m2").fetch()) == [0, 3]
+        other = Member(node, "m2", 2)
+        assert offsets(await other.fetch()) == [3], "the first member still has its lock"
+        assert await member.acknowledge((0, 0, ACCEPT)) is ErrorCode.NONE
+        assert offsets(await other.fetch()) == [2]
 
 
 async def test_enabling_key_order_applies_to_already_acquired_records(tmp_path: Path) -> None:
@@ -180,11 +183,8 @@ async def test_release_backoff_blocks_only_the_records_key(tmp_path: Path) -> No
         await produce(node.led, *"aabcd")
         member = Member(node)
         assert await member.fetch() == [(0, 0, 1), (2, 2, 1)]
-        assert await member.fetch((0, 0, RELEASE), (2, 2, ACCEPT), max_wait_ms=LONG_MS) == [(3, 3, 1)], (
-            "the paused one counts"
-        )
-        assert await member.fetch((3, 3, ACCEPT), max_wait_ms=LONG_MS) == [(4, 4, 1)]
-        assert await member.fetch((4, 4, ACCEPT), max_wait_ms=LONG_MS) == [(0, 0, 2)]
+        assert await member.fetch((0, 0, RELEASE), (2, 2, ACCEPT), max_wait_ms=LONG_MS) == [(3, 4, 1)]
+        assert await member.fetch((3, 4, ACCEPT), max_wait_ms=LONG_MS) == [(0, 0, 2)]
 
 
 @on_virtual_time
@@ -433,9 +433,7 @@ async def test_hot_key_does_not_block_other_keys_even_after_a_leader_change(tmp_
         assert summary.waiting == 60_000
 
         node.partitions.stop()
-        slow, other = Member(node, "m3", 3), Member(node, "m4", 4)
-        assert offsets(await slow.fetch(max_records=1)) == [0]
-        assert await other.fetch(max_wait_ms=LONG_MS) == [(60_002, 60_002, 1)]
+        assert await Member(node, "m3", 3).fetch(max_wait_ms=LONG_MS) == [(60_002, 60_002, 1)]
 
 
 @pytest.mark.parametrize("codec", [Codec.NONE, Codec.ZSTD])
@@ -470,13 +468,13 @@ async def test_stored_state_is_bounded_and_the_oldest_records_are_still_delivere
                 finished += acquired
             return finished
 
-        assert await finish_all() == [1, 3, 5, 7, 9]
+        assert await finish_all() == [1, 3, 5, 7], "the lock on offset 0 is a range too"
         assert [key.offset for key in node.partitions.stuck().values()] == [0]
         node.partitions.stop()
         other = Member(node, "m3", 3)
-        assert offsets(await other.fetch()) == [0], "a new leader knows the size of the state"
-        assert await other.acknowledge((0, 0, ACCEPT)) is ErrorCode.NONE
-        assert sorted(await finish_all()) == [2, 4, 6, 8, *range(10, 40)]
+        assert await other.fetch() == [], "a new leader knows the size of the state"
+        assert await slow.acknowledge((0, 0, ACCEPT)) is ErrorCode.NONE
+        assert sorted(await finish_all()) == [2, 4, 6, *range(8, 40)]
         assert node.partitions.stuck() == {}
 
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from itertools import dropwhile
 from typing import Any
 
-from sprawl.broker.share.partition_state import change_batches
+from sprawl.broker.share.partition_state import apply_changes
 from sprawl.broker.share.queued_share_partition import KeyedRun, OutOfOrderError, QueuedSharePartition
 from sprawl.broker.share.record_states import (
     Acknowledgement,
@@ -47,6 +47,8 @@ class Item:
     deliveries: int = 0
     member: str = ""
     """Empty if no member has the record."""
+    lost_by: str = ""
+    """The member that lost the lock, until the next delivery."""
     taken_back: list[Item] = field(default_factory=list)
     """Records that were taken back from its last delivery, whose records share this list."""
     locked_until: float = 0
@@ -63,7 +65,7 @@ class KeyedWorld:
         self.keys = keys
         self.items = [Item(key) for key in keys]
         self.deleted_before = 0
-        self.stored: tuple[RecordStateBatch, ...] = ()
+        self.stored: list[RecordStateBatch] = []
         self.writes: list[StateWrite] = []
         self.queue = QueueSettings(order, read_committed=False, backoff=PAUSE if pauses else None)
         self.partition = self.queued(SharePartition(lambda: LIMITS, 0))
@@ -149,7 +151,7 @@ class KeyedWorld:
             item.taken_back = taken_back
             assert count == item.deliveries + 1
             item.deliveries, item.member, item.locked_until = count, member, self.now + LIMITS.lock_ms
-            item.not_before = item.free_at = 0
+            item.not_before, item.free_at, item.lost_by = 0, 0, ""
 
     def learn(self, count: int) -> None:
         partition = self.partition
@@ -167,7 +169,7 @@ class KeyedWorld:
                 self.items[each].ended = True
 
     def busy(self) -> int:
-        return sum(not item.ended and (bool(item.member) or item.free_at > self.now) for item in self.items)
+        return sum(not item.ended and bool(item.member) for item in self.items)
 
     def earlier(self, offset: int) -> list[int]:
         """Returns the unfinished records of the same key before this one."""
@@ -195,7 +197,19 @@ class KeyedWorld:
             others = [at for at, other in enumerate(self.items) if other.member and other.key == item.key is not None]
             assert not others, f"{each} came while members had {others}"
 
+    def reclaim(self, member: str, asked: list[Acknowledgement]) -> None:
+        """Lets the member take back lost locks, and checks that nobody else has had their records."""
+        if all(end <= self.partition.end_offset for _, end, _ in asked):
+            self.partition._reclaim(member, asked, self.now)
+        for offset, _, _ in asked:
+            item = self.items[offset]
+            if not item.member and self.partition.status_of(offset).state is RecordState.ACQUIRED:
+                assert (item.lost_by, item.ended) == (member, False)
+                item.member, item.lost_by, item.locked_until = member, "", self.now + LIMITS.lock_ms
+                item.not_before = item.free_at = 0
+
     def acknowledge(self, member: str, asked: list[Acknowledgement]) -> None:
+        self.reclaim(member, asked)
         items = {first: self.items[first] for first, _, _ in asked}
         for first in [each for each in items if each < self.deleted_before and not items[each].member]:
             del items[first]  # acknowledgements of deleted records have no effect
@@ -252,7 +266,7 @@ class KeyedWorld:
                         item.write = None
             self.writes.clear()
             return
-        self.stored = change_batches(self.stored, write.batches, 0)
+        apply_changes(self.stored, write.batches, 0)
         self.partition.written(write)
         for each, item in enumerate(self.items):
             if item.write is write:
@@ -273,6 +287,7 @@ class KeyedWorld:
             self.writes.append(write)
 
     def new_leader(self) -> None:
+        """Takes over from a leader that has stored no locks and backoffs."""
         self.writes.clear()
         fresh = SharePartition(lambda: LIMITS, 0, self.stored)
         self.partition = self.queued(fresh)
@@ -294,11 +309,12 @@ class KeyedWorld:
     # Locks
 
     def is_held(self, item: Item) -> bool:
-        return bool(item.member) and item.write is None and item.locked_until > self.now
+        return bool(item.member) and item.write is None
 
     def lose_locks(self, loses: Any, *, pauses: bool = True) -> None:
         for each, item in enumerate(self.items):
             if item.member and item.write is None and loses(item):
+                item.lost_by = item.member if pauses else ""
                 self.lose_lock(each, pauses=pauses)
 
     def lose_lock(self, offset: int, *, pauses: bool = True) -> None:

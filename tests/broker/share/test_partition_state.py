@@ -13,7 +13,7 @@ from sprawl.broker.share.partition_state import (
     ShareStates,
     StateRecord,
     StateUpdate,
-    change_batches,
+    apply_changes,
     merge_batches,
 )
 from sprawl.broker.share.record_states import RecordState, RecordStateBatch
@@ -102,16 +102,18 @@ batches = st.lists(
 @given(batches, st.integers(0, 15), st.randoms(use_true_random=False))
 def test_batches_merge_the_same_in_any_order(found: list[RecordStateBatch], start: int, random: object) -> None:
     model: dict[int, tuple[int, int]] = {}
-    for first, end, state, deliveries in found:
+    for first, end, state, deliveries, _ in found:
         for offset in range(max(first, start), end):
             model[offset] = max(model.get(offset, (0, 0)), (deliveries, int(state)))
 
     merged = merge_batches(found, start)
 
-    assert {each: (count, int(state)) for first, end, state, count in merged for each in range(first, end)} == model
+    assert {each: (count, int(state)) for first, end, state, count, _ in merged for each in range(first, end)} == model
     assert merged == merge_batches(reversed(found), start) == merge_batches(merged, start)
     earlier = merge_batches(found[:4], min(start, 5))
-    assert merged == change_batches(earlier, found[4:], start), "a change looks only at the batches that it touches"
+    changed = list(earlier)
+    apply_changes(changed, found[4:], start)
+    assert merged == tuple(changed), "a change looks only at the batches that it touches"
 
 
 def test_a_state_of_an_earlier_version_gets_the_number_of_its_finished_records() -> None:
@@ -176,3 +178,21 @@ def test_unknown_and_damaged_records_are_told_apart() -> None:
 
 def test_the_key_is_found_by_its_text() -> None:
     assert str(KEY) == "g:AAAAAAAAAAAAAAAAAAAD6A:3"
+
+
+def test_the_hold_that_was_written_later_wins_even_with_fewer_deliveries() -> None:
+    expired = RecordStateBatch(0, 1, RecordState.AVAILABLE, 2, bytes(7) + b"\x01z")
+    renewed = RecordStateBatch(0, 1, RecordState.AVAILABLE, 1, bytes(7) + b"\x02a")
+    assert merge_batches([expired, renewed], 0) == merge_batches([renewed, expired], 0) == (renewed,)
+
+
+def test_a_large_state_is_divided_and_an_interrupted_snapshot_loses_nothing() -> None:
+    key = KEY
+    many = tuple(RecordStateBatch(2 * at, 2 * at + 1, RecordState.AVAILABLE, 1, b"hold") for at in range(5_000))
+    live, replayed = ShareStates(), ShareStates()
+    live.apply(StateRecord(key, PartitionState(1, 0, finished_records=0, batches=many)))
+    records = [decode(*encode(record)) for record in live.snapshot(key)]
+    assert len(records) == 3
+    for record in (*records, records[0]):
+        replayed.apply(record)
+    assert replayed.get(key) == live.get(key)

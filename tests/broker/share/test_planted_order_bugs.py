@@ -68,9 +68,9 @@ BUGS = [
         STRICT,
         Mutant(
             "pause ignored after a timeout",
-            f"{PARTITION}._end_lock",
-            "deliveries if with_backoff else 0",
-            "0",
+            f"{PARTITION}._release",
+            "if with_backoff else",
+            "if False else",
         ),
     ),
     (
@@ -78,7 +78,7 @@ BUGS = [
         Mutant(
             "window counted as a span",
             f"{PARTITION}.next_records",
-            "settings.max_locks - len(self._held) - len(self.queue.backoffs)",
+            "settings.max_locks - len(self._held)",
             "settings.max_locks - (self.read_until - self.start_offset)",
         ),
     ),

@@ -220,3 +220,27 @@ async def test_a_rejected_record_goes_back_with_its_headers(tmp_path: Path, copi
         assert await api.ask(*redrive) == (200, [row])
         records = (await api.get("/v1/topics/orders/partitions/0/records"))["records"]
         assert [(record["value"], record["headers"]) for record in records] == [("z0", []), ("a0", headers)]
+
+
+async def test_a_worker_chooses_the_retry_time_and_returns_a_record_without_an_attempt(tmp_path: Path) -> None:
+    async with queue(tmp_path) as api:
+        await produce(api, "abc")
+        records = await receive(api)
+        retries = [
+            {"receipt": records["a0"]["receipt"], "delay_ms": 43_200_000},
+            {"receipt": records["b1"]["receipt"], "count_attempt": False},
+            {"receipt": records["c2"]["receipt"]},
+        ]
+        for wrong in ({"retry": retries * 2}, {"retry": [{**retries[0], "delay_ms": 43_200_001}]}):
+            assert (await api.ask("POST", ACKNOWLEDGE, wrong))[0] == 400
+        assert await api.ask("POST", ACKNOWLEDGE, {"retry": retries}) == (200, {"acknowledged": 3})
+        assert {value: record["delivery_count"] for value, record in (await receive(api)).items()} == {"b1": 1, "c2": 2}
+
+
+async def test_a_group_without_backoff_or_key_order_rejects_retries(tmp_path: Path) -> None:
+    async with queue(tmp_path, {"share.key.order.mode": "off"}) as api:
+        await produce(api, "a")
+        (record,) = (await receive(api)).values()
+        status, problem = await api.ask("POST", ACKNOWLEDGE, {"retry": [{"receipt": record["receipt"]}]})
+        assert (status, problem["error"]) == (400, "INVALID_CONFIG")
+        assert (await acknowledge(api, accept=[record]))[0] == 200

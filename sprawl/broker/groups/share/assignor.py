@@ -2,6 +2,8 @@
 
 Every partition gets a member, and every member a partition. Partitions are shared evenly, and members keep theirs where
 possible. A member that represents HTTP workers reads all partitions, so it does not take any from others.
+
+In a group with key order or backoff, every member gets all partitions, so that no record waits while a member is idle.
 """
 
 from __future__ import annotations
@@ -17,19 +19,22 @@ from sprawl.cluster.metadata.image import TopicIdPartition
 
 NAME: Final = "simple"
 HTTP_MEMBER_PREFIX: Final = "http-"
+_MAX_QUEUE_PAIRS: Final = 20_000
+"""Members times partitions, beyond which a queue's assignment would take too long to compute and store."""
 
 
 def assign_shared(
-    members: Mapping[str, AssignorMember], partitions: Partitions
+    members: Mapping[str, AssignorMember], partitions: Partitions, *, is_queue: bool = False
 ) -> dict[str, frozenset[TopicIdPartition]]:
     """Assigns the readable `partitions` to the members. An HTTP member gets all partitions of its topics."""
-    http_assignments = {
+    shares_all = is_queue and len(members) * len(partitions) <= _MAX_QUEUE_PAIRS
+    complete = {
         member_id: frozenset(partition for partition in partitions if partition[0] in member.topics)
         for member_id, member in members.items()
-        if member_id.startswith(HTTP_MEMBER_PREFIX)
+        if shares_all or member_id.startswith(HTTP_MEMBER_PREFIX)
     }
-    consumers = {member_id: member for member_id, member in members.items() if member_id not in http_assignments}
-    return _assign_consumers(consumers, partitions) | http_assignments
+    consumers = {member_id: member for member_id, member in members.items() if member_id not in complete}
+    return _assign_consumers(consumers, partitions) | complete
 
 
 def _assign_consumers(

@@ -6,7 +6,13 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from uuid import UUID
 
-from sprawl.base.config.share_groups import ASSIGNMENT_INTERVAL, HEARTBEAT_INTERVAL, SESSION_TIMEOUT
+from sprawl.base.config.share_groups import (
+    ASSIGNMENT_INTERVAL,
+    HEARTBEAT_INTERVAL,
+    KEY_ORDER,
+    RELEASE_BACKOFF_MODE,
+    SESSION_TIMEOUT,
+)
 from sprawl.broker.groups.consumer.members import JOIN_EPOCH, Partitions
 from sprawl.cluster.metadata.own_settings import OwnGroupSettings
 
@@ -49,6 +55,8 @@ class ShareGroupSettings:
     assignment_interval_ms: int
     """Minimum interval between assignments, so that members that start together cause only a few."""
     initialize_retry_ms: int
+    is_queue: bool = False
+    """True for a group with key order or backoff."""
 
     def of_group(self, overrides: OwnGroupSettings) -> ShareGroupSettings:
         """Returns the settings with a group's overrides applied."""
@@ -57,6 +65,7 @@ class ShareGroupSettings:
             session_timeout_ms=overrides.get(SESSION_TIMEOUT, self.session_timeout_ms),
             heartbeat_interval_ms=overrides.get(HEARTBEAT_INTERVAL, self.heartbeat_interval_ms),
             assignment_interval_ms=overrides.get(ASSIGNMENT_INTERVAL, self.assignment_interval_ms),
+            is_queue=any(overrides.get(name, "off") != "off" for name in (KEY_ORDER, RELEASE_BACKOFF_MODE)),
         )
 
 

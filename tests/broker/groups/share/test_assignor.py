@@ -57,3 +57,9 @@ def test_workers_over_http_take_no_partition_from_consumers() -> None:
     partitions = of_orders | {(other, 0)}
     assert assign_shared({"http-1": member}, partitions) == {"http-1": of_orders}
     assert assign_shared({"http-1": member, "java": member}, partitions) == {"http-1": of_orders, "java": of_orders}
+
+
+def test_every_member_of_a_queue_gets_all_partitions() -> None:
+    readable = partitions(3)
+    member = AssignorMember(None, frozenset(topic for topic, _ in readable), frozenset())
+    assert assign_shared(dict.fromkeys("abc", member), readable, is_queue=True) == dict.fromkeys("abc", readable)
