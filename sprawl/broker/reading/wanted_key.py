@@ -14,6 +14,7 @@ from base64 import b64encode
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
+from itertools import islice
 from typing import Any, Final, NamedTuple
 
 from sprawl.base.config.formats import DEFAULT_KEY_SETTINGS, KEY_FORMAT, KeyFormat, KeySettings
@@ -41,6 +42,7 @@ from sprawl_protocol.keyed_records import keyed_records
 from sprawl_protocol.records import Record
 
 _ID_BYTES: Final = PREFIX_BYTES[b"\0"]
+_MAX_EXAMPLES: Final = 10
 _MAX_SCANNED_FORMS: Final = 16
 """Each form costs a scan of the piece. With more forms, it is cheaper to look up the key of every record."""
 _MAX_SIMILAR_KEYS: Final = 10_000
@@ -200,13 +202,15 @@ class WantedKey:
             content = self._certain.identities.content_of(*stored)
             if content is not None and self._certain.may_be_changed_to(content.shape):
                 examples[content.shape.encoding, content.shape.name, content.shape.label] = stored, content
-        for stored, content in examples.values():
+        for stored, content in islice(examples.values(), _MAX_EXAMPLES):
             readable = write_json(content.displayed, COMPACT, default=str)
             silencer = f", or else set {KEY_FORMAT}=json" if read_json_key(stored.key) else ""
             yield (
                 f"the key {readable} has the same values in the fields ({content.shape.label}), and may be this key: "
                 f"if so, erase it with --base64 --key {stored.exact_spelling}{silencer}"
             )
+        if len(examples) > _MAX_EXAMPLES:
+            yield f"keys with {len(examples) - _MAX_EXAMPLES:,} other sets of fields have the same values too"
 
     def doubts(self) -> Iterator[str]:
         """Yields the reasons why keys may be this one, although they did not match."""

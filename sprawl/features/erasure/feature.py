@@ -39,6 +39,8 @@ if TYPE_CHECKING:
 _TIMED_OUT: Final = "the search timed out"
 _WAIT_SECONDS: Final = 30.0
 """Longest wait for the write-ahead log."""
+_CATCH_UP_SECONDS: Final = 300.0
+"""Longest wait for the tombstone to reach an upsert table, which may have a backlog."""
 _ERASING_STEPS: Final = (
     KeySearchStep.ERASE_DISK,
     KeySearchStep.ERASE_BUCKETS,
@@ -226,7 +228,7 @@ class ErasureFeature(OptionalFeature):
             from sprawl.features.erasure.table_search import erase_from_table
 
             if writers is not None:
-                await writers.catch_up_here(topic.name)  # an upsert table needs the tombstone
+                await writers.catch_up_here(topic.name, _CATCH_UP_SECONDS)
             async with nullcontext() if writers is None else writers.suspended(topic.id):
                 await erase_from_table(removal, self.services.runtime, lake, topic)
 

@@ -229,10 +229,10 @@ class NodeTables:
         else:
             await self._ask_node(leader, topic)
 
-    async def catch_up_here(self, topic: str) -> None:
+    async def catch_up_here(self, topic: str, seconds: float = _CATCH_UP_SECONDS) -> None:
         """Waits until a table that this broker writes has the current records. Raises `ApiError`, `ClientError`."""
         try:
-            async with asyncio.timeout(_CATCH_UP_SECONDS):
+            async with asyncio.timeout(seconds):
                 while topic not in self.writers and topic not in self._paused:
                     begun = self._begun
                     self._wanted.set()
@@ -242,7 +242,7 @@ class NodeTables:
                     raise ApiError(ErrorCode.BROKER_NOT_AVAILABLE, reason)
                 await self.writers[topic].catch_up()
         except TimeoutError:
-            reason = f"broker {self._cluster.node_id} has not written them within {_CATCH_UP_SECONDS:g} s"
+            reason = f"broker {self._cluster.node_id} has not written them within {seconds:g} s"
             raise ApiError(ErrorCode.REQUEST_TIMED_OUT, reason) from None
 
     async def _write(self, wanted: _WantedTable) -> None:
