@@ -131,6 +131,13 @@ def test_no_host_is_demoted_if_all_links_are_unstable(count):
     assert not any(observed.history)
 
 
+def test_stalls_of_an_earlier_incident_do_not_count_against_a_broker():
+    table = LinkTable()
+    earlier, current = (LinkReport(peer, UNSTABLE, 9.0, 50.0, calm) for peer, calm in ((2, 30.0), (3, 0.0)))
+    table.update({1: Digest(wall_ms=1, links=(earlier, current))}, 100.0)
+    assert table.stalled_seconds() == {1: 9, 3: 9}
+
+
 def test_links_within_one_host_demote_nobody():
     observed = Observed(dict.fromkeys((1, 2, 3), "a"))
     assert observed.run(60, pairs=[(1, 2), (1, 3)]) == set()

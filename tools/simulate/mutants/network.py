@@ -137,14 +137,6 @@ MUTANTS: Final = (
         "outages",
     ),
     _bug(
-        "earlier-outage-takes-the-blame",
-        f"{_TABLE}:LinkTable.stalled_seconds",
-        "latest - link.until < _INCIDENT_SECONDS",
-        "True",
-        "outages",
-        earlier_outage=True,
-    ),
-    _bug(
         "demotion-ignores-its-switch",
         f"{_FEATURE}._record_demotions",
         "node.present().sprawl_network_demotion_enable and ",
