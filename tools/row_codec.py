@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any, Final
 from uuid import UUID
 
-from sprawl_protocol.compiler import free_allocation, object_cost
+from sprawl_protocol.compiler import free_allocation, max_elements, object_cost
 from sprawl_protocol.layout import Layout, construct_of
 from sprawl_protocol.message import Field, FieldType, Response, Struct
 from sprawl_protocol.messages import FetchRequest, FetchResponse, ProduceRequest, ProduceResponse
@@ -171,7 +171,8 @@ class _CodecSource:
         flexible = f"flexible=version >= {cls.FLEXIBLE_FROM}"
         self._add(
             f"parse_{name}(version: int, buffer: Buffer, offset: int, tail: int) -> {cls.__name__}",
-            f"reader = FieldReader(buffer, offset, {flexible}, free_allocation={free_allocation(cls):_})",
+            f"reader = FieldReader(buffer, offset, {flexible}, free_allocation={free_allocation(cls):_}, "
+            f"max_elements={max_elements(cls):_})",
             f"message = _read_{name}(reader, version)",
             "reader.end_message(tail)",
             "return message",

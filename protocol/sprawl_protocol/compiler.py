@@ -24,10 +24,12 @@ from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.field_io import (
     ALLOCATION_FACTOR,
     FREE_ALLOCATION,
+    MAX_ELEMENTS,
     PASS_THROUGH_BYTES,
     bad_length,
     bad_tag,
     tag_size,
+    too_many_elements,
     too_many_objects,
     trailing,
     unsupported,
@@ -49,8 +51,12 @@ def free_allocation(cls: type[Struct]) -> int:
     return FREE_ALLOCATION * (BROKERS_MORE if cls.IS_FROM_BROKER else 1)
 
 
+def max_elements(cls: type[Struct]) -> int:
+    return 2**31 - 1 if cls.IS_FROM_BROKER else MAX_ELEMENTS
+
+
 def compile_parser(cls: type[Struct], version: int) -> Callable[[Buffer, int, int], Any]:
-    compiled: Callable[[Buffer, int, int], Any] = _ParserEmitter(free_allocation(cls)).function(
+    compiled: Callable[[Buffer, int, int], Any] = _ParserEmitter(free_allocation(cls), max_elements(cls)).function(
         construct_of(cls, version), f"{cls.__name__} v{version}"
     )
     return compiled
@@ -108,6 +114,7 @@ _RUNTIME: Final = {
     "bad_length": bad_length,
     "bad_tag": bad_tag,
     "tag_size": tag_size,
+    "too_many_elements": too_many_elements,
     "too_many_objects": too_many_objects,
     "trailing": trailing,
     "unsupported": unsupported,
@@ -161,14 +168,16 @@ class _Emitter:
 
 
 class _ParserEmitter(_Emitter):
-    def __init__(self, free: int) -> None:
+    def __init__(self, free: int, elements: int) -> None:
         super().__init__()
         self.free = free
+        self.max_elements = elements
 
     def function(self, layout: Layout, title: str) -> Any:
         self.line("buf = buffer if type(buffer) is memoryview else memoryview(buffer)")
         self.line("size = len(buf)")
         self.line(f"budget = {self.free} if size < {self.free // ALLOCATION_FACTOR} else {ALLOCATION_FACTOR} * size")
+        self.line(f"elements_left = {self.max_elements}")
         self.line("try:")
         self.depth += 1
         self.layout(layout, "made")
@@ -301,6 +310,8 @@ class _ParserEmitter(_Emitter):
         self.line(f"elif {n} > 0:")
         self.depth += 1
         self.line(f"if {n} * {content.minimum} > size - pos: bad_length({n}, size - pos)")
+        self.line(f"elements_left -= {n}")
+        self.line("if elements_left < 0: too_many_elements()")
         if cost > ALLOCATION_FACTOR * content.minimum:
             self.line(f"budget -= {n} * {cost}")
             self.line("if budget < 0: too_many_objects()")

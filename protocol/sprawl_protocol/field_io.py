@@ -37,6 +37,8 @@ FREE_ALLOCATION: Final = 1 << 22
 ALLOCATION_FACTOR: Final = 10
 """A parsed message may allocate this multiple of its wire size, or `FREE_ALLOCATION` if that is more. This is enough to
 ask a broker for the log ends of 20,000 partitions, as dashboards do."""
+MAX_ELEMENTS: Final = 100_000
+"""Limit on the elements of all lists in a client's message, which is parsed, and answered, in one step each."""
 
 _SHORT_WINDOW: Final = 256
 """Bytes that are copied where large records are likely to follow."""
@@ -80,6 +82,10 @@ def tag_size(tag: int, over: int) -> NoReturn:
     raise ProtocolError(f"tagged field {tag} exceeds its declared size by {over} bytes")
 
 
+def too_many_elements() -> NoReturn:
+    raise ProtocolError(f"the message lists more than {MAX_ELEMENTS:,} items: split it into several requests")
+
+
 def too_many_objects() -> NoReturn:
     raise ProtocolError(f"the message would take more than {ALLOCATION_FACTOR} times its size in memory")
 
@@ -104,12 +110,13 @@ class FieldReader:
     librt reads only from `bytes`, so the reader copies a window of the message. The window skips large records.
     """
 
-    def __init__(self, buffer: Buffer, offset: int, flexible: bool, free_allocation: int) -> None:
+    def __init__(self, buffer: Buffer, offset: int, flexible: bool, free_allocation: int, max_elements: int) -> None:
         self._buffer = buffer
         self._size: i64 = len(buffer)
         self._flexible = flexible
         self._budget: i64 = max(free_allocation, ALLOCATION_FACTOR * len(buffer))
         """Bytes of memory that further objects may take."""
+        self._elements_left: i64 = max_elements
         self._position: i64 = offset
         self._window = window(buffer, 0, _SHORT_WINDOW)
         self._window_start: i64 = 0
@@ -206,6 +213,9 @@ class FieldReader:
     def admit_elements(self, count: i64, minimum: i64, cost: i64) -> None:
         """Checks an array before it is made. An element takes `minimum` bytes of the message, and `cost` of memory."""
         self._check_length(count, minimum)
+        self._elements_left -= count
+        if self._elements_left < 0:
+            too_many_elements()
         if cost > ALLOCATION_FACTOR * minimum:
             self._budget -= count * cost
             if self._budget < 0:

@@ -124,7 +124,7 @@ def _write_produce_request(writer: FieldWriter, version: int, part: ProduceReque
 
 
 def parse_produce_request(version: int, buffer: Buffer, offset: int, tail: int) -> ProduceRequest:
-    reader = FieldReader(buffer, offset, flexible=version >= 9, free_allocation=4_194_304)
+    reader = FieldReader(buffer, offset, flexible=version >= 9, free_allocation=4_194_304, max_elements=100_000)
     message = _read_produce_request(reader, version)
     reader.end_message(tail)
     return message
@@ -339,7 +339,7 @@ def _write_produce_response(writer: FieldWriter, version: int, part: ProduceResp
 
 
 def parse_produce_response(version: int, buffer: Buffer, offset: int, tail: int) -> ProduceResponse:
-    reader = FieldReader(buffer, offset, flexible=version >= 9, free_allocation=134_217_728)
+    reader = FieldReader(buffer, offset, flexible=version >= 9, free_allocation=134_217_728, max_elements=2_147_483_647)
     message = _read_produce_response(reader, version)
     reader.end_message(tail)
     return message
@@ -598,7 +598,7 @@ def _write_fetch_request(writer: FieldWriter, version: int, part: FetchRequest) 
 
 
 def parse_fetch_request(version: int, buffer: Buffer, offset: int, tail: int) -> FetchRequest:
-    reader = FieldReader(buffer, offset, flexible=version >= 12, free_allocation=4_194_304)
+    reader = FieldReader(buffer, offset, flexible=version >= 12, free_allocation=4_194_304, max_elements=100_000)
     message = _read_fetch_request(reader, version)
     reader.end_message(tail)
     return message
@@ -846,7 +846,9 @@ def _write_fetch_response(writer: FieldWriter, version: int, part: FetchResponse
 
 
 def parse_fetch_response(version: int, buffer: Buffer, offset: int, tail: int) -> FetchResponse:
-    reader = FieldReader(buffer, offset, flexible=version >= 12, free_allocation=134_217_728)
+    reader = FieldReader(
+        buffer, offset, flexible=version >= 12, free_allocation=134_217_728, max_elements=2_147_483_647
+    )
     message = _read_fetch_response(reader, version)
     reader.end_message(tail)
     return message

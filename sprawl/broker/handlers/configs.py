@@ -189,7 +189,7 @@ class ConfigHandlers(ApiHandlers):
             wanted = {config.name: config.value for config in asked.configs if config.value is not None}
             return ConfigTarget(kind, asked.resource_name), wanted
 
-        refusals, alterations = self._judge(context, request, alteration_of)
+        refusals, alterations = await self._judge(context, request, alteration_of)
         results = await self._controller.alter_configs(list(alterations.values()), validate_only=request.validate_only)
         refusals.update(_refused(alterations, results))
         if not request.validate_only:
@@ -209,7 +209,7 @@ class ConfigHandlers(ApiHandlers):
             changes = [_change_of(config.name, config.config_operation, config.value) for config in asked.configs]
             return ConfigTarget(_kind_of(asked.resource_type), asked.resource_name), changes
 
-        refusals, alterations = self._judge(context, request, alteration_of)
+        refusals, alterations = await self._judge(context, request, alteration_of)
         for place in [place for place, (target, _) in alterations.items() if target.kind is ConfigKind.BROKER_LOGGER]:
             target, changes = alterations.pop(place)
             try:
@@ -228,7 +228,7 @@ class ConfigHandlers(ApiHandlers):
             )
         return IncrementalAlterConfigsResponse(responses=_outcomes(request.resources, refusals))
 
-    def _judge(
+    async def _judge(
         self,
         context: RequestContext,
         request: AlterConfigsRequest | IncrementalAlterConfigsRequest,
@@ -239,7 +239,7 @@ class ConfigHandlers(ApiHandlers):
         times = Counter((resource.resource_type, resource.resource_name) for resource in resources)
         refusals: dict[int, ApiError] = {}
         alterations: dict[int, W] = {}
-        for place, resource in enumerate(resources):
+        async for place, resource in cooperatively(enumerate(resources)):
             try:
                 if times[resource.resource_type, resource.resource_name] > 1:
                     raise ApiError(ErrorCode.INVALID_REQUEST, "Each resource must appear at most once.")

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final
 
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.access import CLUSTER, Authorizer, Operation, check_access, group, transaction
 from sprawl.base.wire.dispatch import RequestContext
 from sprawl.broker.coordinators.topic import CoordinatorKind, CoordinatorTopic
@@ -35,7 +36,8 @@ class CoordinatorHandlers(ApiHandlers):
 
     async def _answer(self, context: RequestContext, request: FindCoordinatorRequest) -> FindCoordinatorResponse:
         if context.api_version >= _BATCHES_SINCE:
-            coordinators = [await self._find(context, request.key_type, key) for key in request.coordinator_keys]
+            keys = cooperatively(request.coordinator_keys)
+            coordinators = [await self._find(context, request.key_type, key) async for key in keys]
             return FindCoordinatorResponse(coordinators=coordinators)
         coordinator = await self._find(context, request.key_type, request.key)
         return FindCoordinatorResponse(

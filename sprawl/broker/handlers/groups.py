@@ -6,7 +6,6 @@ Membership uses JoinGroup (11), Heartbeat (12), LeaveGroup (13) and SyncGroup (1
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
 from typing import Any, Final
 
@@ -289,17 +288,18 @@ class GroupHandlers(ApiHandlers):
         act=AdministrativeAct(GROUPS_DELETED, succeeded("results", "group_id")),
     )
     async def delete_groups(self, context: RequestContext, request: DeleteGroupsRequest) -> DeleteGroupsResponse:
-        results = await asyncio.gather(
-            *(self._delete(context, group_id) for group_id in dict.fromkeys(request.groups_names))
-        )
-        return DeleteGroupsResponse(results=results)
+        group_ids = dict.fromkeys(request.groups_names)
+        errors: dict[str, ApiError] = {}
+        for group_id in group_ids:
+            try:
+                check_access(self._authorizer, context, Operation.DELETE, group(group_id))
+            except ApiError as denial:
+                errors[group_id] = denial
+        errors |= await self._coordinator.delete_groups(group_id for group_id in group_ids if group_id not in errors)
+        return DeleteGroupsResponse(results=[_deletion_result(name, errors.get(name)) for name in group_ids])
 
-    async def _delete(self, context: RequestContext, group_id: str) -> DeletableGroupResult:
-        try:
-            check_access(self._authorizer, context, Operation.DELETE, group(group_id))
-            await self._coordinator.delete_group(group_id)
-        except ApiError as refusal:
-            return DeletableGroupResult(
-                group_id=group_id, error_code=refusal.code, error_message=refusal.standard_message
-            )
+
+def _deletion_result(group_id: str, error: ApiError | None) -> DeletableGroupResult:
+    if error is None:
         return DeletableGroupResult(group_id=group_id, error_message=None)
+    return DeletableGroupResult(group_id=group_id, error_code=error.code, error_message=error.standard_message)

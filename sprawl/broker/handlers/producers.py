@@ -108,8 +108,9 @@ class ProducerHandlers(ApiHandlers):
     ) -> DescribeProducersResponse:
         """Followers also respond, as in Kafka, so that an operator can inspect a specific replica's state."""
         response = DescribeProducersResponse()
-        for asked in request.topics:
-            partitions = [await self._writers_to(context, asked.name, index) for index in asked.partition_indexes]
+        async for asked in cooperatively(request.topics):
+            indexes = cooperatively(asked.partition_indexes)
+            partitions = [await self._writers_to(context, asked.name, index) async for index in indexes]
             response.topics.append(TopicResponse(name=asked.name, partitions=partitions))
         return response
 

@@ -32,6 +32,7 @@ from sprawl.base.wire.dispatch import Handler, RequestContext, response_of
 from sprawl.broker.coordinators.topic import CoordinatorKind
 from sprawl.broker.handlers.api import refused
 from sprawl.broker.handlers.forwarder import LEADER_SECONDS, NOBODY, Forwarder, SplitRequest
+from sprawl.broker.handlers.slices import in_slices
 from sprawl.broker.share.partition_state import SharePartitionKey
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.items import Items
@@ -244,9 +245,9 @@ class CoordinatorsOfGroups(Coordinated):
         return _keys(request, "group_id")
 
     def route(self, handler: Handler, forwarder: Forwarder) -> Handler:
-        if not forwarder.any_node and not self.always:
-            return handler
-        return _to_coordinators(handler, forwarder, CoordinatorKind.GROUP, "group_id")
+        if forwarder.any_node or self.always:
+            handler = _to_coordinators(handler, forwarder, CoordinatorKind.GROUP, "group_id")
+        return in_slices(handler)
 
 
 class CommittedOffsets(CoordinatorsOfGroups):
@@ -307,9 +308,9 @@ class CoordinatorsOfTransactions(Coordinated):
         return _keys(request, "transactional_id")
 
     def route(self, handler: Handler, forwarder: Forwarder) -> Handler:
-        if not forwarder.any_node:
-            return handler
-        return _to_coordinators(handler, forwarder, CoordinatorKind.TRANSACTION, "transactional_id")
+        if forwarder.any_node:
+            handler = _to_coordinators(handler, forwarder, CoordinatorKind.TRANSACTION, "transactional_id")
+        return in_slices(handler)
 
 
 class CoordinatorsOfShares(Coordinated):

@@ -188,7 +188,7 @@ class TopicHandlers(ApiHandlers):
             refusal = ApiError(code, "Topic deletion is disabled (delete.topic.enable=false).")
             return DeleteTopicsResponse(responses=[_not_deleted(name, id_, refusal) for name, id_ in requested])
         charges = self._mutations.for_request(context, strict=context.api_version >= _DELETE_REFUSED_SINCE)
-        answers, doomed = self._find_doomed(context, requested, charges)
+        answers, doomed = await self._find_doomed(context, requested, charges)
         results = await self._controller.delete_topics(list(doomed))
         for (topic_id, name), result in zip(doomed.items(), results, strict=True):
             done = DeletableTopicResult(name=name, topic_id=topic_id)
@@ -196,7 +196,7 @@ class TopicHandlers(ApiHandlers):
         await self._settle(request.timeout_ms)
         return DeleteTopicsResponse(responses=answers, throttle_time_ms=charges.throttle_ms)
 
-    def _find_doomed(
+    async def _find_doomed(
         self, context: RequestContext, requested: Sequence[tuple[str | None, UUID]], charges: MutationCharges
     ) -> tuple[list[DeletableTopicResult], dict[UUID, str]]:
         """Returns the errors and the topics to delete. A client without DESCRIBE cannot learn that a topic exists."""
@@ -205,7 +205,7 @@ class TopicHandlers(ApiHandlers):
         times = Counter(requested)
         refusals: list[DeletableTopicResult] = []
         doomed: dict[UUID, str] = {}
-        for name, topic_id in times:
+        async for name, topic_id in cooperatively(times):
             try:
                 if times[name, topic_id] > 1:
                     raise ApiError(ErrorCode.INVALID_REQUEST, "Duplicate topic name or ID.")
@@ -248,7 +248,7 @@ class TopicHandlers(ApiHandlers):
         answers: dict[str, CreatePartitionsTopicResult] = {}
         wanted: list[CreatePartitionsTopic] = []
         mentions = Counter(each.name for each in request.topics)
-        for topic_entry in request.topics:
+        async for topic_entry in cooperatively(request.topics):
             answers[topic_entry.name] = answer = CreatePartitionsTopicResult(name=topic_entry.name)
             if mentions[topic_entry.name] > 1:
                 answer.error_code, answer.error_message = ErrorCode.INVALID_REQUEST, "Duplicate topic name."

@@ -325,11 +325,7 @@ class Coordinating:
 
     async def delete(self, group_id: str = GROUP) -> ApiError | None:
         """Returns the refusal, or None if the group is deleted."""
-        try:
-            await self.coordinator.delete_group(group_id)
-        except ApiError as refusal:
-            return refusal
-        return None
+        return (await self.coordinator.delete_groups([group_id])).get(group_id)
 
     async def commit_in_transaction(
         self,

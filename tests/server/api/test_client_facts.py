@@ -61,7 +61,7 @@ async def test_a_history_is_in_snapshots_and_goes_with_its_group(tmp_path: Path)
         await api.world.commit("billing", "orders", 3)  # is written behind the history
         shard = api.world.built[0].groups.service.coordinator.shard_of("billing")
         assert HistoryRecord in {type(decode(*record)) for chunk in shard.snapshot() for record in chunk}
-        await shard.delete_group("billing")
+        assert not await shard.delete_groups(["billing"])
         assert shard.history("billing") is None
 
 

@@ -5,8 +5,9 @@ Requests and responses are independent of wire versions, and errors are raised a
 
 from __future__ import annotations
 
+import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Set
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Set
 from dataclasses import dataclass, replace
 from itertools import chain
 from typing import Final
@@ -376,10 +377,19 @@ class GroupCoordinator:
         """Forces a rebalance, after removing the member if one is specified. Raises `ApiError`."""
         await self._led.shard_of(group_id).rebalance(group_id, member_id)
 
-    async def delete_group(self, group_id: str) -> None:
-        """Deletes a group with its offsets. Raises `ApiError`."""
-        check_offsets_may_change(group_id)
-        await self._led.shard_of(group_id).delete_group(group_id)
+    async def delete_groups(self, group_ids: Iterable[str]) -> dict[str, ApiError]:
+        """Deletes groups with their offsets. Returns the errors of those that it could not delete."""
+        errors: dict[str, ApiError] = {}
+        by_shard: dict[GroupCoordinatorShard, list[str]] = {}
+        for group_id in group_ids:
+            try:
+                check_offsets_may_change(group_id)
+                by_shard.setdefault(self._led.shard_of(group_id), []).append(group_id)
+            except ApiError as error:
+                errors[group_id] = error
+        for shard_errors in await asyncio.gather(*(shard.delete_groups(ids) for shard, ids in by_shard.items())):
+            errors |= shard_errors
+        return errors
 
 
 def _shard_listings(shard: GroupCoordinatorShard) -> Iterator[GroupListing]:
