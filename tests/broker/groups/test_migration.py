@@ -194,6 +194,23 @@ async def test_policy_decides_on_both_directions(policy: MigrationPolicy) -> Non
 
 
 @on_time
+async def test_member_never_gets_an_epoch_again_after_its_empty_group_has_changed_protocols() -> None:
+    async def join_and_leave() -> int:
+        assert await it.consumer() == "NONE"
+        described = await it.ask(ConsumerGroupDescribeRequest(group_ids=[GROUP]), 1)
+        assert await it.consumer(epoch=-1) == "NONE"
+        return described.groups[0].members[0].member_epoch
+
+    async with Rolling() as it:
+        first_epoch = await join_and_leave()
+        classic = it.reader("eager")
+        await it.until_shared([classic])
+        await classic.stop()
+        assert it.group_type == "classic"
+        assert await join_and_leave() > first_epoch + 2
+
+
+@on_time
 async def test_classic_members_join_a_group_that_began_with_the_consumer_protocol() -> None:
     async with Rolling() as it:
         readers = [it.reader("consumer")]

@@ -80,6 +80,11 @@ class ClassicGroup:
     def _outbox(self) -> GroupOutbox:
         return self._rebalance.outbox
 
+    def continue_after(self, epoch: int) -> None:
+        """Skips the epochs of the empty group that this one replaces, so that no late commit becomes valid again."""
+        if self.state is GroupState.EMPTY:
+            self._rebalance.generation = max(self.generation, epoch)
+
     def shrink(self) -> None:
         """Frees the memory that only members need, if the group is empty and has nothing pending."""
         workspace = self._rebalance.workspace

@@ -112,6 +112,7 @@ class ConsumerGroupShell(HeartbeatGroups[ConsumerGroup]):
         if not draft.state.exists and request.epoch == JOIN_EPOCH:
             classic = self._shard.find(ClassicGroup, draft.state.group_id)
             if classic is not None:
+                draft.state.former_generation = classic.generation
                 draft.upgrade_from_classic(self._migration.consumer_group(classic, self._image()), self._now())
         return super()._decide(request, draft)
 

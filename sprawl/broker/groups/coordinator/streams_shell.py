@@ -44,4 +44,6 @@ class StreamsGroupShell(HeartbeatGroups[StreamsGroup]):
                 f"group {group_id!r} is not a streams group: stop its members first, or choose another application.id",
             )
         replaced = () if existing.stored is None else (GroupRecord(group_id, None),)
-        return self._shard.new(StreamsGroup, group_id), replaced
+        group = self._shard.new(StreamsGroup, group_id)
+        group.state.former_generation = existing.generation
+        return group, replaced
