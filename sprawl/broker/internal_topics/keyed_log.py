@@ -58,6 +58,7 @@ class KeyedRecord(NamedTuple):
     marker: TransactionMarker | None = None
     """Set for transaction markers, which are control records. Key and value are then of no use."""
     timestamp: int = 0
+    leader_epoch: int = 0
 
     @property
     def is_control(self) -> bool:
@@ -225,7 +226,8 @@ def _records_from(buffer: Buffer, offset: int, read_batch: BatchReader) -> Itera
         for record in read_batch(buffer, position):
             if record.offset >= offset and record.key is not None:
                 value = None if record.value is None else bytes(record.value)
-                yield KeyedRecord(bytes(record.key), value, producer, None, record.timestamp)
+                epoch = header.partition_leader_epoch
+                yield KeyedRecord(bytes(record.key), value, producer, None, record.timestamp, epoch)
 
 
 def _batch(records: Sequence[Record], producer: TransactionalProducer | None) -> bytearray:

@@ -111,6 +111,7 @@ class SchemaLog:
                         self._apply_one(one)
 
     def _apply_one(self, record: KeyedRecord) -> None:
+        self.state.leader_epoch = record.leader_epoch
         try:
             value = None if record.value is None else parse_stored(record.value)
             self.state.apply(record.key, value, record.timestamp)
@@ -167,6 +168,7 @@ class RegistryLeader:
                 await self._log.catch_up()
             else:
                 self._log.forget()
+            self._log.state.leader_epoch = self._replicated_epoch()
             decide = partial(self._prepare, request, access)
             prepared: tuple[RestResponse, list[KeyValue]] = await self._in_thread(decide)
             answer, pairs = prepared
@@ -205,6 +207,11 @@ class RegistryLeader:
         except ApiError as refusal:
             if refusal.code is not ErrorCode.TOPIC_ALREADY_EXISTS:  # by another node just now
                 raise
+
+    def _replicated_epoch(self) -> int:
+        """Returns the leader epoch, or 0 for a single replica, whose ids no other leader can have assigned."""
+        topic = self._quorum.image.topics.get(self._topic.name)
+        return 0 if topic is None or len(topic.partitions[_ONLY].replicas) == 1 else self._keyed_log.leader_epoch(_ONLY)
 
     def _topic_id(self) -> UUID | None:
         topic = self._quorum.image.topics.get(self._topic.name)

@@ -47,6 +47,10 @@ class RegistryState:
         """The highest id of each context that was ever assigned."""
         self.id_floor = 0
         """New ids are higher, because a restore or a deletion of the topic has lost schemas with lower ones."""
+        self.leader_epoch = 0
+        """The leader epoch in which the next record was written, or will be."""
+        self._max_id_epochs: dict[str, int] = {}
+        """The leader epoch in which each context's highest id was assigned."""
         self._by_id: dict[tuple[str, int], dict[tuple[str, int], None]] = {}
         self._by_guid: dict[tuple[str, UUID], int] = {}
         self._referring: dict[tuple[str, int], set[tuple[str, int]]] = {}
@@ -94,7 +98,7 @@ class RegistryState:
                     self._replace(each.subject, each.version, None)
             case StoredKind.NOOP:
                 for context, highest in (value.get(_MAX_IDS) or {}).items():
-                    self.max_ids[context] = max(self.max_ids.get(context, 0), int(highest))
+                    self._use_id(context, int(highest))
 
     def _record_spelling(self, key: StoredKey, spelling: bytes, *, is_deletion: bool) -> bool:
         """Returns False for a record that Redpanda ignores: two of its nodes wrote at once, and it came second."""
@@ -129,7 +133,14 @@ class RegistryState:
         return [(key, value) for key in (*numbered, self._spellings.get(record.key) or record.key.encoded())]
 
     def next_id(self, context: str) -> int:
-        return max(self.max_ids.get(context, 0), self.id_floor) + 1
+        """Skips one id for each former leader, whose last and uncommitted schema a quorum recovery may still keep."""
+        former_leaders = max(self.leader_epoch - self._max_id_epochs.get(context, 0), 0)
+        return max(self.max_ids.get(context, 0) + former_leaders, self.id_floor) + 1
+
+    def _use_id(self, context: str, schema_id: int) -> None:
+        if context not in self.max_ids or schema_id > self.max_ids[context]:
+            self.max_ids[context] = schema_id
+            self._max_id_epochs[context] = self.leader_epoch
 
     def highest_ids(self) -> JsonObject:
         """Returns a value for `NOOP` that keeps the ids of permanently deleted schemas from being assigned again."""
@@ -152,7 +163,7 @@ class RegistryState:
             self.subjects.setdefault(subject, versions)[version] = schema
             self._by_id.setdefault((context, schema.id), {})[place] = None
             self._by_guid[context, schema.guid] = schema.id
-            self.max_ids[context] = max(self.max_ids.get(context, 0), schema.id)
+            self._use_id(context, schema.id)
             for target in _targets(schema):
                 self._referring.setdefault(target, set()).add(place)
         elif not versions:

@@ -1,4 +1,4 @@
-"""Schema lookups on a broker whose metadata is older than the first schema."""
+"""Schema lookups on a broker with stale metadata, and registrations on a leader that is cut off."""
 
 from __future__ import annotations
 
@@ -12,8 +12,10 @@ from sprawl.base.contract.schemas import RestRequest
 from sprawl.base.security.access import ANONYMOUS
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.registry.service import RegistryCaller
+from sprawl.broker.registry.state import highest_schema_id
 from sprawl_protocol.errors import ApiError
 from tests.simulated_cluster import run_cluster
+from tools.harness.waiting import eventually
 from tools.simulate.planting import Mutant, planted
 
 
@@ -60,3 +62,34 @@ def test_lookup_that_skips_the_controller_is_caught():
     bug = Mutant("trusts stale metadata", where, "await self._topic.confirm_absence()", "pass")
     with planted(bug), pytest.raises(AssertionError, match="stale broker returned 404"):
         look_up_on_stale_broker({})
+
+
+def test_new_leader_skips_the_id_of_a_schema_that_its_predecessor_could_not_commit():
+    """A quorum recovery on the predecessor's host keeps that schema, while clients still use the other one's ID."""
+
+    async def register(broker, schema):
+        request = RestRequest("POST", f"/subjects/{schema}/versions", body=json.dumps({"schema": f'"{schema}"'}))
+        return json.loads((await ask(broker, request)).body)["id"]
+
+    def partition_on(broker):
+        return broker.node.services.records.partitions.find("_schemas", 0)
+
+    async def story(cluster):
+        brokers = list(cluster.members.values())
+        await eventually(lambda: all(each.ready and len(each.node.services.quorum.voters) == 3 for each in brokers), 60)
+        assert [await register(brokers[0], schema) for schema in ("string", "int")] == [1, 2]
+        former = next(broker for broker in brokers if partition_on(broker).leading)
+        log = partition_on(former).log
+
+        cluster.world.links.isolate(former.name)
+        with suppress(ApiError, ClientError, TimeoutError):
+            await asyncio.wait_for(register(former, "long"), 1)
+        read = await former.machine.run(log.reader.read(0, 1 << 20, log.log_end_offset))
+        assert highest_schema_id(b"".join(read.buffers)) == 3
+
+        others = [broker for broker in brokers if broker is not former]
+        await eventually(lambda: any(partition_on(broker).leading for broker in others), 60)
+        successor = next(broker for broker in others if partition_on(broker).leading)
+        assert [await register(successor, schema) for schema in ("bytes", "float")] == [4, 5]
+
+    run_cluster(story, 3, limit=120)
