@@ -99,6 +99,12 @@ class FairQueue:
         self.size -= 1
         return subject.work.popleft()
 
+    @property
+    def subject_backlog(self) -> int:
+        """The further work of the subject whose work was taken."""
+        assert self._subject is not None, "no work was taken"
+        return len(self._subject.work or ())
+
     def charge(self, kind_cost: float, subject_cost: float) -> None:
         kind = self._kind
         subject = self._subject

@@ -57,6 +57,8 @@ _MAX_CHARGE_SECONDS: Final = 0.005
 charged one turn at most, because it repays each turn by waiting for all other subjects."""
 _ACCEPT_WEIGHT: Final = 16.0
 """Factor on the cost of a new connection, so that a busy broker completes logins before it begins further ones."""
+_FETCHES_PER_SHARE: Final = 4
+"""A topic has a share for so many waiting fetches, which bounds its consumers' wait relative to that of others."""
 _ESTIMATE_GAIN: Final = 0.25
 _TASKS_PER_SAMPLE: Final = 11
 """Measuring a task takes about 15 µs. The number is prime, so that it does not follow a pattern of requests."""
@@ -171,7 +173,8 @@ class WorkScheduler:
             seconds = used - began + self._reserved
 
             weight = _ACCEPT_WEIGHT if work.kind == ACCEPT or work.kind == BROKER_ACCEPT else 1.0
-            queue.charge(weight * min(seconds, _MAX_CHARGE_SECONDS), min(seconds, self.turn_seconds))
+            subject_shares = max(queue.subject_backlog / _FETCHES_PER_SHARE, 1.0) if work.kind == FETCH else 1.0
+            queue.charge(weight * min(seconds, _MAX_CHARGE_SECONDS), min(seconds, self.turn_seconds) / subject_shares)
             left -= _turn_share(work.kind, seconds)
 
         self._turn_ended = used

@@ -295,3 +295,20 @@ async def test_quota_throttle_time_does_not_count_as_queue_time():
     client.now = 5.0
     client.connection.end_throttling()
     assert flow.pacer.take_delay().wait == 0
+
+
+async def test_consumers_of_a_popular_topic_get_a_quarter_of_the_turns_of_a_lone_consumer():
+    node = Node()
+
+    def fetch(topic):
+        node.work(topic, TURN_SECONDS / 5)
+        if len(node.served) < 3000:
+            node.scheduler.submit(FETCH, topic, partial(fetch, topic))
+
+    node.scheduler.run(FETCH, "first", partial(node.work, "first", 1.1 * TURN_SECONDS))
+    for topic in ["popular"] * 100 + [f"own-{number}" for number in range(5)]:
+        node.scheduler.submit(FETCH, topic, partial(fetch, topic))
+    await node.drain()
+
+    served = Counter(node.served[:3000])
+    assert served["own-0"] / (served["popular"] / 100) == pytest.approx(4, rel=0.25)
