@@ -189,8 +189,12 @@ class MoveStory(_TwoClusters):
             await self._move.run(self._inject_into_both)
             return
 
+        def is_moved(topic: str) -> bool:
+            """Pauses once a minute, because a promotion needs leaders that have watched the source for 3 s."""
+            return topic == TOPIC and self._runtime.clock.monotonic() % 60 < 50
+
         at_source, at_copy = (ReplicaChurn(cluster, self._rng, self.done) for cluster in self.clusters())
-        async with at_source.running(lambda topic: topic == TOPIC), at_copy.running(lambda topic: topic == TOPIC):
+        async with at_source.running(is_moved), at_copy.running(is_moved):
             await self._move.run(self._inject_into_both)
         for churn, index in product((at_source, at_copy), range(self._partitions)):
             await churn.place(TOPIC, range(1, _NODES + 1), index)
