@@ -297,6 +297,7 @@ def _summary(
         split_transactions=split,
         topics_without_backup=topics_without_backup(plan),
         topics=len(plan.topics),
+        diskless_topics=sorted({topic.name for topic, _ in partitions if topic.diskless}),
         groups=len(groups.groups),
         unreadable_group_records=groups.unreadable,
         commits_drawn_back=groups.drawn_back,

@@ -522,6 +522,19 @@ def test_wording_joins_topics_that_wait_for_their_former_replicas(machines: str,
     assert not [finding for finding in found(facts) if "min.insync.replicas" in finding.remedy]
 
 
+def test_wording_advises_no_more_replicas_for_a_topic_whose_minimum_is_all_three() -> None:
+    facts = replace(WELL, settings={"t": {"min.insync.replicas": "3"}}, machines=dict(enumerate("abc", 1)))
+    remedies = [finding.remedy for finding in found(facts) if finding.check == "machines"]
+    assert set(remedies) == {"set min.insync.replicas below the number of replicas for t"}
+
+
+def test_wording_names_the_diskless_topics_of_a_broker_without_its_bucket() -> None:
+    row = MissingBucket(2, "restored", "reclaim", taken_by_restore=True)
+    backup = ClusterBackup(enabled=True, age_seconds=1.0, without_bucket=[row])
+    (finding,) = check_backup(replace(WELL, backup=backup, settings={"t": {"diskless.enable": "true"}, "u": {}}))
+    assert finding.cause.endswith("cannot serve the diskless topics: t")
+
+
 def test_the_backup_is_unknown_without_http(tmp_path: Path) -> None:
     tier = {"remote.log.storage.system.enable": "true", "sprawl.tier.url": f"file://{tmp_path}"}
     with Cluster(1, tier, timeout=120) as running:

@@ -163,7 +163,7 @@ def test_a_description_says_which_offsets_it_lacks() -> None:
         (lost,) = [row["id"] for row in ask(running, "topic describe orders")["partitions"] if row["leader"] == 2]
         running.node(2).kill()
         done = CliRunner().invoke(cli.app, ["topic", "describe", "orders", "-b", running.bootstrap_servers])
-        assert f"offsets of partition {lost} are unknown, because no leader responds;" in done.stderr
+        assert f"offsets of partition {lost} are unknown, because the leader is offline" in done.stderr
 
 
 def test_a_user_with_few_rights_learns_which_ones_a_command_needs() -> None:

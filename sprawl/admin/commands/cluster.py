@@ -215,11 +215,9 @@ def cluster_restore(
 
         report = in_store(from_, lambda store, runtime: restore(store, runtime, request, progress))
     show(report, output, report.partitions, facts=_restore_facts(report), narrow=_without_time)
-    said = (
-        f"restored; start the broker with remote.log.storage.system.enable=true and sprawl.tier.url={typed_url(from_)}"
-        if yes
-        else "nothing was changed; add --yes to proceed"
-    )
+    diskless = ", diskless.storage.system.enable=true" * bool(report.diskless_topics)
+    settings = f"remote.log.storage.system.enable=true{diskless} and sprawl.tier.url={typed_url(from_)}"
+    said = f"restored; start the broker with {settings}" if yes else "nothing was changed; add --yes to proceed"
     for note in report.setting_notes:
         click.echo(note, err=True)
     if report.grown_topics:

@@ -177,7 +177,8 @@ def topic_describe(where: NodeTarget, name: Topic, output: OutputOption = None) 
     show(topic, output, topic.partitions)
     if unknown := [str(row.id) for row in topic.partitions if row.start is None or row.end is None]:
         click.echo(
-            f"offsets of partition {some_names(unknown)} are unknown, because no leader responds; run `cluster doctor`",
+            f"offsets of partition {some_names(unknown)} are unknown, because the leader is offline or silent, or has "
+            "had too few in-sync replicas since its election; run `cluster doctor`",
             err=True,
         )
 

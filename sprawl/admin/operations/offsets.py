@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from functools import partial
+from typing import Final
 from uuid import UUID
 
 from sprawl.admin.operations.cluster_queries import ClusterQueries
@@ -12,9 +13,15 @@ from sprawl.admin.operations.errors import ClusterRefusedError, must_succeed
 from sprawl.base.client.topic_client import EARLIEST as EARLIEST
 from sprawl.base.client.topic_client import LATEST as LATEST
 from sprawl.base.client.topic_client import Leader, Place, TopicClient, offsets_of
+from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import MetadataRequest, MetadataRequestTopic, MetadataResponse
 
 Partition = Place
+
+_END_UNKNOWN: Final = (
+    "the new leader does not know its high watermark until min.insync.replicas replicas are in sync; "
+    "run `cluster doctor`"
+)
 
 
 async def leaders_of(cluster: ClusterQueries, topics: Iterable[str], *, all_there: bool = True) -> dict[Partition, int]:
@@ -48,6 +55,8 @@ async def offsets_at(cluster: ClusterQueries, parts: Iterable[Partition], timest
             )
     answers = await offsets_of(cluster, {part: Leader(node) for part, node in wanted_leaders.items()}, timestamp)
     for (topic, partition), answer in answers.items():
+        if answer.error_code == ErrorCode.OFFSET_NOT_AVAILABLE:
+            raise ClusterRefusedError.of(f"{topic}-{partition}", answer.error_code, _END_UNKNOWN)
         must_succeed(f"{topic}-{partition}", answer)
     return {part: one.offset for part, one in answers.items()}
 

@@ -79,6 +79,7 @@ class RestoreReport(Struct):
     setting_notes: Sequence[str] = ()
     """The defaults that the new cluster inherits, and the rules of topics that restored settings break."""
     grown_topics: Sequence[str] = ()
+    diskless_topics: Sequence[str] = ()
     state: Sequence[RestoredStateRow] = ()
     moment: str | None = None
     """The last time at which all backed-up topics were complete. None if that is unknown, or no record is lost."""

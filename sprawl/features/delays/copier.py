@@ -93,6 +93,7 @@ class DelayCopier:
         self._in_transaction = asyncio.Lock()
         self._freed = runtime.clock.monotonic()
         """Time of the last check for delivered records to delete."""
+        self._reported_loss = -1
         self._move_until = 0
         """Waiting records before this offset are being appended again at the end of the log."""
         self._log_start = 0
@@ -199,9 +200,11 @@ class DelayCopier:
     async def _new_plan(self, partition: Partition, progress: CopyProgress) -> CopyPlan:
         end = partition.unified_log.epoch_end(progress.epoch)[1]
         if 0 <= end < progress.read:
-            log.warning(
-                "%s: records from offset %d onward were lost, and new records reuse their offsets", partition, end
-            )
+            if end != self._reported_loss:  # the plan is made again until its progress is committed
+                log.warning(
+                    "%s: records from offset %d onward were lost, and new records reuse their offsets", partition, end
+                )
+            self._reported_loss = end
             progress = progress.up_to(end)
         self._log_start = partition.log.log_start_offset
         self._is_read = False

@@ -11,12 +11,14 @@ from sprawl.admin.operations.doctor.kinds import (
     ProblemKind,
     topics_of,
 )
+from sprawl.admin.operations.doctor.outages import DISKLESS
 from sprawl.base.contract.diagnosis import (
     DoctorCheck,
     Finding,
     Level,
     ProblemId,
     Subject,
+    some_names,
 )
 from sprawl.base.contract.fields import with_fields
 from sprawl.base.contract.loads import ClusterBackup, rehearsal_text
@@ -64,7 +66,10 @@ def check_backup(facts: Facts) -> Iterator[Finding]:
         brokers = [Subject.broker(row.broker) for row in missing]
         first = next((row for row in missing if row.taken_by_restore), missing[0])
         kind = BUCKET_TAKEN if first.taken_by_restore else NO_BUCKET
-        yield kind.about(brokers, "; ".join(dict.fromkeys(row.cause for row in missing)), first.step)
+        cause = "; ".join(dict.fromkeys(row.cause for row in missing))
+        if diskless := sorted(topic for topic, settings in facts.settings.items() if settings.get(DISKLESS) == "true"):
+            cause += f". These brokers cannot serve the diskless topics: {some_names(diskless)}"
+        yield kind.about(brokers, cause, first.step)
         return
     risks = risks_in(backup)
     for step in dict.fromkeys(risk.step for risk in risks):

@@ -27,6 +27,7 @@ from sprawl.base.contract.diagnosis import (
 )
 from sprawl.base.contract.loads import FORWARDING_FIX, ForwardedTraffic
 
+_SAFE_REPLICAS: Final = 3
 PLACE_AWAY: Final = ProblemKind(
     "place-away", DoctorCheck.MACHINES, Level.WARNING, "operations.md#a-node-died", "All brokers of {names} are offline"
 )
@@ -120,6 +121,10 @@ def _spreading(facts: Facts, outage: Outage, kind: str, places: int) -> str:
     growing = growing_topics(facts)
     stopped = [place for place in (*outage.offline, *outage.read_only) if place.topic not in growing]
     narrow = {place.topic for place in stopped if len(place.replicas) <= facts.min_in_sync(place)}
+    strict = {place.topic for place in stopped if _SAFE_REPLICAS <= len(place.replicas) <= facts.min_in_sync(place)}
+    if names := sorted(strict):
+        steps.append(f"set min.insync.replicas below the number of replicas for {listed(names)}")
+    narrow -= strict
     if names := sorted(narrow - facts.internal_topics):
         steps.append(f"give {listed(names)} three replicas (`{GROW_COMMAND}`)")
     if names := sorted(narrow & facts.internal_topics):

@@ -58,6 +58,7 @@ def check_replicas(facts: Facts) -> Iterator[Finding]:
     cause = f"replicas are out of sync in {partitions_counted(thin)}"
     if closed := sum(len(place.in_sync) < facts.min_in_sync(place) for place in thin):
         cause += f"; acks=all is rejected in {closed} of them, which are below min.insync.replicas"
+        cause += ". Their consumers receive no new records"
     recovery = _back_in_sync(facts, {node for place in thin for node in place.replicas if node not in place.in_sync})
     kind = UNDER_MIN_ISR if closed else OUT_OF_SYNC
     yield kind.about(partitions_of(thin), cause, recovery.step, caused_by=recovery.caused_by)

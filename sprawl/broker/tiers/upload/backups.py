@@ -463,6 +463,7 @@ class Backups:
         last = self._complete
         if (
             last is None
+            or self._is_stopping
             or last.topics != self._ages.covered
             or not 0 <= until_ms - last.until_ms < self._completeness_renewal_ms
         ):
