@@ -51,7 +51,7 @@ $(BROKER): pyproject.toml $(LOCK) | $(BIN)/python
 	@$(BIN)/python -m tools.environment
 	@touch $@
 
-$(TOOLS): pyproject.toml $(LOCK) | $(BIN)/python
+$(TOOLS): pyproject.toml deploy/worker/pyproject.toml $(LOCK) | $(BIN)/python
 	@$(ENSURE_VENV)
 	@echo "Installing Sprawl and its test dependencies into $(VENV)..." >&2
 	@$(BIN)/python -m tools.environment dev

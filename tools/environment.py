@@ -1,7 +1,7 @@
 """Installs Sprawl and its locked dependencies into the virtual environment that runs this module.
 
     .venv/bin/python -m tools.environment            # the broker
-    .venv/bin/python -m tools.environment dev        # the broker with the extra `dev`
+    .venv/bin/python -m tools.environment dev        # the broker with the extra `dev`, and sprawl-worker
     .venv/bin/python -m tools.environment --deferred # the extras that `make start` installs in the background
 
 It uses uv, which is several times faster than pip, and falls back to pip. It imports only the standard library and
@@ -52,7 +52,8 @@ def install_project(extras: str) -> None:
         with subprocess.Popen([sys.executable, "-m", "compileall", "-qq", "sprawl", "protocol"], cwd=_TOP):
             _install_uv(is_repair=is_repair)
             repair = ["--force-reinstall"] if is_repair else []
-            _install([*repair, "pip", "--editable", f".[{extras}]" if extras else "."])
+            worker = ["--editable", "./deploy/worker"] if "dev" in extras.split(",") else []
+            _install([*repair, "pip", *worker, "--editable", f".[{extras}]" if extras else "."])
         directories = [_directory_of(extra) for extra in _DEFERRED]
         for directory in directories:
             directory.mkdir(parents=True, exist_ok=True)  # Python ignores a path entry that is missing at startup

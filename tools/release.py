@@ -28,6 +28,15 @@ from tools.harness.sprawl_server import SprawlServer
 
 _TOP: Final = Path(__file__).parents[1]
 _EXTRAS: Final = "azure,gcs,otel,sql"
+_JOB_PROGRAM: Final = """
+import sys, threading
+sys.path.insert(0, sys.argv[1])
+from sprawl_worker import Queue
+queue, done = Queue(sys.argv[2], "jobs"), threading.Event()
+queue.create()
+queue.send("resize")
+queue.work(lambda job: (print(job.value.decode()), done.set()), stop=done, idle_timeout=60)
+"""
 VENDORED: Final = {"preact": ("11.3", "MIT"), "htm": ("3.1", "Apache-2.0"), "uplot": ("1.6.32", "MIT")}
 """Version and licence of the libraries in `sprawl/server/console/static/vendor`."""
 
@@ -72,7 +81,8 @@ def build_packages(out: Path) -> Path:
         compiled_build(trained=True)  # raises, where a wheel would be left plain
         _run("env", f"{SWITCH}={TRAINED}", *build, "--target", "wheel")
         (wheel,) = set(out.glob("sprawl_broker-*.whl")) - {wheel}
-    _run(*build, "--target", "wheel", cwd=_TOP / "deploy/testing")
+    for project in ("deploy/testing", "deploy/worker"):
+        _run(*build, "--target", "wheel", cwd=_TOP / project)
     with tarfile.open(out / f"sprawl-{__version__}.tgz", "w:gz") as chart:
         chart.add(_TOP / "deploy/helm/sprawl", "sprawl")
     return wheel
@@ -84,8 +94,8 @@ def _install(wheel: Path, home: Path) -> None:
     _run(*pip, "install", "--no-compile", "--constraint", _TOP / "deploy/constraints.txt", f"{wheel}[{_EXTRAS}]")
 
 
-def _try_main_job(home: Path) -> None:
-    """Starts the installed broker, writes records, reads them and queries them. Raises if a result is wrong."""
+def _try_main_job(home: Path, worker_wheel: Path) -> None:
+    """Starts the installed broker, writes, reads and queries records, and runs a job. Raises if a result is wrong."""
     with chdir(home), SprawlServer(home, program=home / "bin/sprawl") as node:
 
         def admin(*arguments: str) -> str:
@@ -96,8 +106,15 @@ def _try_main_job(home: Path) -> None:
             admin("topic", "produce", "orders", "--value", f'{{"amount": {amount}}}')
         records = admin("topic", "consume", "orders")
         total = admin("sql", "SELECT sum(amount) FROM orders", "--http", f"127.0.0.1:{node.http_port}")
-    if "12.5" not in records or "42.5" not in total:
-        raise RuntimeError(f"the installed broker gives wrong answers:\n{records}\n{total}")
+        job = run_job(worker_wheel, node.http_port)
+    if "12.5" not in records or "42.5" not in total or job != "resize":
+        raise RuntimeError(f"the installed broker gives wrong answers:\n{records}\n{total}\n{job}")
+
+
+def run_job(worker_wheel: Path, http_port: int) -> str:
+    """Sends and runs a job with only this wheel and the standard library. Returns the job's value."""
+    url = f"sprawl://127.0.0.1:{http_port}"
+    return _run(sys.executable, "-I", "-S", "-c", _JOB_PROGRAM, worker_wheel, url).strip()
 
 
 def with_vendored(components: dict[str, Any]) -> dict[str, Any]:
@@ -143,7 +160,7 @@ def main() -> None:
         installed = distributions(path=list(map(str, home.glob("lib/*/site-packages"))))
         if unlisted := unlisted_licences(library.metadata for library in installed):
             raise SystemExit(f"Check these licences, and list them in tools/release.py: {'; '.join(unlisted)}")
-        _try_main_job(home)
+        _try_main_job(home, next(out.glob("sprawl_worker-*.whl")))
         listed = _run(sys.executable, "-m", "cyclonedx_py", "environment", "--output-reproducible", home)
     (out / f"sprawl-{__version__}.cdx.json").write_text(json.dumps(with_vendored(json.loads(listed)), indent=1) + "\n")
     write_checksums(out)

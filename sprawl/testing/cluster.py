@@ -8,19 +8,24 @@ from __future__ import annotations
 
 import asyncio
 import atexit
+import json
 import os
 import shutil
 import tempfile
 import time
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from contextlib import closing, suppress
+from http import HTTPStatus
+from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 from typing import Any, Final, TypeVar
+from urllib.parse import quote
 from uuid import UUID
 
 from sprawl.base.client.topic_client import LED_ELSEWHERE
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.config.identity import new_secret
+from sprawl.base.config.share_groups import LOCK_DURATION
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.base.wire.client import ClientError
 from sprawl.cluster.controller.voter_changes import wanted_size
@@ -180,6 +185,11 @@ class Cluster:
         """Address of the console and the HTTP API, on the first node that runs. Raises `ClusterError`."""
         return self._any_node().http_url
 
+    @property
+    def worker_url(self) -> str:
+        """The URL for `sprawl_worker` and Celery, with all nodes. Raises `ClusterError` without `console=True`."""
+        return "sprawl://" + ",".join(node.http_url.removeprefix("http://") for node in self.nodes)
+
     def _connected(self) -> list[ClusterNode]:
         """Returns the nodes that run, and are neither paused nor cut off."""
         return [node for node in self.nodes if node.serving and not node.is_cut_off]
@@ -273,6 +283,45 @@ class Cluster:
         deadline = _CLOCK.monotonic() + self._timeout
         for node in self._connected():
             self._wait_for(lambda view: _led(view, name), f"node {node.id} knows topic {name}", deadline, node)
+
+    def create_queue(
+        self, name: str, lock_seconds: float | None = None, config: Mapping[str, object] | None = None
+    ) -> None:
+        """Creates a job queue, or changes its lock or other group settings. Needs `console=True`.
+
+        Raises `ClusterError`.
+        """
+        lock = {} if lock_seconds is None else {LOCK_DURATION: round(lock_seconds * 1000)}
+        self._request("POST", "/v1/queues", {"name": name, "configs": given({**(config or {}), **lock}, {})})
+        deadline = _CLOCK.monotonic() + self._timeout
+        for node in self._connected():  # the delay topic is the last part
+            self._wait_for(lambda view: _led(view, f"{name}.later"), f"node {node.id} has queue {name}", deadline, node)
+
+    def deliver_delayed(self, queue: str) -> None:
+        """Makes all delayed jobs of a queue due, and returns once they are in the queue. Raises `ClusterError`."""
+        path = f"/v1/topics/{quote(queue, safe='')}.later/due"
+
+        def lacking() -> str:
+            due = self._request("POST", path)
+            return f"{due['records']} wait; problems: {due['problems']}" if due["records"] or due["problems"] else ""
+
+        _wait(lacking, f"for the delayed jobs of {queue!r}", _CLOCK.monotonic() + self._timeout)
+
+    def _request(self, method: str, path: str, body: object = None) -> Any:
+        """Sends a request to the HTTP API. Raises `ClusterError`."""
+        connection = HTTPConnection(self.http_url.removeprefix("http://"), timeout=self._timeout)
+        try:
+            data = None if body is None else json.dumps(body)
+            connection.request(method, path, data, {"Content-Type": "application/json"})
+            response = connection.getresponse()
+            answer = json.load(response)
+        except (OSError, HTTPException, ValueError) as problem:
+            raise NotReadyError(f"no response: {problem}") from problem
+        finally:
+            connection.close()
+        if response.status >= HTTPStatus.BAD_REQUEST:
+            raise RefusedError(answer.get("error") or answer["title"], answer["detail"])
+        return answer
 
     def delete_topic(self, name: str) -> None:
         """Deletes a topic. Raises `RefusedError`."""

@@ -23,7 +23,8 @@ class Absent:
 sys.meta_path.insert(0, Absent())
 from sprawl.testing import Cluster
 
-with Cluster(2) as cluster:
+with Cluster(2, console=True) as cluster:
+    cluster.create_queue("jobs")
     cluster.create_topic("orders", replication_factor=2)
     cluster.leader("orders").kill()
 """

@@ -9,8 +9,10 @@ import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
+from sprawl import __version__
+from sprawl.testing import Cluster
 from tools.evidence.results import stored_results
-from tools.release import COPYLEFT, VENDORED, unlisted_licences, with_vendored, write_checksums
+from tools.release import COPYLEFT, VENDORED, run_job, unlisted_licences, with_vendored, write_checksums
 
 TOP = Path(__file__).parents[2]
 
@@ -23,7 +25,9 @@ def test_the_lock_file_pins_each_dependency_and_names_no_registry():
         (version,) = pin.specifier
         pins.setdefault(canonicalize_name(pin.name), []).append(version.version)
     project = tomllib.loads((TOP / "pyproject.toml").read_text())["project"]
-    for lines in (project["dependencies"], *project["optional-dependencies"].values()):
+    worker = tomllib.loads((TOP / "deploy/worker/pyproject.toml").read_text())["project"]
+    extras = [*project["optional-dependencies"].values(), *worker["optional-dependencies"].values()]
+    for lines in (project["dependencies"], *extras):
         for needed in map(Requirement, lines):
             if needed.name != "sprawl-broker":
                 versions = pins.get(canonicalize_name(needed.name))
@@ -74,3 +78,12 @@ def test_a_release_takes_only_listed_licences(fields, is_listed):
 def test_the_manual_names_each_copyleft_library():
     page = (TOP / "docs/packaging.md").read_text()
     assert [name for name, licence in COPYLEFT.items() if f"`{name}` ({licence}" not in page] == []
+
+
+@pytest.mark.long
+def test_the_wheel_of_the_worker_package_runs_a_job_with_only_the_standard_library(tmp_path):
+    build = [sys.executable, "-m", "hatchling", "build", "--directory", tmp_path, "--target", "wheel"]
+    subprocess.run(build, cwd=TOP / "deploy/worker", check=True, capture_output=True)
+    (wheel,) = tmp_path.glob(f"sprawl_worker-{__version__}-py3-none-any.whl")
+    with Cluster(in_memory=True, console=True) as cluster:
+        assert run_job(wheel, int(cluster.http_url.rpartition(":")[2])) == "resize"
