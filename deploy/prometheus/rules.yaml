@@ -276,6 +276,20 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} partitions on {{ $labels.instance }} have a hanging transaction, which blocks read_committed consumers. Run sprawl-admin txn hanging."
+      - alert: SprawlNewDeadLetters
+        expr: >-
+          sprawl_alerts_firing{alertname="SprawlNewDeadLetters"} > 0
+        for: 0s
+        labels: {severity: warning}
+        annotations:
+          summary: "See sprawl-admin alert list."
+      - alert: SprawlLocksExpiring
+        expr: >-
+          sprawl_alerts_firing{alertname="SprawlLocksExpiring"} > 0
+        for: 0s
+        labels: {severity: warning}
+        annotations:
+          summary: "See sprawl-admin alert list."
       - alert: SprawlDeadLettersBlocked
         expr: >-
           sprawl_share_dead_letters_blocked > 0

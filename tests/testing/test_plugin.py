@@ -37,7 +37,7 @@ def test_the_pieces_of_code_in_the_documentation_pass(tmp_path: Path) -> None:
     for number, piece in enumerate(pieces):
         (tmp_path / f"test_{number}.py").write_text(piece)
     done = suite(tmp_path, *ALONE)
-    assert "7 passed" in done.stdout, done.stdout
+    assert "8 passed" in done.stdout, done.stdout
 
 
 def test_the_documentation_has_every_setting_that_differs() -> None:

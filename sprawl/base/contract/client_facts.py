@@ -35,6 +35,7 @@ class ClientFactKind(StrEnum):
     COMMIT_REFUSED = "commit-refused"
     FENCED = "fenced"
     RELEASED = "released"
+    LOCK_EXPIRED = "lock-expired"
     DEAD_LETTERED = "dead-lettered"
     DROPPED = "dropped"
     """A share group has discarded records after their last delivery attempt, without a dead letter."""

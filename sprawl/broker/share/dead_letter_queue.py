@@ -37,6 +37,7 @@ from sprawl_protocol.records import Record, build_batch
 log: Final = logging.getLogger("sprawl.share.dead_letter_queue")
 
 _COPY_RECORDS: Final = "errors.deadletterqueue.copy.record.enable"
+RECENT_SECONDS: Final = 900.0
 _MIN_BACKOFF: Final = 1.0
 _MAX_BACKOFF: Final = 8.0
 _TIMEOUT: Final = 10.0
@@ -56,6 +57,13 @@ class BlockedLetters(NamedTuple):
     reason: str
 
 
+class RecentLetters(NamedTuple):
+    group_id: str
+    topic: str
+    records: int
+    last_at: float
+
+
 class DeadLetterQueue:
     def __init__(
         self,
@@ -67,6 +75,7 @@ class DeadLetterQueue:
         """Creates the queue. `config` returns the current broker settings. `topic_config` may raise `ApiError`."""
         self._blocked: dict[object, BlockedLetters] = {}
         """The calls of `send` whose last attempt has failed."""
+        self._recent: dict[tuple[str, str], RecentLetters] = {}
         self._dependencies = dependencies
         self._cluster = NodeChannel(dependencies, "dead letters", _TIMEOUT)
         self._config = config
@@ -105,6 +114,17 @@ class DeadLetterQueue:
             groups[letters.group_id] = letters._replace(records=earlier + letters.records)
         return groups.values()
 
+    def recent(self) -> list[RecentLetters]:
+        """Returns the letters that each group has written since it last wrote none for `RECENT_SECONDS`."""
+        oldest = self._dependencies.clock.monotonic() - RECENT_SECONDS
+        self._recent = {key: letters for key, letters in self._recent.items() if letters.last_at > oldest}
+        return list(self._recent.values())
+
+    def _count(self, group_id: str, topic: str, records: int) -> None:
+        earlier = self._recent[group_id, topic].records if (group_id, topic) in self._recent else 0
+        now = self._dependencies.clock.monotonic()
+        self._recent[group_id, topic] = RecentLetters(group_id, topic, earlier + records, now)
+
     async def _write(self, origin: DeadLetterOrigin, partition: Partition, letters: DeadLetters) -> AsyncIterator[int]:
         """Writes the first letters, and yields the size of each accepted batch. Raises `ApiError`, `ClientError`."""
         own = group_settings(self._image, origin.group_id)
@@ -120,6 +140,7 @@ class DeadLetterQueue:
         now_ms, headers = self._dependencies.clock.agreed_ms(), _required_headers(topic)
         for batch in dead_letter_batches(origin, letters, originals, now_ms, topic.max_message_bytes, headers):
             await self._produce(name, partition.index, batch)
+            self._count(origin.group_id, name, len(batch))
             yield len(batch)
 
     def _keeps_protection(self, origin: str, name: str, queue: TopicConfig) -> bool:

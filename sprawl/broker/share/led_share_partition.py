@@ -399,7 +399,10 @@ class LedSharePartition:
             self._timer = asyncio.get_running_loop().call_later(delay, self._expire)
 
     def _expire(self) -> None:
-        self._store_in_background(self.records.expire(self._now_ms()))
+        write = self.records.expire(self._now_ms())
+        if write is not None and write.released:
+            self._observe(ClientFactKind.LOCK_EXPIRED, write.released)
+        self._store_in_background(write)
         if self.records.has_queue:
             self.watchers.changed()  # a backoff may have ended
         self.arm()
@@ -488,9 +491,10 @@ class LedSharePartition:
         given_up = ClientFactKind.DEAD_LETTERED if write.dead_letters else ClientFactKind.DROPPED
         for kind, count in ((ClientFactKind.RELEASED, write.released), (given_up, write.given_up)):
             if count:
-                self._counters.observe(
-                    ClientFact(kind, None, self.key.group_id[:LONGEST_NAME], self.partition.topic), count
-                )
+                self._observe(kind, count)
+
+    def _observe(self, kind: ClientFactKind, count: int) -> None:
+        self._counters.observe(ClientFact(kind, None, self.key.group_id[:LONGEST_NAME], self.partition.topic), count)
 
     def _reject_queued_acknowledgements(self, problem: ApiError) -> None:
         """Rejects the queued acknowledgements after a failed write, because they may depend on it for key order."""

@@ -5,11 +5,51 @@ from __future__ import annotations
 import shlex
 from typing import Final
 
+from sprawl.base.contract.client_facts import ClientFactKind
 from sprawl.base.contract.diagnosis import Level, Subject, counted
 from sprawl.base.reporting.alerts import ActiveCondition
+from sprawl.base.runtime.durations import duration_text
 from sprawl.node.alerts.rule import AlertKind, Conditions, WatchedNode
 
 _STATE_LOSS_ALERT_MS: Final = 24 * 3_600_000
+_MIN_EXPIRIES: Final = 3
+_EXPIRY_ALERT_SECONDS: Final = 300.0
+_MIN_EXPIRY_SPAN_SECONDS: Final = 50.0
+
+
+@AlertKind("SprawlNewDeadLetters", Level.WARNING, headline="Share group {name} has new dead letters")
+def new_dead_letters(watch: WatchedNode) -> Conditions:
+    """A share group's workers have rejected records, or have used up their attempts. List the records with
+    `sprawl-admin topic letters`, fix the cause, and send them back with `sprawl-admin topic redrive`. The alert ends 15
+    minutes after the latest dead letter."""
+    for letters in watch.services.shares.dead_letters.recent():
+        cause = f"it has written {counted(letters.records, 'record')} to {letters.topic}"
+        command = shlex.join(["sprawl-admin", "topic", "letters", letters.topic])
+        step = "fix the cause, and redrive them"
+        yield ActiveCondition(Subject.group(letters.group_id), letters.records, cause, step, command)
+
+
+@AlertKind(
+    "SprawlLocksExpiring", Level.WARNING, headline="Share group {name} repeats jobs of {part} whose locks expire"
+)
+def locks_expiring(watch: WatchedNode) -> Conditions:
+    """Locks keep expiring before their records are acknowledged, so jobs run again even if they have succeeded. Either
+    workers keep crashing, or they hold records for longer than `share.record.lock.duration.ms`. Use a
+    [worker that renews its locks](how-to/work-queue.md). For a share consumer, set `max.poll.records=1`, and a lock
+    that outlasts the longest job."""
+    for entry in watch.services.metadata.client_counters.facts():
+        fact = entry.fact
+        if fact.kind is not ClientFactKind.LOCK_EXPIRED or entry.count < _MIN_EXPIRIES:
+            continue
+        lock_seconds = watch.services.shares.partitions.settings(fact.group).delivery.lock_ms / 1000
+        # All locks of a single crashed worker expire within one lock's duration.
+        is_repeated = entry.first_seconds_ago - entry.last_seconds_ago > max(lock_seconds, _MIN_EXPIRY_SPAN_SECONDS)
+        if is_repeated and entry.last_seconds_ago < _EXPIRY_ALERT_SECONDS:
+            cause = f"{entry.count:,} locks of {duration_text(lock_seconds)} have expired "
+            cause += f"in {duration_text(entry.first_seconds_ago)}"
+            step = "renew the locks, take fewer records at a time, or raise share.record.lock.duration.ms"
+            command = shlex.join(["sprawl-admin", "share", "deliveries", fact.group])
+            yield ActiveCondition(Subject.group(fact.group, fact.topic), entry.count, cause, step, command)
 
 
 @AlertKind(

@@ -57,6 +57,9 @@ T = TypeVar("T")
 _FIRST_PAUSE: Final = 0.005
 _LONGEST_PAUSE: Final = 0.1
 """Maximum interval between polls of the leaders while workers wait. Only one of a member's requests polls."""
+_SHORT_BYTES: Final = 32 * 1024
+_SHORT_RECORDS: Final = 32
+"""Limits of a response that costs less on the event loop than the switch to a thread."""
 _STARTING_SECONDS: Final = 10.0
 """Time for which the first requests wait for partitions whose states are being created."""
 _MASKED_BYTES: Final = 2 * LARGEST_RECORD
@@ -185,7 +188,8 @@ class QueueRoutes(HttpRoutes):
         lock_ms = locked.lock_ms or self._cluster.services.shares.partitions.settings(group_id).delivery.lock_ms
         unavailable = [UnavailablePartition(*part, problem) for part, problem in sorted(locked.unavailable.items())]
         encode = partial(_encoded, QueueRecords([], [], lock_ms, unavailable), shown, signer)
-        return await self._cluster.budget.in_thread(caller, encode) if shown else encode()
+        is_short = budget.bytes <= _SHORT_BYTES and len(shown) <= _SHORT_RECORDS
+        return encode() if is_short else await self._cluster.budget.in_thread(caller, encode)
 
     @route("POST", "/v1/groups/{group}/acknowledge", any_content_type=True, problems=(404, 409))
     async def acknowledge(self, call: ApiCall, group: str, body: ReceiptLists) -> AcknowledgedCount:

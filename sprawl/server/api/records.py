@@ -39,6 +39,7 @@ from sprawl.base.contract.records import (
     RecordPosition,
     ShownHeader,
 )
+from sprawl.base.runtime.cooperative import InThread, without_thread
 from sprawl.base.schemas.errors import RegistryError, SchemaError, UnknownSchema
 from sprawl.base.schemas.exact_json import COMPACT, bytes_of_json, exact_number, write_json
 from sprawl.base.schemas.framing import RecordPart
@@ -59,6 +60,9 @@ PAGE_BYTES: Final = 1024 * 1024
 """Decompressed bytes of the records in a response; the record that exceeds them begins the next response."""
 QUOTA_SECONDS: Final = 1.0
 """Longest wait for the caller's quota, after which a read gets status 429."""
+_SHORT_BODY_BYTES: Final = 16 * 1024
+_SHORT_RECORDS: Final = 16
+"""Limits of a request whose records cost less on the event loop than the switch to a thread."""
 _REDRIVE_BYTES: Final = 64 * 1024 * 1024
 _ENDS: Final = {"earliest": EARLIEST, "latest": LATEST}
 
@@ -72,7 +76,10 @@ class RecordRoutes(HttpRoutes):
         """Append records. Returns once all in-sync replicas have them."""
         leaders = self._cluster.leaders(call.caller, topic)
         await self._check_schemas(call, topic, body.records)
-        lines = await self._cluster.runtime.in_thread(
+        is_short = int(call.headers.get("content-length", _SHORT_BODY_BYTES)) < _SHORT_BODY_BYTES
+        is_short = is_short and "transfer-encoding" not in call.headers and len(body.records) <= _SHORT_RECORDS
+        in_thread: InThread = without_thread if is_short else self._cluster.runtime.in_thread
+        lines = await in_thread(
             lambda: [_line(record, f"the body.records[{at}]") for at, record in enumerate(body.records)]
         )
         for at, line in enumerate(lines):
@@ -84,7 +91,7 @@ class RecordRoutes(HttpRoutes):
                 message = f"{call.caller.principal} is not authorized to write to {topic}"
                 raise Problem(403, message, "TOPIC_AUTHORIZATION_FAILED")
             return []
-        writer = Writer(self._cluster.of(call.caller), topic, Codec.NONE, leaders, self._cluster.runtime.in_thread)
+        writer = Writer(self._cluster.of(call.caller), topic, Codec.NONE, leaders, in_thread)
         placed = {
             place: RecordPosition(written.partition, offset)
             for written in await writer.write(lines)

@@ -73,7 +73,7 @@ class ApiService:
         self._making = asyncio.Lock()
         self._document: EncodedAnswer[object] | None = None
         self._open: frozenset[tuple[str, str]] = frozenset()
-        self._paths: list[tuple[list[str], dict[str, HttpOperation]]] = []
+        self._paths: dict[tuple[object, ...], list[tuple[list[str], dict[str, HttpOperation]]]] = {}
         """The segments of each path, and its operations by method."""
 
     def set_operations(self, operations: Iterable[HttpOperation]) -> None:
@@ -86,7 +86,10 @@ class ApiService:
                 f"{operation.method} {operation.path} is declared twice"
             )
             by_path[operation.path][operation.method] = operation
-        self._paths = [(path.split("/"), by_method) for path, by_method in by_path.items()]
+        self._paths = {}
+        for path, by_method in by_path.items():
+            steps = path.split("/")
+            self._paths.setdefault(_family_of(steps), []).append((steps, by_method))
         self._operations = declared
 
     def make_operations_when_asked(self, make: MakeOperations) -> None:
@@ -187,7 +190,7 @@ class ApiService:
 
     def _find(self, method: str, path: str) -> tuple[HttpOperation, dict[str, str]]:
         steps = path.split("/")
-        for declared, by_method in self._paths:
+        for declared, by_method in self._paths.get(_family_of(steps), ()):
             if (names := _names_in(steps, declared)) is not None:
                 operation = by_method.get("GET" if method == "HEAD" else method)
                 if operation is None:
@@ -195,6 +198,11 @@ class ApiService:
                     raise Problem(405, f"{method} is not supported here; use {allowed}", Allow=allowed)
                 return operation, names
         raise Problem(404, f"no such path; see {DOCUMENT} for all operations")
+
+
+def _family_of(steps: list[str]) -> tuple[object, ...]:
+    """Returns what a path shares with its route: the length, and `/v1/NOUN`, which has no parameter."""
+    return len(steps), *steps[:3]
 
 
 def _names_in(steps: list[str], declared: list[str]) -> dict[str, str] | None:

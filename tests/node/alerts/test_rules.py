@@ -9,10 +9,12 @@ import pytest
 import yaml
 
 from sprawl.base.contract.alerts import ALERTS
+from sprawl.base.contract.client_facts import ClientFact, ClientFactKind, CountedFact
 from sprawl.base.contract.diagnosis import DoctorCheck, Level
 from sprawl.base.contract.link_findings import FindingKind, LinkFinding
 from sprawl.base.contract.tiers import KeptObjects
 from sprawl.base.contract.verdicts import VerdictKind
+from sprawl.broker.share.dead_letter_queue import RecentLetters
 from sprawl.node import alerts
 from sprawl.node.alerts import catalog
 from sprawl.node.alerts.tiers import TierLagging
@@ -44,6 +46,12 @@ def clock(ahead_ms, memory=None, has_plausible_jump=False):
 def size(nodes, advised):
     advice = SimpleNamespace(nodes=advised, reason="cpu", headline=f"CPU forecast needs {advised} brokers")
     return {"scaling": SimpleNamespace(nodes=nodes, advice=advice)}
+
+
+def expired_locks(group, count, first_seconds_ago, last_seconds_ago):
+    return CountedFact(
+        ClientFact(ClientFactKind.LOCK_EXPIRED, None, group, "t"), count, first_seconds_ago, last_seconds_ago
+    )
 
 
 def filling(days, *, has_lasted):
@@ -113,6 +121,25 @@ STOPPED = {f"{LINKS}.stopped()": {"orders": ("old", "it was deleted: at the sour
         ("ConnectionsFull", {"services.listeners.admission.full": "new clients wait"}, {"node": 1}),
         ("ClientThrottled", {"quotas.throttled": {"quota of shop": 9.0}}, {"quota of shop": 9}),
         ("DeadLettersBlocked", {"services.shares.dead_letters.blocked()": [("jobs", 2, "offline")]}, {"jobs": 2}),
+        (
+            "NewDeadLetters",
+            {"services.shares.dead_letters.recent()": [RecentLetters("jobs", "dlq", 2, 0)]},
+            {"jobs": 2},
+        ),
+        (
+            "LocksExpiring",
+            {
+                "services.metadata.client_counters.facts()": [
+                    expired_locks("slow", 5, 120, 10),
+                    expired_locks("crashed once", 500, 40, 10),
+                    expired_locks("repaired", 5, 900, 400),
+                ],
+                "services.shares.partitions.settings": lambda _: SimpleNamespace(
+                    delivery=SimpleNamespace(lock_ms=30_000)
+                ),
+            },
+            {"slow/t": 5},
+        ),
         ("ShareGroupStuck", {"services.shares.partitions.stuck()": {("g", "t", 0): "7"}}, {"group g, t-0": 1}),
         (
             "ShareGroupStateLost",

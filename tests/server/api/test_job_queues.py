@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 from typing import Any
@@ -10,9 +11,12 @@ import pytest
 
 from sprawl.admin.operations import job_queues
 from sprawl.admin.operations.errors import ClusterRefusedError
+from sprawl.base.contract.client_facts import ClientFactKind
 from tests.features.delays.delay_topics import FAR, until
+from tests.node.alerts.staged import holding
 from tests.server.api.asked import Asked, asked
 from tests.server.api.queues import LONG_MS, SETTINGS, produce
+from tools.harness.waiting import eventually
 
 QUEUE = {"name": "mails", "partitions": 1, "delay_topic": "mails.later", "dead_letter_topic": "dlq.mails"}
 LIMIT = "share.delivery.count.limit"
@@ -44,6 +48,43 @@ async def test_a_new_queue_has_a_lag_without_workers_and_keeps_its_dead_letters(
         assert (await api.ask("POST", "/v1/groups/mails/acknowledge", {"reject": [first["receipt"]]}))[0] == 200
         (letter,) = (await api.get(f"/v1/topics/dlq.mails/partitions/0/records?wait_ms={LONG_MS}"))["records"]
         assert letter["value"] == "a0"
+        await eventually(lambda: holding("SprawlNewDeadLetters", api.world.watch), 60)
+
+
+async def test_metrics_count_the_jobs_that_can_run_without_any_worker(tmp_path: Path) -> None:
+    async def until_runnable(count: int) -> None:
+        """Evaluates the manual's query for KEDA."""
+        while True:
+            await api.world.watch.measure()
+            values = api.world.values()
+            waiting = sum(value for name, value in values.items() if name.startswith("sprawl_sharegroup_waiting_rec"))
+            if values.get('kafka_consumergroup_lag_sum{consumergroup="mails",topic="mails"}') == count + waiting:
+                return
+            await asyncio.sleep(0.02)
+
+    async with asyncio.timeout(120), broker(tmp_path) as api:
+        await create(api, configs={"share.release.backoff.ms": "3600000", "share.record.lock.duration.ms": "600000"})
+        await until_runnable(0)
+        await produce(api, "aa", "mails")
+        await until_runnable(2)
+        (job,) = await receive(api)
+        await api.ask("POST", "/v1/groups/mails/acknowledge", {"release": [job["receipt"]]})
+        await until_runnable(0)
+        await produce(api, "b", "mails")
+        (job,) = await receive(api)
+        await api.ask("POST", "/v1/groups/mails/acknowledge", {"retry": [{"receipt": job["receipt"], "delay_ms": 200}]})
+        await until_runnable(1)
+
+
+async def test_expired_locks_are_counted_apart_from_releases(tmp_path: Path) -> None:
+    async with broker(tmp_path) as api:
+        await create(api, configs={"share.record.lock.duration.ms": "1000"})
+        await produce(api, "ab", "mails")
+        assert len(await receive(api)) == 2
+        facts = api.world.built[0].metadata.client_counters.facts
+        await eventually(
+            lambda: [row.count for row in facts() if row.fact.kind is ClientFactKind.LOCK_EXPIRED] == [2], 60
+        )
 
 
 async def test_creating_a_queue_again_keeps_its_settings_and_its_position(tmp_path: Path) -> None:
