@@ -33,6 +33,7 @@ from sprawl.admin.operations.listings import groups_by_coordinator
 from sprawl.admin.operations.offsets import EARLIEST, LATEST, Partition, by_topic, known_offsets
 from sprawl.base.contract.verdicts import Verdict
 from sprawl.base.runtime.cooperative import cooperatively
+from sprawl.base.security.reserved_names import REDRIVE_GROUP
 from sprawl.broker.groups.one_off_ids import has_one_off_id
 from sprawl_protocol.messages import ListedGroup
 
@@ -162,12 +163,13 @@ def _omitted(groups: Iterable[ListedGroup], diagnosed: Container[str]) -> set[st
 
 
 async def read_by_groups(cluster: ClusterQueries, diagnosed: Container[str] | None = None) -> list[Read]:
-    """Returns all groups, by name.
+    """Returns all groups by name, except those of redrives, which have no consumers.
 
     With `diagnosed`, it reads the offsets of those groups and of all with members, but only of some other empty ones.
     """
     reads: dict[str, Read] = {}
-    async for broker, listed in groups_by_coordinator(cluster):
+    async for broker, coordinated in groups_by_coordinator(cluster):
+        listed = [group for group in coordinated if not group.group_id.startswith(REDRIVE_GROUP)]
         omitted = set[str]() if diagnosed is None else _omitted(listed, diagnosed)
         groups = [group for group in listed if group.group_id not in omitted]
         names = [group.group_id for group in groups if group.group_type.lower() in _WITH_COMMITS]

@@ -139,9 +139,7 @@ class Redrive:
             groups = await read_by_groups(self._cluster) if targets else []
         except ClusterRefusedError as problem:
             return redrive_plan(rows, [], f"the groups that receive these records are unknown: {problem}", *warnings)
-        readers = [
-            group.name for group in groups if group.topics & targets and not group.name.startswith(REDRIVE_GROUP)
-        ]
+        readers = [group.name for group in groups if group.topics & targets]
         # If several groups have dead letters, each also receives those of the others.
         return redrive_plan(rows, [name for name in readers if self._senders != {name}], *warnings)
 
