@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
+from celery import Celery
 from click.testing import CliRunner
 from confluent_kafka import Consumer
 
@@ -322,3 +323,30 @@ def test_advice_of_two_errors_can_be_followed_in_any_order(broker, tmp_path):
     for error in [broker.run("admin", command) for command in imports]:
         broker.must_run("admin", *advice_in(error))
     broker.must_run("admin", *imports)
+
+
+def test_redrive_needs_its_group_and_its_transactional_id(broker):
+    origin = "--header __connect.errors.topic=bills --header __connect.errors.partition=0"
+    broker.must_run(
+        "admin",
+        "topic create bills",
+        "topic create bills.failed",
+        f"topic produce bills.failed --value late {origin} --header __connect.errors.offset=0",
+    )
+    permissions = ["read --topic bills.failed --group sprawl-redrive-bills.failed", "write --topic bills"]
+    broker.permit(*permissions)
+    assert broker.run("tested", "topic redrive bills.failed --yes").exit_code == DENIED
+    broker.permit(*permissions, "write --transactional-id sprawl-redrive-bills.failed")
+    broker.must_run("tested", "topic redrive bills.failed", "topic redrive bills.failed --yes")
+    assert_documented("share-groups.md", "`Read` on the group and `Write` on the transactional ID")
+
+
+def test_celery_uses_an_existing_queue_without_permission_to_create_it(broker):
+    broker.must_run("admin", "queue create tasks")
+    broker.permit("write --topic tasks --topic tasks.later", "read --topic tasks --group tasks")
+    app = Celery(broker=f"sprawl://tested:{PASSWORD}@127.0.0.1:{broker.http_port}", set_as_current=False)
+    with app.connection(transport_options={"timeout": 120}) as connection:
+        app.send_task("mail", queue="tasks", connection=connection, countdown=3600)
+        app.send_task("mail", queue="tasks", connection=connection)
+        until("a task", lambda: connection.default_channel.basic_get("tasks", no_ack=True))
+    assert_documented("how-to/work-queue.md", "`Read` on the topic and the group")
