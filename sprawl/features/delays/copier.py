@@ -22,6 +22,7 @@ from sprawl.base.runtime import Clock, Runtime
 from sprawl.base.runtime.cooperative import ITEMS_PER_ITERATION
 from sprawl.base.runtime.interface import is_damage
 from sprawl.base.wire.client import ClientError
+from sprawl.broker.partitions.leader_proof import LeaderProof
 from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.partitions.watchers import FetchWait
 from sprawl.cluster.metadata.image import TopicImage
@@ -91,6 +92,7 @@ class DelayCopier:
         self._sent: Copies | None = None
         """The last transaction, while its outcome is unknown."""
         self._in_transaction = asyncio.Lock()
+        self._is_stopped = False
         self._freed = runtime.clock.monotonic()
         """Time of the last check for delivered records to delete."""
         self._reported_loss = -1
@@ -148,7 +150,9 @@ class DelayCopier:
 
     async def stop_delivering(self) -> None:
         """Waits for the end of the current transaction, and prevents all further ones."""
-        await self._in_transaction.acquire()
+        if not self._is_stopped:
+            await self._in_transaction.acquire()
+            self._is_stopped = True
 
     def forget(self) -> None:
         """Frees the space of the index. Call it only after `run` has ended. Raises `OSError`."""
@@ -293,6 +297,12 @@ class DelayCopier:
             epoch = partition.epoch_at(max(copies.progress.read - 1, 0))
             self._sent = copies = replace(copies, progress=replace(copies.progress, epoch=epoch))
             await self._producer.store(copies.progress)
+            try:
+                self._find()
+                await LeaderProof(partition.replica).wait()  # so a successor sees the transaction, and waits for it
+            except ApiError:
+                await self._producer.abort()
+                raise
             yield
             await self._producer.commit()
             self._sent = None

@@ -5,7 +5,7 @@ leader's copier before it reads the progress, so that no record is copied twice.
 
 Consumers with `read_uncommitted`, the Java client's default, also receive the copies of an aborted transaction. To make
 aborts rare, the progress is stored before the first copy is written, and each request is retried while its error is
-retriable.
+retriable. A former leader completes its open transaction, which the new one detects by that unstable progress.
 """
 
 from __future__ import annotations
@@ -46,6 +46,8 @@ _REQUEST_TIMEOUT_SECONDS: Final = 10.0
 _TRANSACTION_MS: Final = 60_000
 _RETRY_SECONDS: Final = 15.0
 """Time for which a request of a transaction is retried. All of them together must fit into `_TRANSACTION_MS`."""
+HANDOVER_SECONDS: Final = 4.0
+"""Time in which a copier that must stop can complete its transaction."""
 _BUSY_SECONDS: Final = 0.02
 _MAX_BACKOFF_SECONDS: Final = 0.5
 _RETRIABLE: Final = frozenset(
@@ -101,6 +103,8 @@ class CopyProducer:
 
     async def begin(self) -> CopyProgress:
         """Ends transactions of earlier copiers, and returns their progress. Raises `ApiError`, `ClientError`."""
+        if self._producer_id < 0:
+            await self._wait_for_predecessor()
         while True:
             try:
                 await self._fence()
@@ -109,6 +113,18 @@ class CopyProducer:
                 if refusal.code not in _RETRIABLE:
                     raise
                 await sleep(_BUSY_SECONDS)
+
+    async def _wait_for_predecessor(self) -> None:
+        """Lets the former leader commit, because fencing would abort its copies. Raises `ApiError`, `ClientError`."""
+        deadline = self._clock.monotonic() + HANDOVER_SECONDS
+        while self._clock.monotonic() < deadline:
+            try:
+                await self._progress()
+                return
+            except ApiError as refusal:
+                if refusal.code not in _RETRIABLE:
+                    raise
+            await sleep(_BUSY_SECONDS)
 
     async def _fence(self) -> None:
         """Fences earlier producers with InitProducerId. Raises `ApiError`, `ClientError`."""
@@ -156,6 +172,10 @@ class CopyProducer:
         """Commits the transaction, with retries. Raises `ApiError`, `ClientError`."""
         await self._with_retries(self._end)
 
+    async def abort(self) -> None:
+        """Aborts the transaction. Raises `ApiError`, `ClientError`."""
+        await self._end(commit=False)
+
     async def _with_retries(self, request: Callable[[], Awaitable[T]]) -> T:
         """Retries a request while its error is retriable.
 
@@ -172,13 +192,13 @@ class CopyProducer:
             await sleep(pause)
             pause = min(2 * pause, _MAX_BACKOFF_SECONDS)
 
-    async def _end(self) -> None:
+    async def _end(self, *, commit: bool = True) -> None:
         """Sends EndTxn, and adopts the new producer ID and epoch. Raises `ApiError`, `ClientError`."""
         request = EndTxnRequest(
             transactional_id=self._name,
             producer_id=self._producer_id,
             producer_epoch=self._epoch,
-            committed=True,
+            committed=commit,
         )
         answer = await self._ask_coordinator(self._transactions, self._name, request, EndTxnResponse)
         check(answer.error_code, "end of the transaction")

@@ -26,7 +26,7 @@ from sprawl.broker.partitions.partition import Partition
 from sprawl.cluster.metadata.image import MetadataImage, TopicImage
 from sprawl.cluster.metadata.own_settings import topic_settings, topics_that_set
 from sprawl.features.delays.copier import DelayCopier
-from sprawl.features.delays.copy_producer import CoordinatorLocator, CopyProducer
+from sprawl.features.delays.copy_producer import HANDOVER_SECONDS, CoordinatorLocator, CopyProducer
 from sprawl.features.delays.delay_index import DelayIndex
 from sprawl_protocol.errors import ApiError, ErrorCode
 
@@ -108,11 +108,7 @@ class DelayService:
             raise OSError(f"{posixpath.basename(self._path)} cannot be removed")
 
     async def _discard_index(self, rebuilt: asyncio.Event) -> None:
-        """Lets running transactions end first, because some consumers would receive aborted copies twice."""
         self._rebuilt = None
-        with suppress(TimeoutError):
-            async with asyncio.timeout(_ORDER_SECONDS):
-                await asyncio.gather(*(copier.stop_delivering() for copier in self.copiers.values()))
         await self._follow(frozenset())
         await self._close_store()
         await self._remove_store()
@@ -172,7 +168,12 @@ class DelayService:
                         yield LedDelayPartition(topic.id, topic.name, partition.index, partition.leader_epoch)
 
     async def _follow(self, wanted: frozenset[LedDelayPartition]) -> None:
-        gone = [self._tasks.pop(led) for led in sorted(self._tasks.keys() - wanted)]
+        """Lets running transactions end first, because some consumers would receive aborted copies twice."""
+        stopping = sorted(self._tasks.keys() - wanted)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(HANDOVER_SECONDS):
+                await asyncio.gather(*(self.copiers[led].stop_delivering() for led in stopping))
+        gone = [self._tasks.pop(led) for led in stopping]
         for task in gone:
             task.cancel()
         if gone:
