@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
+from sprawl.base.runtime.tasks import cancel_all
 from tests.simulated_cluster import run_cluster
 from tools.history.ledger import HistoryError
 from tools.simulate.cluster import SimulatedCluster, SimulatedMember
@@ -101,6 +102,24 @@ def test_a_dead_letter_waits_for_its_topic_and_an_alert_names_the_group() -> Non
 
 def test_jobs_in_backoff_delay_no_others() -> None:
     play(an_endpoint_is_down)
+
+
+def test_jobs_in_backoff_are_listed_after_a_restart_without_workers() -> None:
+    async def scenario(cluster: SimulatedCluster) -> list[tuple[int, str]]:
+        queue = SimulatedJobQueue(cluster)
+        await queue.create("strict")
+        await queue.add([(JobKind.BLOCKED, "down"), (JobKind.SHORT, "down")])
+        worker = asyncio.create_task(queue.work(is_ordered=True))
+        await queue.until("the first job fails", lambda: queue.jobs[0].not_before > 0)
+        await cancel_all([worker])
+        await asyncio.sleep(20)
+        await cluster.members[1].stop()
+        await restart(queue, cluster.members[1], after=1)
+        _, waiting = await queue.call(f"/v1/groups/{QUEUE}/waiting")
+        return [(record["offset"], record["reason"]) for record in waiting]
+
+    with serving_http():
+        assert run_cluster(scenario, 1, HTTP_SETTINGS) == [(0, "pause"), (1, "key")]
 
 
 BUGS = [

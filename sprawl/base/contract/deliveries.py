@@ -58,6 +58,8 @@ class WaitingRecord(Struct):
 class WaitingQuery(OneGroup):
     maximum: int = field(name="most")
     """Maximum number of records per partition."""
+    idle: list[tuple[str, int]] = field(default_factory=list)
+    """Partitions with lag, whose state a leader may not have loaded because the group has no members."""
 
 
 class ListedLetter(Struct):

@@ -307,7 +307,7 @@ class ShareFetchHandlers(ApiHandlers):
                         read_committed=settings.read_committed,
                     )
                 else:
-                    delivered = await self._queue_reader(share).deliver(member.member_id, limits)
+                    delivered = await self.queue_reader(share).deliver(member.member_id, limits)
             except ApiError as refusal:
                 if refusal.code in _COORDINATOR_AWAY:
                     del shares[partition]
@@ -326,7 +326,7 @@ class ShareFetchHandlers(ApiHandlers):
                 max_records -= delivered.records
                 max_bytes -= delivered.counted
 
-    def _queue_reader(self, share: LedSharePartition) -> QueueReader:
+    def queue_reader(self, share: LedSharePartition) -> QueueReader:
         if share.reader is None:
             share.reader = QueueReader(share, self._read_scheduler.acquire, self._in_thread)
         return share.reader
@@ -337,7 +337,7 @@ class ShareFetchHandlers(ApiHandlers):
         """Waits until a share partition can check acknowledgements. Raises `ApiError`."""
         await share.loaded()
         if isinstance(share.records, QueuedSharePartition) and share.records.lacks_held_keys:
-            await self._queue_reader(share).read_held_keys()
+            await self.queue_reader(share).read_held_keys()
 
     @api(ApiKey.SHARE_ACKNOWLEDGE, access=Access.PER_ITEM)
     async def share_acknowledge(

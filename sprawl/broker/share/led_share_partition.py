@@ -199,9 +199,9 @@ class LedSharePartition:
                 return first[0]
         return self.partition.high_watermark
 
-    async def loaded(self) -> None:
+    async def loaded(self, *, is_verified: bool = False) -> None:
         """Waits until the state is loaded. Raises `ApiError`, also if this broker no longer serves it."""
-        if self._records is None:
+        if self._records is None or is_verified:
             await asyncio.wait({self._loading})
             if self._stop_error is None:
                 try:
@@ -260,8 +260,9 @@ class LedSharePartition:
     @property
     def has_locks_or_backoffs(self) -> bool:
         records = self._records
-        has_backoffs = isinstance(records, QueuedSharePartition) and records.has_backoffs
-        return has_backoffs or self.locked_records() > 0
+        if isinstance(records, QueuedSharePartition) and (records.queue.backoffs or records.has_unread_states):
+            return True
+        return self.locked_records() > 0
 
     @property
     def stuck(self) -> StuckKey | None:

@@ -288,6 +288,17 @@ class QueueReader:
                 await sleep(0)
         await self._share.loaded()
 
+    async def read_waiting_keys(self, count: int) -> None:
+        """Reads the keys of the first waiting records, for a group without members. Raises `ApiError`."""
+        share = self._share
+        await share.loaded(is_verified=True)
+        async with self._key_reading:
+            while (records := share.queued()) and len(records.queue.backoffs) + records.queue.order.waiting < count:
+                is_past_backoffs = not records.has_unread_states and len(records.queue.ready) >= count
+                if is_past_backoffs or not await self._read_more_keys(records, INT64_MAX):
+                    break
+                await sleep(0)
+
     async def _with_deliverable(self, count: int) -> QueuedSharePartition | None:
         """Returns the share partition, with `count` deliverable records if the log has them. Raises `ApiError`.
 

@@ -198,9 +198,9 @@ class QueuedSharePartition:
         return self._is_batch_mode and self.read_until < self._held_until
 
     @property
-    def has_backoffs(self) -> bool:
-        """Whether records are in backoff, or may be found in backoff once their keys are read."""
-        return bool(self.queue.backoffs) or self.read_until < self._unread.end
+    def has_unread_states(self) -> bool:
+        """Whether records that were delivered before still wait for their keys. They may be in backoff."""
+        return self.read_until < self._unread.end
 
     @property
     def has_holds(self) -> bool:

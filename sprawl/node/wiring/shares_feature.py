@@ -30,6 +30,7 @@ from sprawl.broker.handlers.share_groups import ShareStateHandlers
 from sprawl.broker.internal_topics.keyed_log import KeyedLog
 from sprawl.broker.reading.mask_rules import MaskRules
 from sprawl.broker.share.dead_letter_queue import DeadLetterQueue
+from sprawl.broker.share.partition_state import SharePartitionKey
 from sprawl.broker.share.receipt_handler import ReceiptHandler
 from sprawl.broker.share.settings import TOPIC, ShareSettings, ShareStateSettings
 from sprawl.broker.share.share_partitions import SharePartitions
@@ -114,11 +115,25 @@ class SharesFeature(NodeFeature):
         of_user = self._masks_of(requester)
         masks = MaskRules(of_user.rules, of_user.may_alter)
         records = []
+        self._load_idle(query)
         for share in self.partitions.of_group(query.group):
             check_access(self._access, requester, Operation.READ, topic(share.partition.topic))
             self._old_rights.check(requester, share.partition)
+            if query.idle:
+                await self.fetch.queue_reader(share).read_waiting_keys(query.maximum)
             records += await share.waiting(query.maximum, masks, partial(self._budget.in_thread, requester))
         return records
+
+    def _load_idle(self, query: WaitingQuery) -> None:
+        """Starts to load a queue's idle partitions that this broker leads. Raises `ApiError`."""
+        if not query.idle or self.partitions.settings(query.group).delivery.queue is None:
+            return
+        self.partitions.prepare_session(query.group)
+        topics = self._quorum.image.topics
+        for name, index in query.idle:
+            partitions = topics[name].partitions if name in topics else ()
+            if 0 <= index < len(partitions) and partitions[index].leader == self._quorum.node_id:
+                self.partitions.get(SharePartitionKey(query.group, topics[name].id, index))
 
     def run_until_stop(self, work: Coroutine[Any, Any, None], name: str) -> None:
         """Runs work that outlasts a request, until it ends or the node stops."""

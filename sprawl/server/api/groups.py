@@ -139,9 +139,14 @@ class GroupRoutes(HttpRoutes):
         limit: Annotated[int, "Number of records to list per partition, oldest first.", Spec(1, 1000)] = 100,
     ) -> list[WaitingRecord]:
         """Records of a share group that wait for an earlier one with their key, or back off after a failed delivery."""
-        if (await self._members(call, group)).type != SHARE:
+        details = await self._members(call, group)
+        if details.type != SHARE:
             return []
-        answers = await self._cluster.calls.ask(WAITING, WaitingQuery(group, limit), call.caller)
+        query = WaitingQuery(group, limit)
+        if not details.members:
+            progress = await group_progress(self._cluster.of(call.caller), group)
+            query.idle = [part for part, position in progress.positions.items() if position.lag]
+        answers = await self._cluster.calls.ask(WAITING, query, call.caller)
         call.silent.update(answers.silent)
         records = sorted(answers.rows(), key=lambda record: (record.topic, record.partition, record.offset))
         topics = {record.topic for record in records}

@@ -29,7 +29,7 @@ async def test_keys_that_the_caller_may_not_see_are_hidden() -> None:
 
     class Routes(GroupRoutes):
         async def _members(self, call: Any, group: str) -> Any:
-            return SimpleNamespace(type="share")
+            return SimpleNamespace(type="share", members=["worker"])
 
     anything: Any = SimpleNamespace(network=None)
     cluster: Any = SimpleNamespace(calls=SimpleNamespace(ask=waiting), readers=RequestReaders(services, anything))
