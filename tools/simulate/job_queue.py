@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -40,7 +39,8 @@ TOPIC_RESOURCE: Final = 2
 _GROUP_RESOURCE: Final = 32
 _RETRY_SECONDS: Final = 40
 _OUTAGE_SECONDS: Final = 12 * 3_600
-_REQUEST_SECONDS: Final = 8.0
+_RECEIVE_SECONDS: Final = 8.0
+_ACKNOWLEDGE_SECONDS: Final = 2.0
 _FINISH_SECONDS: Final = 90
 
 
@@ -75,7 +75,6 @@ class SimulatedJobQueue:
     cluster: SimulatedCluster
     jobs: list[SimulatedJob] = field(default_factory=list)
     """By value, in the order of their offsets."""
-    done: Counter[str] = field(default_factory=Counter)
 
     @property
     def links(self) -> ClientLinks:
@@ -121,12 +120,12 @@ class SimulatedJobQueue:
         status, answer = await self.call(f"/v1/topics/{QUEUE}/records", {"records": records})
         assert status == 200, answer
 
-    async def call(self, target: str, body: object = None) -> tuple[int, Any]:
+    async def call(self, target: str, body: object = None, seconds: float = _RECEIVE_SECONDS) -> tuple[int, Any]:
         """Sends a request to a random broker. The status is 0 without a response."""
         runtime = self.cluster.world.driver.runtime
         name = runtime.rng.choice([member.name for member in self.cluster.members.values()])
         with suppress(OSError, TimeoutError, IndexError):  # an empty response has no status
-            async with asyncio.timeout(_REQUEST_SECONDS):
+            async with asyncio.timeout(seconds):
                 exchange = await send_request(runtime, name, target, body)
                 try:
                     status, text = await exchange.response()
@@ -169,7 +168,6 @@ class SimulatedJobQueue:
             if status != 200:
                 raise HistoryError(f"a worker that kept renewing has lost job {self.jobs.index(job)}")
             job.owned_until = sent + LOCK_SECONDS
-            self.done["renewals"] += 1
 
         job.owned_until = -inf
         runs, began = job.runs, self._now
@@ -188,11 +186,10 @@ class SimulatedJobQueue:
         """Repeats a request until its outcome is known. Returns the status, and the time of the last attempt."""
         while True:
             sent = self._now
-            status, answer = await self.call(f"/v1/groups/{QUEUE}/acknowledge", body)
+            status, answer = await self.call(f"/v1/groups/{QUEUE}/acknowledge", body, _ACKNOWLEDGE_SECONDS)
             if status in (200, 409):
                 return status, sent
             assert status in (0, 503, 504), answer
-            self.done["repeated acknowledgements"] += 1
             await asyncio.sleep(0.5)
 
     # Checks

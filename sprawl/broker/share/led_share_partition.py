@@ -382,6 +382,13 @@ class LedSharePartition:
         if write is not None or records.has_holds:
             await self._store(write or StateWrite())
 
+    def is_acknowledging(self, member_id: str, offset: int) -> bool:
+        """Returns whether a queue is storing the end of the member's delivery of a record."""
+        if not isinstance(self._records, QueuedSharePartition) or self._stop_error is not None:
+            return False
+        status = self._records.status_of(offset)
+        return status.write is not None and status.last is not None and status.last.member_id == member_id
+
     def release_member(self, member_id: str, *, closes: bool) -> None:
         """Releases the records of a member that has left."""
         if self._records is not None and self._stop_error is None:

@@ -58,6 +58,9 @@ async def _acknowledge(
     except OutOfOrderError as error:
         return [RecordRefusal(offset, error.code, error.message) for offset in error.offsets]
     except ApiError as error:
+        if len(types) == 1 and share.is_acknowledging(member_id, types[0][0]):
+            message = f"an earlier acknowledgment of offset {types[0][0]} is still being stored, and may fail: retry"
+            return [RecordRefusal(types[0][0], ErrorCode.REQUEST_TIMED_OUT, message)]
         if len(types) == 1 or error.code not in (ErrorCode.INVALID_RECORD_STATE, ErrorCode.INVALID_REQUEST):
             return [RecordRefusal(offset, error.code, error.message) for offset, _ in types]
         async with asyncio.TaskGroup() as tasks:

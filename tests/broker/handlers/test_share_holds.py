@@ -7,7 +7,10 @@ from pathlib import Path
 
 import pytest
 
+from sprawl.base.contract.queues import ReceiptsQuery, ReceivedRecords
+from sprawl.base.security.access import AllowAll
 from sprawl.broker.share.partition_state import SharePartitionKey
+from sprawl.broker.share.receipt_handler import ReceiptHandler
 from sprawl.broker.share.record_states import Acknowledgement, AcknowledgeType, DeliverySettings, RetryChoice
 from sprawl_protocol.errors import ErrorCode
 from tests.broker.groups.fakes import on_virtual_time
@@ -158,6 +161,19 @@ async def test_former_leader_sends_the_records_whose_locks_it_has_stored(tmp_pat
         await asyncio.sleep(0.5)
         node.partitions.stop()
         assert await fetch == [(0, 0, 1)]
+
+
+@on_virtual_time
+async def test_repeated_receipt_is_retriable_while_its_first_acknowledgement_is_being_stored(tmp_path: Path) -> None:
+    async with ordered(tmp_path) as node:
+        await produce(node.led, "a")
+        member = Member(node)
+        assert await member.fetch() == [(0, 0, 1)]
+        handler = ReceiptHandler(node.partitions, AllowAll(), node.handlers.prepare_acknowledgements)
+        query = ReceiptsQuery("g", [ReceivedRecords(TOPIC, 0, member.member_id, [(0, ACCEPT)])])
+        node.states.latency = lambda: 1.0
+        first, [[second]] = await asyncio.gather(*(handler.acknowledge(member.context, query) for _ in range(2)))
+        assert (first, second.code) == ([[]], ErrorCode.REQUEST_TIMED_OUT)
 
 
 @on_virtual_time

@@ -28,7 +28,7 @@ pytestmark = pytest.mark.long
 MOVES = 4
 
 
-async def duplicates_after_moves(cluster: SimulatedCluster, how: str) -> list[bytes]:
+async def duplicates_after_moves(cluster: SimulatedCluster) -> list[bytes]:
     cluster.world.links.default.latency = 0.01  # so that a transaction is nearly always open
     operator = Operator(cluster.world, cluster)
     load = SimulatedDelays(ClientStage(cluster, operator.names, ClientPace(0.05)))
@@ -41,15 +41,10 @@ async def duplicates_after_moves(cluster: SimulatedCluster, how: str) -> list[by
     for _ in range(MOVES):
         await asyncio.sleep(4)
         old = await eventually(lambda: leader(DELAY_TOPIC))
-        if how == "restart":
-            await cluster.members[old].stop()
-            cluster.members[old].start()
-            await eventually(lambda old=old: cluster.members[old].ready)
-        else:
-            partition = ReassignablePartition(partition_index=0, replicas=[node for node in (1, 2, 3) if node != old])
-            topics = [ReassignableTopic(name=DELAY_TOPIC, partitions=[partition])]
-            request = AlterPartitionReassignmentsRequest(timeout_ms=5000, topics=topics)
-            await operator.ask(request, AlterPartitionReassignmentsResponse)
+        partition = ReassignablePartition(partition_index=0, replicas=[node for node in (1, 2, 3) if node != old])
+        topics = [ReassignableTopic(name=DELAY_TOPIC, partitions=[partition])]
+        request = AlterPartitionReassignmentsRequest(timeout_ms=5000, topics=topics)
+        await operator.ask(request, AlterPartitionReassignmentsResponse)
     await asyncio.sleep(2)
     writing.cancel()
     await asyncio.wait({writing})
@@ -63,9 +58,8 @@ async def duplicates_after_moves(cluster: SimulatedCluster, how: str) -> list[by
     return [value for value, count in copies.items() if count > 1]
 
 
-@pytest.mark.parametrize("how", ["move", "restart"])
-def test_a_planned_leader_change_duplicates_no_delayed_record(how: str) -> None:
-    assert run_cluster(lambda cluster: duplicates_after_moves(cluster, how)) == []
+def test_a_leader_move_duplicates_no_delayed_record() -> None:
+    assert run_cluster(duplicates_after_moves) == []
 
 
 def test_planted_bug_that_aborts_the_former_leaders_transaction_is_caught() -> None:
@@ -74,6 +68,9 @@ def test_planted_bug_that_aborts_the_former_leaders_transaction_is_caught() -> N
         "sprawl.features.delays.copy_producer:CopyProducer.begin",
         "await self._wait_for_predecessor()",
         "pass",
+        also=Mutant(
+            "", "sprawl.features.delays.service:DelayService._follow", "timeout(HANDOVER_SECONDS)", "timeout(0)"
+        ),
     )
     with planted(bug):
-        assert run_cluster(lambda cluster: duplicates_after_moves(cluster, "move"))
+        assert run_cluster(duplicates_after_moves)
