@@ -126,7 +126,7 @@ BUGS = [
     (
         leaders_stop_and_crash,
         "two owners|has lost job",
-        Mutant("lock-not-stored", f"{SHARE}.stored_holds:_with_hold", "hold.kind is not HoldKind.LOCK", "True"),
+        Mutant("lock-not-stored", f"{SHARE}.stored_holds:restored_states", "kind <= max(HoldKind)", "kind != 0"),
     ),
     (
         leaders_stop_and_crash,
