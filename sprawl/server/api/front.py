@@ -52,6 +52,7 @@ class HttpFront:
         `local` means that only this host can reach the address. `names` are the host names of a proxy.
         """
         self._services = services
+        self._with_long_requests = [service for service in services if isinstance(service, ServiceWithLongRequests)]
         self._local = local
         self._names = names
         self._proxies = proxies or Proxies()
@@ -62,7 +63,7 @@ class HttpFront:
     def is_long(self, method: str, path: str) -> bool:
         own_path = self._proxies.own_path(path)
         service = next(service for service in self._services if service.serves(own_path))
-        return isinstance(service, ServiceWithLongRequests) and service.is_long(method, own_path)
+        return any(same is service and same.is_long(method, own_path) for same in self._with_long_requests)
 
     async def answer(self, received: HttpRequest) -> HttpPage:
         request = self._proxies.as_sent(received)

@@ -9,7 +9,7 @@ import asyncio
 import json
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from contextlib import asynccontextmanager, nullcontext
-from functools import partial
+from functools import lru_cache, partial
 from typing import Any, Final
 from urllib.parse import parse_qsl, unquote
 
@@ -75,6 +75,8 @@ class ApiService:
         self._open: frozenset[tuple[str, str]] = frozenset()
         self._paths: dict[tuple[object, ...], list[tuple[list[str], dict[str, HttpOperation]]]] = {}
         """The segments of each path, and its operations by method."""
+        self._find = lru_cache(maxsize=64)(self._search)
+        """Workers repeat a few paths, and two searches took 6% of such a request."""
 
     def set_operations(self, operations: Iterable[HttpOperation]) -> None:
         """Sets the operations. Until this or `make_operations_when_asked` is called, every request gets status 503."""
@@ -91,6 +93,7 @@ class ApiService:
             steps = path.split("/")
             self._paths.setdefault(_family_of(steps), []).append((steps, by_method))
         self._operations = declared
+        self._find.cache_clear()
 
     def make_operations_when_asked(self, make: MakeOperations) -> None:
         """Builds the operations lazily on the first request, which saves memory on the many brokers that
@@ -188,7 +191,7 @@ class ApiService:
             async with nullcontext() if long.slot is None else budget.slot(long.slot, caller):
                 yield partial(budget.in_thread, caller)
 
-    def _find(self, method: str, path: str) -> tuple[HttpOperation, dict[str, str]]:
+    def _search(self, method: str, path: str) -> tuple[HttpOperation, Mapping[str, str]]:
         steps = path.split("/")
         for declared, by_method in self._paths.get(_family_of(steps), ()):
             if (names := _names_in(steps, declared)) is not None:
