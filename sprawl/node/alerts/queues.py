@@ -30,7 +30,7 @@ def new_dead_letters(watch: WatchedNode) -> Conditions:
 
 
 @AlertKind(
-    "SprawlLocksExpiring", Level.WARNING, headline="Share group {name} repeats jobs of {part} whose locks expire"
+    "SprawlLocksExpiring", Level.WARNING, headline="Share group {name} repeats records of {part} whose locks expire"
 )
 def locks_expiring(watch: WatchedNode) -> Conditions:
     """Locks keep expiring before their records are acknowledged, so jobs run again even if they have succeeded. Either
