@@ -18,6 +18,7 @@ from tests.simulated_cluster import run_cluster
 from tools.simulate.clients import TOPIC
 from tools.simulate.cluster import SimulatedCluster, services_of
 from tools.simulate.planting import Mutant, planted
+from tools.simulate.tier import SimulatedTier
 from tools.simulate.transactions import TransactionWriter
 from tools.simulated_runtime.scheduler import TimeLimitError
 
@@ -167,15 +168,17 @@ def test_compaction_fault_that_stops_the_broker_is_noticed(monkeypatch) -> None:
         )
 
 
-@pytest.mark.parametrize("missed", ["tombstone", "marker"])
+@pytest.mark.parametrize(("missed", "storage"), [("tombstone", "disk"), ("marker", "disk"), ("tombstone", "tier")])
 @pytest.mark.parametrize("leader", ["same", "new"])
-def test_replica_that_missed_an_expired_tombstone_or_marker_starts_again(missed: str, leader: str) -> None:
+def test_replica_that_missed_an_expired_tombstone_or_marker_starts_again(missed, leader, storage) -> None:
     """A stopped broker's replica is taken away, and given back before it starts. A new leader has removed nothing."""
 
     async def story(cluster: SimulatedCluster) -> None:
         operator = Operator(cluster.world, cluster)
         await operator.make_topic(2, 1)
         await operator.set(2, TOPIC, "internal.segment.bytes", "10000")
+        if storage == "tier":  # where no marker expires on a disk
+            await operator.set(2, TOPIC, "remote.storage.enable", "true")
         await operator.until(lambda now: len(now.isr_nodes) == 2)
         table = Table(operator, cluster)
         writer = TransactionWriter(cluster.world.driver.runtime, ["n2", "n3"], "aborting", keyed=True)
@@ -187,7 +190,7 @@ def test_replica_that_missed_an_expired_tombstone_or_marker_starts_again(missed:
         await (writer.end(commit=False) if missed == "marker" else table.delete(b"deleted"))
         await operator.move([2])
         await operator.moved()
-        for _ in range(5):
+        for _ in range(15 if storage == "tier" else 5):
             await table.write(2)
             await asyncio.sleep(1.5)
 
@@ -203,7 +206,8 @@ def test_replica_that_missed_an_expired_tombstone_or_marker_starts_again(missed:
         await operator.until(lambda now: now.leader_id == 1)
         assert {key for _, key, _ in await table.read()} == set(table.state), "revived"
 
-    run_cluster(story, 3, SETTINGS | {"min.insync.replicas": "1"}, limit=300)
+    tier = SimulatedTier() if storage == "tier" else None
+    run_cluster(story, 3, SETTINGS | {"min.insync.replicas": "1"}, limit=300, tier=tier)
 
 
 @pytest.mark.long
@@ -236,4 +240,4 @@ def test_expiry_that_is_not_recorded_is_noticed(where: str, old: str, missed: st
         planted(Mutant("not recorded", f"sprawl.{where}", old, "pass")),
         pytest.raises(AssertionError, match="revived"),
     ):
-        test_replica_that_missed_an_expired_tombstone_or_marker_starts_again(missed, leader)
+        test_replica_that_missed_an_expired_tombstone_or_marker_starts_again(missed, leader, "disk")

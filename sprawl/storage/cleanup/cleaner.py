@@ -503,7 +503,7 @@ class Cleaner:
 
         A replica that was assigned during the run may have asked before, so the replicas are checked afterward.
         """
-        if not until or log.config.remote_storage_enable:
+        if not until:
             return True
         await log.bounds.record_expiry(until)
         return until <= self._expirable_until(log)

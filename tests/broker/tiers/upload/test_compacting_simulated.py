@@ -142,6 +142,7 @@ def test_tombstones_of_a_backed_up_topic_wait_for_an_absent_replica_and_then_exp
         await produce(world, b"ended-session", None)
         await asyncio.sleep(30)
         assert list((await read_log(world.operator.links, TOPIC)).values())[-1:] == [b""], "too early"
+        assert world.catalog().dated_until < world.leader.log.log_end_offset, "too early"
         absent.start()
         await asyncio.sleep(30)
         assert await read_log(world.operator.links, TOPIC) == {}
@@ -154,7 +155,16 @@ def test_tombstones_of_a_backed_up_topic_wait_for_an_absent_replica_and_then_exp
     "bug",
     [
         Mutant(
-            "disk goes first", "sprawl.storage.cleanup.cleaner:Cleaner._rules", "self._expirable_until(log)", "until"
+            "disk goes first",
+            "sprawl.storage.cleanup.cleaner:Cleaner._rules",
+            "self._expirable_until(log)",
+            "until",
+            also=Mutant(
+                "",
+                "sprawl.storage.cleanup.cleaner:Cleaner._record_expiry",
+                "until <= self._expirable_until(log)",
+                "True",
+            ),
         ),
         Mutant(
             "silence counts",

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
 from sprawl.base.config.topics import TopicConfig
 from sprawl.broker.tiers.catalog.catalog import Entry, SegmentState
 from sprawl.broker.tiers.catalog.segments import LOG, TierSegment, object_name
+from sprawl.broker.tiers.upload.compacting import mergeable_entries
 from sprawl.broker.tiers.upload.joining import JoinLimits, segments_to_join
 from tests.broker.diskless.diskless_cluster import DISKLESS, SETTINGS, restore_from_bucket
 from tests.broker.tiers.backups import backup_stands_still
@@ -61,6 +63,14 @@ def test_records_stay_at_most_a_fiftieth_longer_than_their_retention() -> None:
     assert max(each.end_offset - each.segment.base_offset for each in chain) * QUARTER_MS <= 7 * DAY_MS / 50
     chain, _ = uploaded(7, 1000, retention_ms="-1", retention_bytes="1000000")
     assert 1000 < max(each.segment.size for each in chain) <= 1_000_000 / 50
+
+
+@pytest.mark.parametrize(("policy", "is_merged_whole"), [("compact", True), ("compact,delete", False)])
+def test_compaction_merges_no_segments_that_retention_would_delete_far_apart(policy, is_merged_whole) -> None:
+    chain = [entry(number) for number in range(96)]
+    config = TopicConfig.of({"cleanup.policy": policy, "retention.ms": str(DAY_MS)})
+    merged = mergeable_entries(SimpleNamespace(chain=chain), chain[0], len(chain), config)
+    assert len(merged) == 96 if is_merged_whole else len(merged) * QUARTER_MS <= DAY_MS / 8
 
 
 def test_full_segments_are_never_copied() -> None:
