@@ -13,7 +13,7 @@ A diskless partition loses no tail. If it lacks a marker, only the last transact
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Iterator, Sequence
 from dataclasses import dataclass, replace
 
 from sprawl.base.objects.errors import Corrupt
@@ -133,13 +133,37 @@ async def _read_parts(
             try:
                 await _read_segment(store, backed, scan, is_recent=is_recent)
             except (BadSegment, Corrupt, ProtocolError) as problem:
-                reason = f"{object_name(*scan.key, backed.segment)}: {problem}"
-                damages.append(Damage(scan.key, backed.segment.id, reason, backed.segment.base_offset))
+                damages.append(_damage(scan.key, backed, problem))
         if partition.left is not None and partition.left.has_transactions:
             async for batches in journal_batches(store, partition.left):
                 scan.add_batches(batches, partition.end)
-        parts += scan.parts()
+        for part in scan.parts():
+            is_aborted = part.marker_offset is None and await _is_listed_as_aborted(store, partition, part, damages)
+            parts.append(replace(part, is_aborted=True) if is_aborted else part)
     return parts, damages
+
+
+async def _is_listed_as_aborted(
+    store: ObjectStore, partition: RestoredPartition, part: TransactionPart, damages: list[Damage]
+) -> bool:
+    """Asks the manifests, which list an abort even if its marker is lost, but only beside its records."""
+    chain = [backed for backed in partition.segments if backed.end_offset > part.first_offset]
+    async for backed in CatalogReader(store).walk(part.key, chain):
+        try:
+            manifest = await read_manifest(store, part.key, backed.segment)
+        except (BadSegment, Corrupt) as problem:
+            if all(damage.segment_id != backed.segment.id for damage in damages):
+                damages.append(_damage(part.key, backed, problem))
+            continue
+        for entry in manifest.aborted:
+            if entry.producer_id == part.producer_id and entry.first_offset <= part.first_offset <= entry.last_offset:
+                return True
+    return False
+
+
+def _damage(key: TopicIdPartition, backed: BackedSegment, problem: Exception) -> Damage:
+    reason = f"{object_name(*key, backed.segment)}: {problem}"
+    return Damage(key, backed.segment.id, reason, backed.segment.base_offset)
 
 
 async def journal_batches(store: ObjectStore, left: LeftRecords) -> AsyncIterator[memoryview]:
@@ -190,12 +214,6 @@ class _PartitionScan:
             if first < offset
         }
 
-    def mark_aborted(self, markers: Mapping[int, int]) -> None:
-        """Takes the offset of each producer's last abort marker from a manifest. It may be past the segment."""
-        for producer_id, part in self._open.items():
-            if markers.get(producer_id, -1) > part.last_offset:
-                self._open[producer_id] = replace(part, is_aborted=True)
-
     def add_batches(self, batches: Buffer, end: int) -> None:
         for position, header in headers(batches):
             if not header.is_transactional or not self._next_offset <= header.base_offset < end:
@@ -224,4 +242,3 @@ async def _read_segment(store: ObjectStore, backed: BackedSegment, scan: _Partit
             scan.add_batches(batches, backed.end_offset)
     else:
         scan.skip_to(backed.end_offset, producers)
-    scan.mark_aborted({aborted.producer_id: aborted.last_offset for aborted in manifest.aborted})

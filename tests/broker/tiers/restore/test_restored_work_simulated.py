@@ -91,6 +91,22 @@ def test_transaction_that_lost_a_part_is_aborted(debits, marker_is_uploaded: boo
     run_tiered_cluster(1, story, settings=BACKUPS)
 
 
+def test_transaction_that_one_restore_has_aborted_does_not_make_the_next_one_abort_earlier_ones() -> None:
+    async def story(world: TieredWorld) -> None:
+        writer = await start_bank(world, {}, {})
+        await transfer(writer, b"transfer 1")
+        await asyncio.sleep(20)
+        await transfer(writer, b"transfer 2", batches=70)
+        await asyncio.sleep(1.5)
+        assert (await lose_disk_and_restore(world)).split_transactions.transactions
+
+        await asyncio.sleep(20)
+        assert not (await lose_disk_and_restore(world)).split_transactions.transactions
+        assert await committed(world) == [{b"transfer 1"}] * 2
+
+    run_tiered_cluster(1, story, settings=BACKUPS)
+
+
 @pytest.mark.parametrize("version", [1, 2])
 def test_diskless_transaction_with_one_marker_is_aborted_in_both_topics(version: int) -> None:
     append_marker = Partition.append_marker
