@@ -398,6 +398,10 @@ PLANTED_BUGS = [
         test_batches_after_a_write_that_a_power_failure_has_torn_are_set_aside,
     ),
     (
+        Mutant("unproven records are installed", "sprawl.storage.survey:_proven", " if piece.is_proven", ""),
+        test_records_of_another_replica_count_as_lost_unless_they_were_committed,
+    ),
+    (
         Mutant("a closed log is replayed", f"{REPLAY}.finish", "if start is None:", "if (start := start or 0) < 0:"),
         test_wal_is_not_replayed_into_a_log_that_was_closed_cleanly,
     ),

@@ -22,6 +22,7 @@ from sprawl_protocol.records import Record, build_batch, headers
 from sprawl_protocol.transaction_markers import ReadCommitted, TransactionMarker, build_marker
 from tests.api_errors import raises_code
 from tests.storage.conftest import TOPIC_ID, append, offsets, written
+from tools.simulate.planting import Mutant, planted
 
 BATCHES, PER_SEGMENT = 12, 4
 
@@ -95,6 +96,13 @@ async def test_batches_inside_a_damaged_value_never_become_records(disk, damaged
     assert [loss.lost for loss in await salvage(disk)] == [[range(damaged, damaged + 1)]]
     async with disk.log() as log:
         assert await offsets(log) == [offset for offset in range(6) if offset != damaged]
+
+
+async def test_search_that_counts_as_proof_is_noticed(disk):
+    where = "sprawl.storage.files.intact_runs:_ChainTracker.add"
+    bug = Mutant("a search proves a batch", where, "position == self._boundary or", "True or")
+    with planted(bug), pytest.raises(AssertionError):
+        await test_batches_inside_a_damaged_value_never_become_records(disk, 3, range(3, 6), 30)
 
 
 @pytest.mark.parametrize("has_crashed", [False, True])

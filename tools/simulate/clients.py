@@ -202,6 +202,9 @@ class SimulatedProducer:
     def key_of(self, value: int) -> bytes | None:
         return key_of(value, self._keys)
 
+    def record_of(self, value: int) -> Record:
+        return Record(0, self._runtime.clock.wall_ms(), self.key_of(value), b"%d" % value, self._headers_of(value))
+
     async def _step(self) -> None:
         if self._producer_id < 0:
             client = await self._links.any()
@@ -223,18 +226,7 @@ class SimulatedProducer:
     async def _send_next(self, client: KafkaClient) -> None:
         value = self.next_value
         batch = build_batch(
-            [
-                Record(
-                    0,
-                    self._runtime.clock.wall_ms(),
-                    self.key_of(value),
-                    b"%d" % value,
-                    self._headers_of(value),
-                )
-            ],
-            producer_id=self._producer_id,
-            producer_epoch=0,
-            base_sequence=value,
+            [self.record_of(value)], producer_id=self._producer_id, producer_epoch=0, base_sequence=value
         )
         data = PartitionProduceData(index=self._partition, records=bytes(batch))
         request = ProduceRequest(

@@ -20,9 +20,14 @@ from tools.simulate.workload import SETTLING, ClientStage
 
 async def read_log(links: ClientLinks, topic: str, partition: int = 0) -> dict[int, bytes]:
     """Returns the committed values by offset, up to the present high watermark. Raises `AssertionError`."""
+    return {record.offset: bytes(record.value or b"") for record in await read_records(links, topic, partition)}
+
+
+async def read_records(links: ClientLinks, topic: str, partition: int = 0) -> list[Record]:
+    """Returns the committed records, up to the present high watermark. Raises `AssertionError`."""
     bounds = partial(log_bounds, links, topic, partition)
     position, end = await eventually(f"the offsets of {topic}-{partition}", bounds)
-    values: dict[int, bytes] = {}
+    records: list[Record] = []
     deadline = asyncio.get_running_loop().time() + SETTLING
     while (before := position) < end:
         wanted = FetchPartition(partition=partition, fetch_offset=position, partition_max_bytes=1 << 20)
@@ -36,13 +41,13 @@ async def read_log(links: ClientLinks, topic: str, partition: int = 0) -> dict[i
             committed, batches = ReadCommitted(data.aborted_transactions), bytes(data.records or b"")
             for at, header in headers(batches):
                 if committed.sees(batches, at, header):
-                    values |= {record.offset: bytes(record.value or b"") for record in records_of(batches, at)}
+                    records += records_of(batches, at)
                 position = header.next_offset
         if position == before:
             if asyncio.get_running_loop().time() > deadline:
                 raise HistoryError(f"{topic}-{partition} cannot be read from offset {position} to {end}")
             await asyncio.sleep(0.5)
-    return values
+    return records
 
 
 async def read_numbers(links: ClientLinks, topic: str, partition: int = 0) -> list[tuple[int, int]]:

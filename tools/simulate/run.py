@@ -51,6 +51,7 @@ from tools.simulate.workloads.schemas import SchemaClients
 from tools.simulate.workloads.sharers import SimulatedShareGroup
 from tools.simulate.workloads.stale_answers import StaleAnswers
 from tools.simulate.workloads.streams_group import SimulatedStreams
+from tools.simulate.workloads.tombstones import ExpiringTombstones
 from tools.simulate.workloads.transfers import Transfers
 from tools.simulate.workloads.undeletions import UndoneTopic
 from tools.simulate.world import WorldChoices, WorldPlan
@@ -100,6 +101,7 @@ WORKLOADS: Final[dict[str, type[Workload]]] = {
         Transfers,
         LeaderAcks,
         CompactedTopic,
+        ExpiringTombstones,
         ErasedKeys,
         Deletions,
         FleetingTopic,

@@ -20,7 +20,26 @@ _BUSY_LOGS: Final = {
     "settings": {"log.roll.ms": "1000", "log.retention.ms": "3600000", "log.retention.check.interval.ms": "500"},
 }
 
+_TOMBSTONES: Final = {**FAILOVERS, "partitions": 1, "workloads": ("records", "tombstones")}
+
 MUTANTS: Final = (
+    Mutant(
+        "tombstone-expires-while-a-replica-is-away",
+        "sprawl.storage.cleanup.cleaner:Cleaner._rules",
+        "self._expirable_until(log)",
+        "until",
+        kinds=(FaultKind.KILL,),
+        world=_TOMBSTONES,
+        also=Mutant("", "sprawl.storage.cleanup.cleaner:Cleaner._record_expiry", "if not until:", "if True:"),
+    ),
+    Mutant(
+        "aborted-records-outlive-their-abort",
+        "sprawl.storage.cleanup.cleaner:Cleaner._compact",
+        "compactor = Compactor(",
+        "log.forget_aborted(log.aborted_transactions(0, rules.until)); compactor = Compactor(",
+        kinds=(FaultKind.KILL,),
+        world=_TOMBSTONES,
+    ),
     Mutant(
         "sound-directory-is-refused-as-a-copy",
         "sprawl.storage.files.directory_stamps:DirectoryStamps._store",
