@@ -5,10 +5,8 @@ Each program gets the bootstrap servers and group IDs. An ID selects a client, w
 `GROUP rebalance` and `GROUP error TEXT`. With `pytest -s`, the test prints the table of docs/leader-moves.md.
 """
 
-import os
 import re
 import subprocess
-import sys
 import threading
 from collections import defaultdict
 from contextlib import ExitStack
@@ -18,10 +16,8 @@ import pytest
 from confluent_kafka import Producer
 
 from compat_tests.cluster.journeys import create_topic
-from compat_tests.cluster.moving_leaders import SETTINGS, SOURCES
+from compat_tests.cluster.moving_leaders import SETTINGS, consumer_programs
 from compat_tests.cluster.nodes import Cluster
-from compat_tests.programs import building
-from tools.bench.kafka_dist import obtain
 from tools.harness.cluster import in_sync
 from tools.harness.coordinator_history import check_history, write_history
 from tools.harness.waiting import until
@@ -36,22 +32,6 @@ They report an error if a busy host delays their redirect by more than the 7 s f
 """
 
 
-def programs():
-    """Returns each program's command, with its groups."""
-    kafka = obtain()
-    classpath = os.pathsep.join([str(kafka.compiled(SOURCES / "java" / "Consumers.java")), kafka.classpath])
-    java = [kafka.java, "-Xmx200m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", classpath, "Consumers"]
-    python = [sys.executable, SOURCES / "python_consumers.py"]
-    return [
-        (java, ["java", "java-sync", "java-848"]),
-        (python, ["librdkafka", "librdkafka-sync", "librdkafka-848"]),
-        (python, ["kafka-python", "kafka-python-sync", "aiokafka", "aiokafka-sync"]),
-        (["env", f"PYTHONPATH={building.pip_installed('kafka-python==2.0.2')}", *python], ["kafka-python-2.0.2"]),
-        ([building.go_program("consumers")], ["franz-go", "sarama", "kafka-go"]),
-        (["node", building.npm_installed(SOURCES / "node") / "consumer.js"], ["kafkajs"]),
-    ]
-
-
 class ConsumerMatrix:
     def __init__(self, cluster, running):
         self.output = cluster.directory / "consumers.out"
@@ -61,7 +41,7 @@ class ConsumerMatrix:
 
         create_topic(cluster.bootstrap, "feed", PARTITIONS)
         output = running.enter_context(self.output.open("ab"))
-        for command, groups in programs():
+        for command, groups in consumer_programs():
             process = running.enter_context(subprocess.Popen([*command, cluster.bootstrap, *groups], stdout=output))
             running.callback(process.kill)
             self.groups += groups

@@ -22,31 +22,15 @@ To store the result of a trial from another repository, use `python -m tools.tri
 """
 _INTRODUCTIONS = {
     EvidenceTopic.DURABILITY: """\
-A row shows only its latest seeds. On this product code, 5 of 1,000 simulated clusters and one of two seeds of the crash
-points have failed. One failure was a fault of the check, and these causes remain:
-
-- A new replica [did not catch up](tiers.md#limits), because its partition uploaded a segment between any two of its
-  fetches (story `maintenance`, seed 165942516).
-- A [quorum recovery](operations.md#a-majority-of-the-voters-is-lost) kept an unacknowledged schema of a survivor that
-  was cut off (`repair`, 478564641).
-- Two [rival recoveries](operations.md#if-several-hosts-survive) started at the same moment (`repair`, 478564822).
-- A client kept resending an old commit after it had rejoined. Its group had become empty and restarted its epochs, so
-  the commit became valid again (`pauses`, 478564933).
-- An unacknowledged write was [reported as damage](storage.md#damaged-disks), after a segment was put back and the power
-  then failed (crash point `restored-segment`, 561703515).
+A row shows only its latest seeds.
 
 """,
     EvidenceTopic.AVAILABILITY: """\
 The lasting network faults allow no stall after 30 s, so a run also fails if it meets an [exception to that
-promise](cluster.md#bad-networks). With real brokers, a link with 20% loss stalled a partition until 34 s. One simulated
-world stalled until 33 s, with a host limited to 200 kbit/s. In another, one change of the controller took three epochs,
-which is more than the check allows.
+promise](cluster.md#bad-networks).
 
 """,
     EvidenceTopic.COMPATIBILITY: """\
-The release tests can fail on an overloaded host. In one run on this product code, kafka-python 2.0.2 received one
-record twice during six clean stops.
-
 Kafka's own tests run with Sprawl in place of Kafka's test cluster, through an adapter that is not in this repository.
 **The wording of error messages is ignored.** A failed test is *deliberately different* if it detects a
 [documented difference](differences.md), and *not applicable* if it needs a Java plug-in, a separate controller,
