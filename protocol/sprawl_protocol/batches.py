@@ -65,8 +65,8 @@ DELETE_HORIZON: Final = 0x40
 _HEADER: Final = struct.Struct(">qiibIhiqqqhii")
 _PLACE: Final = struct.Struct(">qiibIhi")
 """The start of the batch header, through the last offset delta."""
-_FILLER_FIELDS: Final = struct.Struct(">8xi31xq6xi")
-"""A batch's length, producer ID and record count."""
+_FILLER_FIELDS: Final = struct.Struct(">8xi45xi")
+"""A batch's length and record count."""
 _STAMP_OFFSET: Final = struct.Struct(">q")
 _STAMP_EPOCH: Final = struct.Struct(">i")
 _CRC: Final = struct.Struct(">I")
@@ -221,11 +221,11 @@ def end_of_whole(buf: memoryview, pos: int) -> int:
 
 
 def begins_with_filler(buf: Buffer) -> bool:
-    """Returns True if the first batch is a *filler*: an empty batch without a producer, where Kafka has a gap."""
+    """Returns True if the first batch is a *filler*: a batch without records, which only brokers need."""
     if len(buf) < HEADER_SIZE:
         return False
-    length, producer_id, count = _FILLER_FIELDS.unpack_from(buf, 0)
-    return bool(count == 0 and producer_id < 0 and LOG_OVERHEAD + length == HEADER_SIZE)
+    length, count = _FILLER_FIELDS.unpack_from(buf, 0)
+    return bool(count == 0 and LOG_OVERHEAD + length == HEADER_SIZE)
 
 
 def between_fillers(buf: Buffer) -> list[Buffer]:
@@ -233,9 +233,9 @@ def between_fillers(buf: Buffer) -> list[Buffer]:
     runs: list[Buffer] = []
     begin = pos = 0
     while pos < len(buf):
-        length, producer_id, count = _FILLER_FIELDS.unpack_from(buf, pos)
+        length, count = _FILLER_FIELDS.unpack_from(buf, pos)
         end: int = pos + LOG_OVERHEAD + length
-        if count == 0 and producer_id < 0 and end - pos == HEADER_SIZE:
+        if count == 0 and end - pos == HEADER_SIZE:
             if begin < pos:
                 runs.append(cut(buf, begin, pos))
             begin = end

@@ -38,9 +38,9 @@ def holders(world, text):
     return sorted(name for name, data in contents if text in data)
 
 
-async def produce(world, key, email, topic=TOPIC):
+async def produce(world, key, email, topic=TOPIC, **producer):
     value = None if email is None else b'{"email": "%b", "more": "%b"}' % (email, b"x" * 200)
-    batch = build_batch([Record(0, world.world.driver.runtime.clock.wall_ms(), key, value)])
+    batch = build_batch([Record(0, world.world.driver.runtime.clock.wall_ms(), key, value)], **producer)
     data = [TopicProduceData(name=topic, partition_data=[PartitionProduceData(index=0, records=bytes(batch))])]
     links = world.operator.links
     while True:

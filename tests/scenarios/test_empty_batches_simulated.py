@@ -1,4 +1,4 @@
-"""Consumers get no empty batch that Kafka would not send, because kafkajs and kafka-go stall or panic on them."""
+"""Consumers get no empty batch before the end of the log, because kafkajs and kafka-go stall or panic on them."""
 
 from __future__ import annotations
 
@@ -48,7 +48,8 @@ def test_consumer_of_a_compacted_topic_gets_only_records(configs: dict[str, str]
         await world.start(configs=COMPACTED | configs)
         for number in range(4):
             await produce(world, b"lasting%d" % number, b"value")
-            for _ in range(3):
+            await produce(world, b"busy", b"value", producer_id=number, producer_epoch=0, base_sequence=0)
+            for _ in range(2):
                 await produce(world, b"busy", b"value")
         await asyncio.sleep(30)
         for max_bytes in (1, 1 << 20):

@@ -3,8 +3,8 @@
 Such a read may wait for the disk, the tier, memory, or a pause in produce traffic. Followers wait only for the disk,
 because producers may be waiting for their fetch.
 
-Consumers get no fillers, the empty batches that keep a log's offsets contiguous. Kafka has gaps instead, and some
-clients stall or panic on fillers. Only one that ends the readable log is sent, because consumers wait for that offset.
+Consumers get no fillers, the empty batches that keep a log's offsets contiguous or a producer's last sequence, because
+some clients stall or panic on them. Only one that ends the readable log is sent: consumers wait for that offset.
 """
 
 from __future__ import annotations
