@@ -43,7 +43,7 @@ from sprawl.broker.share.record_states import (
     StateWrite,
 )
 from sprawl.broker.share.settings import OffsetReset, ResetPoint, ShareSettings
-from sprawl.broker.share.share_partition import DeliverySummary, SharePartition
+from sprawl.broker.share.share_partition import DeliverySummary, SharePartition, unsent_dead_letters
 from sprawl.broker.share.state_client import ShareStateClient
 from sprawl.broker.share.stored_holds import restored_states, stored_batches
 from sprawl.broker.share.waiting_records import StuckKey, waiting_records
@@ -135,15 +135,16 @@ class LedSharePartition:
             await self._states.write(self.key, state.state_epoch, StateUpdate(self.leader_epoch, start))
         self._state_epoch = state.state_epoch
         self._stored, self._stored_start = list(state.batches), start
-        if self._settings().delivery.queue is None:
-            records = SharePartition(self._delivery_settings, start, state.batches)
+        settings = self._delivery_settings()
+        if settings.queue is None:
+            self._records = SharePartition(self._delivery_settings, start, state.batches)
+            states = self._records.states
         else:
-            wall_ms = self._clock.agreed_ms()
-            states, self._hold_time_us = await restored_states(start, state.batches, wall_ms, self._now_ms())
-            records = SharePartition.with_states(self._delivery_settings, states, 0)
-        self._records = records
-        self.queued()
-        self._send_dead_letters(records.unsent_dead_letters())
+            restored = await restored_states(start, state.batches, self._clock.agreed_ms(), self._now_ms())
+            states, self._hold_time_us = restored.states, restored.latest_hold_us
+            self._records = QueuedSharePartition(restored, settings.queue, self._delivery_settings, self._now_ms)
+            self._records.stored_ranges = len(self._stored)
+        self._send_dead_letters(unsent_dead_letters(states, settings.delivery_limit))
         self.arm()
 
     def verify(self) -> None:

@@ -43,6 +43,7 @@ from sprawl.broker.share.record_states import (
     StateWrite,
 )
 from sprawl.broker.share.share_partition import DeliverySummary, SharePartition, count_finished
+from sprawl.broker.share.stored_holds import RestoredQueue
 from sprawl.broker.share.transitions import (
     RecordEvent,
     archive_dead_letters,
@@ -62,6 +63,7 @@ _MIN_KEYS_PER_STEP: Final = 1_000
 _ONLY_ACCEPTED: Final = frozenset({AcknowledgeType.ACCEPT})
 _NO_RECORDS: Final = FetchedRecords(0, (), ())
 _AVAILABLE: Final = RecordState.AVAILABLE
+_ACQUIRED: Final = RecordState.ACQUIRED
 NO_RETRIES: Final[Mapping[int, RetryChoice]] = MappingProxyType({})
 _UNTIL_RELEASED: Final = -inf
 """The time for `lock_violation`, because a lock in a queue holds until `expire` has released its record."""
@@ -112,7 +114,7 @@ class QueuedSharePartition:
 
     def __init__(
         self,
-        other: SharePartition | QueuedSharePartition,
+        other: SharePartition | QueuedSharePartition | RestoredQueue,
         queue: QueueSettings,
         settings: Callable[[], DeliverySettings],
         now_ms: Callable[[], float],
@@ -122,6 +124,9 @@ class QueuedSharePartition:
         self._now_ms = now_ms
         self._unread: Final = other.states
         """The states of records from `read_until` on. Most are not known, and were never delivered."""
+        self._unread_finished = other.finished_records()
+        """The number of finished records in `_unread` from `_counted_until` on."""
+        self._counted_until = self._unread.start
         self._deleted_before = 0
         self.stored_ranges = 0
         """The number of ranges that the share coordinator has. The owner of this object keeps it up to date."""
@@ -135,12 +140,12 @@ class QueuedSharePartition:
         self._is_batch_mode: Final = queue.order is KeyOrderMode.BATCH
         self._held_until = 0
         """The end of the records that members could already acknowledge when the queue was created."""
-        for first, end, status in self._unread:
+        for first, end, status in self._unread.where(_has_owner):
             if status.state is RecordState.ACQUIRED:
                 lock = AcquisitionLock(status.last, status.deliveries, status.locked_until_ms, status.write)
                 self._held.update(dict.fromkeys(range(first, end), lock))
                 self._held_until = end
-            elif self._is_batch_mode and status.hold is not None and status.hold.member_id:
+            elif self._is_batch_mode:
                 self._held_until = end
         self._delivered: Final[dict[int, RecordStatus]] = {}
         """Records that were delivered before, and are not acquired now."""
@@ -153,6 +158,8 @@ class QueuedSharePartition:
         self._wake_at_ms = min((lock.locked_until_ms for lock in self._held.values()), default=inf)
         self.queue: Final = DeliveryQueue(queue, self._held)
         self.log_start_moved(other.deleted_before)
+        self._advance_start_offset()
+        self.read_until = max(self.read_until, self.start_offset)
 
     # Queries
 
@@ -225,8 +232,11 @@ class QueuedSharePartition:
     def finished_records(self, writes: Iterable[StateWrite] = ()) -> int:
         """Counts finished records from the start offset on, as if `writes` were stored."""
         count = max(self.read_until - self.start_offset - len(self.queue.order) - len(self._archiving), 0)
-        if self.read_until < self._unread.end:
-            count += count_finished(self._unread.between(max(self.read_until, self.start_offset), self._unread.end))
+        until = max(self.read_until, self.start_offset)
+        if self._counted_until < min(until, self._unread.end):
+            self._unread_finished -= count_finished(self._unread.between(self._counted_until, until))
+            self._counted_until = until
+        count += self._unread_finished
         for write in writes:
             ending = [batch for batch in write.batches if batch.state.is_final]
             lock = self._held.get(ending[0].first) if ending else None
@@ -603,7 +613,7 @@ class QueuedSharePartition:
                 self._archiving.update((offset, deliveries) for offset in offsets if offset < self.read_until)
             for offset in offsets if end > self.read_until else ():
                 if offset >= self.read_until:
-                    self._unread.put(offset, offset + 1, RecordStatus(state, deliveries))
+                    self._end_unread(offset, RecordStatus(state, deliveries))
         self.queue.ended(ended)
         self._advance_start_offset()
         return [letters for letters in write.dead_letters if self._is_archiving(letters.first)]
@@ -626,6 +636,10 @@ class QueuedSharePartition:
                 self._held[offset] = before[lock]
         return []
 
+    def _end_unread(self, offset: int, status: RecordStatus) -> None:
+        self._unread.put(offset, offset + 1, status)
+        self._unread_finished += status.state.is_final
+
     def _is_archiving(self, offset: int) -> bool:
         if offset < self.read_until:
             return offset in self._archiving
@@ -641,7 +655,7 @@ class QueuedSharePartition:
             archive_dead_letters(write, first, end, letters.deliveries)
             for offset in range(first, end):
                 if self._archiving.pop(offset, None) is None:
-                    self._unread.put(offset, offset + 1, GONE)
+                    self._end_unread(offset, GONE)
         self._advance_start_offset()
         return write
 
@@ -803,6 +817,11 @@ class QueuedSharePartition:
                     lock.last.taken_back.append(offset)
                 self._holds.append(HeldRange(offset, offset + 1, lock.deliveries - 1, hold))
                 self._end_lock(offset, lock.deliveries - 1, hold)
+
+
+def _has_owner(status: RecordStatus) -> bool:
+    """Returns whether a member holds the record, or may acknowledge it late."""
+    return status.state is _ACQUIRED or (status.hold is not None and bool(status.hold.member_id))
 
 
 def _hold_after_release(retry: RetryChoice | None, now_ms: float) -> Hold:

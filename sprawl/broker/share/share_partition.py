@@ -161,15 +161,6 @@ class SharePartition:
                 oldest_ms = min(oldest_ms, status.last.began_ms)
         return DeliverySummary(locked, now_ms - oldest_ms if locked else None, dict(sorted(by_count.items())))
 
-    def unsent_dead_letters(self) -> list[DeadLetters]:
-        """Returns the records that a former leader was about to send to the dead-letter queue."""
-        limit = self._settings().delivery_limit
-        return [
-            DeadLetters(run.first, run.end, run.value.deliveries, likely_reason(run.value.deliveries, limit))
-            for run in self._records
-            if run.value.state is RecordState.ARCHIVING
-        ]
-
     # Deliveries
 
     def acquire(
@@ -368,6 +359,15 @@ class SharePartition:
             start = run.end
         self._finished -= start - self._records.start
         self._records.drop_before(start)
+
+
+def unsent_dead_letters(states: OffsetRanges[RecordStatus], delivery_limit: int) -> list[DeadLetters]:
+    """Returns the records that a former leader was about to send to the dead-letter queue."""
+    archiving = RecordState.ARCHIVING
+    return [
+        DeadLetters(first, end, status.deliveries, likely_reason(status.deliveries, delivery_limit))
+        for first, end, status in states.where(lambda status: status.state is archiving)
+    ]
 
 
 def count_finished(records: Iterable[_Range]) -> int:

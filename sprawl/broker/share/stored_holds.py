@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterable, Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.runtime.own_past import MAX_CLOCK_SKEW_MS
@@ -54,19 +54,31 @@ def stored_batches(
     return stored
 
 
+class RestoredQueue(NamedTuple):
+    states: OffsetRanges[RecordStatus]
+    finished: int
+    latest_hold_us: int
+    deleted_before: int = 0
+
+    def finished_records(self) -> int:
+        return self.finished
+
+
 async def restored_states(
     start_offset: int, batches: Sequence[RecordStateBatch], wall_ms: int, now_ms: float
-) -> tuple[OffsetRanges[RecordStatus], int]:
-    """Returns the states of a queue's records, and the time of the latest hold. `now_ms` is monotonic."""
+) -> RestoredQueue:
+    """Returns the states of a queue's records. `now_ms` is monotonic."""
     states: OffsetRanges[RecordStatus] = OffsetRanges(start_offset)
-    latest_us = 0
+    finished = latest_us = 0
     async for batch in cooperatively(batches):
         if batch.end <= start_offset:
             continue
         if batch.first > states.end:
             states.put(states.end, batch.first, NEW)
-        status = GONE
-        if not batch.state.is_final:
+        if batch.state.is_final:
+            status = GONE
+            finished += batch.end - max(batch.first, start_offset)
+        else:
             status = RecordStatus(batch.state, batch.deliveries, Delivery("", batch.end - batch.first))
         if batch.state is _AVAILABLE and len(batch.hold) >= _HEAD.size:
             time_us, duration_ms, kind = _HEAD.unpack_from(batch.hold)
@@ -76,7 +88,7 @@ async def restored_states(
             if kind <= max(HoldKind):
                 status = _with_hold(status, Hold(HoldKind(kind), since_ms, duration_ms, member_id), now_ms)
         states.put(max(batch.first, start_offset), batch.end, status)
-    return states, latest_us
+    return RestoredQueue(states, finished, latest_us)
 
 
 def _with_hold(status: RecordStatus, hold: Hold, now_ms: float) -> RecordStatus:

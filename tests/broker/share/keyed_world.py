@@ -343,6 +343,6 @@ class KeyedWorld:
     def check(self) -> None:
         assert self.partition.locked_records() == sum(bool(item.member) for item in self.items)
         finished = count_finished(self.partition.states)
-        assert self.partition.read_until < END or self.partition.finished_records() == finished
+        assert self.partition.finished_records() == finished
         passed = self.items[: self.partition.start_offset]
         assert all(item.ended or item.missing for item in passed), "the next write would store a record as finished"

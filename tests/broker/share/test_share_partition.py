@@ -13,6 +13,7 @@ from sprawl.broker.share.record_states import (
     RecordState,
     RecordStateBatch,
 )
+from sprawl.broker.share.share_partition import unsent_dead_letters
 from sprawl_protocol.errors import ApiError, ErrorCode
 from tests.broker.share.partitions import acknowledge, acquire, share_partition
 
@@ -322,7 +323,7 @@ def test_a_rejected_record_is_archived_once_the_dead_letter_queue_has_it() -> No
 def test_a_new_leader_resumes_what_was_on_its_way_to_the_dead_letter_queue() -> None:
     batches = [RecordStateBatch(0, 2, RecordState.ARCHIVING, 5), RecordStateBatch(2, 3, RecordState.ARCHIVING, 1)]
 
-    assert share_partition(0, batches).unsent_dead_letters() == [
+    assert unsent_dead_letters(share_partition(0, batches).states, DeliverySettings().delivery_limit) == [
         DeadLetters(0, 2, 5, DeadLetterReason.DELIVERED_TOO_OFTEN),
         DeadLetters(2, 3, 1, DeadLetterReason.REJECTED),
     ]
