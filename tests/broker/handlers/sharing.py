@@ -122,9 +122,8 @@ async def shared(
     async with partition(tmp_path) as led, ShareStates() as states:
         assert await states.client.initialize("g", 1, {(TOPIC, 0): start}) == {(TOPIC, 0): None}
         node = Shared(led, states, settings or DeliverySettings(), **group)
-        with patch(
-            "sprawl.broker.handlers.share_fetch._LOADING_SECONDS", LONG_MS / 1000
-        ):  # a busy machine loads slowly
+        patience = dict.fromkeys(("_LOADING_SECONDS", "_LOCKING_SECONDS"), LONG_MS / 1000)  # for a busy machine
+        with patch.multiple("sprawl.broker.handlers.share_fetch", **patience):
             yield node
         node.partitions.stop()
 

@@ -219,7 +219,6 @@ async def test_too_many_backoffs_stop_reading_and_are_reported(tmp_path: Path, m
 
 
 @pytest.mark.long
-@on_virtual_time
 async def test_hundred_thousand_backoffs_between_finished_records_delay_no_others(tmp_path: Path) -> None:
     async with shared(tmp_path, **HOURLY) as node:
         member = Member(node)

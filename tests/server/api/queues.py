@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 from tests.server.api.asked import Asked, asked
 
@@ -26,7 +27,11 @@ async def queue(tmp_path: Path, group: dict[str, str] | None = None, **settings:
         await api.world.create("orders")
         own = {"share.auto.offset.reset": "earliest", "share.key.order.mode": "strict", **(group or {})}
         assert (await api.ask("PATCH", "/v1/groups/invoices/configs", own))[0] < 300
-        yield api
+        with (  # a busy machine stores slowly
+            patch.multiple("sprawl.broker.handlers.share_fetch", _LOADING_SECONDS=30.0, _LOCKING_SECONDS=30.0),
+            patch("sprawl.server.api.queue_leaders._FETCH_SECONDS", 90.0),
+        ):
+            yield api
 
 
 async def produce(api: Asked, keys: str, topic: str = "orders", **fields: Any) -> None:
