@@ -81,7 +81,7 @@ test-all: ## run all CI checks; continues after a failure, and lists all failure
 	@.ci/run --no-install
 
 test-release: export SPRAWL_COMPILE := trained
-test-release: ## before a release: all rolling upgrades, Ceph, newest libraries, new examples, and a shuffled order
+test-release: ## before a release: all variants of tests, Ceph, newest libraries, new examples, and a shuffled order
 	.ci/install --release
 	seed=$$(date +%s); echo "--shuffle $$seed"; PATH="$$PATH:$(CURDIR)/.cache/programs/bin:$(CURDIR)/.cache/kaskade/bin" \
 		$(MAKE) --keep-going newest search unit compat \

@@ -1,4 +1,4 @@
-"""Released commands, flags, HTTP fields, settings, metrics, Kafka APIs, loggers and imports keep working.
+"""Released commands, flags, HTTP fields, settings, metrics and Kafka APIs keep working.
 
 Each line of `released_names.txt` has a name, and after a colon what belongs to it. Lines only grow, unless one of them
 has promised a wrong result.
@@ -7,9 +7,7 @@ has promised a wrong result.
 from __future__ import annotations
 
 import inspect
-import re
 from collections.abc import Iterator, Mapping
-from importlib import import_module
 from pathlib import Path
 from typing import Any, cast
 
@@ -89,31 +87,6 @@ def members(kind: Any) -> Iterator[str]:
 def test_released_names_for_test_suites_exist() -> None:
     present = {f"sprawl.testing.{name}": set(members(getattr(sprawl.testing, name))) for name in sprawl.testing.__all__}
     assert missing(released("sprawl.testing."), present) == {}
-
-
-def test_imports_that_a_manual_showed_work() -> None:
-    promised = released("import ")
-    present = {name: set(dir(import_module(name.removeprefix("import ")))) for name in promised}
-    assert missing(promised, present) == {}
-
-
-def test_a_former_import_name_is_an_alias_of_the_moved_module() -> None:
-    """A second copy of a module would have its own classes, which fail `isinstance` checks."""
-    for line in released("import "):
-        name = line.removeprefix("import ")
-        module = import_module(name)
-        assert module is import_module(module.__spec__.name)
-        assert "_former_names" not in module.__file__, name
-
-
-def test_loggers_keep_their_names_when_their_modules_move() -> None:
-    sources = [path.read_text("utf-8") for path in Path(sprawl.__file__).parent.rglob("*.py")]
-    assert not any("getLogger(__name__)" in source for source in sources), "write the logger's name as a literal"
-    present: Names = {}
-    for source in sources:
-        for parent, name in re.findall(r'logging\.getLogger\("([\w.]+)\.(\w+)"\)', source):
-            present.setdefault(f"loggers in {parent}", set()).add(name)
-    assert missing(released("loggers in "), present) == {}
 
 
 def fields(schema: Any, components: Any) -> Iterator[str]:

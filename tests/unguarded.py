@@ -51,7 +51,7 @@ cleaner = partial(
     unwritten=_nothing,
     expirable_until=lambda log: 0 if log.config.remote_storage_enable else log.log_end_offset,
 )
-archiver_dependencies = partial(ArchiverDependencies, unwritten=_nothing, page_segments=lambda: 0)
+archiver_dependencies = partial(ArchiverDependencies, unwritten=_nothing, page_segments=0)
 tier_compaction = partial(
     TierCompaction, unwritten=_nothing, compacted_on_disks=lambda led: led.replica.lowest_local_start
 )

@@ -1,4 +1,4 @@
-"""Rolling upgrades from released versions under load, and downgrades to the latest releases."""
+"""A rolling upgrade from the previous release under load, and its rollback."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import pytest
 
 from compat_tests.cluster.journeys import create_topic
 from compat_tests.cluster.nodes import Cluster
-from compat_tests.cluster.releases import PAUSE, RELEASED, VERSIONS, from_each_release, until_in_sync
+from compat_tests.cluster.releases import PAUSE, PREVIOUS_COMMIT, PREVIOUS_VERSION, until_in_sync
 from sprawl import __version__
 from sprawl.admin.operations.listings import list_broker_versions
 from sprawl.admin.session import Target, run
@@ -27,39 +27,33 @@ def versions(cluster: Cluster) -> list[str]:
     return [broker.version for broker in brokers]
 
 
-def replace_nodes(cluster: Cluster, load: VerifiedLoad, program: Path, released_version: str) -> None:
+def replace_nodes(cluster: Cluster, load: VerifiedLoad, program: Path) -> None:
     for node in cluster.nodes:
         load.until_flowing()
         node.stop()
         node.program = program
         node.start()
         until_in_sync(cluster)
-        expected = [__version__ if other.program == SPRAWL else released_version for other in cluster.nodes]
+        expected = [__version__ if other.program == SPRAWL else PREVIOUS_VERSION for other in cluster.nodes]
         assert versions(cluster) == expected
 
 
-@from_each_release()
-def test_a_cluster_is_upgraded_node_by_node_under_load(commit: str, tmp_path: Path) -> None:
-    released = earlier_version(commit, tmp_path / "released")
-    version = VERSIONS.get(commit, "0.1.0")
+def test_a_cluster_is_upgraded_node_by_node_under_load(tmp_path: Path) -> None:
+    released = earlier_version(PREVIOUS_COMMIT, tmp_path / "released")
     settings = {"default.replication.factor": "3", "min.insync.replicas": "2"}
     with Cluster(tmp_path / "cluster", settings, program=released) as cluster:
         create_topic(cluster.bootstrap, "orders", PARTITIONS)
-        has_history = commit == RELEASED[-1]
-        if has_history:
-            write_history(cluster.bootstrap)
+        write_history(cluster.bootstrap)
         with (
             Witness(cluster.bootstrap, "orders", PARTITIONS) as witness,
             VerifiedLoad(cluster.bootstrap, "orders", PARTITIONS, pause=PAUSE) as load,
         ):
-            replace_nodes(cluster, load, SPRAWL, version)
-            if commit in VERSIONS:
-                crashed = cluster.nodes[0]
-                crashed.kill()  # what its recovery writes must suit the earlier version, too
-                crashed.start()
-                until_in_sync(cluster)
-                replace_nodes(cluster, load, released, version)
+            replace_nodes(cluster, load, SPRAWL)
+            crashed = cluster.nodes[0]
+            crashed.kill()  # what its recovery writes must suit the earlier version, too
+            crashed.start()
+            until_in_sync(cluster)
+            replace_nodes(cluster, load, released)
             load.until_flowing()
         assert load.check(witness) > 100
-        if has_history:
-            check_history(cluster.bootstrap)
+        check_history(cluster.bootstrap)

@@ -10,7 +10,7 @@ import pytest
 from compat_tests.cluster.journeys import create_topic
 from compat_tests.cluster.nodes import Cluster
 from compat_tests.cluster.proxy import Proxy
-from compat_tests.cluster.releases import from_each_release
+from compat_tests.cluster.releases import PREVIOUS_COMMIT
 from sprawl.admin.operations.layout import layout
 from sprawl.admin.session import Target, run
 from tools.harness.earlier_version import earlier_version
@@ -30,9 +30,8 @@ def is_in_sync(address: str) -> bool:
 
 
 @pytest.mark.timeout(600)
-@from_each_release(oldest="7940ad0")
-def test_a_cluster_behind_one_address_is_upgraded_under_load(commit: str, tmp_path: Path) -> None:
-    released = earlier_version(commit, tmp_path / "released")
+def test_a_cluster_behind_one_address_is_upgraded_under_load(tmp_path: Path) -> None:
+    released = earlier_version(PREVIOUS_COMMIT, tmp_path / "released")
     with Proxy() as proxy:
         settings = {
             "default.replication.factor": "3",

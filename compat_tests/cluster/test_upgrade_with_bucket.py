@@ -1,4 +1,4 @@
-"""Upgrades a cluster with a bucket from version 0.6.0 under load. It gets its bucket ID, and a broker can go back."""
+"""Upgrades a cluster with a bucket from the previous release under load. It keeps its ID, and can roll back."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import pytest
 
 from compat_tests.cluster.journeys import create_topic
 from compat_tests.cluster.nodes import Cluster
-from compat_tests.cluster.releases import PAUSE, until_in_sync
+from compat_tests.cluster.releases import PAUSE, PREVIOUS_COMMIT, until_in_sync
 from compat_tests.tiers.tiered_topics import admin
 from tools.harness.cluster import RealNode
 from tools.harness.earlier_version import earlier_version
@@ -26,7 +26,7 @@ TIERED = {"remote.storage.enable": "true", "internal.segment.bytes": "20000", "l
 
 @pytest.mark.timeout(500, func_only=True)
 def test_cluster_with_a_bucket_is_upgraded_under_load(tmp_path: Path) -> None:
-    released, bucket = earlier_version("48fbe8b", tmp_path / "released"), tmp_path / "bucket"
+    released, bucket = earlier_version(PREVIOUS_COMMIT, tmp_path / "released"), tmp_path / "bucket"
     settings = {
         "default.replication.factor": "3",
         "min.insync.replicas": "2",
@@ -62,10 +62,9 @@ def test_cluster_with_a_bucket_is_upgraded_under_load(tmp_path: Path) -> None:
             VerifiedLoad(cluster.bootstrap, "orders", PARTITIONS, pause=PAUSE) as tiered,
             VerifiedLoad(cluster.bootstrap, "clicks", PARTITIONS, pause=10 * PAUSE) as diskless,
         ):
-            for node in cluster.nodes:
-                assert not marker_id(), "the ID waits for the last broker"
-                replace(node, SPRAWL)
             bucket_id = until("the bucket has an ID", marker_id, 60, pause=0.2)
+            for node in cluster.nodes:
+                replace(node, SPRAWL)
             bound = [(True, bucket_id)] * 3
             until(
                 "all have it", lambda: [(row["usable"], row["bucket_id"]) for row in status()] == bound, 60, pause=0.5

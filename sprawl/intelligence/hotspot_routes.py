@@ -73,7 +73,7 @@ class HotspotRoutes(HttpRoutes):
             samples = await self._cluster.calls.ask_node(leader, HOT_SAMPLES, query)
         except (ApiError, ClientError):
             for hotspot in hotspots:
-                hotspot.no_cause = f"broker {leader} did not respond, or is older than 0.6.0"
+                hotspot.no_cause = f"broker {leader} did not respond"
             return
         for hotspot, sample in zip(hotspots, samples, strict=True):
             known_topic = self._cluster.services.image().topics.get(hotspot.topic)

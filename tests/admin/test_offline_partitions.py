@@ -239,7 +239,6 @@ def test_every_offline_state_of_the_controller_has_a_cause_whose_advice_restores
         OfflineCause.NO_CONTROLLER,
         OfflineCause.REPAIR_RUNNING,
         OfflineCause.REPAIR_FAILED,
-        OfflineCause.REPAIR_UNSUPPORTED,
         OfflineCause.REPAIR_UNREPORTED,
         OfflineCause.UNKNOWN,
     }, "the tests below cover these"
@@ -319,31 +318,10 @@ def test_failed_repair_does_not_withhold_the_loss_that_it_may_be_waiting_for():
     assert lost.command == ACCEPT_LOSS
 
 
-def test_replica_of_an_older_release_needs_an_upgrade_to_serve_a_repair():
-    reports = [report(1, is_damaged=True, loss=loss_without([2])), ReplicaReport(2, ReportOutcome.OLDER_RELEASE)]
-    (finding,) = findings(AWAITED, reports=reports)
-    assert (finding.command, finding.step.split(",")[0]) == (None, "upgrade broker 2")
-
-
 @pytest.mark.parametrize(("fields", "command"), [({}, ACCEPT_LOSS), (WITHOUT_3, STARTS[3])])
 def test_repair_without_a_report_leads_to_the_preview_once_all_replicas_run(fields, command):
     (finding,) = findings(AWAITED, **fields)
     assert (finding.reason, finding.command) == (OfflineCause.REPAIR_UNREPORTED, command)
-
-
-@pytest.mark.parametrize(
-    ("unusable", "fields", "command"),
-    [
-        ((1,), {}, "sprawl-admin partition elect t 0 --unclean"),
-        ((1, 2, 3), {}, ACCEPT_LOSS),
-        ((1,), WITHOUT_3, STARTS[3]),
-    ],
-)
-def test_damaged_replica_of_an_older_release_gets_its_former_advice(unusable, fields, command):
-    reports = [ReplicaReport(1, ReportOutcome.OLDER_RELEASE)]
-    (finding,) = findings(replace(AWAITED, unusable=unusable), reports=reports, **fields)
-    assert (finding.reason, finding.command) == (OfflineCause.REPAIR_UNSUPPORTED, command)
-    assert "can lose records" in finding.cause
 
 
 def test_replica_that_does_not_open_is_reported_with_its_error():

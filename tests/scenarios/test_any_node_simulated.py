@@ -8,10 +8,8 @@ from typing import Any
 
 import pytest
 
-from sprawl.base.contract.calls import NodeCall, NoQuery
 from sprawl.base.wire.client import KafkaClient
 from sprawl.broker.any_node.relay import NodeRelays
-from sprawl.node.wiring import records_feature
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
     AlterClientQuotasRequest,
@@ -37,14 +35,6 @@ def run_story(story: Callable[[ThroughOneAddress], Coroutine[None, None, None]],
     run_cluster(scenario, 3, {"sprawl.routing": "any"}, seed=5, limit=120, start=False)
 
 
-@pytest.fixture(params=["relay", "0.4.0", "older nodes"])
-def any_nodes(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
-    if request.param != "relay":
-        monkeypatch.setattr(records_feature, "RELAY_WITH_WINDOWS", NodeCall[NoQuery, None]("unknown name"))
-    if request.param == "older nodes":
-        monkeypatch.setattr(records_feature, "RELAY", NodeCall[NoQuery, None]("another name"))
-
-
 @pytest.fixture
 def relayed(monkeypatch: pytest.MonkeyPatch) -> list[Any]:
     """The requests that nodes have passed on."""
@@ -59,7 +49,6 @@ def relayed(monkeypatch: pytest.MonkeyPatch) -> list[Any]:
     return requests
 
 
-@pytest.mark.usefixtures("any_nodes")
 @pytest.mark.parametrize("has_session", [True, False])
 def test_a_consumer_gets_each_record_once_and_at_once(has_session: bool) -> None:
     async def story(through: ThroughOneAddress) -> None:
@@ -92,7 +81,6 @@ def test_a_record_costs_one_request_that_names_only_its_partition(relayed: list[
     run_story(story)
 
 
-@pytest.mark.usefixtures("any_nodes")
 def test_a_consumer_may_seek_and_pause_while_its_leaders_wait() -> None:
     async def story(through: ThroughOneAddress) -> None:
         await through.produce(0, 1)
@@ -108,7 +96,6 @@ def test_a_consumer_may_seek_and_pause_while_its_leaders_wait() -> None:
     run_story(story)
 
 
-@pytest.mark.usefixtures("any_nodes")
 def test_a_fetch_that_does_not_wait_has_all_that_was_acknowledged() -> None:
     async def story(through: ThroughOneAddress) -> None:
         consumer = SessionConsumer(await through.connect(), has_session=False)
@@ -263,7 +250,6 @@ def test_a_quota_throttles_its_client_alone_and_loses_no_record() -> None:
     run_story(story)
 
 
-@pytest.mark.usefixtures("any_nodes")
 @pytest.mark.parametrize("max_wait_ms", [0, 500])
 def test_a_batch_beyond_all_limits_arrives_whole_with_the_first_fetch(max_wait_ms: int) -> None:
     async def story(through: ThroughOneAddress) -> None:

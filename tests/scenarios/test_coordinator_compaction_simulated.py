@@ -6,11 +6,9 @@ from itertools import count
 
 import pytest
 
-from sprawl.broker.coordinators import topic as coordinator_topic
 from sprawl.broker.groups.records import OffsetRecord, decode
 from sprawl.broker.partitions.fetcher import ReplicaFetcher
 from sprawl.cluster.metadata import settings as topic_settings
-from sprawl.storage.cleanup.snapshots import find_replay_range
 from sprawl.storage.salvage import salvage_logs
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
@@ -263,21 +261,3 @@ def test_damage_before_the_newest_snapshot_is_discarded_without_an_operator(monk
     monkeypatch.delitem(topic_settings._FIXED_ATTRIBUTES, "segment_ms")
     with planted(JUDGED_BY_OFFSETS) if has_planted_bug else nullcontext():
         simulate(story, {"offsets.topic.replication.factor": "1", "sprawl.scrub.interval.ms": "2000"})
-
-
-@pytest.mark.parametrize("older_brokers", [[], [3]])
-def test_old_history_is_trimmed_only_while_a_broker_cannot_compact(monkeypatch, older_brokers):
-    async def story(scene):
-        log = scene.partition_on(await scene.leader()).log
-        await scene.cause_snapshot()
-        await asyncio.sleep(5)
-        assert log.log_start_offset == 0
-
-        await asyncio.sleep(10)
-        load_offset = (await find_replay_range(log, log.log_end_offset)).load_offset
-        assert load_offset > 0
-        assert log.log_start_offset == (load_offset if older_brokers else 0)
-
-    monkeypatch.setattr(coordinator_topic, "brokers_without", lambda *_: older_brokers)
-    monkeypatch.setattr(coordinator_topic, "_TRIM_INTERVAL_SECONDS", 1.0)
-    simulate(story, {})

@@ -3,17 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from dataclasses import replace
 
 import pytest
 
 from sprawl.base.contract.deleted_topics import LIST_DELETED, PURGE_TOPIC, UNDELETE_TOPIC
 from sprawl.broker.diskless import partitions as diskless_partitions
-from sprawl.cluster.controller import brokers
-from sprawl.cluster.controller.elections import leadership_rules
-from sprawl.cluster.metadata.deleted_topics import deleted_topics
-from sprawl.cluster.metadata.delta import apply
-from sprawl.cluster.metadata.features import SUPPORTED
 from sprawl_protocol.errors import ErrorCode
 from tests.api_errors import raises_code
 from tests.broker.tiers.world import TieredWorld, run_tiered_cluster
@@ -129,24 +123,6 @@ def test_deleted_diskless_topic_does_not_let_the_journal_grow(monkeypatch) -> No
         await world.read_back()
 
     run_tiered_cluster(5, story, settings=KEEPING)
-
-
-def test_kept_topics_are_given_up_when_an_older_version_registers() -> None:
-    async def story(world: TieredWorld) -> None:
-        await fill(world, 1, PLAIN)
-        await world.delete_topic()
-        services = world.cluster.up[0].node.services
-        image = services.image()
-        present = image.brokers[1]
-        older = brokers.BrokerRegistration(2, image.cluster_id, present.incarnation, present.listeners, ())
-        for features, obstacle in ((present.features, ""), (SUPPORTED, "broker 2 has since run an older version")):
-            records = brokers.register(
-                image, replace(older, features=features), leadership_rules(services.settings, image)
-            )
-            (deleted,) = deleted_topics(apply(image, records, offset=image.offset + len(records)))
-            assert deleted.obstacle.partition(", which")[0] == obstacle
-
-    run_tiered_cluster(6, story, settings=KEEPING)
 
 
 @pytest.mark.long

@@ -104,7 +104,7 @@ CATALOG: Final = {
     ),
     EvidenceTopic.COMPATIBILITY: (
         EvidenceTrial("Release tests", "make test-release", 120, ("root", "history"), summarize=_pytest_summary),
-        _tool("Kubernetes: upgrade from 0.3.0", "kubernetes upgrade", 15, "kubernetes", "history"),
+        _tool("Kubernetes: upgrade", "kubernetes upgrade", 15, "kubernetes", "history"),
         _tool(
             "Change data capture from PostgreSQL", "cdc.trial --seed {seed} --rounds 8", 15, "java", "minio", "postgres"
         ),

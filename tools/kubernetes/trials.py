@@ -16,7 +16,7 @@ from tools.kubernetes.rig import BOOTSTRAP, CHECKOUT, LONGEST_STEP_SECONDS, RELE
 from tools.kubernetes.workload import PARTITIONS, TOPIC, RigWorkload, WorkloadResult
 
 _COPY_BYTES_PER_SECOND: Final = 100_000
-_RELEASE_0_3_0: Final = "7940ad0"
+_PREVIOUS_RELEASE: Final = "38e04df"
 
 
 def drain_machines(rig: KubernetesRig, _: Manifest) -> None:
@@ -131,5 +131,5 @@ TRIALS: Final = {
     "new-volume": ChartTrial(replace_volume, copy_seconds=10),
     "lost-majority": ChartTrial(recover, copy_seconds=10, has_outage=True),
     "resize": ChartTrial(resize),
-    "upgrade": ChartTrial(upgrade, first_version=_RELEASE_0_3_0),
+    "upgrade": ChartTrial(upgrade, first_version=_PREVIOUS_RELEASE),
 }

@@ -161,7 +161,7 @@ def tier_usage(where: NodeTarget, output: OutputOption = None, watch: Watch = No
         elif backup.store is not None and backup.total_old_version_bytes is None:
             click.echo("incomplete: the controller cannot list old versions; its log has the reason", err=True)
         if unknown := sum(topic.bucket_bytes is None for topic in topics):
-            reason = "a partition has no leader, or its leader does not respond or is older than 0.5.0"
+            reason = "a partition has no leader, or its leader does not respond"
             click.echo(f"incomplete: no figures for {unknown} of {len(topics)} topics, because {reason}", err=True)
         return topics
 
@@ -213,9 +213,8 @@ def tier_verify(
         click.echo(f"not verified, because they are too new to be in the backup: {names}", err=True)
     elif report.age_seconds is None and all(finding.kind is not Trouble.NO_BACKUP for finding in report.findings):
         click.echo(
-            "the age of the backup is unknown. This is expected in a second region, shortly after a broker start or "
-            "a leader change, "
-            "or with a broker of version 0.3.0 or older",
+            "the age of the backup is unknown. This is expected in a second region, and shortly after a broker start "
+            "or a leader change",
             err=True,
         )
     if report.lacks_journals:

@@ -34,7 +34,6 @@ _VERSION: Final = "sprawl.version"
 _SECRET_FILE: Final = "sprawl.cluster.secret.file"  # noqa: S105 - the name of a setting
 _HOST: Final = "sprawl.host"
 """A setting that every release has. The first releases lack `sprawl.version`."""
-_FIRST_VERSION: Final = "0.1.0"
 _START_COMMAND: Final = "sprawl.start.command"
 WEIGHT: Final = "sprawl.weight"
 
@@ -126,7 +125,7 @@ async def list_broker_versions(cluster: ClusterQueries) -> list[ListedBroker]:
             if problem.exit_code != NOT_FOUND:
                 raise
             row.state = BrokerStatus.FENCED  # it has stopped since the list was made
-        row.version = settings.get(_VERSION) or (_FIRST_VERSION if _HOST in settings else None)
+        row.version = settings.get(_VERSION)
         row.drained = None if (weight := settings.get(WEIGHT)) is None else float(weight) == 0
     return rows
 

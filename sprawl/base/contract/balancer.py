@@ -163,4 +163,4 @@ UNDO_MOVES: Final = NodeCall[NoQuery, MadeMoves]("balancer", variant=("order", "
 MOVES: Final = NodeCall[RowLimit, list[MoveRow]]("balancer", variant=("order", "history"), answered_by=CONTROLLER)
 FORECAST: Final = NodeCall[RowLimit, ClusterForecast]("forecast", answered_by=CONTROLLER)
 RECENT_LOAD: Final = NodeCall[NoQuery, bytes | None]("recent-load")
-"""Returns a load report of the last twenty seconds; None if the node has none. Supported since 0.5.0."""
+"""Returns a load report of the last twenty seconds; None if the node has none."""

@@ -103,7 +103,7 @@ class Diagnosis(Struct, frozen=True, kw_only=True):
         tuple[Subject, ...],
         "The first few affected resources, if they are known.",
     ] = ()
-    headline: Annotated[str, "The problem in one short line. Empty if a broker older than 0.7.0 reports it."] = ""
+    headline: Annotated[str, "The problem in one short line."] = ""
     cause: Annotated[str, "The evidence."]
     step: Annotated[str | None, "The next step, without its command; null if there is none."] = None
     command: Annotated[str | None, "Command of the next step, ready to run; null if the step has none."] = None

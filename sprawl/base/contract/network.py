@@ -45,9 +45,7 @@ class NetworkHealth(Struct, frozen=True):
     node: Annotated[int, "The broker whose table this is."]
     links: list[NetworkLink]
     demoted: Annotated[list[int], "Brokers that have handed over their partitions because of an unstable network."]
-    unreported: Annotated[
-        list[int], "Brokers whose links are unknown, because they are offline, isolated, or older than version 0.10.0."
-    ]
+    unreported: Annotated[list[int], "Brokers whose links are unknown, because they are offline or isolated."]
     omitted: Annotated[int, "Number of further links with trouble, which did not fit into the gossip digests."]
 
     @property

@@ -23,7 +23,7 @@ class NodeSecrets(Struct):
 
 class SecretRotation(Struct):
     nodes: list[NodeSecrets]
-    silent: Annotated[list[int], "Registered brokers that are down, do not respond, or are older than 0.6.0."]
+    silent: Annotated[list[int], "Registered brokers that are down or do not respond."]
     is_recent: Annotated[bool, "True if the cluster had several secrets within the last day."]
 
 

@@ -171,4 +171,4 @@ class LocalRange(Struct, frozen=True):
 LOCAL_RANGES: Final = NodeCall[LocalRangesQuery, list[LocalRange | None]]("local-ranges")
 """Returns one entry for each partition, which is null if the broker has no intact replica."""
 ENABLE_GAP_REPAIR: Final = NodeCall[NoQuery, None]("enable-gap-repair", answered_by=CONTROLLER)
-"""Finalizes the feature `sprawl.tier.gaps`, after which older versions refuse to start."""
+"""Finalizes the feature `sprawl.tier.gaps`. Only 0.10.0 sends it."""

@@ -40,8 +40,6 @@ GOSSIP_MECHANISM: Final = "SPRAWL-GOSSIP"
 """The same handshake, followed by a push-pull that ends the conversation (cluster/gossip/pushpull.py)."""
 NONCE_BYTES: Final = 32
 MAX_MESSAGE_BYTES: Final = 512
-COULD_ENCRYPT: Final = b"tls?none"
-"""The end of a client's nonce, if the client would have encrypted the connection."""
 _CLIENT: Final = b"sprawl peer handshake, client"
 _SERVER: Final = b"sprawl peer handshake, server"
 _AGAIN: Final = b", again"
@@ -176,8 +174,6 @@ class PeerServerHandshake:
         secrets: ClusterSecrets,
         nonce: bytes,
         certificate_hash: bytes = b"",
-        *,
-        can_encrypt: bool = False,
     ) -> None:
         """Starts the server's handshake.
 
@@ -188,18 +184,12 @@ class PeerServerHandshake:
         self._key = _key(self.secret)
         self._nonce = _checked(nonce)
         self._certificate_hash = certificate_hash
-        self._can_encrypt = can_encrypt
         self._client: PeerIdentity | None = None
         self._transcript = b""
 
     def challenge(self, hello: Buffer) -> bytes:
         """Responds to the client's hello with the server's identity, nonce and proof. Raises `PeerRefused`."""
         parsed = _parsed(_Hello, hello)
-        if self._can_encrypt and not self._certificate_hash and bytes(parsed.nonce).endswith(COULD_ENCRYPT):
-            raise PeerRefused(
-                "encryption downgrade detected: both brokers can encrypt, but an attacker or proxy changed their "
-                "handshake"
-            )
         me = self._me
         self._client = PeerIdentity(parsed.node_id, parsed.directory_id, parsed.cluster_id)
         self._transcript = _transcript(self._client, bytes(parsed.nonce), me, self._nonce, self._certificate_hash)

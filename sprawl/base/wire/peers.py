@@ -23,7 +23,6 @@ from sprawl.base.config import listeners
 from sprawl.base.runtime import Clock, Runtime
 from sprawl.base.security.cluster_secrets import ClusterSecrets
 from sprawl.base.security.peers import (
-    COULD_ENCRYPT,
     MECHANISM,
     NONCE_BYTES,
     TLS_MECHANISM,
@@ -288,14 +287,15 @@ class PeerConnections:
     async def _authenticate(self, client: KafkaClient, host: str, node_id: int | None) -> _PeerConnection:
         """Runs the peer handshake, and verifies the peer's identity. Raises `ClientError`, `PeerRefused`."""
         nonce = self._runtime.token_bytes(NONCE_BYTES)
-        if not await self._encrypted(client, host):
-            if not await _offers(client, MECHANISM):
-                raise PeerRefused(
-                    "the remote endpoint is not a Sprawl broker, or is not the broker's first listener: check the "
-                    "address"
-                )
-            if self._encryption is not None and not self._encryption.is_local(host):
-                nonce = nonce[: -len(COULD_ENCRYPT)] + COULD_ENCRYPT
+        encryption = self._encryption
+        if encryption is not None and client.certificate is None and encryption.is_local(host):
+            encryption = None
+        if not await _offers(client, MECHANISM if encryption is None else TLS_MECHANISM):
+            raise PeerRefused(
+                "the remote endpoint is not a Sprawl broker, or is not the broker's first listener: check the address"
+            )
+        if encryption is not None and client.certificate is None:
+            await client.start_tls(await self._runtime.in_thread(encryption.client_context))
 
         certificate = client.certificate
         certificate_hash = b"" if certificate is None else hashlib.sha256(certificate).digest()
@@ -314,17 +314,6 @@ class PeerConnections:
         if node_id is not None and peer.node_id != node_id:
             raise PeerRefused(f"this address belongs to {peer}, not to broker {node_id}")
         return _PeerConnection(client, handshake.session())
-
-    async def _encrypted(self, client: KafkaClient, host: str) -> bool:
-        """Returns True if the peer handshake can run inside TLS, which older brokers lack. Raises `ClientError`."""
-        encryption = self._encryption
-        if encryption is None or (client.certificate is None and encryption.is_local(host)):
-            return False
-        if not await _offers(client, TLS_MECHANISM):
-            return False
-        if client.certificate is None:
-            await client.start_tls(await self._runtime.in_thread(encryption.client_context))
-        return True
 
 
 class _Channel:

@@ -2,7 +2,7 @@
 
 Each leader has one outstanding request per consumer, which waits there for new records, even after the consumer's own
 request has completed. Its response is buffered until the consumer fetches it. The next request then lists only the
-positions that have changed. Older brokers, and those whose session cache is full, get short full fetches instead.
+positions that have changed. Brokers whose session cache is full get short full fetches instead.
 `pieces.py` limits the size of each response.
 """
 

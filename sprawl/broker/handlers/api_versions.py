@@ -12,7 +12,7 @@ from typing import Final
 from sprawl.base.security.logins import LoginPhase
 from sprawl.base.wire.dispatch import Hangup, Outcome, RequestContext
 from sprawl.broker.handlers.api import APIS, Access, ApiHandlers, Callers, api
-from sprawl.cluster.metadata.features import ALWAYS_ON, SUPPORTED
+from sprawl.cluster.metadata.features import ALWAYS_ON, RELEASE_FLOOR, SUPPORTED
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl_protocol.api import CONTROLLER_APIS, ApiKey
 from sprawl_protocol.errors import ErrorCode
@@ -110,6 +110,7 @@ class ApiVersionsHandlers(ApiHandlers):
             finalized_features=[
                 FinalizedFeatureKey(name=name, max_version_level=level, min_version_level=level)
                 for name, level in finalized.items()
+                if name != RELEASE_FLOOR
             ],
         )
 

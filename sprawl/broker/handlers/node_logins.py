@@ -67,9 +67,9 @@ class NodeLogins:
             return None
         if mechanism == MECHANISM or (mechanism == TLS_MECHANISM and self._encryption is not None):
             certificate_hash = await self._encrypted(connection) if mechanism == TLS_MECHANISM else b""
-            nonce, can_encrypt = self._runtime.token_bytes(NONCE_BYTES), self._encryption is not None
+            nonce = self._runtime.token_bytes(NONCE_BYTES)
             return PeerExchange(
-                PeerServerHandshake(self._me, self._secrets, nonce, certificate_hash, can_encrypt=can_encrypt),
+                PeerServerHandshake(self._me, self._secrets, nonce, certificate_hash),
                 self._admit,
                 bytes if self._given_up is None else self._given_up.history,
             )

@@ -112,7 +112,7 @@ class Repair:
     async def _check_all(self) -> bool:
         async def check(partition: Partition) -> None:
             if partition.replica.awaits_loss_check and partition.log.damaged is None:
-                await self._leaders.check_accepted_loss(partition, self._image().brokers.get(partition.replica.leader))
+                await self._leaders.check_accepted_loss(partition)
                 if partition.log.damage.copies.exist:
                     self._repair_due.set()
             await sleep(0)

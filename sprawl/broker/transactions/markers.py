@@ -11,12 +11,14 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 from itertools import zip_longest
 from typing import Final
 from uuid import UUID
 
 from sprawl.base.runtime.pauses import backoff_delay
 from sprawl.base.wire.client import ClientError
+from sprawl.broker.transactions import topic_ids
 from sprawl.broker.transactions.metadata import (
     ProducerIdentity,
     TransactionMetadata,
@@ -26,7 +28,7 @@ from sprawl.broker.transactions.metadata import (
     indexes_by_topic,
 )
 from sprawl.broker.transactions.node_batches import NodeBatches
-from sprawl.broker.transactions.topic_ids import WireName, wire_names, with_recreated_topics
+from sprawl.broker.transactions.topic_ids import WireName, with_recreated_topics
 from sprawl.cluster.metadata.deleted_topics import find_kept
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.cluster.metadata.voters import NOBODY
@@ -267,7 +269,7 @@ class MarkerSender:
         if not batch:
             return
         image = self._image()
-        wire_name = wire_names(image)
+        wire_name = partial(topic_ids.wire_name, image)
         request = WriteTxnMarkersRequest(
             markers=[_encode_marker(markers, partitions, image, wire_name) for markers, partitions in batch],
             sender_epoch=self._sender_epochs.setdefault(node_id, image.offset * _EPOCHS_PER_OFFSET),

@@ -8,13 +8,14 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from functools import partial
 from typing import Final
 from uuid import UUID
 
 from sprawl.base.wire.client import ClientError
+from sprawl.broker.transactions import topic_ids
 from sprawl.broker.transactions.metadata import TransactionPartition, indexes_by_topic
 from sprawl.broker.transactions.node_batches import NodeBatches
-from sprawl.broker.transactions.topic_ids import wire_names
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.cluster.metadata.voters import NOBODY
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -71,7 +72,7 @@ class CoordinatorClient:
                 ErrorCode.COORDINATOR_NOT_AVAILABLE,
                 f"transactional ID {transactional_id!r} currently has no coordinator",
             )
-        wire_name = wire_names(self._image())
+        wire_name = partial(topic_ids.wire_name, self._image())
         on_wire = {partition: (wire_name(TransactionPartition(*partition)), partition[1]) for partition in partitions}
         topics = indexes_by_topic(on_wire.values())
         transaction = AddPartitionsToTxnTransaction(

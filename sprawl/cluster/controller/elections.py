@@ -19,8 +19,8 @@ from sprawl.cluster.controller.isr_changes import readmit
 from sprawl.cluster.controller.leadership import LeadershipRules, RulesOf, all_partitions, is_active, partition_change
 from sprawl.cluster.controller.unclean_choice import UncleanChoice, no_unclean_leader
 from sprawl.cluster.controller.wanted_replicas import wanted_of
-from sprawl.cluster.metadata.capabilities import Capability, supports
 from sprawl.cluster.metadata.delta import apply
+from sprawl.cluster.metadata.features import DISKLESS
 from sprawl.cluster.metadata.image import MetadataImage, Move, PartitionImage, TopicImage
 from sprawl.cluster.metadata.pinned_topics import pin_records
 from sprawl.cluster.metadata.records import NO_LEADER, MetadataRecord, PartitionChangeRecord
@@ -247,7 +247,7 @@ def _name(request: Reassignment) -> str:
 
 def leadership_rules(settings: ClusterSettings, image: MetadataImage) -> RulesOf:
     """Returns the rules by which the topics of an image get their leaders."""
-    hosts = tuple(sorted(broker.id for broker in image.brokers.values() if supports(broker, Capability.DISKLESS)))
+    hosts = tuple(sorted(broker.id for broker in image.brokers.values() if DISKLESS in broker.features))
     slow = demoted_brokers(image)
     cache: dict[str, LeadershipRules] = {}
 

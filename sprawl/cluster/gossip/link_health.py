@@ -120,7 +120,7 @@ class LinkTable:
         return sum(digest.omitted_links for digest, _ in self._digests.values())
 
     def reporting_brokers(self) -> set[int]:
-        """Returns the brokers whose links are known. The others are offline, isolated, or run an older version."""
+        """Returns the brokers whose links are known. The others are offline or isolated."""
         return {broker for broker, (digest, _) in self._digests.items() if digest.is_steady is not None}
 
 

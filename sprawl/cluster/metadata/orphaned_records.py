@@ -14,8 +14,8 @@ import logging
 from collections import Counter
 from collections.abc import Sequence
 
-from sprawl.cluster.metadata.capabilities import Capability, brokers_without
 from sprawl.cluster.metadata.delta import DeltaError, apply, apply_consistent
+from sprawl.cluster.metadata.features import ENCODED_PROPOSALS
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.cluster.metadata.records import MetadataRecord
 
@@ -27,7 +27,7 @@ def apply_logged(image: MetadataImage, records: Sequence[MetadataRecord], *, off
     try:
         return apply(image, records, offset=offset, epoch=epoch)
     except DeltaError as error:
-        if not brokers_without(image, Capability.ENCODED_PROPOSALS):
+        if all(ENCODED_PROPOSALS in broker.features for broker in image.brokers.values()):
             raise
         after, skipped = apply_consistent(image, records, offset=offset, epoch=epoch)
         kinds = Counter(type(record).__name__ for record in skipped)

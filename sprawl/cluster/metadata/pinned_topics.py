@@ -1,7 +1,7 @@
 """Records the topics whose replicas an operator has placed, so that the balancer leaves their leaders alone.
 
 A topic is pinned by an explicit replica assignment, by a reassignment through the Kafka API, or by `sprawl-admin
-balancer pin`. Controllers before 0.7.0 keep existing pins, but add none.
+balancer pin`.
 """
 
 from __future__ import annotations

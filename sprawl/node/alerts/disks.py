@@ -105,10 +105,7 @@ def disk_slow(watch: WatchedNode) -> Conditions:
     the problem has recurred."""
     for disk in watch.services.disks.slow_disks():
         if disk.stepped_aside_ms is None:
-            state = (
-                "The broker is still in its ISRs, because leaving them requires a metadata quorum and version 0.3.0 "
-                "or newer on all brokers"
-            )
+            state = "The broker is still in its ISRs, because leaving them requires a metadata quorum"
         else:
             state = (
                 f"The broker left its ISRs when fsync latency reached {sync_time_text(disk.stepped_aside_ms)}, and "

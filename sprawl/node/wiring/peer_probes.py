@@ -136,7 +136,7 @@ class PeerProbes:
             async with asyncio.timeout(PROBE_SECONDS):
                 response = await self._calls.ask_node(broker, PROBE, PaddedProbe(_PADDING, window))
         except ApiError as rejection:
-            log.debug("broker %d is reachable, but runs an older version or is still starting: %s", broker, rejection)
+            log.debug("broker %d is reachable, but is still starting: %s", broker, rejection)
             response = PaddedProbe("")
         except (ClientError, TimeoutError) as problem:
             log.debug("broker %d does not respond to a probe: %s", broker, problem)

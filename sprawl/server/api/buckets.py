@@ -28,7 +28,7 @@ class BucketRoutes(HttpRoutes):
                         BucketStatus(broker, Region.FIRST, False, problem="it is starting, or has no cloud tier")
                     )
                 else:
-                    rows.append(BucketStatus(broker, Region.FIRST, None, problem="it is offline, or older than 0.7.0"))
+                    rows.append(BucketStatus(broker, Region.FIRST, None, problem="it is offline, or does not respond"))
         return sorted(rows, key=lambda row: (row.region, row.broker))
 
     @route("POST", "/v1/bucket/reset", problems=(501,))

@@ -40,7 +40,7 @@ class DiskRoutes(HttpRoutes):
     async def list_disks(self, call: ApiCall) -> list[DiskRow]:
         """Disk of each broker: used and free space, days until it is full, and fsync latency."""
         cluster = self._cluster.of(call.caller)
-        disks = await cluster.of_each_node(DISK, "did not report its disk usage", since="0.3.0")
+        disks = await cluster.of_each_node(DISK, "did not report its disk usage")
         call.silent.update(cluster.missed)
         aside = demoted_for_disks(self._cluster.services.image())
         return [

@@ -10,7 +10,6 @@ from hypothesis import strategies as st
 
 from sprawl.base.security.cluster_secrets import ClusterSecrets
 from sprawl.base.security.peers import (
-    COULD_ENCRYPT,
     MAX_MESSAGE_BYTES,
     NONCE_BYTES,
     ConnectedToItself,
@@ -194,12 +193,3 @@ def test_peer_handshake_refuses_different_certificate_hashes() -> None:
     assert client.server() == TWO
     for hashes in ((b"h" * 32, b"other" * 6), (b"h" * 32, b""), (b"", b"h" * 32)):
         refusals(*bound(*hashes))
-
-
-def test_peer_handshake_detects_encryption_downgrade() -> None:
-    marked = CLIENT_NONCE[: -len(COULD_ENCRYPT)] + COULD_ENCRYPT
-    client = PeerClientHandshake(ONE, ClusterSecrets(SECRET), marked)
-    old = PeerServerHandshake(TWO, ClusterSecrets(SECRET), SERVER_NONCE)
-    assert old.accept(client.answer(old.challenge(client.hello()))) == ONE
-    with pytest.raises(PeerRefused, match="encryption downgrade detected"):
-        PeerServerHandshake(TWO, ClusterSecrets(SECRET), SERVER_NONCE, can_encrypt=True).challenge(client.hello())

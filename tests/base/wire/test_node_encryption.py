@@ -44,11 +44,13 @@ def elsewhere(_: str) -> bool:
 class Cluster:
     """Node 2 serves, node 1 asks."""
 
-    def __init__(self, runtime: RealRuntime, *, old_server: bool = False, certificates: Path | None = None) -> None:
+    def __init__(
+        self, runtime: RealRuntime, *, plaintext_server: bool = False, certificates: Path | None = None
+    ) -> None:
         self.runtime = runtime
         self.seen: list[ConnectionState] = []
         tls = None if certificates is None else listener_tls(certificates, runtime)
-        server = None if old_server else NodeEncryption(lambda: tls, is_local=elsewhere)
+        server = None if plaintext_server else NodeEncryption(lambda: tls, is_local=elsewhere)
         self.routes: dict[ApiKey, Handler] = {
             **LoginHandlers(
                 [NodeLogins(TWO, ClusterSecrets(SECRET), runtime, "FIRST", server)], runtime.clock, LoginDelays(0.1)
@@ -135,10 +137,10 @@ async def test_nodes_use_a_tls_listener_with_certificates_of_their_own(tmp_path:
         assert connection.peer == ONE and connection.certificate_hash
 
 
-async def test_a_node_of_an_older_version_is_still_understood() -> None:
-    async with cluster(old_server=True) as nodes:
-        connection = await nodes.ask()
-        assert connection.peer == ONE and not connection.certificate_hash
+async def test_remote_node_that_offers_no_encryption_is_rejected() -> None:
+    async with cluster(plaintext_server=True) as nodes:
+        with pytest.raises(ClientError, match="not a Sprawl broker"):
+            await nodes.ask()
 
 
 async def test_peer_with_a_wrong_cluster_secret_is_rejected_over_tls() -> None:

@@ -81,7 +81,7 @@ def test_registration_of_unfenced_broker_logs_restarted_event(disk: int, reason:
     image = whole()
     if disk == 9:  # whoever is alive keeps its number
         image = replace(image, brokers={**image.brokers, 1: replace(image.brokers[1], shutting_down=True)})
-    again = BrokerRegistration(1, "cluster", UUID(int=999), (), (directory(disk),), features={})
+    again = BrokerRegistration(1, "cluster", UUID(int=999), (), (directory(disk),))
     found, _ = told(image, brokers.register(image, again, rules_of))
     assert (found[0].kind, found[0].reason) == ("restarted", reason)
     assert found[1].reason == f"leader broker 1: {reason}"
@@ -89,7 +89,7 @@ def test_registration_of_unfenced_broker_logs_restarted_event(disk: int, reason:
 
 def test_registration_of_new_or_fenced_broker_logs_no_event() -> None:
     image = whole()
-    new = BrokerRegistration(9, "cluster", UUID(int=999), (), (directory(9),), features={})
+    new = BrokerRegistration(9, "cluster", UUID(int=999), (), (directory(9),))
     assert told(image, brokers.register(image, new, rules_of))[0] == []
     _, image = told(image, brokers.fence(image, 1, rules_of))
     again = replace(new, id=1, directories=(directory(1),))

@@ -15,7 +15,7 @@ from sprawl.base.security.access import AllowAll, Operation, ResourceType
 from sprawl.base.security.acl import AclEntry, AclFilter, Pattern, Permission
 from sprawl.broker.handlers.acls import AclHandlers
 from sprawl.cluster.controller.security_changes import AclChanges
-from sprawl.cluster.metadata.image import BrokerImage, MetadataImage
+from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.cluster.metadata.security_image import SecurityImage
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.message import Request
@@ -33,7 +33,6 @@ from sprawl_protocol.messages import (
 )
 from sprawl_protocol.messages.fetch import ReplicaState
 from sprawl_protocol.records import Record, build_batch
-from tests.api_errors import raises_code
 from tests.broker.handlers.access_world import ROOT, GuardedBroker, codes, filled, guarded_broker
 from tests.broker.handlers.wired import call_handler, versions_of
 
@@ -242,17 +241,6 @@ def test_denials_and_admin_operations_are_audited_without_config_values(broker: 
     ]
     assert "hush" not in str(events)
     assert "123454321" not in str(events)
-
-
-async def test_create_acls_requires_all_brokers_to_be_upgraded() -> None:
-    old = BrokerImage(2, (), None, 1, fenced=False, incarnation=cast(Any, None), features={"metadata.version": (1, 25)})
-
-    class Quorum:
-        proposed = MetadataImage("cluster", brokers={2: old})
-
-    with raises_code(ErrorCode.UNSUPPORTED_VERSION, "Broker 2") as refusal:
-        await AclChanges(cast(Any, Quorum()), cast(Any, None)).create([cast(AclEntry, None)])
-    assert refusal.value.code is ErrorCode.UNSUPPORTED_VERSION
 
 
 class Entry(AclEntry):

@@ -65,11 +65,3 @@ async def test_reopened_replica_is_reported_in_its_log_directory(tmp_path: Path)
         replica.follow(replace(image(5, (1, 2), (2,), epoch=3), leader=2, directories=(HOME, HOME)))
         assert await reports(controller, replica, closed=()).send()
         assert controller.asked == [], "the controller knows it"
-
-
-async def test_offline_replicas_are_reported_as_lost_to_an_older_controller() -> None:
-    controller = FakeController(HOME, LOST)
-    sent = reports(controller, closed=(CLOSED,))
-    assert not await sent.send()
-    assert await sent.send()
-    assert controller.asked == [{OFFLINE: [CLOSED]}, {LOST: [CLOSED]}]

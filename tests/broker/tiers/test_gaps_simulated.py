@@ -7,7 +7,6 @@ import asyncio
 import pytest
 
 from sprawl.base.contract.buckets import BucketStatusQuery
-from sprawl.cluster.metadata.capabilities import Capability
 from sprawl_protocol.errors import ApiError, ErrorCode
 from tests.broker.tiers.gaps import make_gap
 from tests.broker.tiers.world import TieredWorld, run_tiered_cluster
@@ -21,7 +20,7 @@ async def fill(world: TieredWorld, segments: int) -> None:
 
 
 @pytest.mark.long
-def test_gap_with_a_whole_leader_epoch_is_filled_and_locks_out_older_versions():
+def test_gap_with_a_whole_leader_epoch_is_filled():
     async def story(world: TieredWorld) -> None:
         member = world.cluster.members[1]
         await world.start(configs={"local.retention.bytes": "-1", "internal.segment.bytes": "500"})
@@ -33,7 +32,6 @@ def test_gap_with_a_whole_leader_epoch_is_filled_and_locks_out_older_versions():
         await world.stop_producing()
         epochs = world.catalog().epochs()
         assert len(epochs) == 3
-        assert Capability.TIER_GAPS.feature not in member.node.image.features
 
         world.faults.down = True
         gap = await make_gap(world, 1, world.catalog().length - 2)
@@ -43,7 +41,6 @@ def test_gap_with_a_whole_leader_epoch_is_filled_and_locks_out_older_versions():
         await world.until(lambda: world.leader is not None and world.leader.log.local_start_offset >= gap.stop)
         await world.read_back()
         assert world.catalog().epochs() == epochs
-        assert member.node.image.features[Capability.TIER_GAPS.feature] == 1
 
     run_tiered_cluster(1, story)
 

@@ -10,11 +10,7 @@ import json
 from collections.abc import Iterator
 from pathlib import Path
 
-from sprawl.base.contract.groups import LAGS, SentLag
-from sprawl.base.reporting.history import GroupLag
-from sprawl.base.security.access import ANONYMOUS
 from sprawl.cluster.calls.envelopes import call_json
-from sprawl.cluster.calls.node_calls import CallUser
 from tests.node.collectors.watched import watched
 
 RELEASED = [json.loads(line) for line in Path(__file__).with_name("released_calls.jsonl").read_text().splitlines()]
@@ -45,12 +41,3 @@ async def test_released_requests_and_responses_round_trip(tmp_path: Path) -> Non
         lost += losses(released, json.loads(call_json(present)), call.name)
     assert lost == []
     assert {call.name for call in calls.served.values()} == {released["call"] for released in RELEASED}
-
-
-async def test_lag_call_keeps_the_three_field_format_of_early_releases(tmp_path: Path) -> None:
-    async with watched(tmp_path) as world:
-        services = world.built[0]
-        services.monitoring.history.lags = {"billing": GroupLag(5, None, unknown=1)}
-        envelope = await services.metadata.calls.answer(CallUser(ANONYMOUS), "lags", b"{}")
-    assert json.loads(envelope.response_data) == {"answer": [["billing", 5, 0.0]]}
-    assert LAGS.parse_answer([["billing", 5, 2]]) == [SentLag("billing", 5, 2.0, unknown_partitions=0)]

@@ -17,11 +17,10 @@ from sprawl.cluster.controller.config_descriptions import (
 )
 from sprawl.cluster.controller.topic_changes import DecisionContext, WantedTopic, create_topic
 from sprawl.cluster.metadata.features import REGISTERED
-from sprawl.cluster.metadata.image import BrokerImage, ConfigKind, MetadataImage
+from sprawl.cluster.metadata.image import ConfigKind, MetadataImage
 from sprawl.cluster.metadata.records import ConfigRecord
 from sprawl.cluster.metadata.settings import ClusterSettings
-from sprawl_protocol.errors import ApiError, ErrorCode
-from sprawl_protocol.primitives import NO_ID
+from sprawl_protocol.errors import ErrorCode
 from tests.api_errors import raises_code
 from tests.cluster.controller.placed import at, placed, then
 from tests.cluster.controller.world import Spread
@@ -34,30 +33,6 @@ def test_whitespace_around_a_config_value_is_stripped() -> None:
     ]
     records = alter(MetadataImage("c"), BrokerConfig(), ConfigTarget(ConfigKind.GROUP, "mails"), changes)
     assert [each.value for each in records if isinstance(each, ConfigRecord)] == ["read_committed", "true"]
-
-
-@pytest.mark.parametrize(
-    ("name", "value"), [("share.key.order.mode", "strict"), ("share.release.backoff.mode", "fixed")]
-)
-def test_share_order_and_backoff_configs_require_all_brokers_to_be_upgraded(name: str, value: str) -> None:
-    brokers = {number: BrokerImage(number, (), None, 0, fenced=False, incarnation=NO_ID) for number in (1, 2)}
-    brokers[1] = replace(brokers[1], features=REGISTERED)
-    image, target = MetadataImage("c", brokers=brokers), ConfigTarget(ConfigKind.GROUP, "mails")
-    with raises_code(ErrorCode.UNSUPPORTED_VERSION, "Broker 2", name):
-        alter(image, BrokerConfig(), target, [ConfigChange(name, ConfigOperation.SET, value)])
-    assert alter(image, BrokerConfig(), target, [ConfigChange(name, ConfigOperation.SET, "off")])
-    upgraded = replace(image, brokers={1: brokers[1]})
-    assert alter(upgraded, BrokerConfig(), target, [ConfigChange(name, ConfigOperation.SET, value)])
-
-
-def test_window_switch_requires_all_brokers_to_be_upgraded() -> None:
-    older = BrokerImage(1, (), None, 0, fenced=False, incarnation=NO_ID)
-    target = ConfigTarget(ConfigKind.BROKER, "")
-    changes = [ConfigChange("sprawl.produce.window.enable", ConfigOperation.SET, "false")]
-    with pytest.raises(ApiError) as raised:
-        alter(MetadataImage("c", brokers={1: older}), BrokerConfig(), target, changes)
-    assert raised.value.code is ErrorCode.UNSUPPORTED_VERSION
-    assert alter(MetadataImage("c", brokers={1: replace(older, features=REGISTERED)}), BrokerConfig(), target, changes)
 
 
 @pytest.mark.parametrize("creates", [True, False])

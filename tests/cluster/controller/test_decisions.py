@@ -10,6 +10,7 @@ import pytest
 from sprawl.cluster.controller import brokers
 from sprawl.cluster.controller.brokers import BrokerRegistration
 from sprawl.cluster.controller.leadership import LeadershipRules
+from sprawl.cluster.metadata.features import RELEASE_FLOOR, SUPPORTED
 from sprawl.cluster.metadata.image import BrokerImage, MetadataImage, TopicImage
 from sprawl.cluster.metadata.records import MetadataRecord, PartitionRecord, TopicRecord
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -191,3 +192,12 @@ def test_impossible_placement_returns_invalid_replication_factor(
 ) -> None:
     with raises_code(ErrorCode.INVALID_REPLICATION_FACTOR, fact):
         Spread().propose(UUID(int=5), range(1), replicas, candidates)
+
+
+def test_cluster_rejects_older_releases_once_the_last_one_has_stopped() -> None:
+    older = replace(alive(IMAGE, FIRST).brokers[1], id=2, features=SUPPORTED)
+    for is_stopped in (False, True):
+        image = replace(IMAGE, brokers={2: replace(older, fenced=is_stopped)})
+        assert (RELEASE_FLOOR in then(image, brokers.register(image, FIRST, rules)).features) == is_stopped
+    with raises_code(ErrorCode.UNSUPPORTED_VERSION, "before 0.10.0"):
+        brokers.register(IMAGE, replace(FIRST, features=SUPPORTED), rules)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import replace
 from uuid import UUID
 
 import pytest
@@ -133,10 +132,3 @@ def test_legacy_alter_configs_keeps_the_delay_settings(topics: Topics) -> None:
     target = ConfigTarget(ConfigKind.TOPIC, "orders.later")
     records = replace_all(topics.image, BrokerConfig(), target, {"max.message.bytes": "2000"})
     assert {each.name for each in records if isinstance(each, ConfigRecord)} == {"max.message.bytes", "segment.ms"}
-
-
-def test_delay_topics_require_all_brokers_to_be_upgraded(topics: Topics) -> None:
-    old = replace(topics.image.brokers[1], id=2, features={})
-    topics.image = replace(topics.image, brokers={**topics.image.brokers, 2: old})
-    with raises_code(ErrorCode.UNSUPPORTED_VERSION, "Broker 2"):
-        topics.create("more", LATER)

@@ -21,10 +21,9 @@ from sprawl.cluster.controller.topic_changes import (
 )
 from sprawl.cluster.controller.topic_rules.gate import admit_restored, violations
 from sprawl.cluster.controller.undeletion import Undeletion, admit_undeleted, undelete
-from sprawl.cluster.metadata.capabilities import Capability
 from sprawl.cluster.metadata.cluster_state import STATE_TOPICS
 from sprawl.cluster.metadata.deleted_topics import deleted_topics, find_deleted, mark_deletion
-from sprawl.cluster.metadata.features import REGISTERED
+from sprawl.cluster.metadata.features import DISKLESS, REGISTERED
 from sprawl.cluster.metadata.image import INTERNAL_TOPICS, BrokerImage, ConfigKind, MetadataImage
 from sprawl.cluster.metadata.link_settings import link_settings, stored_link
 from sprawl.cluster.metadata.own_settings import setting_records, topic_settings
@@ -80,7 +79,7 @@ class Topics:
     def __init__(self, spell=lambda name, text: text):
         self._spell = spell
         self._settings = ClusterSettings(STATIC, 1)
-        features = {**REGISTERED, Capability.DISKLESS.feature: (0, 1)}
+        features = {**REGISTERED, DISKLESS: (0, 1)}
         self.image = MetadataImage("c", offset=9, brokers={1: BrokerImage(1, (), None, 1, False, None, (), features)})
         self.take(links.create_link(self.image, "old", {"bootstrap.servers": "kafka:9092"}))
 

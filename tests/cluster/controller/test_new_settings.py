@@ -75,5 +75,5 @@ def test_a_new_setting_is_rejected_while_a_released_broker_is_registered(kind):
 
 
 def test_setting_requires_an_upgrade_only_before_the_release_that_added_it():
-    assert requires_upgrade(ConfigKind.TOPIC, "sprawl.traffic.drop.level", "0.3.0")
-    assert not requires_upgrade(ConfigKind.TOPIC, "sprawl.traffic.drop.level", "0.4.0")
+    assert requires_upgrade(ConfigKind.TOPIC, "sprawl.deliver.key.check", "0.10.0")
+    assert not requires_upgrade(ConfigKind.TOPIC, "sprawl.deliver.key.check", "0.11.0")

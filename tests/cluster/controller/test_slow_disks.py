@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 import pytest
 
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.cluster.controller import elections, leadership
-from sprawl.cluster.controller.demotion import demoted_brokers, demotion_records, mark_slow
+from sprawl.cluster.controller.demotion import demotion_records, mark_slow
 from sprawl.cluster.controller.elections import leadership_rules
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.cluster.metadata.settings import ClusterSettings
@@ -51,10 +49,3 @@ def test_no_periodic_task_gives_a_leadership_to_a_slow_broker():
     assert not elections.move_leaders_off(image, {2})
     well = then(image, mark_slow(image, set(), {}))
     assert first(then(well, elections.elect_preferred_leaders(well, rules_of(well)))).leader == 1
-
-
-def test_slow_disk_marks_are_ignored_while_an_older_broker_is_online():
-    image = with_slow({1}, at([1, 2, 3], 1, [1, 2, 3]))
-    earlier = replace(image.brokers[6], features={})
-    assert not demoted_brokers(replace(image, brokers={**image.brokers, 6: earlier}))
-    assert demoted_brokers(replace(image, brokers={**image.brokers, 6: replace(earlier, fenced=True)})) == {1}

@@ -52,10 +52,6 @@ def elected(image, *reports):
     return then(image, elect(image, unclean_request(image, reports), clean))
 
 
-def older(broker):
-    return ReplicaReport(broker, ReportOutcome.OLDER_RELEASE)
-
-
 def not_open(broker, error=""):
     return ReplicaReport(
         broker, ReportOutcome.REPORTED, (ReplicaStatus(topic_id=TOPIC, partition=0, open_error=error),)
@@ -75,8 +71,6 @@ def rejoined(image, broker, disk):
         pytest.param([report(1, 90, 1), report(2, 50, 2), report(3, 40, 2)], 2, id="epoch before length"),
         pytest.param([report(1, 0), report(2, 40), report(3, 40)], 2, id="assignment among equals"),
         pytest.param([report(1, 50, 2), report(2, 90, -1, start=90), report(3, 0)], 2, id="emptied by retention"),
-        pytest.param([report(1, 0), older(2), older(3)], 2, id="older release before an empty disk"),
-        pytest.param([older(1), report(2, 5), report(3, 0)], 2, id="known records before an older release"),
         pytest.param([not_open(1, "too many open files"), report(2, 5), report(3, 0)], 2, id="does not open"),
     ],
 )
@@ -141,11 +135,6 @@ def test_repeated_election_does_not_replace_an_awaited_replica_with_an_empty_one
     reports = [report(1, 90, leader_epoch=5, is_damaged=True), *(report(n, 0, leader_epoch=5) for n in (2, 3))]
     with raises_code(ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE, "broker 1 collects"):
         elected(image, *reports)
-
-
-def test_older_broker_with_a_new_disk_is_the_last_choice():
-    image = rejoined(offline(fenced=[1]), 1, NEW_DISK)
-    assert first(elected(image, older(1), older(2), older(3))).leader == 2
 
 
 def test_automatic_election_avoids_a_new_disk_until_it_was_in_sync():

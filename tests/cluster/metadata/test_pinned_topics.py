@@ -7,7 +7,6 @@ from uuid import UUID
 import pytest
 
 from sprawl.base.config.broker import BrokerConfig
-from sprawl.cluster.controller.config_changes import ConfigChange, ConfigOperation, ConfigTarget, alter
 from sprawl.cluster.controller.elections import Reassignment, reassign
 from sprawl.cluster.controller.topic_changes import (
     DecisionContext,
@@ -17,14 +16,12 @@ from sprawl.cluster.controller.topic_changes import (
     create_topic,
     delete_topic,
 )
-from sprawl.cluster.metadata.image import CLUSTER_WIDE, ConfigKind, MetadataImage
+from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.cluster.metadata.metadata_map import all_map_entries
 from sprawl.cluster.metadata.pinned_topics import pinned_topics
-from sprawl_protocol.errors import ErrorCode
-from tests.api_errors import raises_code
 from tests.cluster.controller.placed import rules, then
 from tests.cluster.controller.world import Spread
-from tests.cluster.metadata.pinned_images import IMAGE, WITH_OLDER_BROKERS
+from tests.cluster.metadata.pinned_images import IMAGE
 
 
 def context(image: MetadataImage = IMAGE) -> DecisionContext:
@@ -54,11 +51,3 @@ def test_pins_of_deleted_topics_neither_accumulate_nor_pass_to_a_new_topic() -> 
         image = then(image, delete_topic(context(image), topic_id))
     assert len(all_map_entries(image)["pinned topics"]) == 1
     assert not pinned_topics(then(image, create_topic(context(image), WantedTopic("manual", 1, 1), UUID(int=2000))))
-
-
-def test_mode_leaders_is_rejected_while_an_older_broker_is_registered() -> None:
-    target = ConfigTarget(ConfigKind.BROKER, CLUSTER_WIDE)
-    changes = [ConfigChange("sprawl.balancer.mode", ConfigOperation.SET, "leaders")]
-    assert alter(IMAGE, BrokerConfig(), target, changes)
-    with raises_code(ErrorCode.UNSUPPORTED_VERSION, "sprawl.balancer.mode=leaders"):
-        alter(WITH_OLDER_BROKERS, BrokerConfig(), target, changes)

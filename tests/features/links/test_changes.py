@@ -210,13 +210,6 @@ def test_leader_epochs_are_raised_only_where_they_are_too_low(cluster: Cluster) 
     assert cluster.image.topics["orders"].partitions[1].leader == 1
 
 
-def test_a_link_needs_all_brokers_to_know_links() -> None:
-    old = replace(BROKER, id=2, features={})
-    image = MetadataImage("here", offset=0, brokers={1: BROKER, 2: old})
-    with raises_code(ErrorCode.UNSUPPORTED_VERSION, "Broker 2"):
-        changes.create_link(image, "old", SETTINGS)
-
-
 def test_a_promoted_topic_is_an_ordinary_one_in_a_new_epoch(cluster: Cluster) -> None:
     cluster.follow(ORDERS)
     before = cluster.epochs()

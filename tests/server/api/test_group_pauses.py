@@ -1,6 +1,5 @@
 """Pauses over HTTP: rights, older nodes, a member that hangs, and workers over HTTP."""
 
-from sprawl.cluster.metadata import capabilities
 from tests.server.api.asked import RESTRICTED, asked
 from tests.server.api.group_members import ConsumerMember, StreamsMember, behind, deny
 from tests.server.api.queues import LONG_MS, acknowledge, produce, queue, receive
@@ -20,17 +19,12 @@ async def test_the_rights_of_a_consumer_are_not_enough(tmp_path):
             assert (await api.ask(*order))[0] == 403
 
 
-async def test_streams_and_older_nodes_are_refused_with_the_reason(tmp_path, monkeypatch):
+async def test_streams_groups_are_refused_with_the_reason(tmp_path):
     async with asked(tmp_path) as api:
         await behind(api, 2)
         await StreamsMember(api).join()
         status, problem = await api.ask("POST", PAUSE, {})
         assert (status, "Kafka Streams" in problem["detail"]) == (400, True)
-        monkeypatch.setattr(
-            capabilities, "supports", lambda _, wanted: wanted is not capabilities.Capability.GROUP_PAUSES
-        )
-        status, problem = await api.ask("POST", PAUSE, {})
-        assert (status, "upgrade it to 0.6.0" in problem["detail"]) == (501, True)
 
 
 async def test_a_live_seek_names_the_member_that_hangs_and_leaves_no_pause(tmp_path, monkeypatch):

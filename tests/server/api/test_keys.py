@@ -121,15 +121,6 @@ async def test_erasure_search_does_not_confirm_the_masked_key_of_a_dead_letter(t
         assert (len(unmasked["values"]), unmasked["unsearched"]) == (1, [])
 
 
-@pytest.mark.parametrize(("key", "gaps"), [(b'{"id":31}', 2), (b"c77", 1)])
-async def test_erasure_check_is_incomplete_if_an_older_broker_responds(key, gaps):
-    async def search_on_0_8_0(query):
-        return msgspec.json.decode(b'{"values": [], "unsearched": [], "removed_versions": 0}', type=KeyInFiles)
-
-    result = await _search_files(search_on_0_8_0, StoredKeyQuery("t", key, [], 1))
-    assert len(result.unsearched) == gaps, "it searches no other topics, and compares keys only by their bytes"
-
-
 async def test_erasure_check_of_a_json_key_is_complete_on_a_current_broker(tmp_path):
     async with asked(tmp_path) as api:
         await api.world.create("t")

@@ -19,7 +19,7 @@ from sprawl.base.contract.calls import NodeAnswers
 from sprawl.base.contract.diagnosis import (
     Level,
 )
-from sprawl.base.contract.loads import LOAD, TRAFFIC, LoadRow, NodeLoad, WaitCause, WaitingRequest
+from sprawl.base.contract.loads import LOAD, LoadRow, NodeLoad, WaitCause, WaitingRequest
 from sprawl.base.reporting.node_load import LoopUse, is_overloaded
 from tests.admin.operations.incident_facts import facts
 from tests.server.api.asked import asked
@@ -118,7 +118,7 @@ async def test_an_ended_alert_tells_its_duration_instead_of_its_complaint(tmp_pa
 
 
 class MixedCluster:
-    """Node 1 is current, 2 and 3 are of an earlier version, 3 without --http. Node 4 hangs, and 5 is dead."""
+    """Node 1 reports its load, and 2 and 3 respond only to other calls. Node 4 hangs, and 5 is dead."""
 
     runtime = SimpleNamespace(clock=SimpleNamespace(wall_ms=lambda: 0))
 
@@ -139,14 +139,14 @@ class MixedCluster:
         return self
 
     async def ask(self, call, query, caller, nodes=(1, 2, 3, 4)):
-        known = {ALERTS: {1: [], 2: [], 3: []}, LOAD: {1: NodeLoad()}, TRAFFIC: {2: [(0, 0, 0)], 3: [None]}}[call]
+        known = {ALERTS: {1: [], 2: [], 3: []}, LOAD: {1: NodeLoad()}}[call]
         answers = {node: known[node] for node in nodes if node in known}
         return NodeAnswers(answers, [node for node in nodes if node not in known])
 
 
-async def test_a_node_that_checks_no_alerts_is_named():
+async def test_a_node_whose_alerts_are_missing_is_named():
     cluster = CallerQueries(MixedCluster(), None)
-    assert [(alert.kind, alert.node) for alert in await cluster.alerts()] == [("SprawlNodeUnwatched", 3)]
+    assert await cluster.alerts() == []
     assert cluster.missed == {4}
 
 

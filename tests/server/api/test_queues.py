@@ -8,7 +8,6 @@ from pathlib import Path
 
 import pytest
 
-from sprawl.base.contract.queues import ReceiptsCall
 from sprawl.base.security.cluster_secrets import ClusterSecrets
 from sprawl.broker.share.receipts import Receipt, ReceiptSigner
 from sprawl_protocol.primitives import NO_ID
@@ -176,19 +175,6 @@ async def test_locks_outlast_the_member_and_a_reset_needs_its_end(
         partition = (api.world.built[0].image().topics["orders"].id, 0)
         assert await shares.states.initialize("invoices", 1000, {partition: 0}) == {partition: None}
         assert list(await receive(api)) == ["a0"]
-
-
-async def test_a_leader_of_an_older_version_locks_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("sprawl.server.api.queues._STARTING_SECONDS", 0)
-    async with queue(tmp_path) as api:
-        await produce(api, "a")
-        shares = api.world.built[0].shares
-        monkeypatch.setattr(
-            "sprawl.server.api.queue_leaders.ACKNOWLEDGE_RECEIPTS", ReceiptsCall("unknown-to-the-leader")
-        )
-        _, answer = await api.ask("POST", RECEIVE, {"topics": ["orders"]})
-        assert (answer["records"], "upgrade it" in answer["unavailable"][0]["problem"]) == ([], True)
-        assert shares.partitions.locked_records() == 0
 
 
 @pytest.mark.parametrize("copies", ["true", "false"])

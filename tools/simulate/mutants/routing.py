@@ -75,7 +75,7 @@ _BY_SCENE: Final[dict[scenes.Scene, list[Mutant]]] = {
     ],
     scenes.lost_leader: [
         Mutant("batch-waits-for-leader", f"{_PRODUCE}._may_wait", "min(seconds, answer.seconds)", "answer.seconds"),
-        Mutant("silence-goes-unnoticed", f"{_RELAY}._silence_limit", "not self._has_receipts", "True"),
+        Mutant("silence-goes-unnoticed", f"{_RELAY}._silence_limit", "return _SILENT_SECONDS", "return 3600.0"),
     ],
     scenes.revoked_right: [
         Mutant("old-rights-serve", f"{_RIGHTS}._expire", "self._old_rights.begin(self._partitions)", "pass"),

@@ -59,9 +59,7 @@ def _next_step(nodes: Sequence[NodeSecrets], silent: Sequence[int]) -> Finding:
     with_old = [node for node in nodes if len(node.in_file) > 1]
     if silent:
         cause = "not all brokers have confirmed the new cluster secret, so the old secret is still accepted"
-        step = (
-            f"start {brokers_named(silent)} with both secrets and version 0.6.0 or newer, or unregister a lost broker"
-        )
+        step = f"start {brokers_named(silent)} with both secrets, or unregister a lost broker"
         return SECRET_WAITING.about([Subject.broker(node) for node in silent], cause, step)
     if is_in_use and with_old:
         cause = f"all brokers use the new cluster secret {new}, but the old secret is still accepted"

@@ -271,7 +271,7 @@ async def _verdicts_on(cluster: ClusterQueries, name: str) -> tuple[list[Verdict
     except ClusterRefusedError as problem:
         return [], str(problem)
     if verdicts is None:
-        return [], "no broker of version 0.3.0 or later is reachable over HTTP from this host"
+        return [], "no broker is reachable over HTTP from this host"
     if verdicts:
         return verdicts, ""
     return [], "the group has not consumed any topic that you are authorized to describe, or has not been measured yet"

@@ -19,12 +19,11 @@ from sprawl.admin.operations.errors import (
 from sprawl.admin.operations.listings import list_topics
 from sprawl.admin.operations.offsets import EARLIEST, LATEST, known_offsets, leaders_of, offsets_at
 from sprawl.base.config.definitions import split_list
-from sprawl.base.config.formats import KEY_FORMAT
 from sprawl.base.contract.deleted_topics import DELETED_TOPICS, KeptTopic
 from sprawl.base.contract.diagnosis import some_names
 from sprawl.base.contract.stored_keys import CopyKind
 from sprawl.base.contract.topics import NewTopic, PlannedDeletion, PlannedPurge, TopicOutline, TrimmedPartition
-from sprawl.cluster.metadata.deleted_topics import why_kind_is_not_kept
+from sprawl.cluster.metadata.deleted_topics import why_not_kept
 from sprawl.cluster.metadata.image import INTERNAL_TOPICS
 from sprawl.cluster.metadata.own_settings import OwnTopicSettings
 from sprawl.cluster.metadata.topic_copies import copies_of
@@ -109,12 +108,12 @@ async def _undo_note(cluster: ClusterQueries, name: str, kept_ms: int) -> str:
         return f"the deletion of {name} is permanent: internal topics cannot be undeleted"
     described = {setting.name: setting.value for setting in await settings_of(cluster, "topic", name) if setting.value}
     settings = OwnTopicSettings.described(described)
-    obstacle = why_kind_is_not_kept(settings) if kept_ms else "this cluster does not retain deleted topics"
+    obstacle = why_not_kept(settings) if kept_ms else "this cluster does not retain deleted topics"
 
     table = ""
     if settings.has_table and not settings.in_force(None).sprawl_table_delete:
         table = "; its Iceberg table stays, because sprawl.table.delete is false"
-    elif settings.has_table and (obstacle or KEY_FORMAT not in described):  # brokers up to 0.9.0 lack this setting
+    elif settings.has_table and obstacle:
         table = "; its Iceberg table is deleted permanently"
     elif settings.has_table:
         table = "; its Iceberg table is kept for as long, or until a purge"

@@ -8,8 +8,8 @@
     anything else                                        rejected
 
 A lifecycle rule may delete the marker, and version 0.6.0 writes it without the ID. The backup proves the identity then,
-because brokers create it only in a store that they have just verified. A cluster is unbound while an older broker is
-registered, and then accepts any store with its own marker or backup.
+because brokers create it only in a store that they have just verified. A cluster from before 0.7.0 is unbound until its
+first start with this version, and accepts any store with its own marker or backup.
 """
 
 from __future__ import annotations

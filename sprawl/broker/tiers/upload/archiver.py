@@ -117,7 +117,7 @@ class ArchiverDependencies:
     ages: BackupAges
     unwritten: Callable[[Log], int | None]
     """Returns the first offset that is not yet in the topic's Iceberg table, if it has one (see `RetentionLimits`)."""
-    page_segments: Callable[[], int]
+    page_segments: int
     """Returns the number of segments per catalog page, or 0 while pages are disabled."""
     joining: asyncio.Lock = field(default_factory=asyncio.Lock)
     """Lets one partition join segments at a time, so that uploads of new records have the other slots."""

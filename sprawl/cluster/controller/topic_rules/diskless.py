@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from typing import Final
 
 from sprawl.cluster.controller.topic_rules.outcome import Actor, CandidateTopic, RuleViolation
-from sprawl.cluster.metadata.capabilities import Capability, brokers_without
+from sprawl.cluster.metadata.features import DISKLESS as DISKLESS_FEATURE
 from sprawl.cluster.metadata.own_settings import (
     OwnTopicSettings,
 )
@@ -33,11 +33,13 @@ def state_violations(topic: CandidateTopic) -> Iterator[RuleViolation]:
                 "remove diskless.enable=false.",
             )
         return
-    if unsupported := brokers_without(topic.image, Capability.DISKLESS):
+    if unsupported := sorted(
+        broker.id for broker in topic.image.brokers.values() if DISKLESS_FEATURE not in broker.features
+    ):
         yield RuleViolation(
-            Capability.DISKLESS,
-            f"Broker {', '.join(map(str, unsupported))} cannot lead diskless topics: start it with this version "
-            "of Sprawl and diskless.storage.system.enable=true, or unregister it.",
+            DISKLESS_FEATURE,
+            f"Broker {', '.join(map(str, unsupported))} cannot lead diskless topics: start it with "
+            "diskless.storage.system.enable=true, or unregister it.",
         )
     if topic.is_internal:
         yield RuleViolation("diskless internal", "diskless.enable is not supported for internal topics.")

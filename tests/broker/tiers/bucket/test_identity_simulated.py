@@ -20,7 +20,6 @@ from sprawl.broker.tiers.backup.backup_reading import newest_backup_owner
 from sprawl.broker.tiers.bucket.fence import STAMPS
 from sprawl.broker.tiers.catalog.segments import LOG
 from sprawl.cluster.calls.node_calls import CallUser
-from sprawl.cluster.metadata.capabilities import Capability
 from sprawl_protocol.errors import ApiError, ErrorCode
 from tests.api_errors import raises_code
 from tests.broker.diskless.diskless_cluster import DISKLESS
@@ -149,7 +148,6 @@ def test_reset_loses_what_its_plan_lists_and_the_new_bucket_can_be_restored():
         assert not world.bucket.objects, "a plan changes nothing"
 
         await order(world, "reset_bucket", execute=True)
-        assert world.cluster.members[1].node.image.features[Capability.BUCKET_IDS.feature] == 1
         await asyncio.sleep(15)
         (restored,) = (await lose_disk_and_restore(world)).partitions
         assert (restored.start, restored.last_offset) == (row.upload_from, row.upload_to)
@@ -219,7 +217,6 @@ def test_second_region_is_bound_too_and_is_refilled_after_its_reset():
         assert not world.second_bucket.objects
         await order(world, "reset_bucket", region=Region.SECOND, execute=True)
         await world.until(lambda: segments_in(world.second_bucket))
-        assert not world.cluster.members[1].node.image.features.get(Capability.BUCKET_IDS.feature)
 
     run_tiered_cluster(4, story, settings=WITH_SECOND)
 

@@ -17,8 +17,6 @@ from sprawl.broker.tiers.catalog.pages import CatalogReader, read_page
 from sprawl.broker.tiers.catalog.records import RecordKind, TierRecord
 from sprawl.broker.tiers.catalog.segments import LOG, MANIFEST, PAGES, ROOT, object_name, objects_of, page_name
 from sprawl.broker.tiers.catalog.topic import TierTopic, catalog_partition_for
-from sprawl.cluster.metadata.capabilities import Capability
-from sprawl.cluster.metadata.features import REGISTERED
 from sprawl.cluster.metadata.image import TIER_TOPIC
 from sprawl.node.wiring.stops_feature import StopsFeature
 from sprawl.storage.files.log_bounds import BOUNDS_DIRECTORY
@@ -206,33 +204,6 @@ def test_a_topic_that_becomes_compacted_gives_up_its_pages() -> None:
         assert world.catalog().size_bytes < size / 2
 
     play(story)
-
-
-@pytest.mark.long
-def test_pages_begin_after_the_last_upgrade_and_an_older_version_is_then_refused() -> None:
-    def older():
-        return patch.dict(REGISTERED, {Capability.CATALOG_PAGES.feature: (0, 0)})
-
-    async def story(world: TieredWorld) -> None:
-        with older():
-            await world.start(3, SMALL_SEGMENTS)
-            world.produce(pause=0.2)
-            await world.until(lambda: world.catalog().length > 8)
-        for member in world.cluster.members.values():
-            assert not objects(world, PAGES)
-            await member.stop()
-            member.start()
-            await until(member, StopsFeature.is_available)
-            await asyncio.sleep(3)
-        await world.until(lambda: len(world.catalog().pages) >= 3)
-        await world.stop_producing()
-        with older():
-            member.restart()
-            await world.until(lambda: bool(member.endings))
-        assert "sprawl.tier.pages at level 1" in member.endings[0]
-        await world.read_back()
-
-    run_tiered_cluster(2, story, nodes=3, settings=SETTINGS)
 
 
 @pytest.mark.long
