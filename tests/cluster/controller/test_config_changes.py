@@ -20,8 +20,6 @@ from sprawl.cluster.metadata.features import REGISTERED
 from sprawl.cluster.metadata.image import ConfigKind, MetadataImage
 from sprawl.cluster.metadata.records import ConfigRecord
 from sprawl.cluster.metadata.settings import ClusterSettings
-from sprawl_protocol.errors import ErrorCode
-from tests.api_errors import raises_code
 from tests.cluster.controller.placed import at, placed, then
 from tests.cluster.controller.world import Spread
 
@@ -33,24 +31,6 @@ def test_whitespace_around_a_config_value_is_stripped() -> None:
     ]
     records = alter(MetadataImage("c"), BrokerConfig(), ConfigTarget(ConfigKind.GROUP, "mails"), changes)
     assert [each.value for each in records if isinstance(each, ConfigRecord)] == ["read_committed", "true"]
-
-
-@pytest.mark.parametrize("creates", [True, False])
-def test_topic_config_unknown_to_the_first_release_requires_upgraded_brokers(creates: bool) -> None:
-    def changed(name: str, levels: tuple[int, int]) -> bool:
-        old = {"metadata.version": levels}
-        brokers = {number: replace(each, features=old) for number, each in placed().brokers.items()}
-        image = replace(placed(at([1, 2], 1, [1, 2])), brokers=brokers)
-        if creates:
-            wanted = WantedTopic("new", configs={name: "86400000"})
-            return bool(create_topic(DecisionContext(image, BrokerConfig(), Spread()), wanted, UUID(int=8)))
-        change = ConfigChange(name, ConfigOperation.SET, "86400000")
-        return bool(alter(image, BrokerConfig(), ConfigTarget(ConfigKind.TOPIC, "t"), [change]))
-
-    assert changed("retention.ms", (25, 29))
-    assert changed("sprawl.table.retention.ms", REGISTERED["metadata.version"])
-    with raises_code(ErrorCode.UNSUPPORTED_VERSION):
-        changed("sprawl.table.retention.ms", (25, 29))
 
 
 def with_topic(own: dict[str, str]) -> MetadataImage:
@@ -86,7 +66,8 @@ def test_described_topic_configs_can_be_applied_unchanged(own: dict[str, str]) -
 
 def special(image: MetadataImage, topic: str) -> dict[str, str]:
     own = image.config(ConfigKind.TOPIC, topic)
-    return {name: value for name, value in own.items() if name.startswith(("sprawl.link", "sprawl.deliver"))}
+    prefixes = ("sprawl.link", "sprawl.deliver.to", "sprawl.deliver.after")
+    return {name: value for name, value in own.items() if name.startswith(prefixes)}
 
 
 def test_described_group_metrics_and_broker_defaults_can_be_applied_unchanged() -> None:

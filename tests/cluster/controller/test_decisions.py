@@ -23,7 +23,7 @@ def test_a_broker_is_fenced_until_it_is_unfenced() -> None:
     registered = then(IMAGE, brokers.register(IMAGE, FIRST, rules))
     broker = registered.brokers[1]
     assert (broker.epoch, broker.fenced, broker.rack, broker.host, broker.port) == (11, True, "r1", "a", 9092)
-    assert registered.offset == broker.epoch, "the epoch is the offset of the registration"
+    assert broker.epoch == IMAGE.offset + 1, "the epoch is the offset of the registration"
     assert not then(registered, brokers.unfence(registered, 1, 11, rules)).brokers[1].fenced
     assert brokers.unfence(alive(IMAGE, FIRST), 1, 11, rules) == [], "twice is once"
 

@@ -14,7 +14,7 @@ from sprawl.cluster.controller.cluster_control import Heartbeat
 from sprawl.cluster.controller.leadership import all_partitions
 from sprawl.cluster.controller.topic_changes import WantedTopic
 from sprawl.cluster.metadata.delta import DeltaError
-from sprawl.cluster.metadata.features import INITIAL, INITIAL_KEY, initial_levels
+from sprawl.cluster.metadata.features import INITIAL, INITIAL_KEY, RELEASE_FLOOR, initial_levels
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.cluster.metadata.records import (
     FeatureLevelRecord,
@@ -70,7 +70,7 @@ def test_new_metadata_log_uses_the_formatted_feature_levels() -> None:
         state[INITIAL_KEY] = initial_levels("4.0-IV0", {})
         state.close()
         member = await start(node.runtime)
-        assert member.quorum.image.features == {"metadata.version": 22, "group.version": 1}
+        assert member.quorum.image.features == {"metadata.version": 22, "group.version": 1, RELEASE_FLOOR: 1}
         await member.stop()
 
     with Simulation(1) as world:

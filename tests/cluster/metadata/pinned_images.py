@@ -1,4 +1,4 @@
-"""Metadata images with and without brokers that support pinned topics."""
+"""A metadata image of three current brokers."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ from dataclasses import replace
 from sprawl.cluster.metadata.features import REGISTERED
 from tests.cluster.controller.placed import at, placed
 
-WITH_OLDER_BROKERS = placed(at([1, 2, 3], 1, [1, 2, 3]))
+_PLACED = placed(at([1, 2, 3], 1, [1, 2, 3]))
 IMAGE = replace(
-    WITH_OLDER_BROKERS,
-    brokers={id_: replace(broker, features=REGISTERED) for id_, broker in WITH_OLDER_BROKERS.brokers.items()},
+    _PLACED,
+    brokers={id_: replace(broker, features=REGISTERED) for id_, broker in _PLACED.brokers.items()},
 )

@@ -12,7 +12,7 @@ from sprawl.cluster.metadata.new_cluster_defaults import balancer_mode, initial_
 from sprawl.cluster.metadata.own_settings import setting_records
 from sprawl.cluster.metadata.settings import ClusterSettings
 from tests.cluster.controller.placed import then
-from tests.cluster.metadata.pinned_images import IMAGE, WITH_OLDER_BROKERS
+from tests.cluster.metadata.pinned_images import IMAGE
 
 NEW = then(IMAGE, initial_default_records())
 
@@ -22,11 +22,10 @@ NEW = then(IMAGE, initial_default_records())
     [
         (NEW, {}, "leaders"),
         (IMAGE, {}, "advise"),
-        (then(WITH_OLDER_BROKERS, initial_default_records()), {}, "advise"),
         (NEW, {BALANCER_MODE: "advise"}, "advise"),
         (then(NEW, setting_records(ConfigKind.BROKER, CLUSTER_WIDE, {BALANCER_MODE: "off"})), {}, "off"),
     ],
-    ids=["new", "upgraded", "new with an older broker", "static setting", "dynamic setting"],
+    ids=["new", "upgraded", "static setting", "dynamic setting"],
 )
 def test_described_balancer_mode_matches_the_effective_mode(
     image: MetadataImage, static: dict[str, str], mode: str

@@ -139,8 +139,8 @@ MUTANTS: Final = (
     _bug(
         "demotion-ignores-its-switch",
         f"{_FEATURE}._record_demotions",
-        "node.present().sprawl_network_demotion_enable and ",
-        "",
+        "node.present().sprawl_network_demotion_enable",
+        "True",
         "outages",
         is_enabled=False,
     ),
