@@ -155,7 +155,10 @@ class SearchRequest(Struct):
     contains: Annotated[
         str, "Text to search for in the key, value and headers. Ignores case and JSON escapes.", Spec(maximum=1000)
     ] = ""
-    filter: Annotated[LongText, 'Conditions for fields, such as `value.customer == "ada" && value.total > 100`.'] = ""
+    filter: Annotated[
+        LongText,
+        'Conditions for fields, such as `value.customer == "ada" && value.total > 100`. Times without a zone are UTC.',
+    ] = ""
     limit: Annotated[int, "Number of records. Default: 50.", Spec(1, MAX_MATCHES)] = 50
 
 

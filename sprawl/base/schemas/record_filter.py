@@ -19,7 +19,7 @@ import operator
 import re
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
-from datetime import datetime
+from datetime import datetime, tzinfo
 from decimal import Decimal, InvalidOperation
 from functools import partial
 from typing import Any, Final, Protocol
@@ -46,6 +46,8 @@ _TOKEN: Final = re.compile(
     )""",
     re.VERBOSE,
 )
+_DECIMAL: Final = re.compile(r"-?(0|[1-9][0-9]*)(\.[0-9]+)?")
+"""Matches a number as JSON's strings hold it. Text with leading zeros, such as a postal code, stays text."""
 _WORDS: Final = {"and": "&&", "or": "||", "not": "!", "=": "=="}
 _CONSTANTS: Final[Mapping[str, Any]] = {"true": True, "false": False, "null": None}
 _ORDERS: Final[Mapping[str, Callable[[Any, Any], bool]]] = {
@@ -90,11 +92,11 @@ class RecordFilter:
     """A record whose key is plain text can only match if it has this key."""
 
     @classmethod
-    def parse(cls, text: str) -> RecordFilter:
-        """Compiles a filter expression. Raises `FilterError`."""
+    def parse(cls, text: str, zone: tzinfo | None = None) -> RecordFilter:
+        """Compiles a filter expression. Times without a zone are in `zone`, or else local. Raises `FilterError`."""
         if len(text) > MAX_CHARACTERS:
             raise FilterError(f"the filter has {len(text):,} characters, but the limit is {MAX_CHARACTERS:,}")
-        found = _FilterParser(text).whole()
+        found = _FilterParser(text, zone).whole()
         return cls(partial(_without_recursion, found.matches), found.needle, found.key)
 
 
@@ -107,8 +109,9 @@ def _without_recursion(test: _Test, record: RecordFields) -> bool:
 
 
 class _FilterParser:
-    def __init__(self, text: str) -> None:
+    def __init__(self, text: str, zone: tzinfo | None) -> None:
         self._text = text
+        self._zone = zone
         self._at = 0
         self._depth = 0
         self._kind = self._token = ""
@@ -175,12 +178,13 @@ class _FilterParser:
         right_begin = self._begin
         right, other_root, other = self._operand()
         if root == "timestamp" and isinstance(other, str):
-            right = _constant(_milliseconds(other, right_begin))
+            right = _constant(_milliseconds(other, self._zone, right_begin))
         elif other_root == "timestamp" and isinstance(constant, str):
-            left = _constant(_milliseconds(constant, begin))
+            left = _constant(_milliseconds(constant, self._zone, begin))
+        equal = _equal_by_value if "value" in (root, other_root) else _equal
         if sign == "!=":
-            return RecordFilter(lambda record: not _fits(_equal, left(record), right(record)))
-        test = _equal if sign == "==" else _contains if sign == "contains" else _ordered(_ORDERS[sign])
+            return RecordFilter(lambda record: not _fits(equal, left(record), right(record)))
+        test = equal if sign == "==" else _contains if sign == "contains" else _ordered(_ORDERS[sign])
         needle = _needle(other) if sign == "==" and root == "value" else b""
         key = other.encode(errors="replace") if sign == "==" and is_key and isinstance(other, str) else b""
         return RecordFilter(lambda record: _fits(test, left(record), right(record)), needle, key)
@@ -315,9 +319,19 @@ def _equal(one: Any, other: Any) -> bool:
     return isinstance(one, bool) is isinstance(other, bool) and bool(one == other)
 
 
+def _equal_by_value(one: Any, other: Any) -> bool:
+    return Decimal(one) == Decimal(other) if _are_decimals(one, other) else _equal(one, other)
+
+
+def _are_decimals(one: Any, other: Any) -> bool:
+    return (
+        isinstance(one, str) and isinstance(other, str) and bool(_DECIMAL.fullmatch(other) and _DECIMAL.fullmatch(one))
+    )
+
+
 def _ordered(order: Callable[[Any, Any], bool]) -> Callable[[Any, Any], bool]:
     def test(one: Any, other: Any) -> bool:
-        if isinstance(one, str) and isinstance(other, str):
+        if isinstance(one, str) and isinstance(other, str) and not _are_decimals(one, other):
             return order(one, other)
         numbers = _numbers(one, other)
         return numbers is not None and order(*numbers)
@@ -350,9 +364,10 @@ def _numbers(*values: Any) -> tuple[Any, ...] | None:
     return found if len(found) == len(values) and all(each.is_finite() for each in found) else None
 
 
-def _milliseconds(text: str, position: int) -> int:
+def _milliseconds(text: str, zone: tzinfo | None, position: int) -> int:
     try:
-        return int(datetime.fromisoformat(text).timestamp() * 1000)
+        moment = datetime.fromisoformat(text)
+        return round(moment.replace(tzinfo=moment.tzinfo or zone).timestamp() * 1000)
     except (ValueError, OverflowError, OSError):
         raise FilterError(
             f'"{text}" is not a time: write it as 2026-01-31T12:00, or with a trailing Z for UTC', position

@@ -7,6 +7,7 @@ there.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from datetime import UTC
 from typing import Final, TypeVar
 
 from sprawl.admin.http.declarations import ApiCall, EncodedAnswer, HttpRoutes, LongRunning, route
@@ -103,7 +104,7 @@ class SearchRoutes(HttpRoutes):
 
     def _matcher(self, request: SearchRequest, reader: RecordReader) -> RecordMatcher:
         try:
-            wanted = RecordFilter.parse(request.filter) if request.filter else None
+            wanted = RecordFilter.parse(request.filter, UTC) if request.filter else None
         except FilterError as problem:
             raise Problem(400, f"filter: {problem}") from None
         return RecordMatcher(reader.codecs, request.contains, wanted)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from datetime import timedelta, timezone
 from typing import Any
 
 import pytest
@@ -131,3 +132,20 @@ def test_two_long_lists_are_not_compared_value_by_value() -> None:
     assert not matches("value.some.x != value.others.x")
     assert matches("value.some.x == value.y")
     assert matches("value.y == value.some.x")
+
+
+@pytest.mark.parametrize(
+    ("text", "matches"),
+    [
+        ('value.amount > "100"', False),
+        ('value.amount == "99.5"', True),
+        ('value.zip == "1067"', False),
+        ('timestamp == "1970-01-01T02:00"', True),
+    ],
+)
+def test_decimals_compare_by_value_and_times_are_in_the_given_zone(text: str, matches: bool) -> None:
+    class Order:
+        def field(self, name: str) -> Any:
+            return {"amount": "99.50", "zip": "01067"} if name == "value" else 0
+
+    assert RecordFilter.parse(text, timezone(timedelta(hours=2))).matches(Order()) is matches
