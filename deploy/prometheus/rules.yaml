@@ -390,7 +390,7 @@ groups:
           summary: "Partition {{ $labels.partition }} of {{ $labels.topic }} needs most of its leader's core. Spread its records."
       - alert: SprawlSizeAdvised
         expr: >-
-          max(sprawl_recommended_nodes) > max(kafka_controller_kafkacontroller_activebrokercount)
+          max(sprawl_recommended_nodes) > max(kafka_controller_kafkacontroller_activebrokercount) + max(kafka_controller_kafkacontroller_fencedbrokercount)
         for: 1m
         labels: {severity: warning}
         annotations:

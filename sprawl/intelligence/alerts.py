@@ -48,7 +48,8 @@ def partition_hot(feature: IntelligenceFeature) -> Conditions:
     Level.WARNING,
     headline="Cluster needs {value:.0f} brokers",
     after=60,
-    expr="max(sprawl_recommended_nodes) > max(kafka_controller_kafkacontroller_activebrokercount)",
+    expr="max(sprawl_recommended_nodes) > max(kafka_controller_kafkacontroller_activebrokercount)"
+    " + max(kafka_controller_kafkacontroller_fencedbrokercount)",
     summary="The cluster needs $value brokers. The scale-advice event shows the reason.",
 )
 def size_advised(feature: IntelligenceFeature) -> Conditions:
@@ -56,9 +57,9 @@ def size_advised(feature: IntelligenceFeature) -> Conditions:
     and the reason, and [the balancer](balancer.md#how-many-nodes) explains the calculation. [Add a
     broker](how-to/three-nodes.md)."""
     scaling = feature.scaling
-    if (advice := scaling.advice) is not None and scaling.nodes < advice.nodes:
+    if (advice := scaling.advice) is not None and scaling.nodes + scaling.offline_nodes < advice.nodes:
         cause = f"the cluster has {scaling.nodes} brokers; {advice.reason}"
-        step = f"add {counted(advice.nodes - scaling.nodes, 'broker')}"
+        step = f"add {counted(advice.nodes - scaling.nodes - scaling.offline_nodes, 'broker')}"
         yield ActiveCondition(WHOLE_CLUSTER, advice.nodes, cause, step, headline=advice.headline)
 
 

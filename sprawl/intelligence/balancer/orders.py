@@ -82,6 +82,9 @@ def _add_evaluation(state: BalancerState, evaluation: Evaluation) -> None:
     survey, proposal = evaluation.survey, evaluation.proposal
     cpu, network = survey.used(Goal.CPU), survey.used(Goal.NETWORK)
     state.looked_at = evaluation.time_ms
+    if evaluation.is_outdated:
+        state.held = "; ".join(filter(None, (state.held, "the plan was applied, and its effect is being measured")))
+        return
     state.nodes = [BalancedNode(node, _rounded(cpu.get(node)), _rounded(network.get(node))) for node in survey.nodes]
     if survey.resources and evaluation.outlook is not None:
         state.foreseen_by = evaluation.outlook.foreseen_by

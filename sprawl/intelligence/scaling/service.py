@@ -76,6 +76,11 @@ class ScalingService:
         return None if self._advice is None or not self._advice.is_valid_for(self.nodes) else self._advice
 
     @property
+    def offline_nodes(self) -> int:
+        """Number of fenced brokers. The fix for those is to bring them back, not to add others."""
+        return sum(not broker.active for broker in self._quorum.image.brokers.values())
+
+    @property
     def nodes(self) -> int:
         """Number of active brokers that are not drained."""
         nodes = self._nodes()

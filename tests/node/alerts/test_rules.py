@@ -43,9 +43,9 @@ def clock(ahead_ms, memory=None, has_plausible_jump=False):
     }
 
 
-def size(nodes, advised):
+def size(nodes, advised, offline=0):
     advice = SimpleNamespace(nodes=advised, reason="cpu", headline=f"CPU forecast needs {advised} brokers")
-    return {"scaling": SimpleNamespace(nodes=nodes, advice=advice)}
+    return {"scaling": SimpleNamespace(nodes=nodes, offline_nodes=offline, advice=advice)}
 
 
 def expired_locks(group, count, first_seconds_ago, last_seconds_ago):
@@ -110,6 +110,7 @@ STOPPED = {f"{LINKS}.stopped()": {"orders": ("old", "it was deleted: at the sour
         ("PartitionHot", {"hottest_partitions()": {("orders", 0): 0.9, ("orders", 1): 0.2}}, {"orders/0": 0.9}),
         ("SizeAdvised", size(3, 4), {"cluster": 4}),
         ("SizeAdvised", size(4, 4), {}),
+        ("SizeAdvised", size(2, 3, offline=1), {}),
         ("SizeAdvised", size(5, 3), {}),
         (
             "CertificateExpiring",
