@@ -83,7 +83,7 @@ def test_a_topic_shows_its_kind_and_is_created_with_a_retention(
     page.click("button", "Create a topic")
     page.fill("dialog input", "orders.placed")
     page.find("dialog [name=policy]").send_keys("Compact,")
-    page.fill("dialog [name=age]", "1.5")
+    page.fill("dialog [name=age]", "1.5 d")
     page.click("dialog .primary")
     page.find(".summary")
     configs = {"cleanup.policy": "compact,delete", "retention.ms": "129600000"}

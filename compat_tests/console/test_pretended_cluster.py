@@ -223,7 +223,7 @@ def test_console_shows_each_problem_with_its_fix(page: Browser) -> None:
     cluster.answers["/v1/cluster"] = lambda: health
     with served(cluster) as url:
         page.open(f"{url}/console/")
-        page.shows("Broker 4 is offline", "Restart it")
+        page.shows("Broker 4 is offline", "Start broker 4.")
         health["leaderless_partitions"] = 1
         page.shows("1 partition is offline", "Start broker 4.")
         incidents += found
@@ -302,7 +302,7 @@ def test_offset_reset_is_previewed_before_it_is_applied(page: Browser) -> None:
         page.find("dialog .primary:enabled")
         page.click("dialog .primary")
         page.find("body:not(:has(dialog))")
-        assert asked == [{"to": "earliest", "live": True, "plan": True}, {"to": "earliest", "live": True}]
+        assert asked == [{"to": "earliest", "live": True}]
 
 
 def test_paused_group_lists_members_that_still_own_partitions(page: Browser) -> None:
@@ -383,7 +383,7 @@ def test_console_reports_unreachable_node_and_reconnects(page: Browser) -> None:
     with served(cluster) as url:
         page.open(f"{url}/console/#/brokers")
         page.shows("kafka-1.example.com")
-    page.shows("Not up to date: The broker is not responding.", "kafka-1.example.com")
+    page.shows("Not up to date since", "broker 1 is not responding", "kafka-1.example.com")
 
 
 def test_console_retries_lists_that_failed_to_load(page: Browser) -> None:
@@ -406,7 +406,7 @@ def test_console_retries_lists_that_failed_to_load(page: Browser) -> None:
         page.open(f"{url}/console/#/topics")
         page.shows("clicks.archived")
         page.open(f"{url}/console/#/topics/clicks.archived/partitions")
-        page.shows("Some partitions are missing")
+        page.find("[role=alert]")
         page.shows("120,000")
     assert len(failed) == 2
 
@@ -458,6 +458,7 @@ def test_a_new_version_keeps_the_references_of_the_schema(page: Browser) -> None
     references = [{"name": "shop.Money", "subject": "money", "version": 3}]
     known = {**schema, "subject": ":.staging:orders-value", "references": references}
     cluster.answers["/v1/schema-registry/subjects/{name}/versions/{version}"] = lambda name, version: known
+    cluster.posts["/v1/schema-registry/subjects/{name}"] = lambda name, **_: None  # no version equals the new one
     cluster.posts["/v1/schema-registry/compatibility/subjects/{name}/versions"] = lambda name, **_: {
         "is_compatible": True
     }
@@ -553,27 +554,31 @@ def test_search_reports_skipped_messages(page: Browser) -> None:
         page.shows("1 message could not be read", "offset 7: it is <b>large", "after an open transaction")
 
 
-def test_live_messages_stay_up_to_date_when_producers_are_faster_than_the_page(page: Browser) -> None:
+def test_live_messages_begin_again_at_the_newest_when_producers_are_faster_than_the_page(page: Browser) -> None:
     cluster = PretendedCluster()
     example = cluster.ask("/v1/topics/orders.placed/search")
-    end = 1
+    ends = [1]
 
     def search(name: str, order: str, positions: Any = (), **_: Any) -> Any:
-        nonlocal end
-        first = positions[0]["offset"] if positions else end - 1
-        shown = min(first + 1, end)
-        records = [{**example["records"][0], "partition": 0, "offset": each} for each in range(first, shown)]
-        answer = {"records": records, "finished": shown == end, "left": end - shown if order == "oldest" else 0}
-        at = {"partition": 0, "offset": shown}
-        found = {**example, **answer, "positions": [at], "ends": [{"partition": 0, "offset": end}]}
-        end = 5000  # many messages arrive after the first answer
-        return found
+        end = ends[-1]
+        start = positions[0]["offset"] if positions else end
+        offset, following, left = (start - 1,) * 3 if order == "newest" else (start, start + 1, end - start - 1)
+        records = [{**example["records"][0], "partition": 0, "offset": offset}] if offset < end else []
+        ends.append(5000)  # many messages arrive after the first answer
+        places = {
+            "positions": [{"partition": 0, "offset": min(following, end)}],
+            "ends": [{"partition": 0, "offset": end}],
+        }
+        return {**example, **places, "records": records, "finished": left <= 0, "left": max(left, 0)}
 
     cluster.posts["/v1/topics/{name}/search"] = search
     with served(cluster) as url:
         page.open(f"{url}/console/#/topics/orders.placed")
         page.click("button", "Live: off")
-        page.shows("0 · 4,999", "0 · 1", "4,997 messages left out")
+        page.shows("0 · 4,999", "began again at the newest")
+        page.click("button", "Show more")
+        page.find(".record", "0 · 4,950")
+        assert page.run("return document.querySelectorAll('.record').length") <= 51
 
 
 def test_console_reports_healthy_cluster_only_after_all_requests_finished(page: Browser) -> None:
@@ -587,7 +592,7 @@ def test_console_reports_healthy_cluster_only_after_all_requests_finished(page: 
     cluster.answers["/v1/alerts"] = late
     with served(cluster) as url:
         page.open(f"{url}/console/")
-        page.shows("Alerts have not loaded yet", "kafka-1.example.com")
+        page.shows("The state of the cluster is unknown", "kafka-1.example.com")
         assert "Healthy" not in page.text()
         known.set()
         page.shows("Healthy")

@@ -174,7 +174,7 @@ def test_dead_letter_shows_its_original_record_and_can_be_redriven(page: Browser
     page.shows("bills-0@0: <img")
     page.click("button.record")
     page.shows("payer could not process", "5 deliveries", "unpaid", "t-17")
-    page.click("button", "Redrive 1 dead letter")
+    page.click("button", "Redrive dead letters")
     page.click("dialog button", "Redrive")
     page.shows("1 of 1 dead letter redriven")
     assert [record["value"] for record in ask("GET", "/v1/topics/bills/partitions/0/records")["records"]] == [
@@ -205,7 +205,7 @@ def test_dialogs_show_the_plans_for_acls_quotas_and_deleted_topics(page: Browser
     page.go("#/acls/quotas")
     page.click("button:enabled", "Set a quota")
     page.fill("dialog input", "planner")
-    page.fill("dialog [type=number]", "5000")
+    page.fill("dialog [placeholder='no limit']", "5 KB")
     page.find("dialog .plan", "5,000")
     page.click("dialog .primary")
     page.find("td", "user=planner")

@@ -87,7 +87,7 @@ def undelete(cluster: Cluster, url: str) -> None:
         rows = succeed(cluster, "tier", "trash", "--from", url)
         return any((row["topic"], row["reason"], row["last_offset"]) == ("orders", "retention", 199) for row in rows)
 
-    succeed(cluster, "config", "alter", "topic", "orders", "--set", "retention.ms=1000")
+    succeed(cluster, "config", "alter", "topic", "orders", "--set", "retention.ms=1000", "--yes")
     until("the records in the trash", is_in_trash, DEADLINE, pause=1)
     assert consume(cluster, "orders") == []
     succeed(cluster, "tier", "undelete", "orders", "--from", url, "--yes")

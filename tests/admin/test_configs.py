@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import json
+import time
 from collections.abc import Iterator
 from uuid import UUID
 
 import pytest
-from click.testing import CliRunner
+from click.testing import CliRunner, Result
 from confluent_kafka import Consumer, Producer, TopicPartition
 
 from sprawl.admin import cli
-from sprawl.admin.operations.errors import NOT_FOUND, USAGE
+from sprawl.admin.operations.errors import CONFLICT, NOT_FOUND, USAGE
 from sprawl.base.config.topics import TopicConfig
 from sprawl.testing import Cluster
 
@@ -114,19 +115,63 @@ def test_subscriptions_to_clients_metrics_are_made_and_deleted(cluster: Cluster)
     assert ask(cluster, "client-metrics", "delete", "lag", "--yes")[0] == NOT_FOUND
 
 
-def test_a_dead_letter_topic_that_would_take_no_letters_is_named(cluster: Cluster) -> None:
-    def warning(topic: str) -> str:
-        words = ["config", "alter", "group", "workers", "--set", f"errors.deadletterqueue.topic.name={topic}"]
-        done = CliRunner().invoke(cli.app, [*words, "--bootstrap-server", cluster.bootstrap_servers])
-        assert done.exit_code == 0, done.output
-        return done.stderr
+def alter(cluster: Cluster, *words: str) -> Result:
+    return CliRunner().invoke(cli.app, ["config", "alter", *words, "--bootstrap-server", cluster.bootstrap_servers])
 
+
+def test_a_dead_letter_topic_that_would_take_no_letters_is_rejected(cluster: Cluster) -> None:
     cluster.create_topic("dlq.closed")
     cluster.create_topic("dlq.open", config={"errors.deadletterqueue.group.enable": "true"})
-    assert "must begin with 'dlq.'" in warning("orders")
-    assert "does not exist" in warning("dlq.missing")
-    assert "needs the setting errors.deadletterqueue.group.enable=true" in warning("dlq.closed")
-    assert warning("dlq.open") == ""
+    setting = "errors.deadletterqueue.topic.name"
+    for topic, reason in {
+        "orders": "must begin with 'dlq.'",
+        "dlq.missing": "does not exist",
+        "dlq.closed": "needs the setting errors.deadletterqueue.group.enable=true",
+    }.items():
+        done = alter(cluster, "group", "workers", "--set", f"{setting}={topic}")
+        assert (done.exit_code, reason in done.stderr) == (CONFLICT, True)
+    assert setting not in ask(cluster, "config", "describe", "group", "workers")[1]
+    assert alter(cluster, "group", "workers", "--set", f"{setting}=dlq.open").exit_code == 0
+
+
+def test_a_change_that_deletes_records_counts_them_and_needs_a_yes() -> None:
+    with Cluster(1, in_memory=True) as cluster:
+        cluster.create_topic("inherits")
+        cluster.create_topic("own", config={"retention.ms": "-1"})
+        producer = Producer({"bootstrap.servers": cluster.bootstrap_servers})
+        for topic in ("inherits", "own"):
+            for hours in (5, 5, 5, 0):
+                producer.produce(topic, b"v", b"k", timestamp=int((time.time() - hours * 3600) * 1000))
+        assert producer.flush(60) == 0
+
+        for words, loss in {
+            "topic own --set retention.ms=3600000": "deletes 3 records of own, older than",
+            "topic own --set retention.bytes=1": "deletes the oldest of 4 records of own",
+            "topic own --append cleanup.policy=compact": "newest record of each key among 4 records of own",
+            "broker 1 --set log.retention.minutes=60": "deletes 3 records of inherits, older than",
+        }.items():
+            done = alter(cluster, *words.split())
+            assert (done.exit_code, loss in done.stderr) == (CONFLICT, True), done.stderr
+        assert json.loads(ask(cluster, "config", "describe", "topic", "own")[1])[0]["value"] == "-1"
+
+        for harmless in ("retention.bytes=1000000000", "retention.ms=86400000"):
+            assert alter(cluster, "topic", "own", "--set", harmless).exit_code == 0
+        assert alter(cluster, "broker", "", "--set", "log.retention.hours=1", "--yes").exit_code == 0
+        plan = alter(cluster, "topic", "own", "--unset", "retention.ms", "--dry-run").stderr
+        assert "86400000 (1 day) → 3600000 (1 hour)" in plan
+        assert "deletes 3 records of own" in plan
+
+
+def test_a_reset_at_another_level_says_that_it_changes_nothing(cluster: Cluster) -> None:
+    assert alter(cluster, "broker", "", "--set", "message.max.bytes=2000000").exit_code == 0
+    plan = alter(cluster, "broker", "1", "--unset", "message.max.bytes", "--dry-run").stderr
+    assert "stays 2000000" in plan
+    assert "all brokers" in plan
+
+
+def test_a_setting_of_the_whole_cluster_is_rejected_on_one_broker(cluster: Cluster) -> None:
+    done = alter(cluster, "broker", "1", "--set", "sprawl.balancer.mode=advise")
+    assert (done.exit_code, "Set it for all brokers" in done.stderr) == (1, True)
 
 
 def test_loss_is_accepted_only_with_a_yes_and_only_for_the_current_leaders(cluster: Cluster) -> None:

@@ -236,7 +236,7 @@ def test_wording_of_plans_names_each_group_with_its_unread_records(shop: Shop, t
         f"{alter} --set cleanup.policy=compact": [105, 4],
         f"{alter} --set retention.ms=-1 --set delete.retention.ms=1": [],
     }.items():
-        warnings = [line.split() for line in shop.run(command).stderr.splitlines() if line.startswith("warning")]
+        warnings = [line.split() for line in shop.run(command).stderr.splitlines() if line.startswith("warning: group")]
         assert [(line[2], int(line[6])) for line in warnings] == [*zip((shop.group, "mails"), unread, strict=False)], (
             command
         )

@@ -57,6 +57,15 @@ class Browser:
         self._driver.get("about:blank")
         self.problems()
 
+    def set_zone(self, zone: str) -> None:
+        """Sets the time zone of the pages. An empty name restores the system's."""
+        self._driver.execute_cdp_cmd("Emulation.setTimezoneOverride", {"timezoneId": zone})
+
+    def download_to(self, directory: Path) -> None:
+        self._driver.execute_cdp_cmd(
+            "Browser.setDownloadBehavior", {"behavior": "allow", "downloadPath": str(directory)}
+        )
+
     def forget_logins(self) -> None:
         self._driver.execute_cdp_cmd("Network.clearBrowserCookies", {})
 
@@ -111,19 +120,25 @@ class Browser:
         return found
 
     def click(self, selector: str, text: str = "") -> None:
-        """Repeats the click if the page was drawn anew at that moment."""
+        """Waits until the element is enabled. Repeats the click if the page was drawn anew at that moment."""
 
         def clicked(_: Chrome) -> bool:
-            self.find(selector, text).click()
-            return True
+            element = self.find(selector, text)
+            if is_enabled := element.is_enabled():
+                element.click()
+            return is_enabled
 
-        WebDriverWait(self._driver, SECONDS, 0.05, [StaleElementReferenceException]).until(clicked)
+        try:
+            WebDriverWait(self._driver, SECONDS, 0.05, [StaleElementReferenceException]).until(clicked)
+        except TimeoutException:
+            raise AssertionError(f"cannot click {selector} with {text!r}:\n{self.text()}\n{self.problems()}") from None
 
     def fill(self, selector: str, text: str) -> None:
-        """Types as people do. The driver's own way to clear a field tells the page nothing."""
-        field = self.find(selector)
-        field.send_keys(Keys.CONTROL + "a")
-        field.send_keys(Keys.DELETE + text)
+        self.type(self.find(selector), text)
+
+    def type(self, field: WebElement, text: str) -> None:
+        """Replaces a field's text key by key, as people do. The driver's own way to clear it tells the page nothing."""
+        field.send_keys(Keys.CONTROL + "a" + Keys.NULL + Keys.DELETE + text)
 
     def press(self, keys: str) -> None:
         self._driver.find_element(By.TAG_NAME, "body").send_keys(keys)

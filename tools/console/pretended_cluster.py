@@ -82,7 +82,7 @@ def _found(answers: Mapping[str, Answer], path: str) -> tuple[Answer, dict[str, 
 def _plan(**request: Any) -> Any:
     """Returns a plan that repeats its request, so that a test can see what the console has asked for."""
     effects = [f"{name}={value}" for name, value in request.items()]
-    return {"effects": effects, "warnings": [], "details": [], "blocked": False}
+    return {"effects": effects, "warnings": [], "details": [], "blocked": False, "deletes_records": False}
 
 
 def _json(answer: Any) -> HttpPage:
@@ -132,6 +132,7 @@ class PretendedCluster:
             "/v1/backup": lambda: BACKUP,
             "/v1/alerts": lambda of="node": [],
             "/v1/alerts/history": list,
+            "/v1/alerts/silences": list,
             "/v1/events": self._events,
             "/v1/topics": lambda **query: [
                 {name: topic[name] for name in TopicSummary.__struct_encode_fields__} for topic in self._topics(**query)
@@ -284,6 +285,7 @@ class PretendedCluster:
                 "id": id_,
                 "host": f"kafka-{id_}.example.com",
                 "port": 9092,
+                "http_url": f"https://kafka-{id_}.example.com:9644",
                 "rack": "abc"[id_ % 3],
                 "machine": f"kafka-{id_}",
                 "state": "active",
@@ -730,6 +732,7 @@ CONNECTOR: Final = {
 WRITER: Final = {"client_id": "shop-7", "principal": "User:shop", "host": "10.0.3.7", "latest": 1_769_860_800_000}
 QUOTA: Final = {
     "name": "user=*",
+    "entity": {"user": "*"},
     "producer_byte_rate": 1e6,
     "consumer_byte_rate": 5e6,
     "request_percentage": None,

@@ -101,7 +101,7 @@ def _member(server: SprawlServer) -> Consumer:
 
 def write_trash(server: SprawlServer) -> None:
     """Lowers the retention of the topic `tiered`, so that its first segment moves to the trash."""
-    admin(server, "config", "alter", "topic", "tiered", "--set", "retention.bytes=2500000")
+    admin(server, "config", "alter", "topic", "tiered", "--set", "retention.bytes=2500000", "--yes")
     until("a segment in the trash", lambda: json.loads(admin(server, "tier", "trash", "-o", "json")), 120, pause=3)
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import enum
-from functools import partial
+from collections.abc import Mapping
 from typing import Annotated
 
 import click
@@ -11,16 +11,13 @@ import click
 from sprawl.admin import completion
 from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.errors import fail
-from sprawl.admin.operations.configs import alter_settings, dead_letter_problem, describe_settings
-from sprawl.admin.operations.errors import USAGE
-from sprawl.admin.operations.plans.topics import (
-    settings_plan,
-)
+from sprawl.admin.operations.configs import alter_settings, check_dead_letter_topic, describe_settings
+from sprawl.admin.operations.errors import CONFLICT, USAGE, ClusterRefusedError
+from sprawl.admin.operations.plans.settings import settings_plan, settings_risks
 from sprawl.admin.options import DryRun, OutputOption, settings_in, show_rows
-from sprawl.admin.plan_output import print_plan, warn_of_unread
-from sprawl.admin.session import run
+from sprawl.admin.plan_output import print_plan
+from sprawl.admin.session import Session, run
 from sprawl.admin.target import Target
-from sprawl.base.config.share_groups import DEAD_LETTER_QUEUE
 
 app = CommandSet()
 
@@ -72,8 +69,9 @@ def config_alter(
         Option("--append", help="Add items to a list setting; may be repeated.", metavar="KEY=ITEM[,...]"),
     ] = None,
     dry_run: DryRun = False,
+    yes: Annotated[bool, Option("--yes", "-y", help="Apply a change that deletes existing records.")] = False,
 ) -> None:
-    """Change settings, or restore their defaults.
+    """Change settings, or restore their defaults. A change that deletes existing records requires `--yes`.
 
     Example: `sprawl-admin config alter topic orders --set retention.ms=86400000 --unset cleanup.policy`
     """
@@ -90,10 +88,17 @@ def config_alter(
     if dry_run:
         print_plan(run(where, lambda session: settings_plan(session, kind, name, changes, append=bool(append))))
     else:
-        if kind is ResourceKind.TOPIC:
-            run(where, partial(warn_of_unread, question=lambda readers: readers.before_settings(name, changes)))
-        run(where, lambda session: alter_settings(session, kind, name, changes, only_check=False, append=bool(append)))
+        run(where, lambda session: _alter(session, kind, name, changes, append=bool(append), is_confirmed=yes))
     click.echo(f"{kind} {name or '(all)'}: " + ("would be changed" if dry_run else "changed"))
-    queue = changes.get(DEAD_LETTER_QUEUE)
-    if queue and (problem := run(where, lambda session: dead_letter_problem(session, queue))):
-        click.echo(f"warning: dead letters cannot be written to the topic {queue} yet: {problem}", err=True)
+
+
+async def _alter(
+    session: Session, kind: str, name: str, changes: Mapping[str, str | None], *, append: bool, is_confirmed: bool
+) -> None:
+    await check_dead_letter_topic(session, kind, changes)
+    risks = await settings_risks(session, kind, name, changes, append=append)
+    is_held = risks.deletes_records and not is_confirmed
+    print_plan(risks)
+    await alter_settings(session, kind, name, changes, only_check=is_held, append=append)
+    if is_held:
+        raise ClusterRefusedError("Nothing was changed. To delete these records, add --yes.", CONFLICT)

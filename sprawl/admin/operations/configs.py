@@ -6,9 +6,10 @@ from collections.abc import AsyncIterator, Container, Iterable, Mapping, Sequenc
 from typing import Final
 
 from sprawl.admin.operations.cluster_queries import ClusterQueries
-from sprawl.admin.operations.errors import DENIED, NOT_FOUND, ClusterRefusedError, must_succeed
+from sprawl.admin.operations.errors import CONFLICT, DENIED, NOT_FOUND, ClusterRefusedError, must_succeed
 from sprawl.base.config.broker import BROKER_DEFINITIONS
 from sprawl.base.config.definitions import text_of
+from sprawl.base.config.share_groups import DEAD_LETTER_QUEUE
 from sprawl.base.config.topics import TOPIC_DEFINITIONS, TopicConfig
 from sprawl.base.contract.configs import SETTING_SOURCES, DescribedSetting, ListedSubscription, SettingValue
 from sprawl.cluster.metadata.own_settings import OwnTopicSettings
@@ -35,7 +36,6 @@ KINDS: Final = {"topic": 2, "broker": 4, CLIENT_METRICS: 16, "group": 32}
 _SOURCES: Final = SETTING_SOURCES | {3: "all brokers"}
 DEFAULT: Final = 5
 """DescribeConfigs' number for a value that was not set."""
-_OF_TOPIC: Final = 1
 _ALL_BROKERS: Final = _SOURCES[3]
 _UNITS: Final = {"hours": 3_600_000, "minutes": 60_000}
 _SET: Final = 0
@@ -60,7 +60,7 @@ async def describe_settings(
             name=setting.name,
             value=None if setting.is_sensitive else setting.value,
             default=_default(kind, setting),
-            set_by=_SOURCES.get(setting.config_source, str(setting.config_source)),
+            set_by=source_name(setting.config_source),
             read_only=setting.read_only,
         )
         for setting in await settings_of(cluster, kind, name)
@@ -130,6 +130,13 @@ async def alter_settings(
     must_succeed(f"{kind} {name or '(all)'}", result)
 
 
+async def check_dead_letter_topic(cluster: ClusterQueries, kind: str, changes: Mapping[str, str | None]) -> None:
+    """Rejects a dead-letter topic that takes no letters, which Kafka's API accepts. Raises `ClusterRefusedError`."""
+    topic = (changes.get(DEAD_LETTER_QUEUE) or "").strip() if kind == "group" else ""
+    if topic and (problem := await dead_letter_problem(cluster, topic)):
+        raise ClusterRefusedError(f"dead letters cannot be written to the topic {topic}: {problem}", CONFLICT)
+
+
 async def dead_letter_problem(cluster: ClusterQueries, topic: str) -> str:
     """Returns the reason why a share group could not write dead letters to the topic now.
 
@@ -152,9 +159,19 @@ async def dead_letter_problem(cluster: ClusterQueries, topic: str) -> str:
     return ""
 
 
-def value_without_own(setting: DescribeConfigsResourceResult) -> str:
-    """Returns the value that a topic gets from its brokers."""
-    return _default("topic", setting, _SOURCES.keys() - {_OF_TOPIC}) or ""
+def level_of(kind: str, name: str) -> int:
+    """Returns the source that a value has if it is set on this resource, by Kafka's numbers."""
+    wanted = _ALL_BROKERS if kind == "broker" and not name else kind
+    return next(number for number, source in _SOURCES.items() if source == wanted)
+
+
+def source_name(source: int) -> str:
+    return _SOURCES.get(source, str(source))
+
+
+def value_without(kind: str, setting: DescribeConfigsResourceResult, level: int) -> str | None:
+    """Returns the value that applies once the one at this level is removed."""
+    return _default(kind, setting, _SOURCES.keys() - {level})
 
 
 def _default(kind: str, setting: DescribeConfigsResourceResult, sources: Container[int] = (DEFAULT,)) -> str | None:
@@ -181,7 +198,7 @@ async def topic_settings(
     """Returns these settings of each topic that still exists."""
     return {
         result.resource_name: {config.name: config.value or "" for config in result.configs}
-        async for result in _described(cluster, "topic", topics, list(keys))
+        async for result in described_settings(cluster, "topic", topics, list(keys))
         if not result.error_code
     }
 
@@ -199,7 +216,7 @@ async def own_settings(cluster: ClusterQueries, kind: str, names: Iterable[str])
 
     Raises `ClusterRefusedError`."""
     settings: dict[str, dict[str, str]] = {}
-    async for result in _described(cluster, kind, names, None):
+    async for result in described_settings(cluster, kind, names, None):
         if result.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
             continue
         must_succeed(f"{kind} {result.resource_name}", result)
@@ -208,8 +225,8 @@ async def own_settings(cluster: ClusterQueries, kind: str, names: Iterable[str])
     return dict(sorted(settings.items()))
 
 
-async def _described(
-    cluster: ClusterQueries, kind: str, wanted: Iterable[str], keys: list[str] | None
+async def described_settings(
+    cluster: ClusterQueries, kind: str, wanted: Iterable[str], keys: list[str] | None, *, synonyms: bool = False
 ) -> AsyncIterator[DescribeConfigsResult]:
     names = sorted(set(wanted))
     for at in range(0, len(names), _AT_ONCE):
@@ -217,7 +234,8 @@ async def _described(
             DescribeConfigsResource(resource_type=KINDS[kind], resource_name=name, configuration_keys=keys)
             for name in names[at : at + _AT_ONCE]
         ]
-        for result in (await cluster.ask(DescribeConfigsRequest(resources=resources), DescribeConfigsResponse)).results:
+        request = DescribeConfigsRequest(resources=resources, include_synonyms=synonyms)
+        for result in (await cluster.ask(request, DescribeConfigsResponse)).results:
             yield result
 
 

@@ -97,10 +97,13 @@ class ClusterRefusedError(Exception):
         if len(refused) == asked == 1:
             return refused[0]
         all_of_them = len(refused) == asked
+        is_one_error = all_of_them and len({(refusal.code, refusal.reason) for refusal in refused}) == 1
         return cls(
             "; ".join(map(str, refused)),
             refused[0].exit_code if all_of_them else PARTIAL,
             retriable=all_of_them and all(refusal.retriable for refusal in refused),
+            code=refused[0].code if is_one_error else ErrorCode.NONE,
+            reason=refused[0].reason if is_one_error else "",
             kinds={refusal.exit_code for refusal in refused},
         )
 

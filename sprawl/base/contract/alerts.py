@@ -108,3 +108,9 @@ class SilenceOrder(Struct, frozen=True):
 
 class SilenceEnd(Struct, frozen=True):
     silenced_until: Annotated[int | None, "Milliseconds since 1970. Null if the silence has ended."]
+
+
+class ListedSilence(Struct, frozen=True):
+    name: Annotated[str, "Name of the alert."]
+    subject: Annotated[str, "Empty for all subjects."]
+    silenced_until: Annotated[int, "Milliseconds since 1970."]

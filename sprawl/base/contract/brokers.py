@@ -53,6 +53,7 @@ class BrokerDetails(BrokerRow):
     version: str | None
     fenced: Annotated[bool, "True if `state` is `fenced`.", Spec(deprecated=True)]
     leads: Annotated[int, "The same as `leaders`.", Spec(deprecated=True)]
+    http_url: Annotated[str | None, "Address of the broker's HTTP API and console. Null if it has none."] = None
 
 
 class BrokerDirectory(Struct):

@@ -16,6 +16,9 @@ class ActionPlan(Struct, frozen=True):
     warnings: Annotated[Sequence[str], "Risks, such as records that a group has not read."] = ()
     details: Annotated[Sequence[str], "One line per affected item, for at most 200 items."] = ()
     blocked: Annotated[bool, "True if the warnings or details report a problem that prevents the action."] = False
+    deletes_records: Annotated[
+        bool, "True if a change of settings deletes existing records, or may. The warnings count them."
+    ] = False
 
     @property
     def summary(self) -> list[str]:
@@ -42,7 +45,9 @@ class PlannedAction(StrEnum):
 
 class ActionPlanRequest(Struct):
     action: PlannedAction
-    name: Annotated[str, "The name of the topic, group, alert or user, or the ID of the broker."] = ""
+    name: Annotated[
+        str, "The name of the topic, group, alert or user, or the ID of the broker. Empty for settings of all brokers."
+    ] = ""
     partitions: Annotated[int, "The new number of partitions.", Spec(-1, INT32)] = -1
     replicas: Annotated[int, "The new replication factor.", Spec(-1, 32767)] = -1
     minutes: Annotated[int, "The duration of a silence.", Spec(0, INT32)] = 60

@@ -40,6 +40,10 @@ class LimitedClients(Struct, rename="kebab"):
     ip: _Entity = UNSET
 
 
+class QuotaDetails(ListedQuota, kw_only=True):
+    entity: Annotated[LimitedClients, "The parts of `name`, which may contain commas and equals signs themselves."]
+
+
 class QuotaAlteration(Struct):
     entity: LimitedClients
     limits: ChangedLimits

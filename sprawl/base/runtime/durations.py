@@ -16,3 +16,11 @@ def duration_text(seconds: float) -> str:
 def timestamp_text(time_ms: int) -> str:
     """Returns a time such as `2026-01-31T08:00:00+00:00`."""
     return datetime.fromtimestamp(time_ms // 1000, UTC).isoformat()
+
+
+def exact_duration_text(ms: int) -> str:
+    """Formats a configured duration without rounding, such as `2.5 days` or `3 ms`."""
+    for unit, name in ((86_400_000, "day"), (3_600_000, "hour"), (60_000, "minute"), (1000, "second")):
+        if ms >= unit and ms * 10 % unit == 0:
+            return f"{ms / unit:,.15g} {name}{'' if ms == unit else 's'}"
+    return f"{ms:,} ms"

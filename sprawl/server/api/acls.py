@@ -4,16 +4,31 @@ from __future__ import annotations
 
 from typing import Final
 
-from msgspec import UNSET, to_builtins
+from msgspec import UNSET, convert, to_builtins
 
 from sprawl.admin.http.declarations import ApiCall, HttpRoutes, route
 from sprawl.admin.operations.access.acls import EVERYTHING, Grant, Rule, What, create_acls, delete_acls, entries
-from sprawl.admin.operations.access.users import alter_quota, delete_users, list_quotas, list_users, set_password
+from sprawl.admin.operations.access.users import (
+    alter_quota,
+    delete_users,
+    described_quotas,
+    list_users,
+    quota_name,
+    set_password,
+)
+from sprawl.admin.operations.errors import ClusterRefusedError
 from sprawl.admin.operations.plans.access import acl_deletion_plan, quota_plan
 from sprawl.base.contract.access import Acl, GrantedTopics, ListedUser, PasswordChange, PrincipalGrant
 from sprawl.base.contract.calls import NoQuery
 from sprawl.base.contract.plans import ActionPlan
-from sprawl.base.contract.quotas import QUOTA_USE, ListedQuota, NodeQuotaUse, QuotaAlteration
+from sprawl.base.contract.quotas import (
+    QUOTA_LIMITS,
+    QUOTA_USE,
+    LimitedClients,
+    NodeQuotaUse,
+    QuotaAlteration,
+    QuotaDetails,
+)
 from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.access import Operation, ResourceType, word
 from sprawl.base.security.acl import AclEntry, Pattern, Permission
@@ -81,9 +96,12 @@ def _rule(acl: Acl) -> Rule:
 
 class QuotaRoutes(HttpRoutes):
     @route("GET", "/v1/quotas")
-    async def list_quotas(self, call: ApiCall) -> list[ListedQuota]:
+    async def list_quotas(self, call: ApiCall) -> list[QuotaDetails]:
         """All client quotas."""
-        return await list_quotas(self._cluster.of(call.caller), {})
+        return [
+            QuotaDetails(quota_name(whom), *map(limits.get, QUOTA_LIMITS), entity=convert(whom, LimitedClients))
+            for whom, limits in await described_quotas(self._cluster.of(call.caller), {})
+        ]
 
     @route("POST", "/v1/quotas")
     async def alter_quota(self, call: ApiCall, body: QuotaAlteration) -> None:
@@ -108,18 +126,25 @@ class QuotaRoutes(HttpRoutes):
         """Users with a password."""
         return await list_users(self._cluster.of(call.caller))
 
-    @route("POST", "/v1/users", problems=(404, 409))
+    @route("POST", "/v1/users", problems=(404, 409, 501))
     async def set_password(self, call: ApiCall, body: PasswordChange) -> None:
         """Create a user, or change a password. With `grant`, the user may also read and write topics."""
         cluster = self._cluster.of(call.caller)
         # Validates before any change.
         rules = [] if body.grant is UNSET else _grant(body.grant).rules(f"User:{body.name}")
+        if rules:
+            await entries(cluster, rules)  # fails without an authorizer
         mechanism = None if body.mechanism is UNSET else body.mechanism
         await set_password(
             cluster, body.name, body.password, mechanism, MIN_ITERATIONS, new=body.new, end_sessions=body.end_sessions
         )
-        if rules:
-            await create_acls(cluster, rules)
+        try:
+            if rules:
+                await create_acls(cluster, rules)
+        except ClusterRefusedError:
+            if body.new:
+                await delete_users(cluster, [body.name])
+            raise
 
     @route("DELETE", "/v1/users/{user}", problems=(404,))
     async def delete_user(self, call: ApiCall, user: str) -> None:

@@ -18,18 +18,24 @@ from sprawl.base.contract.brokers import (
 )
 from sprawl.base.contract.secret_rotation import SecretRotation
 from sprawl.cluster.metadata.machines import machine_of
+from sprawl.node.http_urls import http_urls
 
 
 class ClusterRoutes(HttpRoutes):
+    @property
+    def _controller(self) -> int:
+        """The quorum's leader, or -1. Kafka's responses report a stand-in while there is none."""
+        return self._cluster.services.quorum.leader_id
+
     @route("GET", "/v1/cluster")
     async def describe_cluster(self, call: ApiCall) -> ClusterOverview:
         """Overview of the cluster."""
-        controller, brokers = await registered_brokers(self._cluster.of(call.caller))
+        _, brokers = await registered_brokers(self._cluster.of(call.caller))
         topics = await self._cluster.visible.all(call.caller)
         internal = [health.topic for health in topics if health.topic.is_own]
         return ClusterOverview(
             id=self._cluster.services.identity.cluster_id,
-            controller=controller,
+            controller=self._controller,
             brokers=len(brokers),
             topics=len(topics),
             partitions=sum(len(health.topic.partitions) for health in topics),
@@ -42,11 +48,12 @@ class ClusterRoutes(HttpRoutes):
     @route("GET", "/v1/brokers")
     async def list_brokers(self, call: ApiCall) -> list[BrokerDetails]:
         """All registered brokers."""
-        controller, brokers = await registered_brokers(self._cluster.of(call.caller))
+        _, brokers = await registered_brokers(self._cluster.of(call.caller))
         duties, silent = await self._cluster.visible.duties(), await self._cluster.silent()
         versions = self._cluster.services.gossip.versions()
-        registered = self._cluster.services.image().brokers
-        machines = machine_names({broker.id: machine_of(broker) for broker in registered.values()})
+        image = self._cluster.services.image()
+        urls = http_urls(image, self._cluster.services.settings.static.sprawl_host)
+        machines = machine_names({broker.id: machine_of(broker) for broker in image.brokers.values()})
         return [
             BrokerDetails(
                 id=broker.broker_id,
@@ -56,11 +63,12 @@ class ClusterRoutes(HttpRoutes):
                 machine=machines.get(broker.broker_id, broker.host),
                 state=broker_state(broker, silent),
                 fenced=broker.is_fenced,
-                controller=broker.broker_id == controller,
+                controller=broker.broker_id == self._controller,
                 leaders=duties.leaders.get(broker.broker_id, 0),
                 leads=duties.leaders.get(broker.broker_id, 0),
                 replicas=duties.replicas.get(broker.broker_id, 0),
                 version=versions.get(broker.broker_id),
+                http_url=urls[broker.broker_id].geturl() if broker.broker_id in urls else None,
             )
             for broker in brokers
         ]

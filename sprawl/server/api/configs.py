@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Annotated
 
 from sprawl.admin.http.declarations import ApiCall, HttpRoutes, PathNumber, route
-from sprawl.admin.operations.configs import alter_settings, settings_of
+from sprawl.admin.operations.configs import alter_settings, check_dead_letter_topic, settings_of
 from sprawl.base.contract.configs import SETTING_SOURCES, SettingDetails
 from sprawl.base.contract.fields import Spec
 
@@ -35,12 +35,17 @@ class ConfigRoutes(HttpRoutes):
         """Change settings of a broker."""
         await self._alter(call, "broker", str(broker), body)
 
+    @route("PATCH", "/v1/cluster/configs", problems=(422,))
+    async def alter_cluster_configs(self, call: ApiCall, body: Changes) -> None:
+        """Change settings of all brokers. A broker's own value takes precedence."""
+        await self._alter(call, "broker", "", body)
+
     @route("GET", "/v1/groups/{group}/configs", problems=(404,))
     async def describe_group_configs(self, call: ApiCall, group: str) -> list[SettingDetails]:
         """All settings of a group, including defaults."""
         return await self._describe(call, "group", group)
 
-    @route("PATCH", "/v1/groups/{group}/configs", problems=(404, 422))
+    @route("PATCH", "/v1/groups/{group}/configs", problems=(404, 409, 422))
     async def alter_group_configs(self, call: ApiCall, group: str, body: Changes) -> None:
         """Change settings of a group."""
         await self._alter(call, "group", group, body)
@@ -58,5 +63,7 @@ class ConfigRoutes(HttpRoutes):
         ]
 
     async def _alter(self, call: ApiCall, kind: str, name: str, changes: Changes) -> None:
+        cluster = self._cluster.of(call.caller)
+        await check_dead_letter_topic(cluster, kind, changes)
         # This also works for a stopped broker, whose settings take effect at its next start.
-        await alter_settings(self._cluster.of(call.caller), kind, name, changes, only_check=False, anywhere=True)
+        await alter_settings(cluster, kind, name, changes, only_check=False, anywhere=True)

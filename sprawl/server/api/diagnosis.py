@@ -11,7 +11,7 @@ from typing import Annotated, Final, Literal
 from sprawl.admin.http.asking import ClusterClient, RecentFacts
 from sprawl.admin.http.declarations import ApiCall, Caller, EncodedAnswer, HttpRoutes, LongRunning, json_text, route
 from sprawl.admin.http.problems import Problem
-from sprawl.admin.operations.cluster.alerts import alert_history, merged, silence_alert
+from sprawl.admin.operations.cluster.alerts import active_silences, alert_history, merged, silence_alert
 from sprawl.admin.operations.cluster.events import EventRecord, read_events
 from sprawl.admin.operations.doctor.checks import NOT_QUICK, diagnose
 from sprawl.admin.operations.doctor.examination import BEARING, facts_of
@@ -21,7 +21,7 @@ from sprawl.admin.operations.errors import ClusterRefusedError
 from sprawl.admin.operations.layout import Placed
 from sprawl.base.config.definitions import text_of
 from sprawl.base.config.topics import MIN_IN_SYNC
-from sprawl.base.contract.alerts import ALERTS, Alert, PastAlert, SilenceEnd, SilenceOrder
+from sprawl.base.contract.alerts import ALERTS, Alert, ListedSilence, PastAlert, SilenceEnd, SilenceOrder
 from sprawl.base.contract.calls import NoQuery
 from sprawl.base.contract.diagnosis import Finding, Incident
 from sprawl.base.contract.events import ClusterEvent
@@ -155,6 +155,12 @@ class AlertRoutes(HttpRoutes):
         node = self._cluster.services.identity.node_id
         alerts = await self._cluster.calls.ask_node(node, ALERTS, NoQuery(), call.caller)
         return merged(alerts, self._cluster.silences(), cluster.now_ms())
+
+    @route("GET", "/v1/alerts/silences")
+    async def list_silences(self, call: ApiCall) -> list[ListedSilence]:
+        """Silences that have not ended, also those of alerts that do not fire now."""
+        silences = await active_silences(self._cluster.of(call.caller))
+        return [ListedSilence(silence.name, silence.subject, silence.until_ms) for silence in silences]
 
     @route("POST", "/v1/alerts/silence", problems=(404,))
     async def silence_alert(self, call: ApiCall, body: SilenceOrder) -> SilenceEnd:

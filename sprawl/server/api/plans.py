@@ -9,12 +9,12 @@ from sprawl.admin.operations.cluster.features import set_levels
 from sprawl.admin.operations.plans.cluster import feature_plan, unregistration_plan
 from sprawl.admin.operations.plans.fixed import silence_plan, user_deletion_plan
 from sprawl.admin.operations.plans.groups import group_deletion_plan, pause_plan, resume_plan
+from sprawl.admin.operations.plans.settings import settings_plan
 from sprawl.admin.operations.plans.topics import (
     creation_plan,
     deletion_plan,
     partitions_plan,
     reassignment_plan,
-    settings_plan,
 )
 from sprawl.admin.operations.topics.partitions import plan_replicas
 from sprawl.admin.operations.topics.topics import plan_delete
@@ -48,7 +48,8 @@ class PlanRoutes(HttpRoutes):
             case PlannedAction.CONFIGURE_GROUP:
                 return await settings_plan(cluster, "group", name, body.settings)
             case PlannedAction.CONFIGURE_BROKER:
-                return await settings_plan(cluster, "broker", str(_broker_id(name)), body.settings)
+                broker = name and str(_broker_id(name))
+                return await settings_plan(cluster, "broker", broker, body.settings, anywhere=True)
             case PlannedAction.DELETE_GROUP:
                 return await group_deletion_plan(cluster, name)
             case PlannedAction.PAUSE_GROUP:

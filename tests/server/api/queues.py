@@ -9,6 +9,13 @@ from pathlib import Path
 from typing import Any
 from unittest.mock import patch
 
+from sprawl.admin.operations.configs import KINDS
+from sprawl_protocol.messages import (
+    IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsRequestAlterableConfig,
+    IncrementalAlterConfigsRequestAlterConfigsResource,
+    IncrementalAlterConfigsResponse,
+)
 from tests.server.api.asked import Asked, asked
 
 RECEIVE = "/v1/groups/invoices/receive"
@@ -26,7 +33,14 @@ async def queue(tmp_path: Path, group: dict[str, str] | None = None, **settings:
     async with asyncio.timeout(120), asked(tmp_path, **SETTINGS, **settings) as api:
         await api.world.create("orders")
         own = {"share.auto.offset.reset": "earliest", "share.key.order.mode": "strict", **(group or {})}
-        assert (await api.ask("PATCH", "/v1/groups/invoices/configs", own))[0] < 300
+        # Unlike the HTTP API, Kafka's accepts a dead-letter topic that the test creates later.
+        configs = [IncrementalAlterConfigsRequestAlterableConfig(name=key, value=own[key]) for key in own]
+        resource = IncrementalAlterConfigsRequestAlterConfigsResource(
+            resource_type=KINDS["group"], resource_name="invoices", configs=configs
+        )
+        request = IncrementalAlterConfigsRequest(resources=[resource])
+        response = await api.world.client.request(request, expect=IncrementalAlterConfigsResponse)
+        assert not response.responses[0].error_code
         with (  # a busy machine stores slowly
             patch.multiple("sprawl.broker.handlers.share_fetch", _LOADING_SECONDS=30.0, _LOCKING_SECONDS=30.0),
             patch("sprawl.server.api.queue_leaders._FETCH_SECONDS", 90.0),

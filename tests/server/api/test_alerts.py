@@ -52,3 +52,14 @@ async def test_the_history_has_starts_and_ends_of_alerts(tmp_path: Path) -> None
         while services.metadata.events.due:
             await asyncio.sleep(0.01)
         assert (await api.get("/v1/alerts/history"))[-1]["text"] == "ended after 12 minutes"
+
+
+async def test_a_silence_is_listed_without_its_alert_until_it_is_ended(tmp_path: Path) -> None:
+    async with asked(tmp_path) as api:
+        order = {"name": DISK.kind, "subject": "a, b@c"}
+        await api.ask("POST", "/v1/alerts/silence", {**order, "minutes": 5})
+        (silence,) = await api.get("/v1/alerts/silences")
+        await api.ask(
+            "POST", "/v1/alerts/silence", {"name": silence["name"], "subject": silence["subject"], "minutes": 0}
+        )
+        assert await api.get("/v1/alerts/silences") == []

@@ -84,3 +84,20 @@ async def test_settings_of_a_group_and_no_authorizer(tmp_path: Path) -> None:
         configs = {each["name"]: each for each in await api.get("/v1/groups/mails/configs")}
         assert configs["share.auto.offset.reset"]["value"] == "earliest"
         assert configs["share.auto.offset.reset"]["source"] == "group"
+
+
+async def test_a_user_with_rights_is_not_created_without_an_authorizer(tmp_path: Path) -> None:
+    async with asked(tmp_path) as api:
+        grant = {"read": ["orders"], "group": "billing"}
+        user = {"name": "ada", "password": "secret", "new": True, "grant": grant}
+        assert (await api.ask("POST", "/v1/users", user))[0] == 501
+        assert await api.get("/v1/users") == []
+        assert (await api.ask("POST", "/v1/acls/grant", {"principal": "User:ada", **grant}))[0] == 501
+
+
+async def test_a_missing_dead_letter_topic_is_rejected(tmp_path: Path) -> None:
+    async with asked(tmp_path) as api:
+        settings = {"errors.deadletterqueue.topic.name": "dlq.missing"}
+        plan = {"action": "configure-group", "name": "mailer", "settings": settings}
+        assert (await api.ask("POST", "/v1/plans", plan))[0] == 409
+        assert (await api.ask("PATCH", "/v1/groups/mailer/configs", settings))[0] == 409

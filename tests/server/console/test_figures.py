@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from sprawl.base.runtime.durations import duration_text
+from sprawl.base.runtime.durations import duration_text, exact_duration_text
 from tests.server.console.scripts import computed
 
 pytestmark = pytest.mark.needs("node")
@@ -36,6 +36,20 @@ def test_the_console_and_the_node_write_a_duration_alike():
     texts = ["0 s", "45 s", "119 s", "2 minutes", "120 minutes", "6 hours", "2 days", "11,574 days"]
     assert [computed("duration(value)", number, "text.mjs") for number in seconds] == texts
     assert [duration_text(number) for number in seconds] == texts
+
+
+def test_a_configured_duration_is_never_rounded():
+    texts = {3: "3 ms", 90_000: "1.5 minutes", 216_000_000: "2.5 days", 86_400_000: "1 day", 3_600_001: "3,600,001 ms"}
+    assert {ms: computed("exactDuration(value)", ms, "text.mjs") for ms in texts} == texts
+    assert {ms: exact_duration_text(ms) for ms in texts} == texts
+
+
+def test_only_times_that_are_compared_with_the_timestamp_get_the_browsers_zone(monkeypatch):
+    monkeypatch.setenv("TZ", "Europe/Berlin")
+    others = """ && value.timestamp > "2026-01-31" && key == 'timestamp > "2026-01-31"' && timestamp < "2026-02-30\""""
+    typed = """timestamp >= "2026-01-31T12:00" && '2026-07-01' > timestamp"""
+    sent = """timestamp >= "2026-01-31T11:00:00.000Z" && "2026-06-30T22:00:00.000Z" > timestamp"""
+    assert computed("withUtcTimes(value)", typed + others, "search.mjs") == sent + others
 
 
 def test_only_long_parts_of_a_long_message_begin_folded():

@@ -8,6 +8,7 @@ import re
 import subprocess
 from importlib.resources import files
 from pathlib import Path
+from typing import Any
 from urllib.parse import urljoin
 
 import pytest
@@ -109,43 +110,61 @@ def returned(text: str) -> list[RecordLine]:
     return [each for line in text.removeprefix("\ufeff").splitlines() for each in source.read(line.encode())]
 
 
-@pytest.mark.needs("node")
-def test_downloads_keep_text_and_digits_also_in_spreadsheets() -> None:
-    record = {"partition": 1, "offset": 7, "timestamp": 0, "key": "0017", "headers": [{"name": "a", "value": "=1|x()"}]}
-    value = '{"id": 12345678901234567890, "note": "say \\"hi\\", now", "left": -5}'
-    encoded = {"value": {"base64": "AA=="}, "decoded": {"value": {"json": value, "schema": "7"}}}
+def downloaded(*records: dict[str, Any]) -> tuple[str, str]:
+    """Returns the console's CSV file, and the JSON line of the first record. Each record is a page of the search."""
     script = """
-        const { lineOf, tableOf } = await import(process.argv[1]);
-        const record = JSON.parse(process.argv[2]);
-        console.log(JSON.stringify([tableOf([record]).join(""), lineOf("orders", record)]));
+        const { CsvFile, lineOf } = await import(process.argv[1]);
+        const [records, file] = [JSON.parse(process.argv[2]), new CsvFile()];
+        for (const record of records) file.add([record]);
+        console.log(JSON.stringify([await new Blob(await file.parts()).text(), lineOf("orders", records[0])]));
     """
-    module, given = (STATIC / "views/download.mjs").as_uri(), json.dumps(record | encoded)
-    command = ["node", "--input-type=module", "--eval", script, module, given]
+    place = {"partition": 1, "offset": 7, "timestamp": 0, "key": "k", "headers": []}
+    given = json.dumps([place | record for record in records])
+    command = ["node", "--input-type=module", "--eval", script, (STATIC / "views/download.mjs").as_uri(), given]
     table, line = json.loads(subprocess.run(command, capture_output=True, text=True, check=True).stdout)
-    titles, row = table.removeprefix("\ufeff").splitlines()
-    assert titles == '"time","partition","offset","key","value.id","value.note","value.left","headers.a","record"'
-    assert row.startswith(
-        '"1970-01-01 00:00:00.000","1","7","\'0017","\'12345678901234567890","say ""hi"", now","-5","\'=1|x()",'
-    )
+    return table.removeprefix("\ufeff"), line
+
+
+@pytest.mark.needs("node")
+def test_downloads_keep_numbers_and_escape_only_formulas() -> None:
+    value = '{"id": 12345678901234567890, "note": "say \\"hi\\", now", "total": -12.50, "to": {"day": "2026-01-31"}}'
+    decoded = {"value": {"base64": "AA=="}, "decoded": {"value": {"json": value, "schema": "7"}}}
+    table, line = downloaded({"headers": [{"name": "a", "value": "=1|x()"}], **decoded})
+    [row] = csv.DictReader(table.splitlines())
+    del row["record"]
+    assert row == {
+        "time (UTC)": "1970-01-01 00:00:00.000",
+        "partition": "1",
+        "offset": "7",
+        "key": "k",
+        "value.id": "12345678901234567890",
+        "value.note": 'say "hi", now',
+        "value.total": "-12.50",
+        "value.to.day": "2026-01-31",
+        "headers.a": "'=1|x()",
+    }
     assert returned(table) == returned(line)
     assert f'"value": {value}, ' in line
     assert json.loads(line)["value_schema"] == "7"
 
 
 @pytest.mark.needs("node")
+def test_a_download_returns_from_a_spreadsheet_with_only_the_edits() -> None:
+    values = ['{"id":1234567890123456789,"zip":"01067","to":{"town":"Ulm"}}', '{"to":null}', '{"a.b":1,"a":{"b":2}}']
+    table, _ = downloaded(*({"value": value} for value in values))
+    for rounded in ("1.23456789012346E+018", "1.23457E+18"):
+        saved = table.replace('"1234567890123456789","01067","Ulm"', f"{rounded},1067,Bonn")
+        assert [record.value for record in returned(saved)] == [text.replace("Ulm", "Bonn").encode() for text in values]
+    edited = table.replace('"1234567890123456789",', "1234567890123456788,")
+    assert returned(edited)[0].value == values[0].replace("789,", "788,").encode()
+
+
+@pytest.mark.needs("node")
 def test_a_spreadsheet_has_all_headers_of_a_message() -> None:
     headers = [{"name": "to", "value": "ada"}, {"name": "to", "value": "eve"}]
     headers += [{"name": f"h{at}", "value": str(at)} for at in range(100)]
-    record = {"partition": 1, "offset": 7, "timestamp": 0, "key": "k", "value": "v", "headers": headers}
-    script = """
-        const { tableOf } = await import(process.argv[1]);
-        console.log(JSON.stringify(tableOf([JSON.parse(process.argv[2])]).join("")));
-    """
-    module = (STATIC / "views/download.mjs").as_uri()
-    command = ["node", "--input-type=module", "--eval", script, module, json.dumps(record)]
-    table = json.loads(subprocess.run(command, capture_output=True, text=True, check=True).stdout)
-    titles, cells = csv.reader(table.removeprefix("\ufeff").splitlines())
-    row = dict(zip(titles, cells, strict=True))
+    table, _ = downloaded({"value": "v", "headers": headers})
+    [row] = csv.DictReader(table.splitlines())
     assert (row["headers.to"], row["headers.to[1]"], row["headers.h0"]) == ("ada", "eve", "0")
     assert json.loads(row["others"])["headers.h99"] == "99"
     assert returned(table)[0].headers == tuple((each["name"], each["value"].encode()) for each in headers)

@@ -21,10 +21,23 @@ def answer(types: dict[str, str], *rows: list[Any]) -> dict[str, Any]:
         (1234567890123457, "BIGINT", "1234567890123457"),
         (12345678901234.56, "DOUBLE", "12345678901234.56"),
         (0.1 + 0.2, "DOUBLE", "0.3"),
+        (71188.6500000001, "DOUBLE", "71188.65"),
+        (3.141592653589793, "DOUBLE", "3.141592653589793"),
     ],
 )
 def test_numbers_keep_their_digits(value: float, kind: str, text: str) -> None:
     assert computed("shownText(...value)", [value, kind]) == text
+    assert computed("csvOf(value)", answer({"n": kind}, [value]))[-1] == f'"{text}"\r\n'
+
+
+def test_long_numbers_and_decimals_sort_by_value() -> None:
+    ordered = [None, "-12.50", "-3", 7, "7.25", "7.5", "1234567890123456788", "1234567890123456789"]
+    assert computed("compared && value.toSorted(module.compared)", ordered[::-1], "table.mjs") == ordered
+
+
+def test_a_numeric_first_column_labels_the_bars() -> None:
+    rows = answer({"status": "INTEGER", "count": "BIGINT", "total": "DOUBLE"}, [200, 5, 1.5], [404, 1, 2.5])
+    assert computed("chartOf(value)", rows) == {"time": -1, "labels": [0], "numbers": [1, 2]}
 
 
 def test_only_formulas_get_an_apostrophe_in_a_file() -> None:

@@ -63,6 +63,13 @@ async def unknown_alerts(cluster: ClusterQueries) -> str:
     return f"alerts are missing from {', and from '.join(missing)}" if missing else ""
 
 
+async def active_silences(cluster: ClusterQueries) -> list[AlertSilence]:
+    """Returns the silences that have not ended, also those of alerts that do not fire now."""
+    stored = await setting_of(cluster, "broker", _ALL_BROKERS, SETTING) or ""
+    silences = [AlertSilence.parse(text) for text in stored.split(",") if text]
+    return [silence for silence in silences if silence.until_ms > cluster.now_ms()]
+
+
 async def silence_alert(cluster: ClusterQueries, name: str, subject: str, minutes: int) -> int | None:
     """Silences alerts of a name, about one subject or all. With 0 minutes, ends their silence.
 
@@ -71,13 +78,10 @@ async def silence_alert(cluster: ClusterQueries, name: str, subject: str, minute
     known_names = all_rules(INSTALLED_FEATURES).keys()
     if name not in known_names:
         raise ClusterRefusedError(f"unknown alert {name}; available: {', '.join(sorted(known_names))}", NOT_FOUND)
-    present = await setting_of(cluster, "broker", _ALL_BROKERS, SETTING) or ""
-    silences = [AlertSilence.parse(text) for text in present.split(",") if text]
-    now = cluster.now_ms()
-    valid = [silence for silence in silences if silence.until_ms > now]
+    valid = await active_silences(cluster)
     kept = [silence for silence in valid if (silence.name, silence.subject) != (name, subject)]
     if minutes:
-        kept.append(AlertSilence(name, subject, now + minutes * 60_000))
+        kept.append(AlertSilence(name, subject, cluster.now_ms() + minutes * 60_000))
     elif kept == valid:
         about = f" about {subject}" if subject else ""
         raise ClusterRefusedError(f"{name}{about} is not silenced", NOT_FOUND)

@@ -26,8 +26,9 @@ from sprawl.admin.operations.declared.plan import (
 )
 from sprawl.admin.operations.declared.state import DeclaredKind, DeclaredState, DeclaringFiles, Settings
 from sprawl.admin.operations.errors import CONFLICT, DENIED, PARTIAL, ClusterRefusedError, NoAnswerError
-from sprawl.admin.operations.groups.unread import DELETING_SETTINGS, TopicReaders
+from sprawl.admin.operations.groups.unread import TopicReaders
 from sprawl.admin.operations.topics.partitions import set_replicas
+from sprawl.admin.operations.topics.retention_changes import DELETING_SETTINGS, record_losses
 from sprawl.admin.operations.topics.topics import add_partitions, create_topic, delete_topics, plan_delete, undo_notes
 from sprawl.base.config.delays import DELIVER_TO
 from sprawl.base.contract.cures import UnreadWarning
@@ -234,8 +235,10 @@ class FilePlan:
     async def _consequence(self, step: SettingsStep, key: str) -> str | None:
         """Describes any surprising consequence of a changed topic setting."""
         if key in DELETING_SETTINGS:
-            unread = await self._readers.before_settings(step.name, {key: step.changed.get(key)})
-            return _remarks(unread, "changing this setting may delete records")
+            change = {key: step.changed.get(key)}
+            losses = await record_losses(self._cluster, "topic", step.name, change)
+            unread = await self._readers.before_settings(step.name, change)
+            return _remarks(unread, "changing this setting may delete records", *losses)
         if key == PROTECTION and OwnTopicSettings.described(step.present).protection:
             return "this ends the topic's delete protection"
         if key.endswith(".throttled.replicas") and key in step.present and self._present.topics[step.name].is_moving:

@@ -12,11 +12,12 @@ from operator import itemgetter
 from typing import Final
 
 from sprawl.admin.operations.cluster_queries import ClusterQueries
-from sprawl.admin.operations.configs import settings_of, topic_settings, value_without_own
+from sprawl.admin.operations.configs import level_of, settings_of, topic_settings
 from sprawl.admin.operations.errors import NOT_FOUND, ClusterRefusedError
 from sprawl.admin.operations.groups.group_lags import Read, known_verdicts, read_by_groups
 from sprawl.admin.operations.groups.groups import DEAD, EMPTY, MarkerEnds, marker_ends
 from sprawl.admin.operations.offsets import EARLIEST, LATEST, Partition, by_topic, leaders_of, offsets_at
+from sprawl.admin.operations.topics.retention_changes import AGE, DELETING_SETTINGS, POLICY, RetentionChange
 from sprawl.base.config.definitions import split_list
 from sprawl.base.config.topics import WAIT_BYTES, WAIT_GROUPS
 from sprawl.base.contract.cures import UnreadWarning
@@ -24,11 +25,6 @@ from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.broker.groups.one_off_ids import has_one_off_id
 
 _MAX_LISTED: Final = 5
-_AGE: Final = "retention.ms"
-_POLICY: Final = "cleanup.policy"
-_LIMITS: Final = {_AGE: "delete", "retention.bytes": "delete", "delete.retention.ms": "compact"}
-"""Each limit with the cleanup policy under which it applies."""
-DELETING_SETTINGS: Final = frozenset({*_LIMITS, _POLICY, WAIT_GROUPS, WAIT_BYTES})
 
 
 class TopicReaders:
@@ -60,8 +56,8 @@ class TopicReaders:
     async def before_more_partitions(self, topic: str) -> list[UnreadWarning]:
         effect = ": keys will map to different partitions, so newer records of a key may be consumed before these"
         warnings = await self._reported(topic, self._warnings(topic, effect))
-        settings = (await topic_settings(self._cluster, [topic], [_POLICY])).get(topic, {})
-        if "compact" in split_list(settings.get(_POLICY, "")):
+        settings = (await topic_settings(self._cluster, [topic], [POLICY])).get(topic, {})
+        if "compact" in split_list(settings.get(POLICY, "")):
             message = (
                 f"{topic} is compacted: if a key moves to another partition, its old value is never compacted away. "
                 "`topic erase` removes a key from all partitions"
@@ -87,20 +83,16 @@ class TopicReaders:
         return [*warnings[:_MAX_LISTED], UnreadWarning(None, None, message)]
 
     async def _of_settings(self, topic: str, changes: Mapping[str, str | None]) -> list[UnreadWarning]:
-        present: dict[str, str] = {}
-        wanted: dict[str, str] = {}
-        for setting in await settings_of(self._cluster, "topic", topic):
-            present[setting.name] = setting.value or ""
-            value = changes.get(setting.name, present[setting.name])
-            wanted[setting.name] = value_without_own(setting) if value is None else value
-        stricter = [key for key in changes if key in present and _deletes_sooner(key, present, wanted)]
+        settings = await settings_of(self._cluster, "topic", topic, sorted(DELETING_SETTINGS))
+        change = RetentionChange.of(settings, level_of("topic", topic), changes)
+        stricter, wanted = change.stricter, change.wanted
         if not stricter:
             return []
         warnings = await self._warnings(topic, f", which may be deleted sooner with the new {' and '.join(stricter)}")
-        if _AGE in stricter and warnings:
-            oldest_ms = max(self._cluster.now_ms() - int(wanted[_AGE]), 0)
+        if AGE in stricter and warnings:
+            oldest_ms = max(self._cluster.now_ms() - int(wanted[AGE]), 0)
             kept = await offsets_at(self._cluster, await leaders_of(self._cluster, [topic]), oldest_ms)
-            effect = f" that are older than the new {_AGE}, and may be deleted immediately"
+            effect = f" that are older than the new {AGE}, and may be deleted immediately"
             too_old = await self._warnings(
                 topic, effect, lambda part: inf if kept.get(part, 0) < 0 else kept.get(part, 0)
             )
@@ -162,18 +154,3 @@ async def _or_unknown(topic: str, warnings: Awaitable[list[UnreadWarning]]) -> l
         return [
             UnreadWarning(None, None, f"groups may have unread records in {topic}, but the check failed: {refusal}")
         ]
-
-
-def _deletes_sooner(key: str, present: Mapping[str, str], wanted: Mapping[str, str]) -> bool:
-    before, after = set(split_list(present[key])), set(split_list(wanted[key]))
-    if key == _POLICY:
-        return bool(after - before)
-    if key == WAIT_GROUPS:
-        return bool(before - after)
-    applies = bool(present[WAIT_GROUPS]) if key == WAIT_BYTES else _LIMITS[key] in wanted[_POLICY]
-    return applies and _limit(wanted[key]) < _limit(present[key])
-
-
-def _limit(text: str) -> float:
-    """Parses a limit. Both -1 and a value that the broker will reject count as unlimited."""
-    return float(text) if text.strip().isdecimal() else inf

@@ -1,12 +1,12 @@
-"""Plans for topics, their dead letters, and settings."""
+"""Plans for topics and their dead letters."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from sprawl.admin.operations.cluster_queries import ClusterQueries
-from sprawl.admin.operations.configs import alter_settings, setting_of, settings_of
+from sprawl.admin.operations.configs import setting_of
 from sprawl.admin.operations.errors import DENIED, ClusterRefusedError
 from sprawl.admin.operations.offsets import leaders_of
 from sprawl.admin.operations.plans.details import limited
@@ -91,32 +91,6 @@ def reassignment_plan(moves: Sequence[ReplicaPlan]) -> ActionPlan:
         [f"Reassigns {counted(len(moves), 'partition')}: adds {added} first, then removes {removed:,}."],
         details=limited([f"{move.id}: {move.replicas} → {move.target}" for move in moves]),
     )
-
-
-async def settings_plan(
-    cluster: ClusterQueries, kind: str, name: str, changes: Mapping[str, str | None], *, append: bool = False
-) -> ActionPlan:
-    """Shows a value only if the broker reports that the setting is not a secret."""
-    await alter_settings(cluster, kind, name, changes, only_check=True, append=append)
-    try:
-        settings = await settings_of(cluster, kind, name, list(changes))
-    except ClusterRefusedError as problem:
-        if problem.exit_code != DENIED:
-            raise
-        settings = []
-    current = {setting.name: setting.value for setting in settings if not setting.is_sensitive}
-
-    effects = []
-    for key, value in changes.items():
-        if key not in current:
-            effects.append(f"{key} gets {'its default' if value is None else 'a new value'}.")
-        else:
-            effects.append(
-                f"{key}: {current[key] or 'not set'} {'+' if append else '→'} {'default' if value is None else value}"
-            )
-
-    unread = await topic_readers(cluster).before_settings(name, changes) if kind == "topic" else []
-    return ActionPlan(effects, [warning.message for warning in unread])
 
 
 def redrive_plan(letters: Sequence[ReturnedLetter], other_groups: Sequence[str], *warnings: str) -> ActionPlan:

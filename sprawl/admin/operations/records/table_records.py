@@ -14,7 +14,9 @@ import json
 import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from copy import deepcopy
 from datetime import UTC, datetime
+from decimal import ROUND_DOWN, ROUND_HALF_UP, Context, Decimal
 from typing import Any, Final
 
 from sprawl.admin.operations.records.record_lines import LineError, RecordLine, Warn, record_of_json, text_of_line
@@ -33,6 +35,7 @@ _REPEATED: Final = re.compile(r"(.*)\[[1-9]\d*\]", re.DOTALL)
 _TITLES: Final = frozenset(("key", _VALUE, _EXACT, "partition", "offset", "time", "timestamp"))
 _MARKED: Final = re.compile(r"'(?=\s*[-+=@\d])")
 """An apostrophe that keeps spreadsheets from changing the text after it."""
+_NUMBER: Final = re.compile(r"[-+]?[0-9]+(\.[0-9]+)?([eE][-+]?[0-9]{1,3})?")
 _WORDS: Final = {"TRUE": "true", "FALSE": "false"}
 _LIKE_DATA: Final = re.compile(r"[-+]?\d[\d.,:/ T-]*|\S+@\S+")
 """Matches numbers, dates and mail addresses, which are seldom column headers."""
@@ -168,6 +171,8 @@ def _unused(titles: Sequence[str]) -> list[str]:
 
 def _title(text: str) -> str:
     """Normalizes a column title. Known titles are case-insensitive."""
+    if text.lower() == "time (utc)":
+        return "time"
     if text.lower() in _TITLES:
         return text.lower()
     known = next((prefix for prefix in (_FIELD, _HEADER) if text.lower().startswith(prefix)), "")
@@ -214,6 +219,7 @@ def _changed(exact: dict[str, Any], row: Mapping[str, str]) -> dict[str, Any]:
         for title, cell in row.items()
         if not _same(cell, shown.get(title, ""))
         and not (title.startswith(_FIELD) if row.get(_VALUE) else title == _VALUE)
+        and (cell or not any(other.startswith(f"{title}.") for other in row if other in shown))  # has its own columns
         and not (title == "time" and cell.startswith("+"))  # a year with more than four digits
     }
     if not changed:
@@ -236,18 +242,29 @@ def _changed(exact: dict[str, Any], row: Mapping[str, str]) -> dict[str, Any]:
 
 def _with_fields(value: Any, changed: Mapping[str, str]) -> Any:
     """Replaces fields. Text stays text, also if it looks like a number."""
-    fields = dict(_fields_of(value) or {})
+    fields = deepcopy(_fields_of(value) or {})
+    places = _places(fields)
     for title, cell in changed.items():
-        name = title.removeprefix(_FIELD)
         if title.startswith(_FIELD):
-            fields[name] = _text(cell) if isinstance(fields.get(name), str) else _inferred(cell)
+            parent, name = places.get(title, (fields, title.removeprefix(_FIELD)))
+            parent[name] = _text(cell) if isinstance(parent.get(name), str) else _inferred(cell)
     return write_json(fields, COMPACT) if isinstance(value, str) else fields
+
+
+def _places(fields: dict[str, Any], prefix: str = _FIELD) -> dict[str, tuple[dict[str, Any], str]]:
+    """Returns the object and the name of each field by its column's title, including nested fields."""
+    places = {f"{prefix}{name}": (fields, name) for name in fields}
+    if not any("." in name for name in fields):  # the titles would be ambiguous
+        for name, field in fields.items():
+            if isinstance(field, dict):
+                places |= _places(field, f"{prefix}{name}.")
+    return places
 
 
 def _row_of(record: Mapping[str, Any]) -> dict[str, str]:
     """Returns the cells that the console writes for a record."""
     value = record.get("value")
-    row = {f"{_FIELD}{name}": _cell(field) for name, field in (_fields_of(value) or {}).items()}
+    row = {title: _cell(parent[name]) for title, (parent, name) in _places(_fields_of(value) or {}).items()}
     names: list[str] = []
     for header in record.get("headers") or ():
         name, before = header["name"], names.count(header["name"])
@@ -276,8 +293,17 @@ def _same(cell: str, shown: str) -> bool:
     line endings."""
     if _text(cell).replace("\r\n", "\n") == shown.replace("\r\n", "\n"):
         return True
+    if _NUMBER.fullmatch(cell) and _NUMBER.fullmatch(shown):
+        return Decimal(cell) in _as_in_spreadsheets(Decimal(shown), is_scientific="E" in cell)
     edited, original = _inferred(cell), _inferred(shown)
     return edited == original and not isinstance(edited, str)
+
+
+def _as_in_spreadsheets(number: Decimal, *, is_scientific: bool) -> set[Decimal]:
+    """Returns what spreadsheets save for a number: they keep 15 digits, and Excel only 6 with an exponent."""
+    precisions = (15, 6) if is_scientific else (15,)
+    contexts = (Context(digits, rounding) for digits in precisions for rounding in (ROUND_HALF_UP, ROUND_DOWN))
+    return {number, *(context.plus(number) for context in contexts)}
 
 
 def _cell(json_value: Any) -> str:

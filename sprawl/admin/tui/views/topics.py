@@ -11,12 +11,12 @@ from typing import Final
 from sprawl.admin.operations.configs import KINDS, alter_settings, describe_settings
 from sprawl.admin.operations.errors import CONFLICT, ClusterRefusedError
 from sprawl.admin.operations.layout import Placed
+from sprawl.admin.operations.plans.settings import settings_plan
 from sprawl.admin.operations.plans.topics import (
     creation_plan,
     deletion_plan,
     partitions_plan,
     reassignment_plan,
-    settings_plan,
 )
 from sprawl.admin.operations.topics.partitions import set_replicas
 from sprawl.admin.operations.topics.topics import add_partitions, create_topic, delete_topics, plan_delete

@@ -1,7 +1,9 @@
 // A form for a JSON object: one input for each field. It knows the fields from a schema, or from the object itself.
 // Works on JSON text, so that long numbers keep all digits.
 
+import { useHold } from "./dialogs.mjs";
 import { html, useState } from "./html.mjs";
+import { parsed } from "./inputs.mjs";
 import { fieldsOf, indented } from "./json.mjs";
 import { visible } from "./text.mjs";
 
@@ -22,28 +24,43 @@ const noneOf = (field) => (field.start === null ? null : "null");
 /** Names what a field without a value has. */
 const absentOf = (field) => (field.optional ? "none" : field.start === null ? "default" : "");
 
-const isJson = (text) => {
-  try {
-    JSON.parse(text);
-    return true;
-  } catch {
-    return false;
-  }
+/** Functions from the text of a field to its JSON; null removes the field. They throw an `Error` for invalid text. */
+const ENCODERS = {
+  text: (text, field) => (text === "" && field.optional ? noneOf(field) : JSON.stringify(text)),
+  number(text, field) {
+    const digits = text.trim();
+    if (digits === "" && (field.optional || field.start === null)) return noneOf(field);
+    if (field.start !== undefined && /^(NaN|-?Infinity)$/.test(digits)) return JSON.stringify(digits); // only by a schema
+    if (!NUMBER.test(digits)) throw new Error("Enter a number, such as 12.50.");
+    return digits.replace(/^(-?)0+(?=\d)/, "$1"); // JSON has no leading zeros
+  },
+  json(text, field) {
+    if (text === "" && field.start === null) return null;
+    if (parsed(text, JSON.parse).problem) throw new Error("Invalid JSON. Strings need quotes.");
+    return text;
+  },
 };
 
-/** An input for JSON. What is no JSON yet stays in the input, and changes nothing. */
-function JsonInput({ field, json, change }) {
-  const [draft, setDraft] = useState(json ?? "");
-  const wrong = !isJson(draft) && !(draft === "" && field.start === null);
-  const typed = (event) => {
-    const text = event.target.value;
-    setDraft(text);
-    if (isJson(text)) change(text);
-    else if (text === "" && field.start === null) change(null);
+/** An input that keeps what was typed. While that is invalid, the object is unchanged and the form cannot be sent. */
+function TypedInput({ field, json, change }) {
+  const [kind] = useState(field.kind === "text" && json?.[0] === '"' && JSON.parse(json).includes("\r") ? "json" : field.kind); // browsers drop carriage returns
+  const [text, setText] = useState(() => {
+    if (kind === "json") return json ?? "";
+    return json === undefined || json === "null" ? "" : json[0] === '"' ? JSON.parse(json) : json;
+  });
+  const [problem, setProblem] = useState("");
+  useHold(Boolean(problem));
+  const typed = ({ target }) => {
+    const result = parsed(target.value, (input) => ENCODERS[kind](input, field));
+    setText(target.value);
+    setProblem(result.problem);
+    if (!result.problem) change(result.value);
   };
-  return html`<textarea class="short" rows="1" aria-label=${field.name} value=${draft} onInput=${typed} spellcheck="false"
-      placeholder=${absentOf(field)} aria-invalid=${wrong}></textarea>
-    ${wrong && html`<small class="error">Invalid JSON. Strings need quotes.</small>`}`;
+  const attributes = { "aria-label": field.name, "aria-invalid": Boolean(problem), placeholder: absentOf(field), value: text, onInput: typed };
+  return html`${kind === "number"
+      ? html`<input ...${attributes} inputmode="decimal" autocomplete="off" />`
+      : html`<textarea ...${attributes} class=${kind} rows=${Math.min(text.split("\n").length, 6)} spellcheck="false"></textarea>`}
+    ${problem && html`<small class="error">${problem}</small>`}`;
 }
 
 /** A form for another record. One that may be missing begins without it. */
@@ -68,15 +85,7 @@ function Input({ field, json, change }) {
       ${choices.map((each) => html`<option value=${each}>${visible(each.replace(/^"|"$/g, ""))}</option>`)}
     </select>`;
   }
-  if (field.kind === "json") return html`<${JsonInput} field=${field} json=${json} change=${change} />`;
-  const value = missing ? "" : json[0] === '"' ? JSON.parse(json) : json;
-  const given = (event) => {
-    const text = event.target.value;
-    if (text === "" && field.optional) change(noneOf(field));
-    else change(field.kind === "number" && NUMBER.test(text) ? text : JSON.stringify(text));
-  };
-  return html`<input aria-label=${field.name} inputmode=${field.kind === "number" ? "decimal" : undefined} value=${value}
-    placeholder=${absentOf(field)} onInput=${given} autocomplete="off" spellcheck="false" />`;
+  return html`<${TypedInput} field=${field} json=${json} change=${change} />`;
 }
 
 /** `known`: fields of a schema as the API lists them; none for plain JSON. */

@@ -3,8 +3,8 @@
 import { h } from "./vendor/preact.mjs";
 import htm from "./vendor/htm.mjs";
 
-export { Fragment, render } from "./vendor/preact.mjs";
-export { useErrorBoundary } from "./vendor/hooks.mjs";
+export { createContext, Fragment, render } from "./vendor/preact.mjs";
+export { useContext, useErrorBoundary, useLayoutEffect } from "./vendor/hooks.mjs";
 export { useEffect, useMemo, useReducer, useRef, useState } from "./vendor/hooks.mjs";
 
 export const html = htm.bind(h);

@@ -1,17 +1,17 @@
 // The frame of the console: who is logged in, the menu, keys, and the view that the address names.
 
 import { place } from "./address.mjs";
-import { ask, LOGIN_NEEDED } from "./api.mjs";
+import { ask, LOGIN_NEEDED, RETRY_MS } from "./api.mjs";
 import { Dialog } from "./dialogs.mjs";
+import { Page } from "./freshness.mjs";
 import { html, render, useEffect, useErrorBoundary, useState } from "./html.mjs";
 import { forget, useLive } from "./live.mjs";
 import { afterLogin, Login } from "./login.mjs";
 import { MENU, routed } from "./menu.mjs";
 import { Badge, Empty, Problem } from "./parts.mjs";
-import { visible } from "./text.mjs";
+import { visible, ZONE } from "./text.mjs";
 import { FIRING, audible, grouped } from "./views/alerts.mjs";
 
-const SESSION_MS = 30_000; // between two looks whether the session has ended
 const LOGO = new URL("logo.svg", import.meta.url).href;
 
 function usePlace() {
@@ -87,7 +87,7 @@ function Guarded({ view, at }) {
   return html`<${Problem} error=${told} again=${again} />`;
 }
 
-function Frame({ session, again }) {
+function Frame({ session, again, onSession }) {
   const at = usePlace();
   const [keys, showKeys] = useState(false);
   useKeys(showKeys);
@@ -118,16 +118,17 @@ function Frame({ session, again }) {
           ? html`<div><button class="small" onClick=${logOut}>Log out</button></div>`
           : session.has_users && html`<div><button class="small" onClick=${() => again(true)}>Log in</button></div>`}
         ${failure && html`<p class="error" role="alert">${visible(failure)}</p>`}
+        <div class="zone">Times in ${ZONE}</div>
         <div class="links">
           <a href="#/help">Help</a><a href="../">Start page</a><a href="#keys" onClick=${(event) => (event.preventDefault(), showKeys(true))}>Keys</a>
         </div>
       </div>
     </aside>
-    <main class="page">
+    <${Page} session=${session} onSession=${onSession}>
       ${found
         ? html`<${Guarded} key=${found.key} view=${found.view} at=${at} />`
         : html`<${Empty} title="Page not found"><a href="#/">Go to the overview</a><//>`}
-    </main>
+    <//>
     ${keys && html`<${Keys} close=${() => showKeys(false)} />`}
   </div>`;
 }
@@ -142,27 +143,21 @@ function App() {
       return;
     }
     try {
-      setState({ session: await ask("GET", "/v1/session"), error: null, login: false });
+      setState({ session: await ask("GET", "/v1/session", undefined, undefined, 8), error: null, login: false });
     } catch (error) {
       setState({ session: null, error, login: error.status === 401 });
-      if (error.status !== 401) setTimeout(load, 3000);
+      if (error.status !== 401) setTimeout(load, RETRY_MS);
     }
   };
   /** Where anonymous users may do something, requests do not fail when a session has ended. */
-  const look = async () => {
-    const session = document.hidden ? null : await ask("GET", "/v1/session").catch(() => null);
-    if (session === null || session.logged_in) return;
-    setState((before) => (before.session?.logged_in ? { ...before, session, login: true } : before));
+  const checkSession = (session) => {
+    if (!session.logged_in) setState((before) => (before.session?.logged_in ? { ...before, session, login: true } : before));
   };
   useEffect(() => {
     load(Boolean(failure));
     const needed = () => setState((before) => ({ ...before, login: true }));
-    const timer = setInterval(look, SESSION_MS);
     window.addEventListener(LOGIN_NEEDED, needed);
-    return () => {
-      clearInterval(timer);
-      window.removeEventListener(LOGIN_NEEDED, needed);
-    };
+    return () => window.removeEventListener(LOGIN_NEEDED, needed);
   }, []);
   if (state.login) {
     const loggedIn = () => {
@@ -172,7 +167,7 @@ function App() {
     return html`<${Login} done=${loggedIn} logo=${LOGO} failure=${failure} cancel=${state.session && !state.session.logged_in ? load : null} />`;
   }
   if (state.error) return html`<main class="page"><${Problem} error=${state.error} again=${load} /></main>`;
-  return state.session && html`<${Frame} session=${state.session} again=${load} />`;
+  return state.session && html`<${Frame} session=${state.session} again=${load} onSession=${checkSession} />`;
 }
 
 render(html`<${App} />`, document.getElementById("app"));

@@ -2,7 +2,7 @@
 
 import { silentOf } from "./api.mjs";
 import { html, useState } from "./html.mjs";
-import { visible } from "./text.mjs";
+import { time, visible } from "./text.mjs";
 
 /** Shows a name from outside. The whole of it appears under the pointer where there is too little room. */
 export function Name({ children }) {
@@ -42,10 +42,13 @@ export const Fact = ({ label, children, tone = "", href }) => {
 
 export const Facts = ({ children }) => html`<dl class="facts">${children}</dl>`;
 
-export const Empty = ({ title, children }) => html`<div class="state">
+export const Empty = ({ title, children }) => html`<div class="state empty">
   <strong>${title}</strong>
   <p>${children}</p>
 </div>`;
+
+/** For a search that hides all rows. `Empty` says that there are none. */
+export const NoMatch = ({ what, search }) => html`<${Empty} title=${`No ${what} match “${visible(search.trim())}”`}>Change or clear the search.<//>`;
 
 const ADVICE = {
   0: "Retrying. If this persists, check that the broker is running, or open the console of another broker.",
@@ -60,8 +63,8 @@ const ADVICE = {
 export function Problem({ error, again }) {
   return html`<div class="state bad" role="alert">
     <strong>${error.status === 403 ? "Permission denied" : error.title}</strong>
-    <p>${visible(error.message)}</p>
-    <p>${ADVICE[error.status] ?? "See the broker's log."}</p>
+    <p><${Sentence} text=${error.message} /></p>
+    <p>${ADVICE[error.status] ?? (error.status >= 500 && error.status !== 501 && "See the broker's log.")}</p>
     ${again && html`<button onClick=${again}>Try again</button>`}
   </div>`;
 }
@@ -73,15 +76,16 @@ export const Silent = ({ brokers }) =>
     Incomplete: ${brokers.length === 1 ? `broker ${brokers[0]} is` : `brokers ${brokers.join(", ")} are`} not responding. Retrying.
   </p>`;
 
-/** Shows `children(data)` once there are data. Old data stay while requests fail, with a warning. */
+/** Shows `children(data)` once there is data. Old data stays while requests fail, with its time. */
 export function Loaded({ live, what, children }) {
   if (live.data === undefined) {
     if (live.error) return html`<${Problem} error=${live.error} again=${live.refresh} />`;
-    return html`<div class="state loading" role="status">Loading ${what}…</div>`;
+    return html`<div class="state loading" role="status">${live.isOverdue ? "Still loading" : "Loading"} ${what}…</div>`;
   }
-  return html`${live.error &&
-    html`<p class="stale" role="status">Not up to date: ${visible(live.error.message)} Retrying.</p>`}
-  <${Silent} brokers=${silentOf(live.data)} />
+  const age = live.loadedAt ? `Not up to date since ${time(live.loadedAt)}` : "Not loaded completely";
+  return html`${live.isOutdated &&
+    html`<p class="stale age" role="status">${age}: ${visible(live.error?.message ?? "the response is overdue")}</p>`}
+  <${Silent} brokers=${silentOf(live.answer ?? live.data)} />
   ${children(live.data)}`;
 }
 

@@ -24,12 +24,16 @@ function ordersKept() {
   }
 }
 
-/** Returns the order that a person has chosen for the table with this label, {by, down}, and a function to change it. */
+/**
+ * Returns the order that a person has chosen, {by, down}, and a function to change it. The browser keeps it for the table
+ * with this label, if there is one.
+ */
 export function useOrder(label) {
-  const [order, setOrder] = useState(() => ordersKept()[label] ?? null);
+  const [order, setOrder] = useState(() => (label && ordersKept()[label]) ?? null);
   const choose = (by, down) => {
     const next = order?.by !== by ? { by, down } : order.down === down ? { by, down: !down } : null;
     setOrder(next);
+    if (!label) return;
     try {
       localStorage.setItem(ORDERS, JSON.stringify({ ...ordersKept(), [label]: next ?? undefined }));
     } catch {
@@ -39,8 +43,20 @@ export function useOrder(label) {
   return [order, choose];
 }
 
-const compared = (one, other) =>
-  typeof one === "string" && typeof other === "string" ? one.localeCompare(other, "en", { numeric: true }) : (one ?? -1) - (other ?? -1);
+const DECIMAL = /^-?\d+(\.\d+)?$/;
+
+const isMissing = (value) => value === null || value === undefined;
+
+/** Compares numbers exactly, also those that are text because they have more digits than a float. */
+export function compared(one, other) {
+  if (isMissing(one) || isMissing(other)) return isMissing(other) - isMissing(one);
+  if (typeof one === "number" && typeof other === "number") return Number(one > other) - Number(one < other);
+  if (!DECIMAL.test(one) || !DECIMAL.test(other)) return String(one).localeCompare(String(other), "en", { numeric: true });
+  const parts = [one, other].map((number) => String(number).split("."));
+  const places = Math.max(...parts.map(([, fraction = ""]) => fraction.length));
+  const [first, second] = parts.map(([whole, fraction = ""]) => BigInt(whole + fraction.padEnd(places, "0")));
+  return Number(first > second) - Number(first < second);
+}
 
 function inOrder(rows, columns, order) {
   const by = columns.find((each) => each.title === order?.by)?.by;
@@ -64,13 +80,13 @@ function Title({ column, order, choose }) {
  * screens lack. People can sort by columns with `by`, which returns what counts. Where the server sorts, columns have
  * `sort` instead, and `ordering` is a result of `useOrder`. The first click on a title shows the smallest value first,
  * but the largest one of numbers and of columns with `down`, such as times. `rows` may have holes up to `total`;
- * `need(first, last)` is told which rows are in sight.
+ * `need(first, last)` is told which rows are in sight. Without `keepsOrder`, the next table begins unsorted.
  *
  * A column of the kind `long` has sentences, which are never cut. Rows then differ in height, so the table grows by a
  * button instead, and phones show each row as a card. `cards` asks for the same without such a column.
  */
-export function Table({ columns, rows: given, label, total = given.length, need, keyOf, ordering, cards = columns.some(isLong) }) {
-  const own = useOrder(label);
+export function Table({ columns, rows: given, label, total = given.length, need, keyOf, ordering, keepsOrder = true, cards = columns.some(isLong) }) {
+  const own = useOrder(keepsOrder ? label : null);
   const [order, choose] = ordering ?? own;
   const complete = given.length === total && !given.includes(undefined);
   const rows = complete && !ordering ? inOrder(given, columns, order) : given;

@@ -31,6 +31,13 @@ export function duration(seconds) {
   return `${count(Math.round(seconds / 86400))} days`;
 }
 
+/** Shows a configured duration without rounding, as `exact_duration_text` in base/runtime/durations.py does. */
+export function exactDuration(ms) {
+  const units = [[86_400_000, "day"], [3_600_000, "hour"], [60_000, "minute"], [1000, "second"]];
+  const [size, name] = units.find(([unit]) => ms >= unit && (ms * 10) % unit === 0) ?? [];
+  return name ? plural(ms / size, name) : `${count(ms)} ms`;
+}
+
 /** Shows a latency, with a decimal below 10 ms. */
 export function milliseconds(ms) {
   if (ms === null || ms === undefined) return "–";
@@ -38,6 +45,9 @@ export function milliseconds(ms) {
 }
 
 export const ago = (ms) => (ms === null || ms === undefined ? "–" : `${duration(Math.max((Date.now() - ms) / 1000, 0))} ago`);
+
+/** The browser's time zone, in which all times are shown and entered. */
+export const ZONE = Intl.DateTimeFormat().resolvedOptions().timeZone;
 
 const two = (number) => String(number).padStart(2, "0");
 

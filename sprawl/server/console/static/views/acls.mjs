@@ -4,7 +4,7 @@ import { ask } from "../api.mjs";
 import { Field, FormDialog } from "../dialogs.mjs";
 import { html, useState } from "../html.mjs";
 import { useLive } from "../live.mjs";
-import { Badge, Empty, Heading, Loaded, Name, Panel, Search, Under } from "../parts.mjs";
+import { Badge, Empty, Heading, Loaded, Name, NoMatch, Panel, Search, Under } from "../parts.mjs";
 import { PlanAt } from "../plan.mjs";
 import { useRights } from "../rights.mjs";
 import { Table } from "../table.mjs";
@@ -25,18 +25,16 @@ const Resource = ({ row }) => html`<span class="muted">${row.resource_type}</spa
   ${row.resource_type !== "cluster" && html` <${Name}>${row.resource}<//>`}
   ${row.pattern === "prefixed" && html` <${Badge}>(prefix)<//>`}`;
 
-function Add({ close, changed }) {
+function Add({ close }) {
   const [entry, setEntry] = useState(NEW);
   const set = (name) => (event) => setEntry({ ...entry, [name]: event.target.value });
   const cluster = entry.resource_type === "cluster";
-  const add = async () => {
-    await ask("POST", "/v1/acls", cluster ? { ...entry, resource: "kafka-cluster", pattern: "literal" } : entry);
-    changed();
-  };
+  const names = cluster ? { resource: "kafka-cluster", pattern: "literal" } : { resource: entry.resource.trim() };
+  const add = () => ask("POST", "/v1/acls", { ...entry, ...names, principal: entry.principal.trim(), host: entry.host.trim() });
   const choice = (name, values) => html`<select value=${entry[name]} onInput=${set(name)}>
     ${values.map((each) => html`<option value=${each}>${each}</option>`)}
   </select>`;
-  const ready = entry.principal.length > 5 && (cluster || entry.resource !== "");
+  const ready = entry.principal.trim().length > 5 && names.resource !== "";
   return html`<${FormDialog} title="Add an ACL" verb="Add" act=${add} close=${close} ready=${ready}>
     <div class="fields">
       <${Field} label="Effect">${choice("permission", ["allow", "deny"])}<//>
@@ -55,7 +53,7 @@ function Add({ close, changed }) {
 }
 
 export function Acls() {
-  const live = useLive("/v1/acls", 30);
+  const live = useLive("/v1/acls", 15);
   const [search, setSearch] = useState("");
   const [adding, setAdding] = useState("");
   const allowed = useRights()("cluster", "alter");
@@ -72,10 +70,7 @@ export function Acls() {
     { title: "", kind: "number", of: (row) => html`<button class="small danger" ...${allowed} onClick=${() => setDoomed(row)}>Delete</button>` },
   ];
   const off = live.error?.status === 501;
-  const remove = async () => {
-    await ask("POST", "/v1/acls/delete", doomed);
-    live.refresh();
-  };
+  const remove = () => ask("POST", "/v1/acls/delete", doomed);
   const wanted = search.trim().toLowerCase();
   return html`<${Heading} title="Access control">
       ${!off &&
@@ -92,14 +87,15 @@ export function Acls() {
           <${Loaded} live=${live} what="ACLs">
             ${(entries) => {
               const rows = entries.filter((row) => Object.values(row).join(" ").toLowerCase().includes(wanted));
+              if (entries.length && !rows.length) return html`<${NoMatch} what="ACLs" search=${search} />`;
               if (!rows.length) return html`<${Empty} title="No ACLs">Without an ACL, only super users may use a resource, unless allow.everyone.if.no.acl.found is true.<//>`;
               return html`<${Panel} title=${plural(rows.length, "ACL", "ACLs")}>
                 <${Table} columns=${columns} rows=${rows} label="ACLs" />
               <//>`;
             }}
           <//>`}
-    ${adding === "entry" && html`<${Add} close=${() => setAdding("")} changed=${live.refresh} />`}
-    ${adding === "grant" && html`<${Grant} close=${() => setAdding("")} changed=${live.refresh} />`}
+    ${adding === "entry" && html`<${Add} close=${() => setAdding("")} />`}
+    ${adding === "grant" && html`<${Grant} close=${() => setAdding("")} />`}
     ${doomed &&
     html`<${FormDialog} title="Delete this ACL?" verb="Delete the ACL" tone="danger" act=${remove} close=${() => setDoomed(null)}>
       <${PlanAt} path="/v1/acls/deletion-plan" body=${doomed} />

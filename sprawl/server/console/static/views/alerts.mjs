@@ -53,14 +53,13 @@ const COLUMNS = [
 
 const toneOf = (alert) => (alert.severity === "critical" ? "bad" : "warn");
 
-function Silence({ alerts, close, changed }) {
+function Silence({ alerts, close }) {
   const [alert] = alerts;
   const [minutes, setMinutes] = useState(LENGTHS[0][0]);
   const silence = async () => {
     const subjects = new Set(alerts.map((each) => each.subject)); // without a subject, all of them
     const about = subjects.size === 1 ? { subject: alert.subject } : {};
     await ask("POST", "/v1/alerts/silence", { name: alert.name, ...about, minutes: Number(minutes) });
-    changed();
   };
   return html`<${FormDialog} title="Silence ${alert.name}?" verb="Silence it" act=${silence} close=${close}>
     <${Plan} action="silence-alert" name=${alert.name} minutes=${Number(minutes)} />
@@ -89,9 +88,30 @@ function Firing({ alerts, silence, may }) {
   </li>`;
 }
 
+/** Lists all silences, because a silence outlasts its alert. */
+function Silences({ may }) {
+  const live = useLive("/v1/alerts/silences", 15);
+  const [ending, setEnding] = useState(null);
+  const end = () => ask("POST", "/v1/alerts/silence", { name: ending.name, subject: ending.subject, minutes: 0 });
+  const columns = [
+    { title: "Alert", kind: "lead", by: (row) => row.name, of: (row) => html`<${Name}>${row.name}<//>` },
+    { title: "Subject", by: (row) => row.subject, of: (row) => (row.subject ? html`<${Name}>${row.subject}<//>` : "all") },
+    { title: "Until", by: (row) => row.silenced_until, of: (row) => time(row.silenced_until) },
+    { title: "", kind: "number", of: (row) => html`<button class="small" ...${may} onClick=${() => setEnding(row)}>End the silence</button>` },
+  ];
+  return html`${(live.data?.length > 0 || live.error) &&
+    html`<${Panel} title="Silences">
+      <${Loaded} live=${live} what="silences">${(rows) => html`<${Table} cards columns=${columns} rows=${rows} label="Silences" />`}<//>
+    <//>`}
+    ${ending &&
+    html`<${FormDialog} title="End the silence of ${ending.name}?" verb="End it" act=${end} close=${() => setEnding(null)}>
+      <${Plan} action="silence-alert" name=${ending.name} minutes=${0} />
+    <//>`}`;
+}
+
 function History() {
   const live = useLive("/v1/alerts/history", 15);
-  return html`<${Panel} title="History" note="newest first">
+  return html`<${Panel} title="History" note="the latest 100 changes">
     <${Loaded} live=${live} what="earlier alerts">
       ${(changes) =>
         changes.length
@@ -118,6 +138,7 @@ export function Alerts() {
       <//>
     <//>
     <${Findings} live=${{ ...incidents, data: incidents.data?.filter((each) => each.check !== "alerts") }} />
+    <${Silences} may=${may("cluster", "alter-configs")} />
     <${History} />
-    ${chosen && html`<${Silence} alerts=${chosen} close=${() => setChosen(null)} changed=${live.refresh} />`}`;
+    ${chosen && html`<${Silence} alerts=${chosen} close=${() => setChosen(null)} />`}`;
 }

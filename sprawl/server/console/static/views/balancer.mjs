@@ -16,10 +16,11 @@ const TOO_FULL = 0.85;
 
 const MOVES = [
   {
-    title: "Partition",
+    title: "Topic",
     kind: "lead",
-    of: (row) => html`<a href=${path`#/topics/${row.topic}/partitions`}><${Name}>${row.topic}-${row.partition}<//></a>`,
+    of: (row) => html`<a href=${path`#/topics/${row.topic}/partitions`}><${Name}>${row.topic}<//></a>`,
   },
+  { title: "Partition", kind: "number", of: (row) => row.partition },
   { title: "Move", by: (row) => row.what, of: (row) => `${row.what} ${row.from} → ${row.to}` },
   {
     title: "Load of both",
@@ -54,24 +55,25 @@ function Size({ size, now }) {
 
 function Forecast() {
   const live = useLive("/v1/forecast?limit=12", 30);
-  const [chosen, setChosen] = useState(0);
+  const [chosen, setChosen] = useState(null);
   return html`<${Loaded} live=${live} what="the forecast">
     ${(forecast) => {
       if (!forecast.partitions.length) {
         return html`<${Panel} title="Forecast"><${Empty} title="No forecast yet">${visible(forecast.why ?? "No partition has traffic.")}<//><//>`;
       }
-      const rows = forecast.partitions;
-      const row = rows[Math.min(chosen, rows.length - 1)];
+      const rows = forecast.partitions.toSorted((one, other) => other.now - one.now);
+      const row = rows.find((each) => each.topic === chosen?.topic && each.partition === chosen.partition) ?? rows[0];
       const most = Math.max(...rows.map((each) => Math.max(each.now, ...each.upper)), 1);
       const series = [
         { label: "Expected", colour: "--accent", values: [row.now, ...row.median], fill: true },
         { label: "Upper limit (90%)", colour: "--warn", values: [row.now, ...row.upper], dash: [6, 4] },
       ];
       const columns = [
-        { title: "Partition", of: (each) => html`<button class="small" aria-pressed=${each === row} onClick=${() => setChosen(rows.indexOf(each))}><${Name}>${each.topic}-${each.partition}<//></button>` },
+        { title: "Topic", kind: "lead", of: (each) => html`<button class="small" aria-pressed=${each === row} onClick=${() => setChosen(each)}><${Name}>${each.topic}<//></button>` },
+        { title: "Partition", kind: "number", of: (each) => each.partition },
         { title: "Now", by: (row) => row.now, kind: "number", of: (each) => rate(each.now) },
         { title: "In half an hour", kind: "wide", of: (each) => html`<${Bar} part=${each.median.at(-1) / most} expected=${each.upper.at(-1) / most} plain label=${`expected ${rate(each.median.at(-1))}, at most ${rate(each.upper.at(-1))}`} />` },
-        { title: "Expected", by: (row) => row.median.at(-1), kind: "number", of: (each) => rate(each.median.at(-1)) },
+        { title: "Expected", by: (row) => row.median.at(-1), kind: "number wide", of: (each) => rate(each.median.at(-1)) },
       ];
       return html`<${Panel} title="Forecast" note=${`${row.topic}-${row.partition}, in and out`}>
           <${Chart} label=${`Expected load of ${row.topic}-${row.partition}`} times=${[forecast.at, ...forecast.minutes.map((each) => forecast.at + each * MINUTE)]} series=${series} format=${rate} last="in half an hour" />
@@ -82,7 +84,7 @@ function Forecast() {
 }
 
 function NoPlan({ state }) {
-  if (state.held) return html`<${Empty} title="Moves are on hold">${visible(state.held)}<//>`;
+  if (state.held) return html`<${Empty} title="No moves for now">${visible(state.held[0].toUpperCase() + state.held.slice(1))}.<//>`;
   if (state.worst === null) return html`<${Empty} title="Load is not measured yet">The controller needs a few minutes of measurements.<//>`;
   if (state.worst > TOO_FULL) return html`<${Empty} title="No move would help now">A broker is expected to be overloaded. Add brokers, or partitions to the busiest topics.<//>`;
   return html`<${Empty} title="Nothing needs to move">Load is balanced now, and is predicted to stay so for 30 minutes.<//>`;
@@ -94,11 +96,8 @@ export function Balancer() {
   const [dialog, setDialog] = useState("");
   const allowed = useRights()("cluster", "alter");
   const close = () => setDialog("");
-  const act = async (what, body) => {
-    await ask("POST", `/v1/balancer/${what}`, body);
-    live.refresh();
-    history.refresh();
-  };
+  const [approved, setApproved] = useState(null); // the plan that the dialog was opened for
+  const act = (what, body) => ask("POST", `/v1/balancer/${what}`, body);
   const state = live.data;
   const plan = state?.plan;
   return html`<${Heading} title="Balancer">
@@ -115,7 +114,7 @@ export function Balancer() {
         <${Panel} title="Plan" note=${plan ? plural(plan.moves.length, "move") : ""}>
           ${plan
             ? html`<${Table} columns=${MOVES} rows=${plan.moves} label="Planned moves" />
-                <p class="below"><button class="primary" ...${allowed} onClick=${() => setDialog("approve")}>Apply the plan</button></p>`
+                <p class="below"><button class="primary" ...${allowed} onClick=${() => setApproved(plan.id)}>Apply the plan</button></p>`
             : html`<${NoPlan} state=${state} />`}
         <//>
         ${state.nodes.length > 0 && html`<${Nodes} nodes=${state.nodes} />`}
@@ -127,7 +126,7 @@ export function Balancer() {
       <${Table} columns=${[{ title: "Time", of: (row) => time(row.time) }, ...MOVES]} rows=${[...history.data].reverse()} label="Completed moves" />
       <p class="below"><button ...${allowed} onClick=${() => setDialog("undo")}>Revert the last plan</button></p>
     <//>`}
-    ${dialog === "approve" && html`<${FormDialog} title="Apply the plan?" verb="Apply" act=${() => act("approve", { plan: plan.id })} close=${close}>
+    ${approved && html`<${FormDialog} title="Apply the plan?" verb="Apply" act=${() => act("approve", { plan: approved })} close=${() => setApproved(null)}>
       <${PlanAt} path="/v1/balancer/order-plan?order=approve" />
     <//>`}
     ${dialog === "undo" && html`<${FormDialog} title="Revert the last plan?" verb="Revert" act=${() => act("undo")} close=${close}>

@@ -65,10 +65,7 @@ function Features() {
   const [raising, setRaising] = useState(false);
   const may = useRights();
   const low = (live.data ?? []).filter((each) => each.level < each.highest);
-  const raise = async () => {
-    await ask("POST", "/v1/features", {});
-    live.refresh();
-  };
+  const raise = () => ask("POST", "/v1/features", {});
   return html`<${Panel} title="Features" note="levels can be raised once all brokers are upgraded">
       ${low.length > 0 && html`<p class="inside"><button ...${may("cluster", "alter")} onClick=${() => setRaising(true)}>Raise ${plural(low.length, "level")}</button></p>`}
       <${Loaded} live=${live} what="features">${(rows) => html`<${Table} columns=${FEATURES} rows=${rows} label="Features" />`}<//>

@@ -3,7 +3,8 @@
 import { ask, at as path } from "../api.mjs";
 import { DeleteDialog, Field, FormDialog } from "../dialogs.mjs";
 import { html, useState } from "../html.mjs";
-import { TextOrJson } from "../json.mjs";
+import { Input, parseName, useInput } from "../inputs.mjs";
+import { fieldsOf, TextOrJson } from "../json.mjs";
 import { useLive } from "../live.mjs";
 import { Badge, Empty, Heading, Loaded, Name, Panel, Under } from "../parts.mjs";
 import { useRights } from "../rights.mjs";
@@ -39,18 +40,21 @@ const TASKS = [
   { title: "Worker", kind: "lead", by: (row) => row.worker, of: (row) => html`<${Name}>${row.worker}<//>` },
 ];
 
-function Configure({ connector, close, changed }) {
-  const [name, setName] = useState(connector?.name ?? "");
-  const [text, setText] = useState(connector ? JSON.stringify(connector.config, null, 2) : EXAMPLE);
-  const save = async () => {
-    const config = Object.fromEntries(Object.entries(JSON.parse(text)).map(([each, value]) => [each, value === null ? null : String(value)]));
-    await ask("PUT", path`/v1/connectors/${name}/config`, config);
-    changed();
-  };
-  return html`<${FormDialog} title=${connector ? "Change the configuration" : "Add a connector"} verb="Save" act=${save} close=${close} ready=${name !== ""}>
-    ${!connector && html`<${Field} label="Name"><input value=${name} onInput=${(event) => setName(event.target.value)} spellcheck="false" autocomplete="off" /><//>`}
-    <${Field} label="Configuration" note="JSON. Keep (hidden) to leave a secret unchanged. Kafka Connect validates the configuration.">
-      <textarea rows="16" value=${text} onInput=${(event) => setText(event.target.value)} spellcheck="false"></textarea>
+/** Kafka Connect takes only strings. Other values are sent as they are written, with all their digits. */
+function configOf(text) {
+  const fields = fieldsOf(text);
+  if (!fields) throw new Error("Enter a JSON object.");
+  return Object.fromEntries(fields.map(([name, json]) => [name, json[0] === '"' || json === "null" ? JSON.parse(json) : json]));
+}
+
+function Configure({ connector, close }) {
+  const name = useInput(connector?.name ?? "", connector ? String : parseName);
+  const config = useInput(connector ? JSON.stringify(connector.config, null, 2) : EXAMPLE, configOf);
+  const save = () => ask("PUT", path`/v1/connectors/${name.value}/config`, config.value);
+  return html`<${FormDialog} title=${connector ? "Change the configuration" : "Add a connector"} verb="Save" act=${save} close=${close} ready=${!config.problem}>
+    ${!connector && html`<${Input} label="Name" state=${name} />`}
+    <${Field} label="Configuration" note="JSON. Keep (hidden) to leave a secret unchanged. Kafka Connect validates the configuration." problem=${config.problem}>
+      <textarea rows="16" value=${config.text} onInput=${(event) => config.setText(event.target.value)} spellcheck="false"></textarea>
     <//>
   <//>`;
 }
@@ -72,7 +76,7 @@ export function Connectors() {
           ? html`<${Panel}><${Table} columns=${COLUMNS} rows=${rows} label="Connectors" keyOf=${(row) => row.name} /><//>`
           : html`<${Empty} title="No connectors yet">Add one here, or send it to Kafka Connect.<//>`}
     <//>
-    ${adding && html`<${Configure} close=${() => setAdding(false)} changed=${live.refresh} />`}`;
+    ${adding && html`<${Configure} close=${() => setAdding(false)} />`}`;
 }
 
 export function Connector({ at: [, name] }) {
@@ -81,10 +85,7 @@ export function Connector({ at: [, name] }) {
   const allowed = useRights()("cluster", "alter");
   const close = () => setDialog("");
   const found = live.data?.find((each) => each.name === name);
-  const act = async (action) => {
-    await ask("POST", path`/v1/connectors/${name}`, { action });
-    live.refresh();
-  };
+  const act = (action) => ask("POST", path`/v1/connectors/${name}`, { action });
   const remove = async () => {
     await ask("DELETE", path`/v1/connectors/${name}`);
     location.hash = "#/connectors";
@@ -115,6 +116,6 @@ export function Connector({ at: [, name] }) {
     html`<${FormDialog} title=${`${dialog[0].toUpperCase()}${dialog.slice(1)} ${visible(name)}?`} verb=${dialog[0].toUpperCase() + dialog.slice(1)} act=${() => act(dialog)} close=${close}>
       <p>${dialog === "restart" ? "The connector and all its tasks start again, from their last committed offsets." : dialog === "pause" ? "Its tasks stop copying records until you resume them." : "Its tasks continue where they stopped."}</p>
     <//>`}
-    ${dialog === "config" && html`<${Configure} connector=${found} close=${close} changed=${live.refresh} />`}
+    ${dialog === "config" && html`<${Configure} connector=${found} close=${close} />`}
     ${dialog === "delete" && html`<${DeleteDialog} what="connector" name=${name} act=${remove} close=${close}>Its tasks stop. Records that it has already copied are kept.<//>`}`;
 }

@@ -20,7 +20,7 @@ function Undelete({ topic, close }) {
     await ask("POST", `${address}/undelete`, wanted);
     location.hash = at`#/topics/${wanted.name}`;
   };
-  return html`<${FormDialog} title=${`Undelete topic ${visible(topic.name)}?`} verb="Undelete" act=${undelete} close=${close} ready=${planned.ready} stays>
+  return html`<${FormDialog} title=${`Undelete topic ${visible(topic.name)}?`} verb="Undelete" act=${undelete} close=${close} ready=${Boolean(wanted.name)} stays>
     <${Field} label="Name" note="If the original name is in use, choose another one, or swap the two topics">
       <input value=${name} onInput=${(event) => setName(event.target.value)} autocomplete="off" spellcheck="false" />
     <//>

@@ -1,15 +1,16 @@
 // Downloads all messages that a search finds, as JSON lines or as CSV for spreadsheets.
 
-import { ask, at as path } from "../api.mjs";
-import { FormDialog } from "../dialogs.mjs";
+import { pause, RETRY_MS } from "../api.mjs";
+import { Dialog, FormDialog } from "../dialogs.mjs";
+import { csvLine, save, UTF8_MARK } from "../files.mjs";
 import { html, useEffect, useRef, useState } from "../html.mjs";
 import { fieldsOf } from "../json.mjs";
-import { count } from "../text.mjs";
+import { continued, search, searchesOf } from "../search.mjs";
+import { count, plural, visible } from "../text.mjs";
 
-const MOST = 200_000; // messages in one file, because the page holds them all
 const AT_ONCE = 500;
 const COLUMNS = 100;
-const AGAIN_MS = 1000; // until a leader that does not answer is asked again
+const TIME = "time (UTC)";
 const OTHERS = "others"; // the column for what has no column of its own
 const EXACT = "record";
 
@@ -30,108 +31,167 @@ function exactly(record) {
 /** Returns a line as `sprawl-admin topic consume --format json` prints it, so that `topic produce` takes it. */
 export const lineOf = (topic, record) => `{"topic": ${JSON.stringify(topic)}, ${exactly(record)}}\n`;
 
-/** Spreadsheets calculate formulas, and change text that looks like a number or a date. An apostrophe prevents it. */
-export function cellOf(text) {
-  const changes = /^\s*(=|[+@-].*[(|!])/s.test(text) || (/^[-+]?\d[\d\s.,:/eE+-]*$/.test(text) && String(Number(text)) !== text);
-  return `"${(changes ? `'${text}` : text).replaceAll('"', '""')}"`;
-}
-
 const asText = (json) => {
   const value = JSON.parse(json);
   return typeof value === "string" ? value : value === null ? "" : json;
 };
 
+/** Returns [title, text] for each field, with nested ones as `value.customer.name` unless names have dots themselves. */
+function fieldCells(fields, prefix) {
+  const isAmbiguous = fields.some(([name]) => name.includes("."));
+  return fields.flatMap(([name, json]) => {
+    const inner = !isAmbiguous && json[0] === "{" && fieldsOf(json);
+    return inner?.length ? fieldCells(inner, `${prefix}${name}.`) : [[prefix + name, asText(json)]];
+  });
+}
+
+/** Returns the cells by title: one for each field of the value, or one for a whole value that is no JSON object. */
+function cellsOf(record) {
+  const value = record.decoded?.value?.json ?? (typeof record.value === "string" ? record.value : null);
+  const fields = value === null ? null : fieldsOf(value);
+  const headers = record.headers.map((header, index, all) => {
+    const before = all.slice(0, index).filter(({ name }) => name === header.name).length;
+    return [`headers.${header.name}${before ? `[${before}]` : ""}`, asText(JSON.stringify(header.value))];
+  });
+  const moment = new Date(record.timestamp);
+  const hasTime = record.timestamp >= 0 && !Number.isNaN(moment.getTime());
+  return new Map([
+    [TIME, hasTime ? moment.toISOString().replace("T", " ").replace("Z", "") : record.timestamp < 0 ? "" : String(record.timestamp)],
+    ["partition", String(record.partition)],
+    ["offset", String(record.offset)],
+    ["key", asText(jsonOf(record, "key"))],
+    ...(fields ? fieldCells(fields, "value.") : [["value", value ?? asText(jsonOf(record, "value"))]]),
+    ...headers,
+  ]);
+}
+
 /**
- * Returns a table with a column for each field of the values, or one for whole values that are no JSON objects. The last
+ * Collects a CSV file. Pages are kept as blobs, which the browser can move to disk, until all columns are known. The last
  * column has the exact message, because `15` may be a number or text: `sprawl-admin topic produce --format csv` uses it.
  */
-export function tableOf(records) {
-  const rows = records.map((record) => {
-    const value = record.decoded?.value?.json ?? (typeof record.value === "string" ? record.value : null);
-    const fields = value === null ? null : fieldsOf(value);
-    const headers = record.headers.map(({ name, value }, index, all) => {
-      const before = all.slice(0, index).filter((each) => each.name === name).length;
-      return [`headers.${name}${before ? `[${before}]` : ""}`, asText(JSON.stringify(value))];
+export class CsvFile {
+  extension = "csv";
+  type = "text/csv";
+  #titles = new Set([TIME, "partition", "offset", "key"]);
+  #hasOthers = false;
+  #pages = [];
+
+  add(records) {
+    const rows = records.map((record) => {
+      const cells = cellsOf(record);
+      for (const title of cells.keys()) if (this.#titles.size < COLUMNS) this.#titles.add(title);
+      const others = [...cells].filter(([title]) => !this.#titles.has(title));
+      this.#hasOthers ||= others.length > 0;
+      const own = [...this.#titles].map((title) => cells.get(title) ?? "");
+      return [own, others.length ? JSON.stringify(Object.fromEntries(others)) : "", `{${exactly(record)}}`];
     });
-    const parts = fields?.map(([name, json]) => [`value.${name}`, asText(json)]) ?? [["value", value ?? asText(jsonOf(record, "value"))]];
-    return new Map([
-      ["time", record.timestamp < 0 ? "" : new Date(record.timestamp).toISOString().replace("T", " ").replace("Z", "")],
-      ["partition", String(record.partition)],
-      ["offset", String(record.offset)],
-      ["key", asText(jsonOf(record, "key"))],
-      ...parts,
-      ...headers,
-    ]);
-  });
-  const names = new Set(["time", "partition", "offset", "key"]);
-  for (const row of rows) {
-    for (const name of row.keys()) if (names.size < COLUMNS) names.add(name);
-    const others = [...row].filter(([name]) => !names.has(name));
-    if (others.length) row.set(OTHERS, JSON.stringify(Object.fromEntries(others)));
+    this.#pages.push(new Blob([JSON.stringify(rows)]));
   }
-  if (rows.some((row) => row.has(OTHERS))) names.add(OTHERS);
-  rows.forEach((row, index) => row.set(EXACT, `{${exactly(records[index])}}`));
-  names.add(EXACT);
-  const line = (cells) => `${cells.join(",")}\r\n`;
-  const time = (row) => `"${row.get("time")}"`;
-  return [
-    "\ufeff", // tells Excel that the file is UTF-8
-    line([...names].map(cellOf)),
-    ...rows.map((row) => line([...names].map((name) => (name === "time" ? time(row) : cellOf(row.get(name) ?? ""))))),
-  ];
+
+  async parts() {
+    const line = (own, others, exact) => csvLine([...own, ...Array(this.#titles.size - own.length).fill(""), ...(this.#hasOthers ? [others] : []), exact]);
+    const parts = [UTF8_MARK, line([...this.#titles], OTHERS, EXACT)];
+    for (const page of this.#pages) parts.push(new Blob(JSON.parse(await page.text()).map((row) => line(...row))));
+    return parts;
+  }
 }
 
-export function save(parts, name, type) {
-  const link = document.createElement("a");
-  link.href = URL.createObjectURL(new Blob(parts, { type }));
-  link.download = name;
-  link.click();
-  setTimeout(() => URL.revokeObjectURL(link.href), 60_000);
+class JsonLinesFile {
+  extension = "jsonl";
+  type = "application/jsonl";
+  #pages = [];
+
+  constructor(topic) {
+    this.topic = topic;
+  }
+
+  add(records) {
+    this.#pages.push(new Blob(records.map((record) => lineOf(this.topic, record))));
+  }
+
+  parts() {
+    return this.#pages;
+  }
 }
+
+/** Adds all matches to the file, until `control.isStopped`. Reports each step, and returns the last report. */
+async function collect(topic, wanted, file, control, report) {
+  const state = { found: 0, scanned: 0, left: 0, unread: 0, heldBack: new Set(), unavailable: [], error: null, isComplete: false };
+  for (let body of searchesOf(wanted, topic.partitions)) {
+    for (let isFinished = false; !isFinished; ) {
+      if (control.isStopped) return state;
+      try {
+        const answer = await search(topic.name, { ...body, limit: AT_ONCE }, control.signal);
+        file.add(answer.records);
+        body = continued(body, answer.positions);
+        isFinished = answer.finished;
+        answer.held_back.forEach((partition) => state.heldBack.add(partition));
+        state.found += answer.records.length;
+        state.scanned += answer.scanned;
+        state.unread += answer.left_out.length;
+        Object.assign(state, { left: answer.left, unavailable: answer.unavailable, error: null });
+      } catch (error) {
+        if (!error.isTransient) throw error;
+        state.error = error;
+      }
+      report({ ...state });
+      if (state.error || (state.unavailable.length && !state.left)) await pause(RETRY_MS);
+    }
+  }
+  return { ...state, isComplete: true };
+}
+
+/** Returns a sentence for each part that the file lacks. */
+const gapsOf = ({ isComplete, left, unavailable, unread, heldBack }) =>
+  [
+    !isComplete && `You stopped the download${left ? `, with at least ${plural(left, "message")} left to read` : ""}.`,
+    unavailable.length > 0 && `The leaders of ${plural(unavailable.length, "partition")} did not respond: ${unavailable.slice(0, 10).join(", ")}.`,
+    unread > 0 && `${plural(unread, "message")} could not be read.`,
+    heldBack.size > 0 && `Messages after an open transaction are left out in ${plural(heldBack.size, "partition")}.`,
+  ].filter(Boolean);
 
 /** Shows how far a search has come. */
-export function Progress({ found, stop, verb = "Stop" }) {
-  const part = found.scanned / Math.max(found.scanned + found.left, 1);
+export function Progress({ scanned, found, left, stop, verb = "Stop" }) {
+  const part = scanned / Math.max(scanned + left, 1);
   return html`<p class="progress" role="status">
     <progress value=${part} aria-label="Part of the topic that is read"></progress>
-    <span>${count(found.scanned)} messages read, ${count(found.rows.length)} found, ${count(found.left)} left</span>
+    <span>${count(scanned)} messages read, ${count(found)} found, ${count(left)} left</span>
     <button type="button" class="small" onClick=${stop}>${verb}</button>
   </p>`;
 }
 
 export function Download({ topic, wanted, close }) {
   const [format, setFormat] = useState("jsonl");
-  const [found, setFound] = useState(null);
-  const run = useRef({ control: new AbortController(), stopped: false });
-  useEffect(() => () => run.current.control.abort(), []);
+  const [progress, setProgress] = useState(null);
+  const [result, setResult] = useState(null);
+  const control = useRef(new AbortController()).current;
+  useEffect(() => () => control.abort(), []);
   const load = async () => {
-    const records = [];
-    let positions = wanted.positions;
-    let scanned = 0;
-    do {
-      const body = { ...wanted, limit: AT_ONCE, ...(positions && { positions, partitions: undefined }) };
-      const answer = await ask("POST", path`/v1/topics/${topic.name}/search`, body, run.current.control.signal);
-      records.push(...answer.records);
-      scanned += answer.scanned;
-      positions = answer.positions;
-      setFound({ rows: records, scanned, left: answer.left, unavailable: answer.unavailable });
-      if (answer.finished || !positions.length) break;
-      if (answer.unavailable.length && !answer.left) await new Promise((done) => setTimeout(done, AGAIN_MS));
-    } while (!run.current.stopped && records.length < MOST);
-    const name = topic.name.replace(/[^\w.-]/g, "_");
-    if (format === "csv") save(tableOf(records), `${name}.csv`, "text/csv");
-    else save(records.map((each) => lineOf(topic.name, each)), `${name}.jsonl`, "application/jsonl");
+    const file = format === "csv" ? new CsvFile() : new JsonLinesFile(topic.name);
+    const state = await collect(topic, wanted, file, control, setProgress);
+    const gaps = gapsOf(state);
+    const name = `${topic.name.replace(/[^\w.-]/g, "_")}${gaps.length ? ".incomplete" : ""}.${file.extension}`;
+    save(await file.parts(), name, file.type);
+    setResult({ name, gaps, found: state.found });
   };
+  if (result) {
+    return html`<${Dialog} title=${`Saved ${plural(result.found, "message")}`} close=${close}>
+      <p>${result.name} ${result.gaps.length ? "is incomplete." : "has all messages that match."}</p>
+      ${result.gaps.map((gap) => html`<p class="stale">${gap}</p>`)}
+      <footer><button class="primary" onClick=${close}>Close</button></footer>
+    <//>`;
+  }
   const choice = (id, title, note) => html`<label class="choice">
     <input type="radio" name="format" checked=${format === id} onInput=${() => setFormat(id)} />
     <span><b>${title}</b><small>${note}</small></span>
   </label>`;
-  return html`<${FormDialog} title="Download messages" verb="Download" act=${load} close=${close}>
-    <p>All messages that match the current search, in the same order, up to ${count(MOST)}.</p>
-    ${choice("jsonl", "JSON lines", "Exact. `sprawl-admin topic produce --format json` takes them.")}
-    ${choice("csv", "CSV", "For spreadsheets, with a column for each field. `sprawl-admin topic produce --format csv` takes it back.")}
-    ${found !== null && html`<${Progress} found=${found} stop=${() => (run.current.stopped = true)} verb="Stop and save these" />`}
-    ${found?.unavailable.length > 0 &&
-    html`<p class="stale" role="status">Waiting for partition ${found.unavailable.slice(0, 10).join(", ")}, whose leader is not responding. If you stop now, the file lacks its messages.</p>`}
+  return html`<${FormDialog} title="Download messages" verb="Download" act=${load} close=${close} stays>
+    <p>All messages that match the current search, ${wanted.order} first${searchesOf(wanted, topic.partitions).length > 1 && " within each 100 partitions"}.</p>
+    ${choice("jsonl", "JSON lines", "The exact records, for programs.")}
+    ${choice("csv", "CSV", "For spreadsheets, with a column for each field.")}
+    ${progress && html`<${Progress} ...${progress} stop=${() => (control.isStopped = true)} verb="Stop and save these" />`}
+    ${progress?.error && html`<p class="stale" role="status">${visible(progress.error.message)} Retrying.</p>`}
+    ${progress?.unavailable.length > 0 &&
+    html`<p class="stale" role="status">Waiting for partition ${progress.unavailable.slice(0, 10).join(", ")}, whose leader is not responding. If you stop now, the file lacks its messages.</p>`}
   <//>`;
 }

@@ -2,9 +2,9 @@
 
 import { html, useState } from "../html.mjs";
 import { useLive } from "../live.mjs";
-import { Badge, Empty, Heading, Loaded, Name, Panel, Search, Sentence } from "../parts.mjs";
+import { Badge, Empty, Heading, Loaded, Name, NoMatch, Panel, Search, Sentence } from "../parts.mjs";
 import { Table } from "../table.mjs";
-import { time, visible } from "../text.mjs";
+import { count, time, visible } from "../text.mjs";
 
 const MOST = 1000;
 
@@ -30,8 +30,9 @@ export function Events() {
           .filter((each) => `${each.kind} ${subjectOf(each)} ${each.reason}`.toLowerCase().includes(wanted))
           .reverse()
           .sort((one, other) => other.time - one.time); // events that had to wait are written late
-        if (rows.length) return html`<${Panel}><${Table} columns=${COLUMNS} rows=${rows} label="Events" /><//>`;
-        return html`<${Empty} title="No events">Leader changes, moves and repairs appear here, with their reasons.<//>`;
+        if (!events.length) return html`<${Empty} title="No events">Leader changes, moves and repairs appear here, with their reasons.<//>`;
+        return html`${events.length === MOST && html`<p class="muted">Only the latest ${count(MOST)} events are listed and searched.</p>`}
+          ${rows.length ? html`<${Panel}><${Table} columns=${COLUMNS} rows=${rows} label="Events" /><//>` : html`<${NoMatch} what="events" search=${search} />`}`;
       }}
     <//>`;
 }

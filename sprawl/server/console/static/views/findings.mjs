@@ -27,12 +27,17 @@ function evidenceOf(cause, subjects) {
   return `${isName ? cause : cause[0].toUpperCase() + cause.slice(1)}${cause.endsWith(".") ? "" : "."}`;
 }
 
+const wordsOf = (text) => text.toLowerCase().match(/[\p{L}\p{N}]+/gu) ?? [];
+
+/** Returns true if the evidence has no word that the headline lacks. */
+const repeats = (cause, headline) => wordsOf(cause).every((word) => wordsOf(headline ?? "").includes(word));
+
 /** Shows a headline, the evidence, and one action. Brokers before 0.7.0 send no headline. `children` extend the evidence. */
 export function Diagnosis({ headline, cause, subjects = [], step, command, href, children }) {
   const title = headline && (href ? html`<a href=${href}>${visible(headline)}</a>` : visible(headline));
   const fix = step && command ? `${step}: ` : (step ?? "");
   return html`${title && html`<strong class="told">${title}</strong>`}
-    ${cause && html`<p><${Sentence} text=${evidenceOf(cause, subjects)} /></p>`}
+    ${cause && !repeats(cause, headline) && html`<p><${Sentence} text=${evidenceOf(cause, subjects)} /></p>`}
     ${children}
     ${(step || command) &&
     html`<p><b>Fix:</b> <${Sentence} text=${fix} />${command && html`<code class="command">${visible(command)}</code><${Copy} text=${command} />`}</p>`}`;
@@ -46,7 +51,7 @@ function Incident({ incident, links }) {
     <div>
       <${Diagnosis} ...${incident} headline=${incident.headline || incident.title} cause=${incident.message} step=${step} href=${place}>
         ${incident.since && html`<p class="muted">Since ${time(incident.since)}, ${ago(incident.since)}</p>`}
-        ${incident.effects.length > 0 && html`<ul class="effects">${incident.effects.map((effect) => html`<li>${visible(effect)}</li>`)}</ul>`}
+        ${incident.effects.length > 0 && html`<ul class="effects">${incident.effects.map((effect) => html`<li><${Sentence} text=${effect} /></li>`)}</ul>`}
       <//>
       ${manual && html`<p><a href=${manual}>Explanation and steps</a></p>`}
     </div>
@@ -57,7 +62,7 @@ function Incident({ incident, links }) {
 export function useIncidents() {
   const quick = useLive("/v1/incidents?checks=quick", 10);
   const all = useLive(quick.data || quick.error ? "/v1/incidents" : null, 120);
-  return { ...quick, data: all.data && quick.data ? joined(quick.data, all.data) : quick.data };
+  return { ...quick, isOutdated: quick.isOutdated, data: all.data && quick.data ? joined(quick.data, all.data) : quick.data };
 }
 
 /** Adds the incidents of slow checks to the newer quick ones, and leaves out the quick ones that they explain. */

@@ -32,14 +32,11 @@ export function GrantFields({ grant, change }) {
     </label>`;
 }
 
-export function Grant({ close, changed }) {
+export function Grant({ close }) {
   const [user, setUser] = useState("");
   const [grant, setGrant] = useState(NO_GRANT);
   const wanted = grantOf(grant);
-  const give = async () => {
-    await ask("POST", "/v1/acls/grant", { principal: principalOf(user.trim()), ...wanted });
-    changed();
-  };
+  const give = () => ask("POST", "/v1/acls/grant", { principal: principalOf(user.trim()), ...wanted });
   return html`<${FormDialog} title="Let a user read or write" verb="Allow" act=${give} close=${close} ready=${user.trim() !== "" && wanted !== null}>
     <${Field} label="User" note="The name with which its clients log in, or Group:NAME for a group of the identity provider">
       <input value=${user} onInput=${(event) => setUser(event.target.value)} spellcheck="false" autocomplete="off" />

@@ -3,13 +3,15 @@
 import { ask, at as path, silentOf } from "../api.mjs";
 import { Chart } from "../chart.mjs";
 import { DeleteDialog, Field, FormDialog } from "../dialogs.mjs";
-import { html, useEffect, useState } from "../html.mjs";
+import { html, useState } from "../html.mjs";
+import { durationMs, Input, listOf, optional, useInput, wholeNumber } from "../inputs.mjs";
 import { useLive } from "../live.mjs";
-import { Badge, Empty, Fact, Facts, Heading, Loaded, Name, Panel, Search, Silent, Tabs, Under } from "../parts.mjs";
+import { Badge, Empty, Fact, Facts, Heading, Loaded, Name, NoMatch, Panel, Search, Silent, Tabs, Under } from "../parts.mjs";
 import { Plan, PlanAt } from "../plan.mjs";
 import { useRights } from "../rights.mjs";
 import { Table } from "../table.mjs";
-import { ago, count, duration, plural, time, visible } from "../text.mjs";
+import { ago, count, duration, plural, time, visible, ZONE } from "../text.mjs";
+import { lettersOf } from "./redrive.mjs";
 import { Settings } from "./settings.mjs";
 import { byGravity, Kind, rankOf, recordAt, Verdicts } from "./verdicts.mjs";
 
@@ -26,6 +28,22 @@ const GroupLag = ({ lag }) =>
 
 const Topics = ({ names }) =>
   names.length ? html`<span title=${visible(names.join(", "))}><${Name}>${names[0]}<//>${names.length > 1 && ` +${names.length - 1}`}</span>` : "–";
+
+/** Returns a share group's dead-letter topic and its number of records, which includes those of other groups. */
+function useDeadLetters(id) {
+  const configs = useLive(path`/v1/groups/${id}/configs`, 30);
+  const topic = configs.data?.find((setting) => setting.name === LETTERS)?.value;
+  const activity = useLive(topic && path`/v1/topic-activity?name=${topic}`, 10);
+  const href = topic ? `${path`#/topics/${topic}`}?${new URLSearchParams({ find: lettersOf(id) })}` : undefined;
+  return { isLoaded: Boolean(configs.data), topic, records: activity.data?.[0]?.records, href };
+}
+
+function LetterCount({ id }) {
+  const { topic, records, href } = useDeadLetters(id);
+  return records ? html`<a href=${href} title=${`All records in ${visible(topic)}`}><${Badge} tone="warn">${count(records)}<//></a>` : count(records);
+}
+
+const LETTER_COLUMN = { title: "Dead letters", kind: "number", of: (row) => (row.type === "share" ? html`<${LetterCount} id=${row.id} />` : "") };
 
 /** Returns a row of the list. The gravest of the group's `verdicts` comes first. */
 function listed(group, lag, verdicts = []) {
@@ -81,11 +99,11 @@ export function Groups() {
           .map((group) => listed(group, byGroup.get(group.id), judged.get(group.id)))
           .filter((row) => [row.id, ...row.topics].some((name) => name.toLowerCase().includes(wanted)) && (!kind || row.type === kind))
           .sort((one, other) => byGravity(one.verdict, other.verdict));
-        if (rows.length) return html`<${Panel}><${Table} columns=${COLUMNS} rows=${rows} label="Groups" keyOf=${(row) => row.id} /><//>`;
+        const columns = groups.some((group) => group.type === "share") ? [...COLUMNS, LETTER_COLUMN] : COLUMNS;
+        if (rows.length) return html`<${Panel}><${Table} columns=${columns} rows=${rows} label="Groups" keyOf=${(row) => row.id} /><//>`;
         if (!groups.length && !may.seeAllGroups) return html`<${Empty} title="No visible groups">Requires the permission describe or read on a group.<//>`;
-        return html`<${Empty} title=${groups.length ? "No such group" : "No groups yet"}>
-          ${groups.length ? "Search for another part of the name, or choose all types." : "A group appears once a consumer joins it."}
-        <//>`;
+        if (!groups.length) return html`<${Empty} title="No groups yet">A group appears once a consumer joins it.<//>`;
+        return html`<${NoMatch} what=${kind ? `${kind} groups` : "groups"} search=${search} />`;
       }}
     <//>`;
 }
@@ -188,14 +206,13 @@ function Rebalances({ id }) {
 
 /** Leads to the records that a share group has given up. */
 function DeadLetters({ id }) {
-  const configs = useLive(path`/v1/groups/${id}/configs`, 0);
+  const { isLoaded, topic, records, href } = useDeadLetters(id);
   const deliveries = useLive(path`/v1/groups/${id}/deliveries`, 10);
-  const topic = configs.data?.find((each) => each.name === LETTERS)?.value;
   const locked = deliveries.data?.reduce((sum, each) => sum + each.locked, 0);
   return html`<${Facts}>
     <${Fact} label="Acquired">${count(locked)}<small> records</small><//>
-    <${Fact} label="Dead letters" href=${topic ? path`#/topics/${topic}` : undefined}>
-      ${topic ? html`<${Name}>${topic}<//>` : html`<small>No topic is set: ${LETTERS}</small>`}
+    <${Fact} label="Dead letters" href=${href} tone=${records ? "warn" : ""}>
+      ${topic ? html`${count(records)}<small> in <${Name}>${topic}<//></small>` : isLoaded ? html`<small>No topic is set: ${LETTERS}</small>` : "–"}
     <//>
   <//>`;
 }
@@ -232,82 +249,75 @@ function Waiting({ id, members }) {
   <//>`;
 }
 
+/** Parses the value of a field for local times. */
+function localMs(text) {
+  const ms = new Date(text).getTime();
+  if (!(ms >= 0)) throw new Error("Enter a date and a time.");
+  return ms;
+}
+
 /** Moves a group to other offsets. Shows what that means before anything changes. */
-function Seek({ group, close, changed }) {
-  const [given, setGiven] = useState({ to: "earliest", time: "", offset: "0", topic: "", partitions: "" });
-  const [plan, setPlan] = useState({ rows: null, error: null });
-  const [topics, setTopics] = useState([]);
-  const set = (name) => (event) => setGiven({ ...given, [name]: event.target.value });
-  const busy = group.members.length > 0;
-  const wanted = { to: given.to };
-  if (busy) wanted.live = true;
-  if (given.to === "time") wanted.time = new Date(given.time).getTime();
-  if (given.to === "offset") wanted.offset = Number(given.offset);
-  if (given.topic) wanted.topic = given.topic;
-  if (given.topic && given.partitions.trim()) wanted.partitions = given.partitions.split(",").map(Number);
-  const complete = (given.to !== "time" || wanted.time >= 0) && !wanted.partitions?.some(Number.isNaN);
-  const send = (body, signal) => ask("POST", path`/v1/groups/${group.id}/seek`, body, signal);
-  useEffect(() => {
-    setPlan({ rows: null, error: null });
-    if (!complete) return undefined;
-    const control = new AbortController();
-    send({ ...wanted, plan: true }, control.signal).then(
-      (rows) => {
-        setPlan({ rows, error: null });
-        if (!given.topic) setTopics([...new Set(rows.map((row) => row.topic))]);
-      },
-      (error) => control.signal.aborted || setPlan({ rows: null, error }),
-    );
-    return () => control.abort();
-  }, [JSON.stringify(wanted)]);
-  const act = async () => {
-    await send(wanted);
-    changed();
+function Seek({ group, close }) {
+  const [to, setTo] = useState("earliest");
+  const [topic, setTopic] = useState("");
+  const [openedAt] = useState(Date.now); // so that the plan and the reset mean the same time
+  const targets = { ago: useInput("10 min", durationMs), time: useInput("", localMs), offset: useInput("", wholeNumber()) };
+  const partitions = useInput("", optional(listOf(wholeNumber())));
+  const lag = useLive(path`/v1/groups/${group.id}/lag`, 10);
+  const topics = [...new Set((lag.data ?? []).map((row) => row.topic))];
+
+  const target = targets[to]?.value;
+  const wanted = {
+    ...(to === "ago" ? { to: "time", time: Math.max(openedAt - target, 0) } : { to, ...(to in targets && { [to]: target }) }),
+    ...(group.members.length > 0 && { live: true }),
+    ...(topic && { topic, partitions: partitions.value }),
   };
-  return html`<${FormDialog} title="Reset offsets" verb="Reset" act=${act} close=${close} ready=${plan.rows !== null}>
+  const isValid = !targets[to]?.problem && !(topic && partitions.problem);
+  const act = () => ask("POST", path`/v1/groups/${group.id}/seek`, wanted);
+  return html`<${FormDialog} title="Reset offsets" verb="Reset" act=${act} close=${close}>
     <div class="fields">
       <${Field} label="Reset to">
-        <select value=${given.to} onInput=${set("to")}>
+        <select value=${to} onInput=${(event) => setTo(event.target.value)}>
           <option value="earliest">the oldest record</option>
           <option value="latest">the end: only new records</option>
+          <option value="ago">some time ago</option>
           <option value="time">the first record since a time</option>
           <option value="offset">an offset</option>
         </select>
       <//>
-      ${given.to === "time" && html`<${Field} label="Time"><input type="datetime-local" step="1" value=${given.time} onInput=${set("time")} /><//>`}
-      ${given.to === "offset" && html`<${Field} label="Offset"><input type="number" min="0" value=${given.offset} onInput=${set("offset")} /><//>`}
+      ${to === "ago" && html`<${Input} label="How long ago" state=${targets.ago} explain=${(ms) => `Since ${time(openedAt - ms)}`} />`}
+      ${to === "time" && html`<${Input} label="Time in ${ZONE}" type="datetime-local" step="1" state=${targets.time} />`}
+      ${to === "offset" && html`<${Input} label="Offset" inputmode="numeric" state=${targets.offset} />`}
     </div>
     <div class="fields">
       <${Field} label="Topic">
-        <select value=${given.topic} onInput=${set("topic")}>
+        <select value=${topic} onInput=${(event) => setTopic(event.target.value)}>
           <option value="">all topics of the group</option>
-          ${topics.map((each) => html`<option value=${each}>${visible(each)}</option>`)}
+          ${topics.map((name) => html`<option value=${name}>${visible(name)}</option>`)}
         </select>
       <//>
-      ${given.topic &&
-      html`<${Field} label="Partitions" note="Comma-separated numbers. Empty: all">
-        <input value=${given.partitions} onInput=${set("partitions")} inputmode="numeric" autocomplete="off" />
-      <//>`}
+      ${topic && html`<${Input} label="Partitions" note="Comma-separated numbers. Empty: all" state=${partitions} />`}
     </div>
-    ${complete
-      ? html`<${PlanAt} path=${path`/v1/groups/${group.id}/seek-plan`} body=${wanted} />`
-      : html`<p role="status">Enter a valid time and partition numbers.</p>`}
+    ${isValid && html`<${PlanAt} path=${path`/v1/groups/${group.id}/seek-plan`} body=${wanted} />`}
   <//>`;
 }
 
-function Pause({ group, close, changed }) {
-  const [minutes, setMinutes] = useState("30");
-  const [reason, setReason] = useState("");
-  const act = async () => {
-    await ask("POST", path`/v1/groups/${group.id}/pause`, { seconds: minutes ? Math.round(60 * minutes) : null, reason });
-    changed();
-  };
+const MAX_PAUSE_MS = 365 * 86_400_000;
+
+function pauseSeconds(text) {
+  const ms = durationMs(text);
+  if (ms < 1000 || ms > MAX_PAUSE_MS) throw new Error("Enter a time from 1 s to 365 days.");
+  return Math.round(ms / 1000);
+}
+
+function Pause({ group, close }) {
+  const seconds = useInput("30 min", optional(pauseSeconds));
+  const reason = useInput("", String);
+  const act = () => ask("POST", path`/v1/groups/${group.id}/pause`, { seconds: seconds.value ?? null, reason: reason.value });
   return html`<${FormDialog} title="Pause the group" verb="Pause" act=${act} close=${close}>
     <div class="fields">
-      <${Field} label="Minutes" note="Empty: until resumed">
-        <input type="number" min="1" value=${minutes} onInput=${(event) => setMinutes(event.target.value)} />
-      <//>
-      <${Field} label="Reason"><input maxlength="500" value=${reason} onInput=${(event) => setReason(event.target.value)} /><//>
+      <${Input} label="For" note="Empty: until resumed" state=${seconds} />
+      <${Input} label="Reason" maxlength="500" state=${reason} />
     </div>
     <${Plan} action="pause-group" name=${group.id} />
   <//>`;
@@ -329,7 +339,6 @@ export function Group({ at: [, id, tab = "lag"] }) {
   const status = useLive(path`/v1/groups/${id}/pause`, 3);
   const isPaused = Boolean(status.data?.pause);
   const may = useRights({ group: id });
-  const [moves, setMoves] = useState(0); // offsets that were reset here; the lag is then loaded anew
   const here = path`#/groups/${id}`;
   const tabs = [
     ["lag", "Lag", here],
@@ -338,10 +347,7 @@ export function Group({ at: [, id, tab = "lag"] }) {
     ...(live.data?.type === "share" ? [["waiting", "Waiting records", `${here}/waiting`]] : []),
     ["settings", "Settings", `${here}/settings`],
   ];
-  const resume = async () => {
-    await ask("DELETE", path`/v1/groups/${id}/pause`);
-    status.refresh();
-  };
+  const resume = () => ask("DELETE", path`/v1/groups/${id}/pause`);
   const remove = async () => {
     await ask("DELETE", path`/v1/groups/${id}`);
     location.hash = "#/groups";
@@ -360,14 +366,14 @@ export function Group({ at: [, id, tab = "lag"] }) {
         <${Verdicts} id=${id} />
         ${group.type === "share" && html`<${DeadLetters} id=${id} />`}
         <${Tabs} tabs=${tabs} active=${tab} label="Parts of the group" />
-        ${tab === "lag" && html`<${Lag} key=${moves} group=${group} />`}
+        ${tab === "lag" && html`<${Lag} group=${group} />`}
         ${tab === "members" && html`<${Members} group=${group} />`}
         ${tab === "rebalances" && html`<${Rebalances} id=${id} />`}
         ${tab === "waiting" && html`<${Waiting} id=${id} members=${group.members} />`}
         ${tab === "settings" && html`<${Settings} path=${path`/v1/groups/${id}/configs`} kind="group" name=${id} may=${may("group", "alter-configs")} />`}`}
     <//>
-    ${seeking && html`<${Seek} group=${live.data} close=${() => setSeeking(false)} changed=${() => setMoves(moves + 1)} />`}
-    ${pausing === "pause" && html`<${Pause} group=${live.data} close=${() => setPausing(null)} changed=${status.refresh} />`}
+    ${seeking && live.data && html`<${Seek} group=${live.data} close=${() => setSeeking(false)} />`}
+    ${pausing === "pause" && live.data && html`<${Pause} group=${live.data} close=${() => setPausing(null)} />`}
     ${pausing === "resume" &&
     html`<${FormDialog} title="Resume the group" verb="Resume" act=${resume} close=${() => setPausing(null)}>
       <${Plan} action="resume-group" name=${id} />

@@ -69,17 +69,15 @@ const CHANGES = {
 };
 
 /** Shows the plan of a change before it is made. */
-function Change({ address, action, topics, close, done }) {
+function Change({ address, action, topics, close }) {
   const [verb, effect, request] = CHANGES[action];
   const planned = usePlan(request ? null : `${address}/topics-plan`, { action, topics });
   const act = async () => {
     const answer = await (request ? ask(request[0], address + request[1], request[2]) : ask("POST", `${address}/${action}`, { topics, plan: false }));
-    done();
     const left = !request && answer.find((row) => row.problem);
     if (left) throw new Error(`${left.topic}: ${left.problem}`);
   };
-  const ready = Boolean(request) || planned.ready;
-  return html`<${FormDialog} title=${`${verb}?`} verb=${verb} tone=${["refresh", "failover"].includes(action) ? "danger" : ""} act=${act} close=${close} ready=${ready}>
+  return html`<${FormDialog} title=${`${verb}?`} verb=${verb} tone=${["refresh", "failover"].includes(action) ? "danger" : ""} act=${act} close=${close}>
     ${request ? html`<p>${effect}</p>` : html`<${PlanText} ...${planned} />`}
   <//>`;
 }
@@ -146,7 +144,7 @@ const GROUPS = [
   { title: "Reads", by: (row) => row.reads, of: (row) => html`<${Badge} tone=${row.reads === "both" ? "warn" : "quiet"}>${SIDES[row.reads]}<//>` },
 ];
 
-function NewLink({ close, done }) {
+function NewLink({ close }) {
   const [fields, setFields] = useState({ name: "source", source: "", topics: ".*" });
   const [checking, setChecking] = useState(false); // on request only, so that the broker never dials a half-typed address
   const set = (key) => (event) => {
@@ -155,11 +153,8 @@ function NewLink({ close, done }) {
   };
   const settings = { "bootstrap.servers": fields.source, "topics.include": fields.topics };
   const planned = usePlan(checking && path`/v1/links/${fields.name}/creation-plan`, { settings });
-  const create = async () => {
-    await ask("POST", "/v1/links", { name: fields.name, settings, plan: false });
-    done();
-  };
-  return html`<${FormDialog} title="Mirror another cluster" verb="Follow" act=${create} close=${close} ready=${planned.ready}>
+  const create = () => ask("POST", "/v1/links", { name: fields.name, settings, plan: false });
+  return html`<${FormDialog} title="Mirror another cluster" verb="Follow" act=${create} close=${close} ready=${Boolean(planned.plan)}>
     <p class="muted">Its topics are mirrored continuously, with the same offsets. Clients can consume here, and produce to the source. The source is not changed.</p>
     <${Field} label="Brokers" note="host:port, comma-separated"><input value=${fields.source} onInput=${set("source")} spellcheck="false" autocomplete="off" /><//>
     <${Field} label="Topics" note="a regular expression"><input value=${fields.topics} onInput=${set("topics")} spellcheck="false" autocomplete="off" /><//>
@@ -182,7 +177,7 @@ export function Links() {
           ? html`<${Panel} title="Followed clusters"><${Table} cards columns=${[...LINKS, ...problemColumn(links)]} rows=${links} label="Links" /><//>`
           : html`<${Empty} title="No links">A link copies the topics of another Kafka cluster, at the same offsets, and keeps them current.<//>`}
     <//>
-    ${adding && html`<${NewLink} close=${() => setAdding(false)} done=${live.refresh} />`}`;
+    ${adding && html`<${NewLink} close=${() => setAdding(false)} />`}`;
 }
 
 export function Link({ at }) {
@@ -236,7 +231,7 @@ export function Link({ at }) {
           ]} rows=${link.left_out} label="Topics that are not mirrored" />
         <//>`}`}
     <//>
-    ${CHANGES[dialog?.action] && html`<${Change} address=${address} ...${dialog} close=${close} done=${live.refresh} />`}
+    ${CHANGES[dialog?.action] && html`<${Change} address=${address} ...${dialog} close=${close} />`}
     ${dialog?.action === "verify" && html`<${Verify} address=${address} close=${close} />`}
-    ${dialog?.action === "delete" && html`<${DeleteDialog} what="the link" name=${at[1]} act=${remove} close=${close}><${PlanAt} path=${`${address}/deletion-plan`} /><//>`}`;
+    ${dialog?.action === "delete" && html`<${DeleteDialog} what="link" name=${at[1]} act=${remove} close=${close}><${PlanAt} path=${`${address}/deletion-plan`} /><//>`}`;
 }

@@ -1,26 +1,29 @@
 // Shows the messages of a topic: newest or oldest first, from a time or an offset, with a filter, live.
 
 import { useQuery } from "../address.mjs";
-import { ask, at as path } from "../api.mjs";
-import { html, useEffect, useMemo, useRef, useState } from "../html.mjs";
+import { at as path } from "../api.mjs";
+import { html, useEffect, useMemo, useReducer, useState } from "../html.mjs";
+import { optional, parsed, wholeNumber } from "../inputs.mjs";
 import { below, coloured, fieldsOf, TextOrJson } from "../json.mjs";
 import { letterOf } from "../letters.mjs";
 import { useLive } from "../live.mjs";
 import { Badge, Copy, Empty, Panel, Problem, Search } from "../parts.mjs";
-import { count, plural, time, visible } from "../text.mjs";
+import { MAX_PARTITIONS, MessageList, searchesOf } from "../search.mjs";
+import { count, plural, time, visible, ZONE } from "../text.mjs";
 import { Cells, ChooseColumns, titleOf, useColumns, valuesOf } from "./columns.mjs";
 import { Download, Progress } from "./download.mjs";
 import { Redrive, useOriginal } from "./redrive.mjs";
 import { Send } from "./send.mjs";
 
-const PAGE = 50;
-const MOST = 1000; // records on the page
-const PARTITIONS = 100; // that one search covers
 const LIVE_MS = 1000;
+const CATCH_UP_MS = 100;
 const TYPING_MS = 250; // a search waits until the filter is typed
 
 /** Tells a filter by fields from a text to find. */
 const FILTER = /^[\s(!]*((not|NOT)[\s(]+)?(key|value|headers|partition|offset|timestamp)\s*(\.|\[|[=!<>]|contains\b)/;
+
+/** Matches a comparison whose field lacks `value.`, such as `total > 100`. */
+const COMPARISON = /^\s*[\p{L}_][\p{L}\p{N}_.]*\s*(==|!=|[<>]=?)\s*\S/u;
 
 /** Returns the key of a filter that names only a key; undefined for any other filter. */
 function keyOf(filter = "") {
@@ -119,9 +122,10 @@ function Details({ topic, record, again, sendBack, pick }) {
               <td><bdi>${visible(each.name)}</bdi></td>
               <td class="code">
                 ${typeof each.value === "string" && each.value
-                  ? html`<button class="string" title="Find messages with this header" onClick=${() => pick(below("headers", each.name), JSON.stringify(each.value))}>${preview(each.value)}</button>`
-                  : preview(each.value)}
+                  ? html`<button class="string" title="Find messages with this header" onClick=${() => pick(below("headers", each.name), JSON.stringify(each.value))}>${visible(each.value)}</button>`
+                  : each.value?.base64 ? html`<span class="none">bytes ${hex(each.value.base64)}</span>` : preview(each.value)}
               </td>
+              <td class="number">${each.value && html`<${Copy} text=${text(each.value)} />`}</td>
             </tr>`)}
           </tbody>
         </table>
@@ -129,13 +133,17 @@ function Details({ topic, record, again, sendBack, pick }) {
   </div>`;
 }
 
-function Row({ topic, record, text, columns, opened, again, sendBack, pick }) {
+function Row({ topic, record, text, columns, isChosen, opened, toggled, again, sendBack, pick }) {
   const [open, setOpen] = useState(opened);
+  const toggle = () => {
+    setOpen(!open);
+    toggled(!open);
+  };
   const letter = letterOf(record.headers);
   const value = useMemo(() => previewOf(record, "value", text), [record, text]);
   const hasCells = columns.some((column) => valuesOf(record).has(column)); // other messages show their whole value
-  return html`<li class=${opened && "chosen"}>
-    <button class="record" aria-expanded=${open} onClick=${() => setOpen(!open)}>
+  return html`<li class=${isChosen && "chosen"}>
+    <button class="record" aria-expanded=${open} onClick=${toggle}>
       <span class="when">${time(record.timestamp, { exact: true })}</span>
       <span class="place">${record.partition} · ${count(record.offset)}</span>
       <span class="key code"><bdi>${previewOf(record, "key", text)}</bdi></span>
@@ -186,155 +194,46 @@ function examplesOf(record) {
   ].filter(Boolean);
 }
 
-/** Returns the part of a search that the chosen partitions make: one of them, or up to a hundred. */
-function partitionsOf(chosen, total) {
-  if (chosen !== "") return [Number(chosen)];
-  return Array.from({ length: Math.min(total, PARTITIONS) }, (_, index) => index);
-}
-
-/** Returns what all answers so far have left out. */
-const withGaps = (before, answer) => ({
-  unread: [...(before.unread ?? []), ...(answer.left_out ?? [])].slice(0, MOST),
-  heldBack: answer.held_back,
-});
-
-/** Runs searches one after the other, until a page is full, nothing is left, or `stop` is called. */
-function useMessages(topic, wanted) {
-  const [state, setState] = useState({ rows: [], scanned: 0, left: 0, skipped: 0, busy: true, finished: false, error: null });
-  const run = useRef({});
-  const search = (body, control) => ask("POST", path`/v1/topics/${topic.name}/search`, body, control.signal);
-
-  const more = async (here) => {
-    const { control } = here;
-    setState((before) => ({ ...before, busy: true, error: null }));
-    let found = 0;
-    try {
-      while (!here.stopped) {
-        const body = { ...wanted, limit: PAGE, ...(here.positions && { positions: here.positions, partitions: undefined }) };
-        const answer = await search(body, control);
-        if (control.signal.aborted) return;
-        here.positions = answer.positions;
-        here.ends ??= answer.ends;
-        here.silent = answer.unavailable;
-        found += answer.records.length;
-        const ended = answer.finished || !answer.positions.length || (answer.unavailable.length > 0 && !answer.left);
-        const full = found >= PAGE;
-        setState((before) => ({
-          ...before,
-          rows: [...before.rows, ...answer.records].slice(-MOST),
-          dropped: (before.dropped ?? 0) + Math.max(before.rows.length + answer.records.length - MOST, 0),
-          scanned: before.scanned + answer.scanned,
-          left: answer.left,
-          busy: !ended && !full,
-          finished: answer.finished,
-          unavailable: answer.unavailable,
-          ...withGaps(before, answer),
-          error: null,
-        }));
-        if (ended || full) return;
-      }
-      setState((before) => ({ ...before, busy: false }));
-    } catch (error) {
-      if (!control.signal.aborted) setState((before) => ({ ...before, busy: false, error }));
-    }
-  };
-
-  const [tries, setTries] = useState(0);
-  const key = JSON.stringify(wanted);
+/** Returns the `MessageList` for the first request of a search, and a function that begins again. */
+function useMessages(topic, first) {
+  const [, redraw] = useReducer((number) => number + 1, 0);
+  const [tries, again] = useReducer((number) => number + 1, 0);
+  const list = useMemo(() => new MessageList(topic.name, first, redraw), [topic.name, JSON.stringify(first), tries]);
   useEffect(() => {
-    const here = { control: new AbortController(), stopped: false };
-    run.current = here;
-    setState({ rows: [], scanned: 0, left: 0, skipped: 0, busy: true, finished: false, error: null });
-    const timer = setTimeout(() => more(here), wanted.contains || wanted.filter ? TYPING_MS : 0);
+    const timer = setTimeout(list.more, first.contains || first.filter ? TYPING_MS : 0);
     return () => {
       clearTimeout(timer);
-      here.control.abort();
+      list.close();
     };
-  }, [topic.name, topic.partitions, key, tries]);
-
-  /** Takes records that have arrived since the search began. */
-  const follow = async () => {
-    const here = run.current;
-    if (!here.ends?.length) return;
-    if (here.silent?.length) {
-      // Their ends are unknown until they answer again. The messages since then are new to this page.
-      const returned = await search({ order: "newest", partitions: here.silent, limit: 500 }, here.control);
-      if (returned.unavailable.length < here.silent.length) return setTries(tries + 1);
-    }
-    const { order, partitions, ...rest } = wanted;
-    const answer = await search({ ...rest, order: "oldest", positions: here.ends, limit: 500 }, here.control);
-    here.ends = answer.positions;
-    if (answer.left_out?.length || answer.held_back?.length !== here.heldBack) {
-      here.heldBack = answer.held_back?.length;
-      setState((before) => ({ ...before, ...withGaps(before, answer) }));
-    }
-    if (wanted.filter || wanted.contains) setState((before) => ({ ...before, behind: answer.left }));
-    let rows = answer.records.reverse();
-    let skipped = 0;
-    if (answer.left > 0 && !wanted.filter && !wanted.contains) {
-      // Producers are faster than this page: continue with an equal sample of each partition's newest messages.
-      const ends = new Map(answer.ends.map(({ partition, offset }) => [partition, offset]));
-      const share = Math.ceil(Math.min(PAGE, rows.length || 1) / ends.size); // few large messages fill a response
-      const positions = here.ends.map(({ partition, offset }) => {
-        const start = Math.max(offset, (ends.get(partition) ?? 0) - share);
-        skipped += start - offset;
-        return { partition, offset: start };
-      });
-      const sample = await search({ order: "oldest", positions, limit: share * ends.size }, here.control);
-      here.ends = sample.positions;
-      rows = [...sample.records.reverse(), ...rows];
-    }
-    if (rows.length) {
-      setState((before) => ({ ...before, rows: [...rows, ...before.rows].slice(0, MOST), skipped: before.skipped + skipped,
-        isCut: before.isCut || rows.length + before.rows.length > MOST })); // the next page would not follow the last row
-    }
-  };
-  return {
-    ...state,
-    again: () => setTries(tries + 1),
-    more: () => more(Object.assign(run.current, { stopped: false })),
-    stop: () => Object.assign(run.current, { stopped: true }),
-    follow,
-  };
+  }, [list]);
+  return [list, again];
 }
 
-function useFollowing(live, follow) {
-  const latest = useRef(follow);
-  latest.current = follow;
-  const [failed, setFailed] = useState(null);
+function useFollowing(list, isLive) {
   useEffect(() => {
-    if (!live) return undefined;
+    if (!isLive) return undefined;
+    let isOver = false;
     let timer = 0;
-    let over = false;
     const turn = async () => {
-      try {
-        if (!document.hidden) await latest.current();
-        if (!over) setFailed(null);
-      } catch (error) {
-        if (!over) setFailed(error);
-      }
-      if (!over) timer = setTimeout(turn, LIVE_MS);
+      if (!document.hidden) await list.follow();
+      if (!isOver) timer = setTimeout(turn, list.behind && !list.liveError ? CATCH_UP_MS : LIVE_MS);
     };
     turn();
     return () => {
-      over = true;
+      isOver = true;
       clearTimeout(timer);
     };
-  }, [live]);
-  return failed;
+  }, [list, isLive]);
 }
 
-/** Returns the search that an address asks for. */
-function searchOf(topic, { order = "newest", partition = "", offset = "", time: since = "", find = "" }) {
-  const partitions = partitionsOf(partition, topic.partitions);
-  const wanted = { order: order === "newest" && !offset && !since ? "newest" : "oldest", partitions };
-  if (offset) {
-    delete wanted.partitions;
-    wanted.positions = partitions.map((each) => ({ partition: each, offset: Number(offset) }));
-  }
-  if (since && !Number.isNaN(Date.parse(since))) wanted.since = Date.parse(since);
+/** Returns what an address asks for, and the `problem` of its partition or offset. */
+function wantedOf(topic, { order = "newest", partition = "", offset = "", time: since = "", find = "" }) {
+  const place = { partition: parsed(partition, optional(wholeNumber(0, topic.partitions - 1))), offset: parsed(offset, optional(wholeNumber())) };
+  const [name, invalid] = Object.entries(place).find(([, input]) => input.problem) ?? [];
+  const wanted = { order: order === "newest" && !offset && !since ? "newest" : "oldest", partition: place.partition.value, offset: place.offset.value };
+  if (since && !Number.isNaN(Date.parse(since))) wanted.since = Math.max(Date.parse(since), 0);
   if (find) wanted[FILTER.test(find) ? "filter" : "contains"] = find;
-  return wanted;
+  return { wanted, problem: invalid && `This topic has no such ${name}. ${invalid.problem}` };
 }
 
 /** Returns a time as the field for local times wants it. */
@@ -352,126 +251,142 @@ function Begin({ query, change, total, begin, setBegin }) {
     change({ order: to === "oldest" ? to : "", time: "", offset: "" });
   };
   const atTime = (event) => change({ time: event.target.value ? new Date(event.target.value).toISOString() : "" });
-  const number = (name, label, most) => html`<input type="number" class="partition" aria-label=${label} placeholder=${label} min="0" max=${most}
-    value=${query[name] ?? ""} onInput=${(event) => event.target.validity.valid && change({ [name]: event.target.value })} />`;
+  const number = (name, label) => html`<input class="partition" inputmode="numeric" aria-label=${label} placeholder=${label}
+    value=${query[name] ?? ""} onInput=${(event) => change({ [name]: event.target.value })} />`;
   return html`<select aria-label="Order" value=${begin} onInput=${choose}>
       <option value="newest">Newest first</option>
       <option value="oldest">Oldest first</option>
       <option value="time">From a time</option>
       <option value="offset">From an offset</option>
     </select>
-    ${begin === "time" && html`<input type="datetime-local" aria-label="Time" step="1" value=${localTime(query.time)} onInput=${atTime} />`}
-    ${total > 1 && number("partition", total > PARTITIONS ? `Partitions 0–${PARTITIONS - 1}` : "All partitions", total - 1)}
+    ${begin === "time" && html`<label><input type="datetime-local" aria-label="Time" step="1" value=${localTime(query.time)} onInput=${atTime} /> ${ZONE}</label>`}
+    ${(total > 1 || query.partition) && number("partition", total > MAX_PARTITIONS ? `Partitions 0–${MAX_PARTITIONS - 1}` : "All partitions")}
     ${begin === "offset" && number("offset", "Offset")}`;
 }
+
+/** Says what the list lacks. */
+function Gaps({ list, again, isLive }) {
+  const { unavailable, unread, heldBack, dropped, behind, hasJumped, liveError } = list;
+  return html`${unavailable.length > 0 &&
+    html`<p class="stale" role="status">
+      Incomplete: without the messages of ${unavailable.length === 1 ? "partition" : "partitions"}${" "}
+      ${unavailable.slice(0, 10).join(", ")}${unavailable.length > 10 && "…"}, whose leader is not responding. The${" "}
+      <a href="#/">overview</a> says what to do. <button class="small" onClick=${again}>Search again</button>
+    </p>`}
+    ${unread.length > 0 &&
+    html`<p class="stale" role="status">
+      Incomplete: ${plural(unread.length, "message")} could not be read. Partition ${unread[0].partition}, offset${" "}
+      ${count(unread[0].offset)}: ${visible(unread[0].problem)}.
+    </p>`}
+    ${heldBack.length > 0 && html`<p class="muted" role="status">Messages after an open transaction appear once it ends.</p>`}
+    ${hasJumped && html`<p class="muted" role="status">Too many messages arrived at once, so the list began again at the newest. “Show more” loads the older ones.</p>`}
+    ${dropped > 0 &&
+    html`<p class="muted" role="status">The first ${plural(dropped, "message")} made room for later pages. <button class="small" onClick=${again}>Start again</button></p>`}
+    ${isLive && behind > 0 && html`<p class="stale" role="status">The live search is ${plural(behind, "message")} behind.</p>`}
+    ${isLive && liveError && html`<${Problem} error=${liveError} />`}`;
+}
+
+/** Offers filters for what was typed, or examples while nothing is. */
+function Hints({ wanted, example, find }) {
+  const offer = (filter, title = filter) => html` <button class="code" onClick=${() => find(filter)}>${visible(title)}</button>`;
+  const text = wanted.contains;
+  if (!text) return !wanted.filter && example && html`<p class="hint">For example${examplesOf(example).map((filter) => offer(filter))}</p>`;
+  if (COMPARISON.test(text)) return html`<p class="hint">This is searched as text. To compare a field, use${offer(`value.${text.trim()}`)}</p>`;
+  return html`<p class="hint">${offer(`key == ${JSON.stringify(text)}`, `Only the key ${text}`)}</p>`;
+}
+
+function NoMessages({ list, wanted }) {
+  if (wanted.filter || wanted.contains) {
+    return html`<${Empty} title=${wanted.filter ? "No message matches this filter" : "No message contains this text"}>
+      ${plural(list.scanned, "message")} searched.${!list.isFinished && html` <button class="small" onClick=${list.more}>Continue</button>`}
+    <//>`;
+  }
+  if (wanted.since !== undefined || wanted.offset !== undefined) return html`<${Empty} title="No messages from this position">Choose “Newest first” to see older ones.<//>`;
+  return html`<${Empty} title="No messages">Send one here, or start a producer. New messages appear at once while “Live” is on.<//>`;
+}
+
+const idOf = (record) => `${record.partition}-${record.offset}`;
 
 export function Messages({ topic, may }) {
   const [query, change] = useQuery();
   const [chosenBegin, setBegin] = useState(query.order ?? "newest");
   const begin = query.offset ? "offset" : query.time ? "time" : chosenBegin; // links change the address alone
   const [columns, chooseColumns] = useColumns(topic.name, query, change);
-  const [choosing, setChoosing] = useState(false);
-  const [live, setLive] = useState(false);
-  const [dialog, setDialog] = useState(null);
+  const [wantsLive, setLive] = useState(false);
+  const [dialog, setDialog] = useState({});
   const [placed, setPlaced] = useState(null); // of the message that was sent last
-  const wanted = searchOf(topic, query);
+  const { wanted, problem } = wantedOf(topic, query);
   const { find = "", offset } = query;
-  const searching = Boolean(wanted.contains || wanted.filter);
-  const found = useMessages(topic, wanted);
-  const newest = wanted.order === "newest";
-  const begins = Boolean(wanted.since || wanted.positions);
-  const failed = useFollowing(live && newest, found.follow);
-  const wrong = wanted.filter && found.error?.status === 400 ? found.error.message.replace(/^filter: /, "") : "";
-  const problem = wrong ? null : (found.error ?? failed);
+  const [list, again] = useMessages(topic, searchesOf(wanted, topic.partitions)[0]);
+  const isSearch = Boolean(wanted.contains || wanted.filter);
+  const isNewest = wanted.order === "newest";
+  const isLive = wantsLive && isNewest;
+  useFollowing(list, isLive);
   const [example, setExample] = useState(null); // stays while a filter finds nothing
-  if (found.rows.length && example !== found.rows[0] && !find) setExample(found.rows[0]);
+  if (list.rows.length && example !== list.rows[0] && !find) setExample(list.rows[0]);
+
+  const close = () => setDialog({});
   const pick = (field, json) => {
     const before = find.includes("||") ? `(${find})` : find;
-    change({ find: `${wanted.filter ? `${before} && ` : ""}${field} == ${json}`, ...(offset && { offset: "", partition: "" }) });
+    change({ find: `${wanted.filter ? `${before} && ` : ""}${field} == ${json}`, open: "", ...(offset && { offset: "", partition: "" }) });
     if (offset) setBegin("newest");
     window.scrollTo(0, 0);
   };
-  const chosen = (record) => offset !== undefined && query.partition === String(record.partition) && offset === String(record.offset);
-  const gone = offset && query.partition && !found.busy && found.rows.length > 0 && !find && !chosen(found.rows[0]);
-  const letters = found.rows.filter((record) => letterOf(record.headers));
   const sent = (place) => {
     setPlaced(place);
-    if (!live && newest) found.follow();
+    if (isNewest) list.follow();
   };
-  const key = newest && !live && !query.partition ? keyOf(wanted.filter) : undefined;
-  const row = (record, opened) => html`<${Row} key=${`${record.partition}-${record.offset}`} topic=${topic} record=${record}
-    text=${wanted.contains ?? ""} columns=${columns} opened=${opened} again=${() => setDialog({ from: record })}
-    sendBack=${() => setDialog({ letters: [record] })} pick=${pick} />`;
-  return html`<div class="bar-of-tools">
-      <${Search} label="Find text, or filter" value=${find} onInput=${(text) => change({ find: text })} />
-      <${Begin} query=${query} change=${change} total=${topic.partitions} begin=${begin} setBegin=${setBegin} />
-      <button aria-pressed=${live && newest} disabled=${!newest} onClick=${() => setLive(!live)}>
-        ${live && newest ? "Live: on" : "Live: off"}
-      </button>
-      <div class="actions">
-        ${letters.length > 0 && html`<button onClick=${() => setDialog({ letters })}>Redrive ${plural(letters.length, "dead letter")}</button>`}
-        <button aria-pressed=${columns.length > 0} onClick=${() => setChoosing(true)}>Columns</button>
-        <button onClick=${() => setDialog({ download: true })}>Download</button>
-        <button class="primary" ...${may("topic", "write")} onClick=${() => setDialog({})}>Send a message</button>
-      </div>
+  const showMore = () => {
+    setLive(false); // new messages would push the older ones out again
+    list.more();
+  };
+  const isLinked = (record) => wanted.partition === record.partition && wanted.offset === record.offset;
+  const row = (record, isChosen) => html`<${Row} key=${idOf(record)} topic=${topic} record=${record} text=${wanted.contains ?? ""} columns=${columns}
+    isChosen=${isChosen} opened=${isChosen || query.open === idOf(record)} toggled=${(isOpen) => change({ open: isOpen ? idOf(record) : "" })}
+    again=${() => setDialog({ send: true, from: record })} sendBack=${() => setDialog({ letters: [record], isOne: true })} pick=${pick} />`;
+
+  const letters = list.rows.filter((record) => letterOf(record.headers));
+  const tools = html`<div class="bar-of-tools">
+    <${Search} label="Find text, or filter" value=${find} onInput=${(text) => change({ find: text, open: "" })} />
+    <${Begin} query=${query} change=${change} total=${topic.partitions} begin=${begin} setBegin=${setBegin} />
+    <button aria-pressed=${isLive} disabled=${!isNewest} onClick=${() => setLive(!wantsLive)}>${isLive ? "Live: on" : "Live: off"}</button>
+    <div class="actions">
+      ${letters.length > 0 && html`<button onClick=${() => setDialog({ letters })}>Redrive dead letters</button>`}
+      <button aria-pressed=${columns.length > 0} onClick=${() => setDialog({ columns: true })}>Columns</button>
+      <button disabled=${Boolean(problem)} onClick=${() => setDialog({ download: true })}>Download</button>
+      <button class="primary" ...${may("topic", "write")} onClick=${() => setDialog({ send: true })}>Send a message</button>
     </div>
-    ${placed &&
-    html`<p class="hint" role="status">Sent: <a href=${linkTo(topic, placed)}>partition ${placed.partition}, offset ${count(placed.offset)}</a></p>`}
-    ${wrong
-      ? html`<p class="hint" role="status">${visible(wrong)}</p>`
-      : !find && example && html`<p class="hint">For example
-          ${examplesOf(example).map((each) => html` <button class="code" onClick=${() => change({ find: each })}>${visible(each)}</button>`)}
-        </p>`}
-    ${wanted.contains &&
-    html`<p class="hint"><button class="code" onClick=${() => change({ find: `key == ${JSON.stringify(find)}` })}>Only the key ${visible(find)}</button></p>`}
+  </div>`;
+  const mistake = problem || (wanted.filter && list.error?.status === 400 && list.error.message.replace(/^filter: /, ""));
+  const key = isNewest && !isLive && !query.partition ? keyOf(wanted.filter) : undefined;
+  const isGone = offset && query.partition && !list.isBusy && list.rows.length > 0 && !list.dropped && !find && !isLinked(list.rows[0]);
+  const [, openPartition, openOffset] = (!list.isBusy && !list.rows.some((record) => idOf(record) === query.open) && /^(\d+)-(\d+)$/.exec(query.open)) || [];
+  const results = html`<${Hints} wanted=${wanted} example=${example} find=${(filter) => change({ find: filter })} />
     ${key !== undefined && html`<${NewestOfKey} topic=${topic} name=${key} row=${row} />`}
-    ${topic.partitions > PARTITIONS && !query.partition &&
-    html`<p class="muted">Messages of the first ${PARTITIONS} partitions. Enter a partition to see another one.</p>`}
-    ${found.unavailable?.length > 0 &&
-    html`<p class="stale" role="status">
-      Incomplete: without the messages of ${found.unavailable.length === 1 ? "partition" : "partitions"}${" "}
-      ${found.unavailable.slice(0, 10).join(", ")}${found.unavailable.length > 10 && "…"}, whose leader is not responding. The${" "}
-      <a href="#/">overview</a> says what to do. <button class="small" onClick=${found.again}>Search again</button>
-    </p>`}
-    ${found.unread?.length > 0 &&
-    html`<p class="stale" role="status">
-      Incomplete: ${plural(found.unread.length, "message")} could not be read. Partition ${found.unread[0].partition}, offset${" "}
-      ${count(found.unread[0].offset)}: ${visible(found.unread[0].problem)}.
-    </p>`}
-    ${found.heldBack?.length > 0 &&
-    html`<p class="muted" role="status">Messages after an open transaction appear once it ends.</p>`}
-    ${found.skipped > 0 &&
-    html`<p class="muted" role="status">Messages arrive faster than this page reads them. ${plural(found.skipped, "message")} left out.</p>`}
-    ${found.dropped > 0 &&
-    html`<p class="muted" role="status">The first ${plural(found.dropped, "message")} made room for later pages. <button class="small" onClick=${found.again}>Start again</button></p>`}
-    ${live && found.behind > 0 &&
-    html`<p class="stale" role="status">The live search is ${plural(found.behind, "message")} behind.</p>`}
-    ${gone && html`<p class="stale">Offset ${count(Number(offset))} of partition ${query.partition} has no message any more. The next ones are shown.</p>`}
-    ${problem && html`<${Problem} error=${problem} again=${found.more} />`}
-    ${searching && found.busy && html`<${Progress} found=${found} stop=${found.stop} />`}
-    ${found.rows.length > 0 &&
+    ${openOffset && html`<p class="hint"><a href=${linkTo(topic, { partition: openPartition, offset: openOffset })}>Go to the opened message</a>, which is not in this list.</p>`}
+    ${topic.partitions > MAX_PARTITIONS && !query.partition &&
+    html`<p class="stale">Only the first ${MAX_PARTITIONS} of ${count(topic.partitions)} partitions are listed and searched. Enter a partition to see another one. A download covers all.</p>`}
+    <${Gaps} list=${list} again=${again} isLive=${isLive} />
+    ${isGone && html`<p class="stale">Offset ${count(wanted.offset)} of partition ${wanted.partition} has no message any more. The next ones are shown.</p>`}
+    ${list.error && html`<${Problem} error=${list.error} again=${again} />`}
+    ${isSearch && list.isBusy && html`<${Progress} scanned=${list.scanned} found=${list.rows.length} left=${list.left} stop=${list.stop} />`}
+    ${list.rows.length > 0 &&
     html`<${Panel}>
       <div class="titles" aria-hidden="true">
-        <span>Time</span><span>Partition · offset</span><span class="key">Key</span>
+        <span title=${ZONE}>Time (${ZONE})</span><span>Partition · offset</span><span class="key">Key</span>
         <span class="cells">${columns.length ? columns.map((column) => html`<span title=${visible(column)}><bdi>${titleOf(column)}</bdi></span>`) : "Value"}</span>
       </div>
-      <ul class="records" aria-label="Messages">
-        ${found.rows.map((record) => row(record, chosen(record)))}
-      </ul>
-      ${!found.finished && !found.busy && !found.isCut && html`<button class="more" onClick=${found.more}>Show more</button>`}
+      <ul class="records" aria-label="Messages">${list.rows.map((record) => row(record, isLinked(record)))}</ul>
+      ${!list.isFinished && !list.isBusy && html`<button class="more" onClick=${showMore}>Show more</button>`}
     <//>`}
-    ${!searching && found.busy && html`<p class="state loading" role="status">Loading messages…</p>`}
-    ${!found.busy && !problem && !wrong && found.rows.length === 0 && !found.unavailable?.length &&
-    html`<${Empty} title=${!searching ? (begins ? "No messages from this position" : "No messages") : wanted.filter ? "No message matches this filter" : "No message contains this text"}>
-      ${searching
-        ? html`${plural(found.scanned, "message")} searched.${!found.finished && html` <button class="small" onClick=${found.more}>Continue</button>`}`
-        : begins
-          ? "Choose “Newest first” to see older ones."
-          : "Send one here, or start a producer. New messages appear at once while “Live” is on."}
-    <//>`}
-    ${choosing && html`<${ChooseColumns} records=${found.rows} columns=${columns} choose=${chooseColumns} close=${() => setChoosing(false)} />`}
-    ${dialog?.download && html`<${Download} topic=${topic} wanted=${wanted} close=${() => setDialog(null)} />`}
-    ${dialog?.letters && html`<${Redrive} topic=${topic} records=${dialog.letters} close=${() => setDialog(null)} />`}
-    ${dialog && !dialog.download && !dialog.letters &&
-    html`<${Send} topic=${topic} from=${dialog.from} close=${() => setDialog(null)} sent=${sent} />`}`;
+    ${!isSearch && list.isBusy && !list.error && html`<p class="state loading" role="status">Loading messages…</p>`}
+    ${!list.isBusy && !list.error && !list.rows.length && !list.unavailable.length && html`<${NoMessages} list=${list} wanted=${wanted} />`}`;
+
+  return html`${tools}
+    ${placed && html`<p class="hint" role="status">Sent: <a href=${linkTo(topic, placed)}>partition ${placed.partition}, offset ${count(placed.offset)}</a></p>`}
+    ${mistake ? html`<p class="hint" role="status">${visible(mistake)}</p>` : results}
+    ${dialog.columns && html`<${ChooseColumns} records=${list.rows} columns=${columns} choose=${chooseColumns} close=${close} />`}
+    ${dialog.download && html`<${Download} topic=${topic} wanted=${wanted} close=${close} />`}
+    ${dialog.letters && html`<${Redrive} topic=${topic} records=${dialog.letters} search=${query.find} isOne=${dialog.isOne} close=${close} />`}
+    ${dialog.send && html`<${Send} topic=${topic} from=${dialog.from} close=${close} sent=${sent} />`}`;
 }

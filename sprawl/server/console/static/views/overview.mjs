@@ -1,6 +1,7 @@
 // Tells at a glance whether the cluster is well, and how much it carries.
 
 import { Chart } from "../chart.mjs";
+import { useIsUnreachable } from "../freshness.mjs";
 import { html } from "../html.mjs";
 import { useLive } from "../live.mjs";
 import { Empty, Fact, Facts, Heading, Loaded, Panel, Silent } from "../parts.mjs";
@@ -12,32 +13,54 @@ import { Hotspots } from "./hotspots.mjs";
 import { Load } from "./load.mjs";
 import { Gossip } from "./peers.mjs";
 
-/** Returns [tone, headline, advice], the worst first. `brokers` and `alerts` are undefined until the node has answered. */
-export function verdict(cluster, brokers, alerts) {
-  const lost = (brokers ?? []).filter((each) => each.state === "fenced").map((each) => each.id);
-  const named = `${lost.length === 1 ? "broker" : "brokers"} ${lost.join(", ")}`;
-  if (cluster.leaderless_partitions) {
-    const headline = `${plural(cluster.leaderless_partitions, "partition is", "partitions are")} offline`;
-    const remedy = lost.length ? `Start ${named}.` : "Check the logs of the brokers that store them.";
-    return ["bad", headline, `Clients cannot produce to them or consume from them. ${remedy}`];
-  }
-  if (lost.length > 1) return ["bad", `B${named.slice(1)} are offline`, "Restart them, or remove them from the cluster."];
-  if (lost.length) {
-    return ["bad", `Broker ${lost[0]} is offline`, "Other brokers have taken over its partitions. Restart it, or remove it from the cluster."];
-  }
-  const silent = (brokers ?? []).filter((each) => each.state === "silent").map((each) => each.id);
-  if (silent.length) {
-    const headline = silent.length === 1 ? `Broker ${silent[0]} is not responding` : `Brokers ${silent.join(", ")} are not responding`;
-    return ["bad", headline, "Its partitions are unavailable until they fail over, which needs a majority of the voters. Check whether the process hangs or the network is partitioned."];
-  }
-  if (alerts?.length) return [alerts[0].severity === "critical" ? "bad" : "warn", visible(merged(alerts)[0].headline), ""];
-  if (cluster.under_replicated_partitions) {
-    return ["warn", `${plural(cluster.under_replicated_partitions, "partition is", "partitions are")} under-replicated`, "Replicas are catching up. If the number does not fall, check the brokers."];
-  }
-  if (!brokers || !alerts) {
-    return ["", "Partitions are healthy", `All replicas are in sync. ${brokers ? "Alerts" : "Brokers"} have not loaded yet.`];
-  }
-  return ["good", "Healthy", "All brokers are online, and all replicas are in sync."];
+const idsOf = (brokers, state) => brokers.filter((broker) => broker.state === state).map((broker) => broker.id);
+const named = (ids) => `${ids.length === 1 ? "broker" : "brokers"} ${ids.join(", ")}`;
+const are = (ids) => `B${named(ids).slice(1)} ${ids.length === 1 ? "is" : "are"}`;
+
+/** Counts the partitions without a leader, and those whose leader does not respond but has not been replaced. */
+const offlineOf = (cluster, brokers = []) =>
+  brokers.filter((broker) => broker.state === "silent").reduce((sum, broker) => sum + broker.leaders, cluster.leaderless_partitions);
+
+/** Returns [tone, headline, advice] if brokers or partitions are unavailable; otherwise null. */
+function outageOf(cluster, brokers = []) {
+  const [lost, silent] = [idsOf(brokers, "fenced"), idsOf(brokers, "silent")];
+  const offline = offlineOf(cluster, brokers);
+  const hasNoController = cluster.controller < 0 || silent.includes(cluster.controller);
+  const facts = [
+    lost.length && `${are(lost)} offline`,
+    silent.length && `${are(silent)} not responding`,
+    offline && `${plural(offline, "partition is", "partitions are")} offline`,
+    hasNoController && "No controller responds, so the cluster cannot elect leaders",
+  ].filter(Boolean);
+  const steps = [
+    lost.length && `Start ${named(lost)}.`,
+    silent.length && `Check whether ${named(silent)} ${silent.length === 1 ? "hangs or is" : "hang or are"} cut off.`,
+  ].filter(Boolean);
+  return facts.length ? ["bad", `${facts.join(". ")}.`, steps.join(" ") || "Check the brokers' logs."] : null;
+}
+
+/** Returns [tone, headline, advice]. It is "Healthy" only if all of its sources are current. */
+function verdictOf(sources, isUnreachable) {
+  const { cluster, brokers, alerts, incidents, balancer } = sources;
+  const outage = outageOf(cluster.data, brokers.data);
+  if (outage) return outage;
+
+  const firing = audible(alerts.data) ?? [];
+  const problems = [...urgent(incidents.data).map((incident) => [incident.level, incident.headline]), ...merged(firing).map((alert) => [alert.severity, alert.headline])];
+  const [level, headline] = problems.find(([severity]) => severity === "critical") ?? problems[0] ?? [];
+  if (level) return [level === "critical" ? "bad" : "warn", visible(headline), ""];
+
+  const lacking = cluster.data.under_replicated_partitions;
+  if (lacking) return ["warn", `${plural(lacking, "partition is", "partitions are")} under-replicated`, "Replicas are catching up. If the number does not fall, check the brokers."];
+  const overloaded = (balancer.data?.nodes ?? []).filter((node) => Math.max(node.cpu, node.network) >= 1).map((node) => node.id);
+  if (overloaded.length) return ["warn", `${are(overloaded)} overloaded`, html`<a href="#/balancer">See the balancer</a>`];
+
+  const needed = Object.entries({ cluster, brokers, alerts });
+  if (isUnreachable || needed.some(([, live]) => live.isOutdated)) return ["", "The state of the cluster is unknown", "The figures below are old."];
+  const [name, missing] = needed.find(([, live]) => !live.data) ?? [];
+  if (!missing) return ["good", "Healthy", "All brokers are online, and all replicas are in sync."];
+  const reason = missing.error?.status === 403 ? `You are not permitted to see the ${name}.` : `The ${name} have not loaded yet.`;
+  return ["", "The partitions that you may see are in sync", reason];
 }
 
 export function TrafficChart({ topic = "" }) {
@@ -90,24 +113,27 @@ export function Overview() {
   const brokers = useLive("/v1/brokers", 2);
   const alerts = useLive(FIRING, 15);
   const incidents = useIncidents();
-  const told = urgent(incidents.data); // their cards say more than a headline
+  const balancer = useLive("/v1/balancer", 30);
+  const isUnreachable = useIsUnreachable();
   return html`<${Heading} title="Overview" />
     <${Loaded} live=${cluster} what="the cluster">
       ${(of) => {
-        const [tone, headline, advice] = verdict(of, brokers.data, audible(alerts.data));
+        const [tone, headline, advice] = verdictOf({ cluster, brokers, alerts, incidents, balancer }, isUnreachable);
+        const hasCard = urgent(incidents.data).some((incident) => visible(incident.headline) === headline);
+        const offline = offlineOf(of, brokers.data);
         const up = (brokers.data ?? []).filter((each) => each.state === "active").length;
         const internal = (number) => number > 0 && html`<small> + ${count(number)} internal</small>`;
         const ofAll = (number) => html`${count(number)}${number > 0 && html`<small> of ${count(of.partitions)}</small>`}`;
-        return html`${told.length === 0 && html`<div class="banner ${tone}" role="status">${headline}<span>${advice}</span></div>`}
+        return html`${!hasCard && html`<div class="banner ${tone}" role="status">${headline}<span>${advice}</span></div>`}
             <${Findings} live=${incidents} quiet />
           <${Facts}>
             <${Fact} label="Brokers" href="#/brokers" tone=${brokers.data && up < of.brokers ? "bad" : ""}>
-              ${brokers.data ? up : "–"}<small> of ${of.brokers}</small>
+              ${brokers.data && !isUnreachable ? up : "–"}<small> of ${of.brokers}</small>
             <//>
             <${Fact} label="Topics" href="#/topics">${count(of.topics - of.internal_topics)}${internal(of.internal_topics)}<//>
             <${Fact} label="Partitions">${count(of.partitions - of.internal_partitions)}${internal(of.internal_partitions)}<//>
-            <${Fact} label="Offline partitions" tone=${of.leaderless_partitions ? "bad" : ""} href="#/unhealthy">
-              ${ofAll(of.leaderless_partitions)}
+            <${Fact} label="Offline partitions" tone=${offline ? "bad" : ""} href="#/unhealthy">
+              ${ofAll(offline)}
             <//>
             <${Fact} label="Under-replicated" tone=${of.under_replicated_partitions ? "warn" : ""} href="#/unhealthy">
               ${ofAll(of.under_replicated_partitions)}

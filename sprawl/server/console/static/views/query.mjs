@@ -10,10 +10,7 @@ import { count, plural, visible } from "../text.mjs";
 export function Query({ topic }) {
   const live = useLive(path`/v1/topics/${topic.name}/table`, 10);
   const [asked, setAsked] = useState(false);
-  const begin = async () => {
-    await ask("PATCH", path`/v1/topics/${topic.name}/configs`, { "sprawl.table.mode": "auto" });
-    live.refresh();
-  };
+  const begin = () => ask("PATCH", path`/v1/topics/${topic.name}/configs`, { "sprawl.table.mode": "auto" });
   const table = live.data;
   return html`<${Loaded} live=${live} what="the table">
       ${() =>

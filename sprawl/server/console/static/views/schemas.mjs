@@ -1,16 +1,18 @@
 // Shows the subjects of the schema registry: versions, differences and compatibility; adds versions once they fit.
 
+import { useQuery } from "../address.mjs";
 import { ask, at as path } from "../api.mjs";
-import { DeleteDialog, Field, FormDialog } from "../dialogs.mjs";
-import { html, useEffect, useState } from "../html.mjs";
+import { DeleteDialog, Field, FormDialog, useHold } from "../dialogs.mjs";
+import { html, useState } from "../html.mjs";
+import { Input, parseName, useInput } from "../inputs.mjs";
 import { indented, TextOrJson } from "../json.mjs";
 import { useLive } from "../live.mjs";
-import { Badge, Copy, Empty, Heading, Loaded, Name, Panel, Search } from "../parts.mjs";
+import { Badge, Copy, Empty, Heading, Loaded, Name, NoMatch, Panel, Search } from "../parts.mjs";
+import { usePlan } from "../plan.mjs";
 import { useRights } from "../rights.mjs";
 import { Table } from "../table.mjs";
 import { plural, visible } from "../text.mjs";
 
-const CHECK_MS = 400;
 const LEVELS = ["BACKWARD", "BACKWARD_TRANSITIVE", "FORWARD", "FORWARD_TRANSITIVE", "FULL", "FULL_TRANSITIVE", "NONE"];
 const EXPLAINED = {
   BACKWARD: "Consumers with the new schema can read records written with the previous one.",
@@ -105,50 +107,42 @@ function referencesOf(text) {
   });
 }
 
-/** Asks whether a schema may follow the newest version. Returns the reasons against it; null while it is not known. */
-function useReasons(subject, schema, format, references) {
-  const [reasons, setReasons] = useState(null);
-  useEffect(() => {
-    const control = new AbortController();
-    const check = async () => {
-      if (!schema.trim()) return;
-      try {
-        const target = `${path`/v1/schema-registry/compatibility/subjects/${subject}/versions`}?verbose=true`;
-        const body = { schema, schemaType: format, references: referencesOf(references) };
-        const answer = await ask("POST", target, body, control.signal);
-        setReasons(answer.is_compatible ? [] : (inWords(answer.messages ?? ["It is not compatible."])));
-      } catch (error) {
-        if (!control.signal.aborted) setReasons(error.status === 404 ? [] : [error.message]);
-      }
-    };
-    setReasons(null);
-    const timer = setTimeout(check, CHECK_MS);
-    return () => {
-      clearTimeout(timer);
-      control.abort();
-    };
-  }, [subject, schema, format, references]);
-  return reasons;
+/** Says whether a schema can be added, and holds the form until it can. `body` is the request that would add it. */
+function Compatibility({ subject, body }) {
+  const check = usePlan(`${path`/v1/schema-registry/compatibility/subjects/${subject}/versions`}?verbose=true`, body);
+  const versions = useLive(path`/v1/schema-registry/subjects/${subject}/versions`, 0);
+  const existing = usePlan(versions.data && path`/v1/schema-registry/subjects/${subject}`, body);
+  const isNew = versions.error?.status === 404;
+  const isKnown = check.request && (versions.error || existing.request);
+
+  let reasons = [];
+  if (existing.plan) reasons = [`This is version ${existing.plan.version} already. The registry adds no second copy of a schema.`];
+  else if (check.error && check.error.status !== 404) reasons = [check.error.message];
+  else if (check.plan && !check.plan.is_compatible) reasons = inWords(check.plan.messages ?? ["It is not compatible."]);
+  useHold(!isKnown || reasons.length > 0);
+  if (!isKnown) return html`<p class="muted" role="status">Checking…</p>`;
+  return html`<div role="status">
+    ${reasons.length === 0 && html`<p><${Badge} tone="good">${isNew ? "It becomes the first version of a new subject." : "It is compatible with the subject's versions."}<//></p>`}
+    ${reasons.map((reason) => html`<p class="error">${visible(reason)}</p>`)}
+  </div>`;
 }
 
-function Add({ newest, close, changed }) {
-  const [subject, setSubject] = useState(newest?.subject ?? "");
+/** `newest`: the version to start from; undefined for a new subject. */
+function Add({ newest, close }) {
+  const subject = useInput(newest?.subject ?? "", newest ? String : parseName);
   const [format, setFormat] = useState(newest?.schemaType ?? "AVRO");
   const [schema, setSchema] = useState(newest ? indented(newest.schema) : "");
-  const [references, setReferences] = useState(linesOf(newest?.references));
-  const reasons = useReasons(subject || "-", schema, format, references);
+  const references = useInput(linesOf(newest?.references), referencesOf);
+  const body = { schema, schemaType: format, references: references.value };
   const add = async () => {
-    await ask("POST", path`/v1/schema-registry/subjects/${subject}/versions`, { schema, schemaType: format, references: referencesOf(references) });
-    changed();
-    location.hash = path`#/schemas/${subject}`;
+    await ask("POST", path`/v1/schema-registry/subjects/${subject.value}/versions`, body);
+    location.hash = path`#/schemas/${subject.value}`;
   };
-  const ready = Boolean(subject && schema.trim() && reasons?.length === 0);
+  const ready = Boolean(subject.value && schema.trim() && !references.problem);
   return html`<${FormDialog} title=${newest ? "Add a version" : "Add a schema"} verb="Add" act=${add} close=${close} ready=${ready}>
     ${!newest &&
     html`<div class="fields">
-      <${Field} label="Subject" note="TOPIC-value or TOPIC-key">
-        <input value=${subject} onInput=${(event) => setSubject(event.target.value)} spellcheck="false" autocomplete="off" />
-      <//>
+      <${Input} label="Subject" note="TOPIC-value or TOPIC-key" state=${subject} />
       <${Field} label="Format">
         <select value=${format} onInput=${(event) => setFormat(event.target.value)}>
           <option value="AVRO">Avro</option><option value="PROTOBUF">Protobuf</option><option value="JSON">JSON Schema</option>
@@ -156,13 +150,10 @@ function Add({ newest, close, changed }) {
       <//>
     </div>`}
     <${Field} label="Schema"><textarea rows="14" value=${schema} onInput=${(event) => setSchema(event.target.value)} spellcheck="false"></textarea><//>
-    <${Field} label="References" note="Other schemas that this one uses, one per line: name subject version">
-      <textarea class="short" rows="2" value=${references} onInput=${(event) => setReferences(event.target.value)} spellcheck="false"></textarea>
+    <${Field} label="References" note="Other schemas that this one uses, one per line: name subject version" problem=${references.problem}>
+      <textarea class="short" rows="2" value=${references.text} onInput=${(event) => references.setText(event.target.value)} spellcheck="false"></textarea>
     <//>
-    <div role="status">
-      ${schema.trim() && reasons?.length === 0 && html`<p><${Badge} tone="good">It is compatible with the latest version.<//></p>`}
-      ${reasons?.map((each) => html`<p class="error">${visible(each)}</p>`)}
-    </div>
+    ${ready && html`<${Compatibility} subject=${subject.value} body=${body} />`}
   <//>`;
 }
 
@@ -173,31 +164,28 @@ export function Schemas() {
   const may = useRights();
   const wanted = search.trim().toLowerCase();
   const isPart = live.data?.length === MOST_SCHEMAS;
-  const others = useLive(isPart && wanted ? `/v1/schema-registry/schemas?latestOnly=true&subjectPrefix=${encodeURIComponent(search.trim())}` : "", 0);
+  const others = useLive(isPart && wanted ? `/v1/schema-registry/schemas?latestOnly=true&subjectPrefix=${encodeURIComponent(search.trim())}` : "", 30);
   return html`<${Heading} title="Schemas"><button class="primary" ...${may.write} onClick=${() => setAdding(true)}>Add a schema</button><//>
     <div class="bar-of-tools"><${Search} label="Search subjects" value=${search} onInput=${setSearch} /></div>
     <${Loaded} live=${live} what="schemas">
       ${(all) => {
         const known = new Map([...all, ...(others.data ?? [])].map((each) => [each.subject, each]));
         const rows = [...known.values()].filter((each) => each.subject.toLowerCase().includes(wanted));
-        if (!rows.length && all.length) return html`<${Empty} title="No such schema">Search for another part of the subject.<//>`;
+        if (!rows.length && all.length) return html`<${NoMatch} what="subjects" search=${search} />`;
         if (!rows.length && !may.seeAllTopics) return html`<${Empty} title="No visible schemas">A subject belongs to the topic in its name. Requires the permission describe, read or write on that topic.<//>`;
         if (!rows.length) return html`<${Empty} title="No schemas">To let producers register their schemas here, set schema.registry.url to this broker's HTTP address.<//>`;
         return html`<${Panel} title=${plural(rows.length, "subject")} note=${isPart ? "there are more: search for the beginning of a name" : ""}><${Table} columns=${COLUMNS} rows=${rows} label="Subjects" keyOf=${(row) => row.subject} /><//>`;
       }}
     <//>
-    ${adding && html`<${Add} close=${() => setAdding(false)} changed=${live.refresh} />`}`;
+    ${adding && html`<${Add} close=${() => setAdding(false)} />`}`;
 }
 
 const levelName = (level) => level.toLowerCase().replace("_transitive", ", with all versions");
 const explained = (level) => EXPLAINED[level?.replace("_TRANSITIVE", "")];
 
-function ChangeLevel({ subject, level, changed, close }) {
+function ChangeLevel({ subject, level, close }) {
   const [wanted, setWanted] = useState(level);
-  const change = async () => {
-    await ask("PUT", path`/v1/schema-registry/config/${subject}`, { compatibility: wanted });
-    changed();
-  };
+  const change = () => ask("PUT", path`/v1/schema-registry/config/${subject}`, { compatibility: wanted });
   return html`<${FormDialog} title=${`Change the compatibility of ${visible(subject)}?`} verb="Change" tone=${wanted === "NONE" ? "danger" : ""} act=${change} close=${close} ready=${wanted !== level}>
     <${Field} label="New versions must be compatible" note=${explained(wanted)}>
       <select value=${wanted} onInput=${(event) => setWanted(event.target.value)}>${LEVELS.map((name) => html`<option value=${name}>${levelName(name)}</option>`)}</select>
@@ -207,14 +195,14 @@ function ChangeLevel({ subject, level, changed, close }) {
 }
 
 function Level({ subject }) {
-  const live = useLive(`${path`/v1/schema-registry/config/${subject}`}?defaultToGlobal=true`, 0);
+  const live = useLive(`${path`/v1/schema-registry/config/${subject}`}?defaultToGlobal=true`, 15);
   const may = useRights({ topic: topicOf(subject) });
   const [changing, setChanging] = useState(false);
   const level = live.data?.compatibilityLevel;
   return html`<${Field} label="New versions must be compatible" note=${explained(level)}>
       <button disabled=${!level} ...${may("topic", "alter-configs")} onClick=${() => setChanging(true)}>${level ? levelName(level) : "–"}: change…</button>
     <//>
-    ${changing && html`<${ChangeLevel} subject=${subject} level=${level} changed=${live.refresh} close=${() => setChanging(false)} />`}`;
+    ${changing && html`<${ChangeLevel} subject=${subject} level=${level} close=${() => setChanging(false)} />`}`;
 }
 
 const Link = ({ subject, children }) => html`<a href=${path`#/schemas/${subject}`}><${Name}>${subject}<//></a>${children}`;
@@ -227,7 +215,7 @@ function User({ id, context }) {
 
 /** Lists the schemas that a version uses, and those that use it. */
 function References({ schema }) {
-  const users = useLive(path`/v1/schema-registry/subjects/${schema.subject}/versions/${schema.version}/referencedby`, 0).data ?? [];
+  const users = useLive(path`/v1/schema-registry/subjects/${schema.subject}/versions/${schema.version}/referencedby`, 30).data ?? [];
   const context = contextOf(schema.subject);
   const used = schema.references ?? [];
   return html`${used.length > 0 &&
@@ -247,11 +235,11 @@ const topicOf = (subject) => subject.slice(contextOf(subject).length).replace(/-
 export function Subject({ at: [, name] }) {
   const may = useRights({ topic: topicOf(name) });
   const versions = useLive(path`/v1/schema-registry/subjects/${name}/versions`, 15);
-  const [chosen, setChosen] = useState(null);
-  const [compared, setCompared] = useState(null); // null: with the version before
+  const [query, change] = useQuery();
+  const compared = Number(query.compare);
   const [dialog, setDialog] = useState("");
   const numbers = versions.data ?? [];
-  const number = chosen ?? numbers.at(-1);
+  const number = Number(query.version) || numbers.at(-1);
   const others = numbers.filter((each) => each !== number);
   const before = others.includes(compared) ? compared : (numbers[numbers.indexOf(number) - 1] ?? others[0]);
   const shown = useLive(number && path`/v1/schema-registry/subjects/${name}/versions/${number}`, 0);
@@ -267,13 +255,13 @@ export function Subject({ at: [, name] }) {
     <${Loaded} live=${versions} what="versions">
       ${() => html`<div class="fields">
           <${Field} label="Version">
-            <select value=${number} onInput=${(event) => setChosen(Number(event.target.value))}>
+            <select value=${number} onInput=${(event) => change({ version: event.target.value })}>
               ${numbers.toReversed().map((each) => html`<option value=${each}>${each}${each === numbers.at(-1) ? " (newest)" : ""}</option>`)}
             </select>
           <//>
           ${others.length > 0 &&
           html`<${Field} label="Compare with">
-            <select value=${before} onInput=${(event) => setCompared(Number(event.target.value))}>
+            <select value=${before} onInput=${(event) => change({ compare: event.target.value })}>
               ${others.toReversed().map((each) => html`<option value=${each}>${each}</option>`)}
             </select>
           <//>`}
@@ -286,7 +274,7 @@ export function Subject({ at: [, name] }) {
             <//>`}
         <//>`}
     <//>
-    ${dialog === "add" && html`<${Add} newest=${shown.data} close=${() => setDialog("")} changed=${versions.refresh} />`}
+    ${dialog === "add" && shown.data && html`<${Add} newest=${shown.data} close=${() => setDialog("")} />`}
     ${dialog === "delete" &&
     html`<${DeleteDialog} what="subject" name=${name} act=${remove} close=${() => setDialog("")}>
       Soft-deletes its ${plural(numbers.length, "version")}. Consumers can still read existing records. Producers may keep using a cached schema, or register it again.

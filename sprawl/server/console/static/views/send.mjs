@@ -3,12 +3,12 @@
 import { ask, at as path } from "../api.mjs";
 import { Field, FormDialog } from "../dialogs.mjs";
 import { emptyObject, FieldsForm } from "../fields.mjs";
-import { html, useEffect, useState } from "../html.mjs";
+import { html, useState } from "../html.mjs";
+import { Input, optional, parsed, useInput, wholeNumber } from "../inputs.mjs";
 import { fieldsOf, indented } from "../json.mjs";
 import { useLive } from "../live.mjs";
+import { usePlan } from "../plan.mjs";
 import { visible } from "../text.mjs";
-
-const CHECK_MS = 300; // after the last key
 
 const FORMATS = { text: "Text or JSON", schema: "By a schema", bytes: "Bytes, as base64", none: "None" };
 
@@ -52,7 +52,7 @@ function headersOf(text, before) {
 }
 
 /** Returns the record to send. */
-function recordOf({ key, value, headers, partition }, from) {
+function recordOf({ key, value, headers }, from) {
   const same = (part, now) => from && JSON.stringify(now) === JSON.stringify(editable(from, part));
   const record = {
     key: same("key", key) ? from.key : given(key),
@@ -60,28 +60,7 @@ function recordOf({ key, value, headers, partition }, from) {
     headers: headersOf(headers, from?.headers ?? []),
   };
   if (!from && record.key === "") record.key = null;
-  if (partition !== "") record.partition = Number(partition);
   return record;
-}
-
-/** Asks the node whether it would take the record. Returns the reason if not. */
-function useCheck(target, record) {
-  const [problem, setProblem] = useState("");
-  const body = JSON.stringify({ records: [record], validate_only: true });
-  useEffect(() => {
-    const control = new AbortController();
-    const check = () =>
-      ask("POST", target, JSON.parse(body), control.signal).then(
-        () => setProblem(""),
-        (error) => control.signal.aborted || setProblem(error.message.replace(/^the body\.records\[0\](\.|: )?/, "")),
-      );
-    const timer = setTimeout(check, CHECK_MS);
-    return () => {
-      clearTimeout(timer);
-      control.abort();
-    };
-  }, [target, body]);
-  return problem;
 }
 
 /** Returns a new part with the fields that it must have. */
@@ -114,6 +93,7 @@ function Part({ title, part, change, known, rows, autofocus, note }) {
   const fields = (isKnown && (message ? known.messages.find((each) => each.name === message) : known)?.fields) || [];
   const isObject = ["text", "schema"].includes(part.format) && Boolean(fieldsOf(part.text)?.concat(fields).length);
   const form = isObject && wanted;
+  const isBroken = part.format === "text" && /^\s*[{[]/.test(part.text) && Boolean(parsed(part.text, JSON.parse).problem);
   return html`<fieldset class="part">
     <legend>${title}</legend>
     <select aria-label=${`Format of the ${name}`} value=${part.format} onInput=${set("format")}>
@@ -127,6 +107,7 @@ function Part({ title, part, change, known, rows, autofocus, note }) {
       ? html`<${FieldsForm} key=${part.schema} text=${part.text} known=${fields} change=${setText} />`
       : part.format !== "none" &&
         html`<textarea aria-label=${title} rows=${rows} value=${part.text} onInput=${set("text")} spellcheck="false" autofocus=${autofocus}></textarea>`}
+    ${isBroken && html`<small class="error">This is not valid JSON, and would be sent as text.</small>`}
     ${note && html`<small>${note}</small>`}
   </fieldset>`;
 }
@@ -134,35 +115,31 @@ function Part({ title, part, change, known, rows, autofocus, note }) {
 export function Send({ topic, from, close, sent }) {
   const [changed, setChanged] = useState({});
   const change = (name) => (value) => setChanged((before) => ({ ...before, [name]: value }));
-  const schemas = useLive(path`/v1/topics/${topic.name}/schemas`, 0).data ?? [];
+  const live = useLive(path`/v1/topics/${topic.name}/schemas`, 0);
+  const schemas = live.data ?? [];
+  const partition = useInput("", optional(wholeNumber(0, topic.partitions - 1)));
   const known = (part) => schemas.find((each) => each.part === part);
   const start = (part) => (from || !known(part) ? editable(from, part) : startOf(known(part)));
-  const state = { key: start("key"), value: start("value"), headers: linesOf(from?.headers ?? []), partition: "", ...changed };
+  const state = { key: start("key"), value: start("value"), headers: linesOf(from?.headers ?? []), ...changed };
   const target = path`/v1/topics/${topic.name}/records`;
-  let [record, problem] = [null, ""];
-  try {
-    record = recordOf(state, from);
-  } catch (error) {
-    problem = error.message;
-  }
-  const refused = useCheck(target, record ?? { value: null });
-  problem ||= refused;
+  const { value: record, problem } = parsed(state, (parts) => ({ ...recordOf(parts, from), partition: partition.value }));
+  const { error } = usePlan(record && target, { records: [record], validate_only: true });
+  const isLoaded = Boolean(live.data || live.error);
+  const ready = isLoaded && !problem && (!error || error.isTransient);
   const send = async () => {
     const placed = await ask("POST", target, { records: [record] });
     sent(placed?.[0]);
   };
   const none = state.value.format === "none" ? "A tombstone deletes the key from a compacted topic." : "";
-  return html`<${FormDialog} title=${from ? "Send a message again" : "Send a message"} verb="Send" act=${send} close=${close} ready=${!problem}>
+  return html`<${FormDialog} title=${from ? "Send a message again" : "Send a message"} verb="Send" act=${send} close=${close} ready=${ready}>
     <${Part} key=${`key ${schemas.length}`} title="Key" part=${state.key} change=${change("key")} known=${known("key")} rows="1" note=${from ? "" : "Empty: no key"} />
     <${Part} key=${`value ${schemas.length}`} title="Value" part=${state.value} change=${change("value")} known=${known("value")} rows="9" autofocus note=${none} />
     <div class="fields">
       <${Field} label="Headers" note="One per line, as name: value">
         <textarea class="short" rows="2" value=${state.headers} onInput=${(event) => change("headers")(event.target.value)} spellcheck="false"></textarea>
       <//>
-      <${Field} label="Partition" note="Default: chosen by the key">
-        <input type="number" min="0" max=${topic.partitions - 1} value=${state.partition} onInput=${(event) => change("partition")(event.target.value)} />
-      <//>
+      <${Input} label="Partition" note="Default: chosen by the key" inputmode="numeric" state=${partition} />
     </div>
-    ${problem && html`<p class="error" role="status">${visible(problem)}</p>`}
+    ${(problem || error) && html`<p class="error" role="status">${visible(problem ?? error.message)}</p>`}
   <//>`;
 }

@@ -5,6 +5,7 @@ import { ask } from "../api.mjs";
 import { html, useEffect, useRef, useState } from "../html.mjs";
 import { useLive } from "../live.mjs";
 import { Copy, Heading, Loaded } from "../parts.mjs";
+import { useRights } from "../rights.mjs";
 import { examplesOf, fieldsOf, topicName } from "../sql_names.mjs";
 import { visible } from "../text.mjs";
 import { Query as IcebergTable } from "./query.mjs";
@@ -100,6 +101,7 @@ function Columns({ columns, put }) {
 
 /** Lists the topics. An open one shows its columns, and a click puts a name into the query. */
 function TopicList({ live, search, setSearch, open, toggle, columnsOf, put }) {
+  const may = useRights();
   return html`<aside class="query-topics" aria-label="Topics and columns">
     <input type="search" aria-label="Find a topic" placeholder="Find a topic" maxlength="249" value=${search} onInput=${(event) => setSearch(event.target.value)} />
     <${Loaded} live=${live} what="topics">
@@ -109,7 +111,7 @@ function TopicList({ live, search, setSearch, open, toggle, columnsOf, put }) {
             <button class="topic" aria-expanded=${open.includes(name)} title=${visible(name)} onClick=${() => toggle(name)}><bdi>${visible(name)}</bdi></button>
             ${open.includes(name) && html`<${Columns} columns=${columnsOf(name)} put=${put} />`}
           </div>`)}
-          ${names.size === 0 && html`<p class="muted">No topics</p>`}
+          ${names.size === 0 && html`<p class="muted">${search ? "No topic matches" : may.seeAllTopics ? "No topics" : "No visible topics. Requires the permission read on a topic."}</p>`}
           ${topics.length === TOPICS && html`<p class="muted">The first ${TOPICS} topics. Search for the others.</p>`}`;
       }}
     <//>
@@ -125,7 +127,7 @@ function Queries({ first }) {
   const [toggled, setToggled] = useState(new Map(first ? [[first, true]] : [])); // topics that were opened or closed
   const field = useRef(null);
   const result = useAnswer();
-  const live = useLive(`/v1/topics?${new URLSearchParams({ limit: TOPICS, only: "own", search })}`, 0);
+  const live = useLive(`/v1/topics?${new URLSearchParams({ limit: TOPICS, only: "own", search })}`, 30);
   const topics = (live.data ?? []).map((topic) => topic.name);
   const words = new Set(text.match(/[\w.-]+/g));
   const used = topics.filter((name) => words.has(name)).slice(0, USED_TOPICS);

@@ -1,23 +1,26 @@
 // Shows the rows of a query as a table or a chart, and saves them in files.
 
 import { Bar, Chart } from "../chart.mjs";
+import { csvLine, save, UTF8_MARK } from "../files.mjs";
 import { html, useState } from "../html.mjs";
 import { Empty, Panel } from "../parts.mjs";
 import { isNumber, isTime } from "../sql_names.mjs";
 import { Table } from "../table.mjs";
 import { count, plural, visible } from "../text.mjs";
-import { save } from "./download.mjs";
 
 const BARS = 50;
 const LINES = ["--accent", "--second", "--warn", "--bad", "--good", "--fifth", "--sixth", "--muted"];
 
 const textOf = (value) => (value === null ? "" : typeof value === "string" ? value : JSON.stringify(value));
 
-/** Returns all digits of a value. Only fractions of floats are rounded, because their sums end in noise. */
-export function shownText(value, type) {
-  const isFraction = /^(FLOAT|DOUBLE)$/.test(type) && typeof value === "number" && !Number.isInteger(value);
-  return textOf(isFraction && Math.abs(value) < 1e9 ? Number(value.toPrecision(15)) : value);
+/** Removes the noise in which sums of floats end, as in 71188.6500000001. All other values keep their digits. */
+function withoutNoise(value, type) {
+  if (!/^(FLOAT|DOUBLE)$/.test(type) || typeof value !== "number" || Math.abs(value) >= 1e9) return value;
+  const rounded = Number(value.toPrecision(11));
+  return rounded === Number(value.toPrecision(13)) ? rounded : value;
 }
+
+export const shownText = (value, type) => textOf(withoutNoise(value, type));
 
 function Cell({ value, type }) {
   if (value === null) return html`<span class="muted">NULL</span>`;
@@ -35,6 +38,7 @@ export function chartOf({ columns, rows }) {
   const labels = indexes((type) => !isNumber(type) && !/[([]/.test(type.replace(/^ENUM.*\)$/s, ""))).filter((at) => at !== time);
   const repeats = (parts) => new Set(rows.map((row) => JSON.stringify(parts.map((at) => row[at])))).size < rows.length;
   if (!numbers.length || rows.length < 2) return null;
+  if (time < 0 && !labels.length && numbers.length > 1) labels.push(numbers.shift()); // such as an ID or a status
   if (time < 0) return labels.length ? { time, labels, numbers } : null;
   if (!repeats([time])) return { time, labels: [], numbers };
   if (numbers.length > 1 && repeats([time, ...labels])) labels.push(numbers.shift()); // such as a partition or a status
@@ -43,16 +47,17 @@ export function chartOf({ columns, rows }) {
 
 const labelOf = (row, chart) => chart.labels.map((at) => (row[at] === null ? "NULL" : textOf(row[at]))).join(", ");
 
-/** Returns the times, and a line for each number or else for each category, the largest category first. */
+/** Returns the times, and a line for each number and category, the largest category first. */
 export function linesOverTime({ columns, rows }, chart) {
   const timed = rows.filter((row) => Number.isFinite(millis(row[chart.time])));
   const times = [...new Set(timed.map((row) => millis(row[chart.time])))].sort((one, other) => one - other);
   const lines = new Map();
   for (const row of timed) {
-    for (const at of chart.labels.length ? chart.numbers.slice(0, 1) : chart.numbers) {
-      const label = chart.labels.length ? labelOf(row, chart) : columns[at].name;
+    for (const at of chart.numbers) {
+      const name = (chart.numbers.length > 1 || !chart.labels.length) && columns[at].name;
+      const label = [chart.labels.length > 0 && labelOf(row, chart), name].filter((part) => part !== false).join(": ");
       if (!lines.has(label)) lines.set(label, new Map());
-      if (row[at] !== null) lines.get(label).set(millis(row[chart.time]), Number(row[at]));
+      if (row[at] !== null) lines.get(label).set(millis(row[chart.time]), Number(withoutNoise(row[at], columns[at].type)));
     }
   }
   const size = ([, points]) => (chart.labels.length ? [...points.values()].reduce((sum, value) => sum + Math.abs(value), 0) : 0);
@@ -74,27 +79,44 @@ function Lines({ answer, chart }) {
     <${Chart} label="Result" times=${times} series=${series} format=${format} fractions=${fractions} last="last" />`;
 }
 
-function Bars({ answer, chart }) {
-  const at = chart.numbers[0];
+function Bars({ answer, chart, at }) {
+  const { name, type } = answer.columns[at];
+  const title = visible(`${name} by ${chart.labels.map((label) => answer.columns[label].name).join(", ")}`);
   const rows = answer.rows.slice(0, BARS);
   const most = Math.max(...rows.map((row) => Math.abs(Number(row[at]))), Number.MIN_VALUE);
-  const number = (value) => (typeof value === "string" ? value : count(value));
-  return html`<ul class="bars" aria-label=${`${answer.columns[at].name} by ${answer.columns[chart.labels[0]].name}`}>
+  const number = (value) => (value === null ? "NULL" : shownText(value, type));
+  return html`<h3>${title}</h3><ul class="bars" aria-label=${title}>
     ${rows.map((row) => html`<li>
       <span title=${visible(labelOf(row, chart))}>${visible(labelOf(row, chart))}</span>
       <${Bar} plain part=${Math.abs(Number(row[at])) / most} label=${number(row[at])} />
       <b>${number(row[at])}</b>
     </li>`)}
-    ${answer.rows.length > BARS && html`<li class="muted">The first ${BARS} rows</li>`}
+    ${answer.rows.length > BARS && html`<li class="muted">The first ${BARS} of ${count(answer.rows.length)} rows</li>`}
   </ul>`;
 }
 
-/** Returns the lines of a CSV file, which begins with a mark that tells Excel the encoding. Only formulas get an apostrophe. */
-export function csvOf({ columns, rows }) {
-  const cell = (text) => `"${(/^\s*(=|[+@-].*[(|!])/s.test(text) ? `'${text}` : text).replaceAll('"', '""')}"`;
-  const line = (cells) => `${cells.map(cell).join(",")}\r\n`;
-  return ["\ufeff", line(columns.map((column) => column.name)), ...rows.map((row) => line(row.map(textOf)))];
+/** Draws the numeric columns that the user has chosen, at first all of them. */
+function Charts({ answer, chart }) {
+  const [hidden, setHidden] = useState([]);
+  const numbers = chart.numbers.filter((at) => !hidden.includes(at));
+  const toggle = (at) => setHidden(hidden.includes(at) ? hidden.filter((other) => other !== at) : [...hidden, at]);
+  return html`<div class="inside">
+    <p class="series">
+      ${chart.numbers.map((at) => html`<label>
+        <input type="checkbox" checked=${numbers.includes(at)} disabled=${numbers.length === 1 && numbers[0] === at} onInput=${() => toggle(at)} /> ${visible(answer.columns[at].name)}
+      </label>`)}
+    </p>
+    ${chart.time >= 0
+      ? html`<${Lines} answer=${answer} chart=${{ ...chart, numbers }} />`
+      : numbers.map((at) => html`<${Bars} key=${at} answer=${answer} chart=${chart} at=${at} />`)}
+  </div>`;
 }
+
+export const csvOf = ({ columns, rows }) => [
+  UTF8_MARK,
+  csvLine(columns.map((column) => column.name)),
+  ...rows.map((row) => csvLine(row.map((value, at) => shownText(value, columns[at].type)))),
+];
 
 /** Adds the column `_coverage` to a sample or a partial result, so that a file keeps the label. */
 export function labeled(answer) {
@@ -116,7 +138,7 @@ const Notes = ({ answer }) =>
 
 /** Returns a JSON object for each row. */
 export const linesOf = ({ columns, rows }) =>
-  rows.map((row) => `{${columns.map((each, at) => `${JSON.stringify(each.name)}: ${JSON.stringify(row[at])}`).join(", ")}}\n`);
+  rows.map((row) => `{${columns.map((each, at) => `${JSON.stringify(each.name)}: ${JSON.stringify(withoutNoise(row[at], each.type))}`).join(", ")}}\n`);
 
 /** `all()` returns the answer with all rows. */
 export function Result({ answer, asChart, setChart, all }) {
@@ -125,7 +147,7 @@ export function Result({ answer, asChart, setChart, all }) {
   const columns = answer.columns.map(({ name, type }, at) => ({
     title: answer.columns.findIndex((each) => each.name === name) === at ? name : `${name} (${at + 1})`,
     kind: isNumber(type) ? "number" : undefined,
-    by: (row) => (isNumber(type) && row[at] !== null ? Number(row[at]) : row[at] === null ? "" : textOf(row[at])),
+    by: (row) => (typeof row[at] === "number" || row[at] === null ? row[at] : textOf(row[at])),
     of: (row) => html`<${Cell} value=${row[at]} type=${type} />`,
   }));
   const download = async (linesFor, name, type) => {
@@ -152,7 +174,7 @@ export function Result({ answer, asChart, setChart, all }) {
       ? html`<${Empty} title="No rows">The query returned no rows.<//>`
       : html`<${Panel}>
           ${chart && asChart
-            ? html`<div class="inside">${chart.time >= 0 ? html`<${Lines} answer=${answer} chart=${chart} />` : html`<${Bars} answer=${answer} chart=${chart} />`}</div>`
-            : html`<${Table} columns=${columns} rows=${answer.rows} label="Rows of the query" />`}
+            ? html`<${Charts} answer=${answer} chart=${chart} />`
+            : html`<${Table} columns=${columns} rows=${answer.rows} label="Rows of the query" keepsOrder=${false} />`}
         <//>`}`;
 }

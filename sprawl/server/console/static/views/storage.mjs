@@ -3,7 +3,7 @@
 import { at as path } from "../api.mjs";
 import { html } from "../html.mjs";
 import { useLive } from "../live.mjs";
-import { Empty, Heading, Loaded, Name, Panel } from "../parts.mjs";
+import { Empty, Heading, Loaded, Name, Panel, Under } from "../parts.mjs";
 import { Table } from "../table.mjs";
 import { bytes, count } from "../text.mjs";
 import { Disks } from "./disks.mjs";
@@ -25,12 +25,13 @@ export function TierBar({ topic }) {
 }
 
 const size = (title, field) => ({ title, kind: "number wide", by: (topic) => topic[field], of: (topic) => bytes(topic[field]) });
+const sizesOf = (topic) => `${bytes(topic.bytes)} on disk${topic.bucket_bytes ? `, ${bytes(topic.bucket_bytes)} in the bucket` : ""}`;
 const COLUMNS = [
-  { title: "Topic", kind: "lead", by: (topic) => topic.name, of: (topic) => html`<a href=${path`#/topics/${topic.name}/partitions`}><${Name}>${topic.name}<//></a>` },
+  { title: "Topic", kind: "lead", by: (topic) => topic.name, of: (topic) => html`<a href=${path`#/topics/${topic.name}/partitions`}><${Name}>${topic.name}<//></a><${Under}>${sizesOf(topic)}<//>` },
   { title: "Oldest → newest", of: (topic) => html`<${TierBar} topic=${topic} />` },
   { title: "Records", kind: "number wide", by: (topic) => topic.records, of: (topic) => count(topic.records) },
   size("Bucket", "bucket_bytes"),
-  size("Disk", "bytes"),
+  size("Disk, per replica", "bytes"),
   size("Memory", "memory_bytes"),
 ];
 

@@ -1,14 +1,15 @@
 // Shows one topic: its messages, partitions and settings.
 
-import { ask, at as path, RETRY_MS } from "../api.mjs";
-import { DeleteDialog, Field, FormDialog } from "../dialogs.mjs";
-import { html, useEffect, useMemo, useReducer, useState } from "../html.mjs";
-import { useLive } from "../live.mjs";
+import { ask, at as path } from "../api.mjs";
+import { DeleteDialog, FormDialog } from "../dialogs.mjs";
+import { html, useState } from "../html.mjs";
+import { Input, useInput, wholeNumber } from "../inputs.mjs";
+import { useLive, usePages } from "../live.mjs";
 import { Badge, Empty, Heading, Loaded, Name, Panel, Tabs, Under } from "../parts.mjs";
 import { Plan, PlanAt } from "../plan.mjs";
 import { useRights } from "../rights.mjs";
 import { Table } from "../table.mjs";
-import { ago, bytes, count, duration, plural, time, visible } from "../text.mjs";
+import { ago, bytes, count, duration, exactDuration, plural, time, visible } from "../text.mjs";
 import { Messages } from "./messages.mjs";
 import { TrafficChart } from "./overview.mjs";
 import { Settings } from "./settings.mjs";
@@ -55,42 +56,16 @@ function StoreUse() {
 
 /** Loads partitions in pages, as they come into sight. */
 function Partitions({ topic }) {
-  const [, redraw] = useReducer((number) => number + 1, 0);
-  const pages = useMemo(() => {
-    const found = [];
-    const asked = new Set();
-    const here = { rows: found, error: null, closed: false };
-    const load = async (page) => {
-      if (here.closed) return;
-      asked.add(page);
-      const query = `first=${page * PAGE}&limit=${PAGE}`;
-      try {
-        const answer = await ask("GET", `${path`/v1/topics/${topic.name}/partitions`}?${query}`);
-        answer.forEach((each) => (found[each.id] = each));
-        here.error = null;
-      } catch (error) {
-        here.error = error;
-        setTimeout(load, RETRY_MS, page);
-      }
-      if (!here.closed) redraw();
-    };
-    here.need = (first, last) => {
-      for (let page = Math.floor(first / PAGE); page * PAGE < Math.min(last, topic.partitions); page += 1) {
-        if (!asked.has(page)) load(page);
-      }
-    };
-    return here;
-  }, [topic.name, topic.partitions]);
-  useEffect(() => () => (pages.closed = true), [pages]);
-  const isDiskless = pages.rows.some((row) => row.in_segments_to !== undefined);
+  const live = usePages((first) => `${path`/v1/topics/${topic.name}/partitions`}?first=${first}&limit=${PAGE}`, PAGE, 5);
+  const isDiskless = live.data?.some((row) => row.in_segments_to !== undefined);
   const rankings = useLive(path`/v1/topics/${topic.name}/ranking`, 60).data;
   const ranking = { title: "DHT ranking", kind: "wide", of: (row) => rankings?.[row.id]?.brokers.slice(0, RANKS_SHOWN).join(" › ") ?? "–" };
   const columns = [...COLUMNS.slice(0, 3), ranking, ...COLUMNS.slice(3), ...(isDiskless ? [IN_JOURNAL] : [])];
   return html`<${TrafficChart} topic=${topic.name} />
     ${isDiskless && html`<${StoreUse} />`}
-    ${pages.error &&
-    html`<p class="stale" role="status">Some partitions are missing: ${visible(pages.error.message)} Retrying.</p>`}
-    <${Panel}><${Table} columns=${columns} rows=${pages.rows} total=${topic.partitions} label="Partitions" need=${pages.need} /><//>`;
+    <${Loaded} live=${live} what="partitions">
+      ${(rows) => html`<${Panel}><${Table} columns=${columns} rows=${rows} total=${topic.partitions} label="Partitions" need=${live.need} /><//>`}
+    <//>`;
 }
 
 const WRITERS = [
@@ -160,7 +135,6 @@ function Due({ topic, may }) {
   const [asking, setAsking] = useState(false);
   const deliver = async () => {
     const { problems } = await ask("POST", here);
-    live.refresh();
     if (problems.length) throw new Error(`Partition ${problems[0].partition} keeps its records: ${problems[0].problem}`);
   };
   return html`<${Loaded} live=${live} what="the waiting records">
@@ -176,60 +150,49 @@ function Due({ topic, may }) {
         <${Panel}><${Table} columns=${HOURS} rows=${hours} label="Records by hour" /><//>`}
       ${!records && !problems.length && html`<${Empty} title="No waiting records">Send records with the header deliverAt or deliverAfter.<//>`}
       ${asking &&
-      html`<${FormDialog} title="Deliver all records now" verb="Deliver" act=${deliver} close=${() => setAsking(false)} ready=${true}>
+      html`<${FormDialog} title="Deliver all records now" verb="Deliver" act=${deliver} close=${() => setAsking(false)}>
         <${PlanAt} path=${path`/v1/topics/${topic.name}/delivery-plan`} />
       <//>`}`}
   <//>`;
 }
 
-function Grow({ topic, close, changed }) {
-  const [wanted, setWanted] = useState(topic.partitions + 1);
-  const grow = async () => {
-    await ask("POST", path`/v1/topics/${topic.name}/partitions`, { count: Number(wanted) });
-    changed();
-  };
-  return html`<${FormDialog} title="Add partitions" verb="Add" act=${grow} close=${close} ready=${wanted > topic.partitions}>
-    <${Field} label="New number of partitions">
-      <input type="number" min=${topic.partitions + 1} value=${wanted} onInput=${(event) => setWanted(event.target.value)} />
-    <//>
-    ${wanted > topic.partitions && html`<${Plan} action="add-partitions" name=${topic.name} partitions=${Number(wanted)} />`}
+function Grow({ topic, close }) {
+  const wanted = useInput(topic.partitions + 1, wholeNumber(topic.partitions + 1, 2 ** 31 - 1));
+  const grow = () => ask("POST", path`/v1/topics/${topic.name}/partitions`, { count: wanted.value });
+  return html`<${FormDialog} title="Add partitions" verb="Add" act=${grow} close=${close}>
+    <${Input} label="New number of partitions" inputmode="numeric" state=${wanted} />
+    ${!wanted.problem && html`<${Plan} action="add-partitions" name=${topic.name} partitions=${wanted.value} />`}
   <//>`;
 }
 
-function Replicas({ topic, close, changed }) {
-  const target = path`/v1/topics/${topic.name}/replicas`;
-  const [wanted, setWanted] = useState(topic.replicas);
-  const change = async () => {
-    await ask("POST", target, { count: Number(wanted) });
-    changed();
-  };
-  const ready = wanted >= 1 && Number(wanted) !== topic.replicas;
+function Replicas({ topic, close }) {
+  const wanted = useInput(topic.replicas, wholeNumber(1, 32767));
+  const change = () => ask("POST", path`/v1/topics/${topic.name}/replicas`, { count: wanted.value });
+  const ready = !wanted.problem && wanted.value !== topic.replicas;
   return html`<${FormDialog} title="Change the replication factor" verb="Change" act=${change} close=${close} ready=${ready}>
-    <${Field} label="Replication factor">
-      <input type="number" min="1" value=${wanted} onInput=${(event) => setWanted(event.target.value)} />
-    <//>
-    ${ready && html`<${Plan} action="set-replicas" name=${topic.name} replicas=${Number(wanted)} />`}
+    <${Input} label="Replication factor" inputmode="numeric" state=${wanted} />
+    ${ready && html`<${Plan} action="set-replicas" name=${topic.name} replicas=${wanted.value} />`}
   <//>`;
 }
 
 const FORMATS = { AVRO: "Avro", JSON: "JSON Schema", PROTOBUF: "Protobuf" };
 
 export function retentionOf({ retention_ms: ms, retention_bytes: size, marks }) {
-  const limits = [ms >= 0 && ms < 2 ** 63 && duration(ms / 1000), size >= 0 && size < 2 ** 63 && `${bytes(size)} per partition`].filter(Boolean);
+  const limits = [ms >= 0 && ms < 2 ** 63 && exactDuration(ms), size >= 0 && size < 2 ** 63 && `${bytes(size)} per partition`].filter(Boolean);
   return limits.join(" or ") || (marks.includes("compacted") ? "newest record of each key" : "forever");
 }
 
 /** Shows the kinds, the size, the retention and the schemas of a topic. */
 function Summary({ topic }) {
-  const activity = useLive(path`/v1/topic-activity?name=${topic.name}`, 15).data?.[0];
-  const schemas = useLive(path`/v1/topics/${topic.name}/schemas`, 0).data ?? [];
+  const activity = useLive(path`/v1/topic-activity?name=${topic.name}`, 5).data?.[0];
+  const schemas = useLive(path`/v1/topics/${topic.name}/schemas`, 30).data ?? [];
   const item = (label, content) => html`<div><dt>${label}</dt><dd>${content}</dd></div>`;
   const link = (href, text) => html`<a href=${href}><${Name}>${text}<//></a>`;
   return html`<div class="summary">
     <p><${Health} topic=${{ ...activity, ...topic }} /><${Marks} topic=${topic} /></p>
     <dl>
       ${item("Partitions", count(topic.partitions))}${item("Replicas", count(topic.replicas))}
-      ${item("Records", count(activity?.records))}${item("Size on disk", bytes(activity?.bytes))}
+      ${item("Records", count(activity?.records))}${item("Disk, per replica", bytes(activity?.bytes))}
       ${item("Tiers", html`<${TierBar} topic=${activity} />`)}
       ${topic.marks && item("Retention", link(path`#/topics/${topic.name}/settings`, retentionOf(topic)))}
       ${schemas.map(({ part, subject, format }) => item(part === "key" ? "Key schema" : "Schema", link(path`#/schemas/${subject}`, FORMATS[format])))}
@@ -239,7 +202,7 @@ function Summary({ topic }) {
 }
 
 export function Topic({ at: [, name, tab = "messages"] }) {
-  const live = useLive(path`/v1/topics/${name}`, 10);
+  const live = useLive(path`/v1/topics/${name}`, 5);
   const [dialog, setDialog] = useState("");
   const may = useRights({ topic: name });
   const close = () => setDialog("");
@@ -273,8 +236,8 @@ export function Topic({ at: [, name, tab = "messages"] }) {
         ${tab === "clients" && html`<${Clients} topic=${topic} /><${Refusals} topic=${topic} />`}
         ${tab === "settings" && html`<${Settings} path=${path`/v1/topics/${name}/configs`} kind="topic" name=${name} may=${may("topic", "alter-configs")} />`}`}
     <//>
-    ${dialog === "grow" && html`<${Grow} topic=${topic} close=${close} changed=${live.refresh} />`}
-    ${dialog === "replicas" && html`<${Replicas} topic=${topic} close=${close} changed=${live.refresh} />`}
+    ${topic && dialog === "grow" && html`<${Grow} topic=${topic} close=${close} />`}
+    ${topic && dialog === "replicas" && html`<${Replicas} topic=${topic} close=${close} />`}
     ${dialog === "delete" &&
     html`<${DeleteDialog} what="topic" name=${name} act=${remove} close=${close}>
       <${Plan} action="delete-topic" name=${name} />

@@ -1,16 +1,17 @@
 // Lists topics page by page, and creates them.
 
-import { ask, at, RETRY_MS, silentOf } from "../api.mjs";
+import { ask, at } from "../api.mjs";
 import { Field, FormDialog } from "../dialogs.mjs";
-import { html, useEffect, useRef, useState } from "../html.mjs";
-import { Badge, Empty, Heading, Name, Panel, Problem, Search, Silent, Under } from "../parts.mjs";
+import { html, useState } from "../html.mjs";
+import { durationMs, Input, optional, parseName, sizeBytes, useInput, wholeNumber } from "../inputs.mjs";
+import { usePages } from "../live.mjs";
+import { Badge, Empty, Heading, Loaded, Name, NoMatch, Panel, Search, Under } from "../parts.mjs";
 import { Plan } from "../plan.mjs";
 import { useRights } from "../rights.mjs";
 import { Table, useOrder } from "../table.mjs";
 import { ago, bytes, count, plural, rate, time } from "../text.mjs";
 
 const PAGE = 200;
-const FRESH_MS = 15_000;
 
 export function Health({ topic }) {
   const { leaderless_partitions: leaderless, under_replicated_partitions: lacking } = topic;
@@ -59,109 +60,52 @@ const COLUMNS = [
   },
 ];
 
-/** Loads the first page now and every few seconds, and the next one whenever the last row comes into sight. */
-function usePages(search, only, order) {
-  const [state, setState] = useState({ rows: undefined, ended: false, error: null, silent: [] });
-  const loading = useRef(null);
-  const timer = useRef(0);
-  const stop = () => {
-    clearTimeout(timer.current);
-    loading.current?.abort();
-  };
-  const load = async (rows) => {
-    stop();
-    const control = new AbortController();
-    loading.current = control;
-    const sort = order ? { sort: order.by, order: order.down ? "down" : "up" } : {};
-    const query = new URLSearchParams({ search, only, ...sort, first: rows.length, limit: PAGE });
-    try {
-      const page = await ask("GET", `/v1/topic-activity?${query}`, undefined, control.signal);
-      if (control.signal.aborted) return;
-      loading.current = null;
-      setState({ rows: [...rows, ...page], ended: page.length < PAGE, error: null, silent: silentOf(page) });
-      if (!rows.length) timer.current = setTimeout(load, FRESH_MS, []); // rates and times grow old
-    } catch (error) {
-      if (control.signal.aborted) return;
-      if (error.status !== 403) timer.current = setTimeout(load, RETRY_MS, rows);
-      setState((before) => ({ ...before, error }));
-    }
-  };
-  useEffect(() => {
-    load([]);
-    return stop;
-  }, [search, only, order?.by, order?.down]);
-  const need = (_, last) => {
-    if (state.rows && !state.ended && !loading.current && last >= state.rows.length) load(state.rows);
-  };
-  return { ...state, need, reload: () => load([]) };
-}
+const retentionMs = (text) => (text.trim() === "forever" ? -1 : durationMs(text));
 
-const UNITS_MS = { minutes: 60_000, hours: 3_600_000, days: 86_400_000 };
-
-/** Returns the settings for the choices of the form. Empty choices leave the cluster's defaults. */
-export function cleanupSettings({ policy, age, unit, gigabytes }) {
-  const settings = policy ? { "cleanup.policy": policy } : {};
-  if (policy === "compact") return settings;
-  if (unit === "forever") settings["retention.ms"] = "-1";
-  else if (age) settings["retention.ms"] = String(Math.round(age * UNITS_MS[unit]));
-  if (gigabytes) settings["retention.bytes"] = String(Math.round(gigabytes * 1e9));
-  return settings;
-}
-
-function Cleanup({ cleanup, setCleanup }) {
-  const set = (name) => (event) => setCleanup({ ...cleanup, [name]: event.target.value });
-  const number = (name, disabled = false) =>
-    html`<input type="number" name=${name} min="0.001" step="any" placeholder=${disabled ? "" : "default"} disabled=${disabled} value=${disabled ? "" : cleanup[name]} onInput=${set(name)} />`;
-  return html`<${Field} label="Cleanup">
-      <select name="policy" value=${cleanup.policy} onInput=${set("policy")}>
+function Create({ close }) {
+  const name = useInput("", parseName);
+  const partitions = useInput("", optional(wholeNumber(1, 2 ** 31 - 1)));
+  const replicas = useInput("", optional(wholeNumber(1, 32767)));
+  const [policy, setPolicy] = useState("");
+  const age = useInput("", optional(retentionMs));
+  const size = useInput("", optional(sizeBytes));
+  const deletes = policy !== "compact";
+  const given = { "cleanup.policy": policy || undefined, ...(deletes && { "retention.ms": age.value, "retention.bytes": size.value }) };
+  const configs = Object.fromEntries(Object.entries(given).filter(([, value]) => value !== undefined).map(([key, value]) => [key, String(value)]));
+  const wanted = { name: name.value, partitions: partitions.value, replicas: replicas.value };
+  const isValid = ![name, partitions, replicas, ...(deletes ? [age, size] : [])].some((input) => input.problem);
+  const create = async () => {
+    await ask("POST", "/v1/topics", { ...wanted, configs });
+    location.hash = at`#/topics/${wanted.name}`;
+  };
+  return html`<${FormDialog} title="Create a topic" verb="Create" act=${create} close=${close}>
+    <${Input} label="Name" note="Letters, digits, dots, underscores and hyphens" state=${name} />
+    <div class="fields">
+      <${Input} label="Partitions" placeholder="default" inputmode="numeric" state=${partitions} />
+      <${Input} label="Replicas" placeholder="default" inputmode="numeric" state=${replicas} />
+    </div>
+    <${Field} label="Cleanup">
+      <select name="policy" value=${policy} onInput=${(event) => setPolicy(event.target.value)}>
         <option value="">The cluster's default</option>
         <option value="delete">Delete old records</option>
         <option value="compact">Compact: keep the newest record of each key</option>
         <option value="compact,delete">Compact, and delete old records</option>
       </select>
     <//>
-    ${cleanup.policy !== "compact" &&
+    ${deletes &&
     html`<div class="fields">
-      <${Field} label="Keep records for">
-        <div class="amount">
-          ${number("age", cleanup.unit === "forever")}
-          <select aria-label="Unit" value=${cleanup.unit} onInput=${set("unit")}>
-            ${[...Object.keys(UNITS_MS), "forever"].map((unit) => html`<option value=${unit}>${unit}</option>`)}
-          </select>
-        </div>
-      <//>
-      <${Field} label="Size limit per partition (GB)">${number("gigabytes")}<//>
-    </div>`}`;
+      <${Input} label="Keep records for" name="age" note="Such as 12 h, 7 d, or forever" placeholder="default" state=${age} />
+      <${Input} label="Size limit per partition" note="Such as 10 GB" placeholder="default" state=${size} />
+    </div>`}
+    ${isValid && html`<${Plan} action="create-topic" ...${wanted} settings=${configs} />`}
+  <//>`;
 }
 
-function Create({ close }) {
-  const [name, setName] = useState("");
-  const [partitions, setPartitions] = useState("");
-  const [replicas, setReplicas] = useState("");
-  const [cleanup, setCleanup] = useState({ policy: "", age: "", unit: "days", gigabytes: "" });
-  const create = async () => {
-    const wanted = { name: name.trim(), configs: cleanupSettings(cleanup) };
-    if (partitions) wanted.partitions = Number(partitions);
-    if (replicas) wanted.replicas = Number(replicas);
-    await ask("POST", "/v1/topics", wanted);
-    location.hash = at`#/topics/${wanted.name}`;
-  };
-  return html`<${FormDialog} title="Create a topic" verb="Create" act=${create} close=${close} ready=${name.trim() !== ""}>
-    <${Field} label="Name" note="Letters, digits, dots, underscores and hyphens">
-      <input value=${name} onInput=${(event) => setName(event.target.value)} autocomplete="off" spellcheck="false" />
-    <//>
-    <div class="fields">
-      <${Field} label="Partitions">
-        <input type="number" min="1" placeholder="default" value=${partitions} onInput=${(event) => setPartitions(event.target.value)} />
-      <//>
-      <${Field} label="Replicas">
-        <input type="number" min="1" placeholder="default" value=${replicas} onInput=${(event) => setReplicas(event.target.value)} />
-      <//>
-    </div>
-    <${Cleanup} cleanup=${cleanup} setCleanup=${setCleanup} />
-    ${name.trim() !== "" &&
-    html`<${Plan} action="create-topic" name=${name.trim()} partitions=${Number(partitions || -1)} replicas=${Number(replicas || -1)} settings=${cleanupSettings(cleanup)} />`}
-  <//>`;
+function NoTopics({ search, only, may }) {
+  if (search.trim()) return html`<${NoMatch} what="topics" search=${search} />`;
+  if (!may.seeAllTopics && only !== "unhealthy") return html`<${Empty} title="No visible topics">Requires the permission describe, read or write on a topic.<//>`;
+  if (only === "unhealthy") return html`<${Empty} title="No unhealthy topics">All partitions that you may see have a leader, and their replicas are in sync.<//>`;
+  return html`<${Empty} title="No topics yet">Create one here, or let a producer send to a new topic.<//>`;
 }
 
 export function Topics({ at: [kind] }) {
@@ -170,7 +114,9 @@ export function Topics({ at: [kind] }) {
   const [creating, setCreating] = useState(false);
   const may = useRights();
   const ordering = useOrder("Topics");
-  const { rows, ended, error, need, reload, silent } = usePages(search.trim(), only, ordering[0]);
+  const [order] = ordering;
+  const query = { search: search.trim(), only, ...(order && { sort: order.by, order: order.down ? "down" : "up" }), limit: PAGE };
+  const live = usePages((first) => `/v1/topic-activity?${new URLSearchParams({ ...query, first })}`, PAGE, 15);
   return html`<${Heading} title="Topics">
       <a class="button" href="#/deleted-topics">Deleted topics</a>
       <button class="primary" ...${may.create} onClick=${() => setCreating(true)}>Create a topic</button>
@@ -182,20 +128,15 @@ export function Topics({ at: [kind] }) {
         <option value="all">All topics</option>
         <option value="unhealthy">Only unhealthy topics</option>
       </select>
-      <span class="muted" role="status">${rows && `${plural(rows.length, "topic")}${ended ? "" : " and more"}`}</span>
+      <span class="muted" role="status">${live.data && `${plural(live.data.length, "topic")}${live.isComplete ? "" : " and more"}. Sizes count one replica.`}</span>
     </div>
-    ${error && html`<${Problem} error=${error} again=${reload} />`}
-    <${Silent} brokers=${silent} />
-    ${!rows && !error && html`<div class="state loading" role="status">Loading topics…</div>`}
-    ${rows?.length > 0 &&
-    html`<${Panel}>
-      <${Table} columns=${COLUMNS} rows=${rows} total=${rows.length + (ended ? 0 : 1)} label="Topics" need=${need} ordering=${ordering} keyOf=${(row) => row.name} />
-    <//>`}
-    ${rows?.length === 0 &&
-    (search || only === "unhealthy"
-      ? html`<${Empty} title="No such topic">${only === "unhealthy" ? "All partitions have a leader, and all replicas are in sync." : "Search for another part of the name."}<//>`
-      : may.seeAllTopics
-        ? html`<${Empty} title="No topics yet">Create one here, or let a producer send to a new topic.<//>`
-        : html`<${Empty} title="No visible topics">Requires the permission describe, read or write on a topic.<//>`)}
+    <${Loaded} live=${live} what="topics">
+      ${(rows) =>
+        rows.length
+          ? html`<${Panel}>
+              <${Table} columns=${COLUMNS} rows=${rows} total=${rows.length + (live.isComplete ? 0 : 1)} label="Topics" need=${live.need} ordering=${ordering} />
+            <//>`
+          : html`<${NoTopics} search=${search} only=${only} may=${may} />`}
+    <//>
     ${creating && html`<${Create} close=${() => setCreating(false)} />`}`;
 }

@@ -2,9 +2,10 @@
 
 import { ask, at as path } from "../api.mjs";
 import { Dialog, FormDialog } from "../dialogs.mjs";
-import { html, useEffect, useState } from "../html.mjs";
+import { html, useState } from "../html.mjs";
 import { useLive } from "../live.mjs";
 import { Badge, Name, Panel, Sentence } from "../parts.mjs";
+import { usePlan } from "../plan.mjs";
 import { useRights } from "../rights.mjs";
 import { Table } from "../table.mjs";
 import { ago, count, plural, time, visible } from "../text.mjs";
@@ -51,17 +52,9 @@ function Progress({ id, partitions }) {
 }
 
 function CureDialog({ id, cure, close }) {
-  const [{ plan, error }, setPlanned] = useState({});
+  const target = path`/v1/groups/${id}/cures`;
+  const { plan, error } = usePlan(target, { ...cure, plan: true });
   const [done, setDone] = useState(null);
-  const send = (body, signal) => ask("POST", path`/v1/groups/${id}/cures`, body, signal);
-  useEffect(() => {
-    const control = new AbortController();
-    send({ ...cure, plan: true }, control.signal).then(
-      (answer) => setPlanned({ plan: answer }),
-      (problem) => control.signal.aborted || setPlanned({ error: problem }),
-    );
-    return () => control.abort();
-  }, []);
   const effectsOf = ({ effects }) => html`<ul class="effects">${effects.map((effect) => html`<li><${Sentence} text=${effect} /></li>`)}</ul>`;
   if (done) {
     const watched = done.partitions.filter((row) => cure.kind !== "rejoin" || (row.topic === cure.topic && row.partition === cure.partition));
@@ -72,13 +65,13 @@ function CureDialog({ id, cure, close }) {
       <footer><button onClick=${close}>Close</button></footer>
     <//>`;
   }
-  const act = async () => setDone(await send(cure));
+  const act = async () => setDone(await ask("POST", target, cure));
   return html`<${FormDialog} title=${CURES[cure.kind]} verb="Apply the plan" act=${act} close=${close} ready=${Boolean(plan) && !plan.obstacle} stays>
     ${plan
       ? html`<p><b>Plan:</b> ${visible(plan.action)}</p>
           ${effectsOf(plan)}
           ${plan.partitions.some((row) => row.target !== row.committed) && html`<${Table} columns=${PLAN_COLUMNS} rows=${plan.partitions} label="Planned offsets" cards />`}
-          ${plan.obstacle && html`<p class="error">${visible(plan.obstacle)}</p>`}`
+          ${plan.obstacle && html`<p class="error"><${Sentence} text=${plan.obstacle} /></p>`}`
       : html`<p role="status" class=${error ? "error" : ""}>${error ? visible(error.message) : "Computing the plan…"}</p>`}
   <//>`;
 }
