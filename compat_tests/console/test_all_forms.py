@@ -16,7 +16,7 @@ import pytest
 from compat_tests.console.real_cluster import BROWSER_ZONE, ConsoleCluster, settle, visit
 from tools.harness.waiting import until
 
-pytestmark = pytest.mark.needs("browser")
+pytestmark = [pytest.mark.needs("browser"), pytest.mark.timeout(900)]
 
 if TYPE_CHECKING:
     from tools.console.browser import Browser

@@ -11,7 +11,7 @@ import pytest
 from compat_tests.console.real_cluster import GUEST, LOGIN_BROKER, ConsoleCluster, settle, visit
 from tools.harness.waiting import until
 
-pytestmark = pytest.mark.needs("browser")
+pytestmark = [pytest.mark.needs("browser"), pytest.mark.timeout(900)]
 
 if TYPE_CHECKING:
     from tools.console.browser import Browser
@@ -114,18 +114,19 @@ def test_views_name_other_brokers_that_hang(page: Browser, real: ConsoleCluster,
         for view in views:
             visit(page, view)
             page.find("main:is(.outdated, :not(:has(.loading)))")
-            assert "broker 1 is not responding" not in page.text(), view
+            page.lacks("broker 1 is not responding")
 
-        assert 3 in {row["leader"] for row in real.get("/v1/topics/orders/partitions")}
+        real.ask("POST", "/v1/topics", {"name": "spread", "partitions": 16, "replicas": 2})
+        real.produce("spread", [{"value": "v", "partition": partition} for partition in range(16)])
         with hung(real, 3):
             visit(page, "#/")
             page.find(".banner.bad", "Broker 2 is offline. Broker 3 is not responding.")
             page.find(".banner.bad", "cannot elect leaders")
             page.find(".finding", "no controller")
 
-            visit(page, "#/topics/orders")
+            visit(page, "#/topics/spread")
             page.shows("Incomplete: without the messages of partition", "whose leader is not responding")
             page.click("button", "Live: off")
-    page.find("[aria-label=Messages] li:nth-child(30):last-child")
+    page.find("[aria-label=Messages] li:nth-child(16):last-child")
     page.lacks("Incomplete")
     recover(page, real)

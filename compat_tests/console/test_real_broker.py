@@ -248,7 +248,7 @@ def test_every_view_works_at_a_real_broker(page: Browser, node: str, ask: Ask) -
         ("brokers/1", "authorizer.class.name"),
         ("topics/clicks/partitions", "Leader"),
         ("topics/clicks/settings", "retention.ms"),
-        ("groups", "No groups yet"),
+        ("groups", "All types"),
         ("balancer", "Last checked"),
         ("events", "Events"),
         ("acls", "User:analyst"),
