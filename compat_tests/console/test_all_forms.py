@@ -28,6 +28,19 @@ BUTTONS = """
     const buttons = [...document.querySelectorAll(`main button:enabled:not(${others})`)];
     return [...new Set(buttons.map((button) => button.textContent))];
 """
+OPEN_DIALOG = """
+    [...document.querySelectorAll("main button")].find((button) => button.textContent === arguments[0])?.click();
+    const tick = () => new Promise((done) => setTimeout(done, 10));
+    return tick().then(async () => {
+        while (document.querySelector("dialog:not([open])")) await tick();
+        return Boolean(document.querySelector("dialog"));
+    });
+"""
+CLOSE_DIALOG = """
+    const hasNumberField = Boolean(document.querySelector("dialog [type=number]"));
+    document.querySelector("dialog footer button").click();
+    return new Promise((done) => setTimeout(done, 10, hasNumberField));
+"""
 FIELDS = (
     "return [...document.querySelectorAll('dialog form :is(textarea, input:is(:not([type]), [type=text])):enabled')]"
 )
@@ -103,11 +116,8 @@ def test_every_form_keeps_its_text_and_sends_nothing_invalid(
             if place in tried or button in ("Copy", "Show more", "Try again"):
                 continue
             tried.add(place)
-            page.click("main button", button)
-            page.run("return new Promise((done) => requestAnimationFrame(() => setTimeout(done, 50)))")
-            if not page.run("return document.querySelector('dialog')"):
+            if not page.run(OPEN_DIALOG, button):
                 continue
-            page.find("dialog")
             forms += 1
             for index in range(len(page.run(FIELDS))):
                 for element in page.run(FIELDS)[index : index + 1]:  # a field may hide later ones
@@ -115,13 +125,10 @@ def test_every_form_keeps_its_text_and_sends_nothing_invalid(
                     assert element.get_property("value") == "0,[", f"{view}: {button}"
                     if element.get_attribute("aria-invalid") == "true":
                         invalid += 1
-                        element.send_keys(ENTER)
                         assert is_held(page), f"{view}: {button}"
-                        element.send_keys(BACKSPACE * 3)
-            page.click("dialog footer button")
-            page.find("body:not(:has(dialog))")
+                        element.send_keys(ENTER, BACKSPACE * 3)
+            assert not page.run(CLOSE_DIALOG), "the browser's fields for numbers drop a comma silently"
     assert page.run("return changes") == []
-    assert page.run("return document.querySelectorAll('[type=number]').length") == 0
     assert (forms >= 20, invalid >= 10) == (True, True), (forms, invalid)
 
 
