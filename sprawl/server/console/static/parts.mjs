@@ -50,6 +50,9 @@ export const Empty = ({ title, children }) => html`<div class="state empty">
 /** For a search that hides all rows. `Empty` says that there are none. */
 export const NoMatch = ({ what, search }) => html`<${Empty} title=${`No ${what} match “${visible(search.trim())}”`}>Change or clear the search.<//>`;
 
+/** For an empty list of a user who may not see all topics. */
+export const NoVisibleTopics = () => html`<${Empty} title="No visible topics">Requires the permission describe, read or write on a topic.<//>`;
+
 const ADVICE = {
   0: "Retrying. If this persists, check that the broker is running, or open the console of another broker.",
   401: "Log in to continue.",

@@ -4,7 +4,7 @@ import { ask, at } from "../api.mjs";
 import { Field, FormDialog } from "../dialogs.mjs";
 import { html, useState } from "../html.mjs";
 import { useLive } from "../live.mjs";
-import { Empty, Heading, Loaded, Name, Panel } from "../parts.mjs";
+import { Empty, Heading, Loaded, Name, NoVisibleTopics, Panel } from "../parts.mjs";
 import { PlanText, usePlan } from "../plan.mjs";
 import { useRights } from "../rights.mjs";
 import { Table } from "../table.mjs";
@@ -49,7 +49,9 @@ export function DeletedTopics() {
       ${(rows) =>
         rows.length
           ? html`<${Panel}><${Table} columns=${columns} rows=${rows} label="Deleted topics" keyOf=${(row) => row.id} /><//>`
-          : html`<${Empty} title="No deleted topics">A deleted topic is listed here for sprawl.deleted.topic.retention.ms.<//>`}
+          : may.seeAllTopics
+            ? html`<${Empty} title="No deleted topics">A deleted topic is listed here for sprawl.deleted.topic.retention.ms.<//>`
+            : html`<${NoVisibleTopics} />`}
     <//>
     ${chosen && html`<${Undelete} topic=${chosen} close=${() => setChosen(null)} />`}`;
 }

@@ -3,7 +3,8 @@
 import { at as path } from "../api.mjs";
 import { html } from "../html.mjs";
 import { useLive } from "../live.mjs";
-import { Empty, Heading, Loaded, Name, Panel, Under } from "../parts.mjs";
+import { Empty, Heading, Loaded, Name, NoVisibleTopics, Panel, Under } from "../parts.mjs";
+import { useRights } from "../rights.mjs";
 import { Table } from "../table.mjs";
 import { bytes, count } from "../text.mjs";
 import { Disks } from "./disks.mjs";
@@ -37,6 +38,7 @@ const COLUMNS = [
 
 export function Storage() {
   const live = useLive(`/v1/topic-activity?only=own&sort=bytes&order=down&limit=${LIMIT}`, 15);
+  const may = useRights();
   const legend = TIERS.map((tier) => html`<span class="tiers key"><i class=${tier}></i></span>${tier}`);
   return html`<${Heading} title="Storage" />
     <${Backup} />
@@ -47,7 +49,9 @@ export function Storage() {
           topics.length
             ? html`<${Table} columns=${COLUMNS} rows=${topics} label="Tiers" keyOf=${(topic) => topic.name} />
                 ${topics.length === LIMIT && html`<p class="below muted">Showing the ${count(LIMIT)} largest topics on disk.</p>`}`
-            : html`<${Empty} title="No topics yet">Each topic appears here with its records by tier.<//>`}
+            : may.seeAllTopics
+              ? html`<${Empty} title="No topics yet">Each topic appears here with its records by tier.<//>`
+              : html`<${NoVisibleTopics} />`}
       <//>
     <//>`;
 }

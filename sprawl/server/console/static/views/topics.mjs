@@ -5,7 +5,7 @@ import { Field, FormDialog } from "../dialogs.mjs";
 import { html, useState } from "../html.mjs";
 import { durationMs, Input, optional, parseName, sizeBytes, useInput, wholeNumber } from "../inputs.mjs";
 import { usePages } from "../live.mjs";
-import { Badge, Empty, Heading, Loaded, Name, NoMatch, Panel, Search, Under } from "../parts.mjs";
+import { Badge, Empty, Heading, Loaded, Name, NoMatch, NoVisibleTopics, Panel, Search, Under } from "../parts.mjs";
 import { Plan } from "../plan.mjs";
 import { useRights } from "../rights.mjs";
 import { Table, useOrder } from "../table.mjs";
@@ -103,8 +103,11 @@ function Create({ close }) {
 
 function NoTopics({ search, only, may }) {
   if (search.trim()) return html`<${NoMatch} what="topics" search=${search} />`;
-  if (!may.seeAllTopics && only !== "unhealthy") return html`<${Empty} title="No visible topics">Requires the permission describe, read or write on a topic.<//>`;
-  if (only === "unhealthy") return html`<${Empty} title="No unhealthy topics">All partitions that you may see have a leader, and their replicas are in sync.<//>`;
+  if (only === "unhealthy") {
+    const scope = may.seeAllTopics ? "" : " that you are permitted to see";
+    return html`<${Empty} title="No unhealthy topics">All partitions${scope} have a leader, and their replicas are in sync.<//>`;
+  }
+  if (!may.seeAllTopics) return html`<${NoVisibleTopics} />`;
   return html`<${Empty} title="No topics yet">Create one here, or let a producer send to a new topic.<//>`;
 }
 
