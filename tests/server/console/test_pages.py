@@ -155,6 +155,8 @@ def test_a_download_returns_from_a_spreadsheet_with_only_the_edits() -> None:
     for rounded in ("1.23456789012346E+018", "1.23457E+18"):
         saved = table.replace('"1234567890123456789","01067","Ulm"', f"{rounded},1067,Bonn")
         assert [record.value for record in returned(saved)] == [text.replace("Ulm", "Bonn").encode() for text in values]
+    timed, _ = downloaded({"value": "v", "timestamp": 763})
+    assert returned(timed.replace("00.763", "00.760"))[0].timestamp == 763
     edited = table.replace('"1234567890123456789",', "1234567890123456788,")
     assert returned(edited)[0].value == values[0].replace("789,", "788,").encode()
 

@@ -228,7 +228,9 @@ def _changed(exact: dict[str, Any], row: Mapping[str, str]) -> dict[str, Any]:
     if "partition" in changed:
         made["partition"] = changed["partition"] or None
     if "time" in changed or "timestamp" in changed:
-        made["timestamp"] = _moment(changed)
+        moment, before = _moment(changed), exact.get("timestamp")
+        is_rounded = isinstance(moment, int) and isinstance(before, int) and moment in _hundredths(before)
+        made["timestamp"] = before if is_rounded else moment
     if "key" in changed:
         made["key"] = _text(changed["key"]) if changed["key"] else None
     if _VALUE in changed:
@@ -238,6 +240,11 @@ def _changed(exact: dict[str, Any], row: Mapping[str, str]) -> dict[str, Any]:
     if any(title.startswith(_HEADER) for title in changed):
         made["headers"] = _of_row(row, {})["headers"]
     return made
+
+
+def _hundredths(timestamp: int) -> tuple[int, int]:
+    """Returns what LibreOffice may save for a time, of which it keeps hundredths of a second."""
+    return timestamp // 10 * 10, (timestamp + 5) // 10 * 10
 
 
 def _with_fields(value: Any, changed: Mapping[str, str]) -> Any:
