@@ -300,9 +300,11 @@ class Cluster:
     def deliver_delayed(self, queue: str) -> None:
         """Makes all delayed jobs of a queue due, and returns once they are in the queue. Raises `ClusterError`."""
         path = f"/v1/topics/{quote(queue, safe='')}.later/due"
+        if problems := self._request("POST", path)["problems"]:
+            raise NotReadyError(f"the delayed jobs of {queue!r} cannot be delivered: {problems}")
 
         def lacking() -> str:
-            due = self._request("POST", path)
+            due = self._request("GET", path)
             return f"{due['records']} wait; problems: {due['problems']}" if due["records"] or due["problems"] else ""
 
         _wait(lacking, f"for the delayed jobs of {queue!r}", _CLOCK.monotonic() + self._timeout)

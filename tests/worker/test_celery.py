@@ -65,7 +65,7 @@ def test_prefetch_limits_the_locked_tasks_and_closing_returns_them(
         first.Consumer([kombu.Queue(queue.name)], on_message=received.append, prefetch_count=2).consume()
         while len(received) < 2:
             first.drain_events(timeout=SECONDS)
-        rest = [second.default_channel.basic_get(queue.name) for _ in range(3)]
+        rest = [until("a task", lambda: second.default_channel.basic_get(queue.name), SECONDS) for _ in range(3)]
         assert [message.decode()[0] for message in received + rest] == [[number] for number in range(5)]
     with shop.app.connection() as third:
         message = until("a returned task", lambda: third.default_channel.basic_get(queue.name), SECONDS)
