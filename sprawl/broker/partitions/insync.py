@@ -9,7 +9,8 @@ The class takes fetches and `now` in seconds, and returns offsets and requested 
 - Nothing is committed while replicas outside the ISR are eligible leaders (KIP-966). The controller relies on that,
   regardless of the min.insync.replicas that this broker sees.
 - A follower leaves the ISR if it lacks records that the leader already had `lag` seconds ago. It joins once it has
-  everything below the high watermark, and everything from before this leader's epoch.
+  everything below the high watermark, and everything from before this leader's epoch. A follower that has stopped
+  fetching does not rejoin, although the high watermark may be waiting at its offset.
 - The high watermark waits for a follower that is about to join, meaning one that has reached the log end as of its
   previous fetch. Under steady load it would otherwise always lag by a few records, and never join.
 - A follower with a full disk sends `DISK_FULL_EPOCH` as its broker epoch. It never joins the ISR, and leaves
@@ -245,7 +246,10 @@ class InSync:
         joined = [
             replica
             for replica, state in self.followers.items()
-            if replica not in self.isr and state.end_offset >= minimum and eligible(replica, state.broker_epoch)
+            if replica not in self.isr
+            and state.end_offset >= minimum
+            and (now - state.last_fetch <= lag or self._keeps_up(replica, leader_end, lag, now))
+            and eligible(replica, state.broker_epoch)
         ]
 
         proposed = (*kept, *joined)

@@ -38,3 +38,18 @@ def test_follower_behind_a_queue_of_pipelined_requests_stays_in_sync(queue_secon
 )
 def test_follower_leaves_once_its_lag_exceeds_the_limit(follower_offset, leaves_at):
     assert leaves_at - 1.5 < seconds_in_sync(follower_offset) <= leaves_at + 0.2
+
+
+def test_silent_follower_at_a_waiting_high_watermark_rejoins_only_when_it_fetches():
+    def proposed(now):
+        return insync.proposed_isr(
+            high_watermark=5, epoch_start=0, leader_end=9, lag=30, now=now, eligible=lambda *_: True
+        )
+
+    insync = InSync(1, (1, 2), (1, 2), 0, now=0)
+    insync.fetched(2, 7, offset=5, leader_end=9, now=1)
+    assert proposed(40) == (1,)
+    insync.settle((1,), 1)
+    assert proposed(40) is None, "it would leave and rejoin as fast as the controller responds"
+    insync.fetched(2, 7, offset=9, leader_end=9, now=41)
+    assert proposed(41) == (1, 2)
