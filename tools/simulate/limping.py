@@ -108,9 +108,11 @@ class LimpingDisks:
 
         cluster.on_image = on_image
 
-    async def begin(self, links: ClientLinks) -> None:
+    async def begin(self, links: ClientLinks, *, loses_disks: bool) -> None:
+        """Creates a topic with two replicas. With a minimum ISR of 1, a lost disk could hold its only copy."""
         if self._limps:
-            await create(links, partitions=len(self._cluster.members), replicas=2, min_isr=1, topic=_PAIRS)
+            min_isr = 2 if loses_disks else 1
+            await create(links, partitions=len(self._cluster.members), replicas=2, min_isr=min_isr, topic=_PAIRS)
 
     async def run(self) -> None:
         """Injects the disk slowdowns one after another. Raises `InvariantError`."""

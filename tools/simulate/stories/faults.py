@@ -306,7 +306,7 @@ class FaultsStory(Story):
     async def begin(self) -> None:
         self._cluster.start()
         self._watching = [self.spawn(self._watch()), self.spawn(self._restart_stopped_nodes())]
-        await self._limping.begin(self.stage.links())
+        await self._limping.begin(self.stage.links(), loses_disks=any(f.kind in LOSES_RECORDS for f in self.faults))
         await self._until_in_sync("at the start")
 
     async def play(self, workloads: RunningWorkloads) -> None:
