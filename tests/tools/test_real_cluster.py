@@ -13,6 +13,7 @@ from tools.chaos.network import Namespaces
 from tools.harness.cluster import RealCluster
 from tools.harness.load import VerifiedLoad
 from tools.harness.needs import UNSHARE
+from tools.harness.waiting import until
 
 ROOT = Path(__file__).parents[2]
 pytestmark = pytest.mark.long
@@ -31,7 +32,7 @@ def serve_in_namespaces(directory):
     with closing(Namespaces([1, 2], seed=1)) as network, RealCluster(directory, nodes=2, network=network) as cluster:
         own_network = Path("/proc/self/ns/net").readlink()
         assert len({own_network, *(Path(f"/proc/{node.pid}/ns/net").readlink() for node in cluster.nodes)}) == 3
-        assert cluster.node(2).get("/v1/cluster")["controller"] in (1, 2)
+        until("there is a controller", lambda: cluster.node(2).get("/v1/cluster")["controller"] in (1, 2))
         cluster.admin("topic", "create", "orders", "--partitions=2", "--replicas=2")
         with VerifiedLoad(cluster.bootstrap, "orders", 2) as load:
             load.until_flowing()

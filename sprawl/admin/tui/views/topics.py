@@ -227,10 +227,11 @@ class ConfigsView(View):
 
     async def _plan(self, access: ClusterAccess, key: str, value: str | None, option: str) -> Plan:
         changes = {key: value}
+        plan = await settings_plan(access.session, self._kind, self._name, changes)
         return Plan(
             f"Change {self._kind} {self._name}?",
-            await settings_plan(access.session, self._kind, self._name, changes),
-            f"config alter {self._kind} {shlex.quote(self._name)} {option}",
+            plan,
+            f"config alter {self._kind} {shlex.quote(self._name)} {option}{' --yes' if plan.deletes_records else ''}",
             lambda access: alter_settings(access.session, self._kind, self._name, changes, only_check=False),
             f"Changed {key}.",
         )
