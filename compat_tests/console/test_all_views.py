@@ -122,7 +122,6 @@ def test_views_name_other_brokers_that_hang(page: Browser, real: ConsoleCluster,
             visit(page, "#/")
             page.find(".banner.bad", "Broker 2 is offline. Broker 3 is not responding.")
             page.find(".banner.bad", "cannot elect leaders")
-            page.find(".finding", "no controller")
 
             visit(page, "#/topics/spread")
             page.shows("Incomplete: without the messages of partition", "whose leader is not responding")

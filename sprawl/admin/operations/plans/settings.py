@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import Final
 
 from sprawl.admin.operations.cluster_queries import ClusterQueries
 from sprawl.admin.operations.configs import (
@@ -20,6 +21,9 @@ from sprawl.base.config.broker import BROKER_DEFINITIONS
 from sprawl.base.contract.plans import ActionPlan
 from sprawl.base.runtime.durations import exact_duration_text
 from sprawl_protocol.messages import DescribeConfigsResourceResult
+from sprawl_protocol.text import whole_number
+
+_FOREVER_MS: Final = 2**63 - 1
 
 
 async def settings_plan(
@@ -96,6 +100,6 @@ def _effect(kind: str, level: int, setting: DescribeConfigsResourceResult, value
 
 
 def _value_text(key: str, value: str | None) -> str:
-    if value and key.endswith(".ms") and value.isdecimal():
-        return f"{value} ({exact_duration_text(int(value))})"
+    if value and key.endswith(".ms") and (ms := whole_number(value)) and ms < _FOREVER_MS:
+        return f"{value} ({exact_duration_text(ms)})" if ms >= 1000 else f"{value} ms"
     return value or "not set"

@@ -13,6 +13,8 @@ import { Hotspots } from "./hotspots.mjs";
 import { Load } from "./load.mjs";
 import { Gossip } from "./peers.mjs";
 
+const UNKNOWN = ["", "The state of the cluster is unknown", "The figures below are old."];
+
 const idsOf = (brokers, state) => brokers.filter((broker) => broker.state === state).map((broker) => broker.id);
 const named = (ids) => `${ids.length === 1 ? "broker" : "brokers"} ${ids.join(", ")}`;
 const are = (ids) => `B${named(ids).slice(1)} ${ids.length === 1 ? "is" : "are"}`;
@@ -42,6 +44,7 @@ function outageOf(cluster, brokers = []) {
 /** Returns [tone, headline, advice]. It is "Healthy" only if all of its sources are current. */
 function verdictOf(sources, isUnreachable) {
   const { cluster, brokers, alerts, incidents, balancer } = sources;
+  if (isUnreachable) return UNKNOWN;
   const outage = outageOf(cluster.data, brokers.data);
   if (outage) return outage;
 
@@ -56,7 +59,7 @@ function verdictOf(sources, isUnreachable) {
   if (overloaded.length) return ["warn", `${are(overloaded)} overloaded`, html`<a href="#/balancer">See the balancer</a>`];
 
   const needed = Object.entries({ cluster, brokers, alerts });
-  if (isUnreachable || needed.some(([, live]) => live.isOutdated)) return ["", "The state of the cluster is unknown", "The figures below are old."];
+  if (needed.some(([, live]) => live.isOutdated)) return UNKNOWN;
   const [name, missing] = needed.find(([, live]) => !live.data) ?? [];
   if (!missing) return ["good", "Healthy", "All brokers are online, and all replicas are in sync."];
   const reason = missing.error?.status === 403 ? `You are not permitted to see the ${name}.` : `The ${name} have not loaded yet.`;
