@@ -147,6 +147,8 @@ def test_mode_advise_proposes_and_waits_for_approval() -> None:
         assert told["subject"] == f"plan {state['plan']['id']}", "told once"
         done = await one.order("approve", plan=state["plan"]["id"])
         assert [each["what"] for each in done["moves"]] == ["leader"] * 4
+        after = await one.order("state")
+        assert (after["worst"], "being measured" in after["held"]) == (None, True), "no figures from before the moves"
         await one.until_led_by(lambda found: found.count(1) == 2)  # the node that is asked hears of it a little later
         try:
             await one.order("approve", plan=state["plan"]["id"])
