@@ -229,9 +229,12 @@ class TopicCase:
             seconds = self._records / (self.rates.total_read - self.rates.total_arrived)
             cause = f"is catching up on {self.topic} (about {duration_text(seconds)} left): {self._backlog_text()}"
             return with_fields(self.build_verdict(VerdictKind.CATCHING_UP, Level.OK, cause), done_in_seconds=seconds)
-        return self.build_verdict(
-            VerdictKind.UNKNOWN, Level.OK, f"is lagging on {self.topic} for an unknown reason: {self._backlog_text()}"
-        )
+        cause = f"is lagging on {self.topic} for an unknown reason"
+        if self.is_moving and self.rates is None:
+            cause = f"is consuming {self.topic}, and its rate is not measured yet"
+        elif self.rates is not None and self.rates.total_read > self.rates.total_arrived:
+            cause = f"consumes {self.topic} barely faster than producers write"
+        return self.build_verdict(VerdictKind.UNKNOWN, Level.OK, f"{cause}: {self._backlog_text()}")
 
     def _idle_verdict(self) -> Verdict:
         cause = f"has moved from {self.topic} to other topics" if self.has_moved else f"is not consuming {self.topic}"

@@ -508,3 +508,14 @@ def test_offsets_that_a_reset_skips_are_not_progress(delay: int) -> None:
     app.run(delay)
     app.logs[0].position = app.logs[0].end
     assert VerdictKind.CATCHING_UP not in {app.run(10).kind for _ in range(20)}
+
+
+@pytest.mark.parametrize(("speed", "last_text"), [(20, "is catching up"), (10.3, "barely faster than producers write")])
+def test_falling_lag_never_has_an_unknown_reason(speed: float, last_text: str) -> None:
+    app = Application(10)
+    app.limit = DAY
+    app.run(HOUR)
+    app.join(speed)
+    causes = [app.run(10).cause for _ in range(60)]
+    assert [cause for cause in causes[3:] if "unknown reason" in cause] == []
+    assert last_text in causes[-1]
