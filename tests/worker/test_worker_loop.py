@@ -7,6 +7,7 @@ import signal
 import socket
 import threading
 from collections.abc import Callable
+from datetime import timedelta
 from pathlib import Path
 
 import pytest
@@ -155,3 +156,16 @@ def test_a_worker_authenticates_over_tls_and_verifies_the_broker(tmp_path: Path)
         assert failure.value.status == 401
         with pytest.raises(BrokersUnavailable, match="CERTIFICATE_VERIFY_FAILED"):
             Queue(f"sprawls://{address}", "jobs", timeout=0).send("mail")
+
+
+def test_errors_name_the_next_step(cluster: Cluster) -> None:
+    with Queue(cluster.worker_url, "missing") as missing, pytest.raises(SprawlError, match="queue create missing"):
+        missing.schedule("mail", 1)
+    with pytest.raises(BrokersUnavailable, match="HTTP port"):
+        Queue(f"sprawl://{cluster.bootstrap_servers}", "missing", timeout=0).send("mail")
+
+
+def test_a_delay_may_be_a_timedelta_or_the_text_of_a_header(queue: Queue) -> None:
+    assert Retry(timedelta(minutes=1)).outcome == Retry("60").outcome == Retry(60).outcome
+    queue.schedule("mail", timedelta(milliseconds=1))
+    assert [job.value for job in run(queue, 1)] == [b"mail"]

@@ -107,7 +107,10 @@ class BrokerClient:
                     failures.append(f"{endpoint.host}:{endpoint.port}: {str(problem) or repr(problem)}")
                 self._current = (number + 1) % len(self._endpoints)
             if time.monotonic() >= deadline:
-                raise BrokersUnavailable(f"no broker has completed {method} {path}: {'; '.join(failures)}")
+                raise BrokersUnavailable(
+                    f"no broker has completed {method} {path}: {'; '.join(failures)}. Check that the brokers run, and "
+                    f"that the URL has their HTTP port, by default {DEFAULT_PORT}"
+                )
             time.sleep(_PAUSE_SECONDS)
 
     def close(self) -> None:

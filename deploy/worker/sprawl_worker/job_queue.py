@@ -7,12 +7,12 @@ import math
 import threading
 import uuid
 from collections.abc import Callable, Mapping
-from datetime import datetime
+from datetime import datetime, timedelta
 from typing import Any, Final, Self
 
-from sprawl_worker.brokers import BrokerClient, BrokersUnavailable, in_path
+from sprawl_worker.brokers import BrokerClient, BrokersUnavailable, SprawlError, in_path
 from sprawl_worker.consumer import Job
-from sprawl_worker.worker_loop import WorkerLoop
+from sprawl_worker.worker_loop import WorkerLoop, delay_seconds
 
 _RESPONSE_SECONDS: Final = 15.0
 
@@ -45,7 +45,7 @@ class Queue:
     def schedule(
         self,
         value: Content,
-        when: float | datetime,
+        when: float | timedelta | datetime,
         *,
         id: str | None = None,
         headers: Mapping[str, Content] | None = None,
@@ -57,7 +57,7 @@ class Queue:
         if isinstance(when, datetime):
             due = {"deliverAt": str(math.ceil(when.timestamp() * 1000))}
         else:
-            due = {"deliverAfter": str(math.ceil(max(when, 0) * 1000))}
+            due = {"deliverAfter": str(math.ceil(delay_seconds(when) * 1000))}
         key = uuid.uuid4().hex if id is None else id
         self._produce(f"{self.name}.later", key, value, {**(headers or {}), **due})
         return key
@@ -102,7 +102,13 @@ class Queue:
     def _produce(self, topic: str, key: Content | None, value: Content | None, headers: Mapping[str, Content]) -> None:
         listed = [{"name": name, "value": _json_of(content)} for name, content in headers.items()]
         record = {"key": _json_of(key), "value": _json_of(value), "headers": listed}
-        self._request("POST", f"/v1/topics/{in_path(topic)}/records", {"records": [record]})
+        try:
+            self._request("POST", f"/v1/topics/{in_path(topic)}/records", {"records": [record]})
+        except SprawlError as problem:
+            if problem.status != 404:
+                raise
+            step = f"Check the queue's name, or run `sprawl-admin queue create {self.name}`"
+            raise SprawlError(f"{problem}. {step}", problem.status) from problem
 
     def _request(self, method: str, path: str, body: object = None) -> Any:
         return self._brokers.request(method, path, body, seconds=self._timeout, response_seconds=_RESPONSE_SECONDS)

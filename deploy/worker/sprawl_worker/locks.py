@@ -67,7 +67,7 @@ class LockKeeper:
             for receipt in list(self._renew_at):
                 self.finish(receipt, UNTRIED)
             if not self._changed.wait_for(lambda: not self._outcomes, seconds):
-                log.warning("queue %s: %d jobs are unconfirmed, and may run again", self._queue, len(self._outcomes))
+                log.warning("queue %s: unconfirmed jobs may run again: %d", self._queue, len(self._outcomes))
             self._is_closed = True
             self._changed.notify_all()
 
@@ -122,7 +122,7 @@ class LockKeeper:
         self._is_failing = bool(failed)
         if lost:
             reason = next(iter(lost.values()))
-            log.warning("queue %s: %d jobs are no longer locked for this worker: %s", self._queue, len(lost), reason)
+            log.warning("queue %s: jobs whose lock this worker has lost: %d (%s)", self._queue, len(lost), reason)
 
         with self._changed:
             for receipt in batch.keys() - failed:

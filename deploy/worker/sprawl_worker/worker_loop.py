@@ -10,6 +10,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from datetime import timedelta
 from queue import SimpleQueue
 from typing import Final
 
@@ -23,12 +24,17 @@ _MAX_RETRY_SECONDS: Final = 12 * 3600
 _CHECK_SECONDS: Final = 0.05
 
 
+def delay_seconds(delay: float | str | timedelta) -> float:
+    """Accepts text, because a `Retry-After` header is text."""
+    return max(delay.total_seconds() if isinstance(delay, timedelta) else float(delay), 0)
+
+
 class Retry(Exception):
     """Raise it in a handler to run the job again after `seconds`, which are limited to 12 hours."""
 
-    def __init__(self, seconds: float = 0, *, count_attempt: bool = True) -> None:
+    def __init__(self, seconds: float | str | timedelta = 0, *, count_attempt: bool = True) -> None:
         super().__init__(seconds)
-        self.outcome = JobOutcome("retry", int(min(max(seconds, 0), _MAX_RETRY_SECONDS) * 1000), count_attempt)
+        self.outcome = JobOutcome("retry", int(min(delay_seconds(seconds), _MAX_RETRY_SECONDS) * 1000), count_attempt)
 
 
 class Reject(Exception):

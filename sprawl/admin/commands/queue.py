@@ -35,7 +35,7 @@ def queue_create(
     """Create a job queue: the topic and share group NAME, and the topics NAME.later and dlq.NAME.
 
     The queue starts at the earliest job, keeps each key in order, and retries for about a day. Repeating the command
-    creates only the missing parts.
+    creates the missing parts, and applies the settings of `--set`.
 
     Example: `sprawl-admin queue create mails --set share.delivery.count.limit=10`
     """

@@ -21,7 +21,7 @@ _MIN_EXPIRY_SPAN_SECONDS: Final = 50.0
 def new_dead_letters(watch: WatchedNode) -> Conditions:
     """A share group's workers have rejected records, or have used up their attempts. List the records with
     `sprawl-admin topic letters`, fix the cause, and send them back with `sprawl-admin topic redrive`. The alert ends 15
-    minutes after the latest dead letter."""
+    minutes after the latest dead letter, or when the broker that wrote it restarts."""
     for letters in watch.services.shares.dead_letters.recent():
         cause = f"it has written {counted(letters.records, 'record')} to {letters.topic}"
         command = shlex.join(["sprawl-admin", "topic", "letters", letters.topic])

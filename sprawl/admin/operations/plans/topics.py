@@ -101,7 +101,7 @@ def redrive_plan(letters: Sequence[ReturnedLetter], other_groups: Sequence[str],
     return ActionPlan(
         [
             f"Writes {len(targets):,} of {counted(len(letters), 'dead letter')}{topics}.",
-            "Every group that consumes there receives the records again. The dead letters stay, marked as redriven.",
+            "Every group that consumes there receives the records again. The dead letters stay.",
         ],
         list(warnings),
         details=limited(

@@ -1,0 +1,11 @@
+"""A printed diagnosis says each thing once."""
+
+from sprawl.admin.diagnosis_output import print_diagnosis
+from sprawl.base.contract.diagnosis import Level
+from sprawl.base.contract.verdicts import Verdict, VerdictKind
+
+
+def test_evidence_that_repeats_the_headline_is_omitted(capsys):
+    cause = "is not consuming orders"
+    print_diagnosis(Verdict(kind=VerdictKind.IDLE, level=Level.OK, group="billing", topic="orders", cause=cause))
+    assert capsys.readouterr().out.count(cause) == 1
