@@ -6,6 +6,6 @@ from sprawl.base.contract.verdicts import Verdict, VerdictKind
 
 
 def test_evidence_that_repeats_the_headline_is_omitted(capsys):
-    cause = "is not consuming orders"
+    cause = "group billing is not consuming orders"
     print_diagnosis(Verdict(kind=VerdictKind.IDLE, level=Level.OK, group="billing", topic="orders", cause=cause))
-    assert capsys.readouterr().out.count(cause) == 1
+    assert capsys.readouterr().out.count("is not consuming orders") == 1
