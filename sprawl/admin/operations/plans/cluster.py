@@ -12,7 +12,7 @@ from sprawl.admin.operations.layout import led_by, replicas_on
 from sprawl.admin.operations.listings import registered_brokers
 from sprawl.admin.operations.topics.partitions import placed_at
 from sprawl.base.contract.brokers import LevelChange
-from sprawl.base.contract.diagnosis import counted
+from sprawl.base.contract.diagnosis import counted, some_names
 from sprawl.base.contract.partitions import ListedPartition
 from sprawl.base.contract.plans import ActionPlan
 
@@ -39,9 +39,15 @@ async def drain_cancellation_plan(cluster: ClusterQueries, brokers: Sequence[int
 
 
 def unregistration_plan(affected: Sequence[ListedPartition]) -> ActionPlan:
-    return ActionPlan(
-        [f"Partitions that need a new replica: {len(affected):,}", "Do this only if the broker will never start again."]
-    )
+    warnings = []
+    if offline := [partition.id for partition in affected if partition.state == "offline"]:
+        partitions = counted(len(offline), "offline partition")
+        warnings.append(f"the broker may have the only copy of records in {partitions}: {some_names(offline, 20)}")
+    effects = [
+        f"Partitions that need a new replica: {len(affected):,}",
+        "Do this only if the broker will never start again.",
+    ]
+    return ActionPlan(effects, warnings)
 
 
 async def election_plan(cluster: ClusterQueries, topic: str, partition: int) -> ActionPlan:
