@@ -108,7 +108,7 @@ def all_views(page: Browser) -> list[str]:
     while waiting:
         visit(page, waiting.pop(0))
         settle(page)
-        for link in page.run(_LINKS):
+        for link in sorted(page.run(_LINKS), key=lambda link: "?" in link):  # unfiltered views show more
             shape = re.sub(r"^(#/(?:topics|brokers|groups|schemas|help))/[^/]+", r"\1/NAME", link.partition("?")[0])
             is_other_topic = link.startswith("#/topics/") and not link.startswith("#/topics/orders")
             if shape not in views and not is_other_topic:

@@ -141,6 +141,12 @@ def test_balancer_view_does_not_report_unmeasured_load_as_balanced(page: Browser
         praise = "Nothing needs to move"
         page.shows(praise)
         assert praise not in unmeasured
+        page.shows("predicted to stay so", "utilization at the last check")
+
+        state["foreseen_by"] = "now"
+        page.open(f"{url}/console/#/balancer")
+        page.shows(praise, "There is no forecast yet")
+        assert "predicted to stay so" not in page.text()
 
 
 def test_console_escapes_html_and_direction_marks_in_names(page: Browser) -> None:

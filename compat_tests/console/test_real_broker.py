@@ -400,3 +400,48 @@ def test_link_view_guides_a_migration_from_mirroring_to_promotion(page: Browser,
         page.click("button", "Verify")
         page.shows("Compared 1 topic", "No blocking issues")
         ask("DELETE", "/v1/links/old")
+
+
+def test_next_user_can_type_at_once_and_sees_no_queries_of_the_last(page: Browser, node: str) -> None:
+    log_in(page, node, "admin", PASSWORD)
+    page.shows("User:admin on broker 1")
+    page.go("#/sql?query=SELECT+'card-4111'")
+    page.find("select.earlier option", "card-4111")
+    page.go("#/sql")
+    page.click("button", "Log out")
+    page.find("input[name=user]:focus")
+    page.fill("input[name=user]", "guest")
+    page.fill("input[name=password]", GUEST)
+    page.click("form button")
+    page.shows("User:guest on broker 1")
+    page.go("#/sql?query=SELECT+'mine'")
+    page.find("select.earlier option", "mine")
+    assert "card-4111" not in page.find("select.earlier").text
+
+
+def test_topic_offers_no_empty_examples_and_links_to_its_retention(page: Browser, node: str, ask: Ask) -> None:
+    ask("POST", "/v1/topics", {"name": "notes"})
+    ask("POST", "/v1/topics/notes/records", {"records": [{"value": "plain words"}]})
+    log_in(page, node, "admin", PASSWORD)
+    page.shows("User:admin on broker 1")
+    page.go("#/topics/notes")
+    page.shows("plain words")
+    assert "For example" not in page.text()
+    page.click("dd a", "7 days")
+    page.shows("retention.ms", "retention.bytes")
+    assert "compression.type" not in page.text()
+
+
+def test_deleting_a_referenced_subject_explains_the_rejection(page: Browser, node: str, ask: Ask) -> None:
+    address = {"type": "record", "name": "Address", "fields": []}
+    parcel = {"type": "record", "name": "Parcel", "fields": [{"name": "to", "type": "Address"}]}
+    references = [{"name": "Address", "subject": "address", "version": 1}]
+    ask("POST", "/subjects/address/versions", {"schema": json.dumps(address)})
+    ask("POST", "/subjects/parcel/versions", {"schema": json.dumps(parcel), "references": references})
+    log_in(page, node, "admin", PASSWORD)
+    page.shows("User:admin on broker 1")
+    page.go("#/schemas/address")
+    page.click("button", "Delete")
+    page.fill("dialog input", "address")
+    page.click("dialog button", "Delete subject")
+    page.shows("Other schemas use version 1 of this subject")

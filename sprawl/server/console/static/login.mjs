@@ -3,7 +3,7 @@
 
 import { ask, ROOT } from "./api.mjs";
 import { Field } from "./dialogs.mjs";
-import { html, useEffect, useState } from "./html.mjs";
+import { html, useEffect, useLayoutEffect, useRef, useState } from "./html.mjs";
 
 const VIEW = "view-before-login"; // in the tab's storage, because the provider's page replaces this one
 
@@ -33,6 +33,8 @@ export function Login({ done, cancel, logo, failure }) {
   useEffect(() => {
     ask("GET", "/v1/session/methods").then(setMethods, () => setMethods({ password: true, provider: null }));
   }, []);
+  const user = useRef(null);
+  useLayoutEffect(() => user.current?.focus(), [methods]); // `autofocus` works only once per page, so not after a logout
   const submit = async (event) => {
     event.preventDefault();
     const given = new FormData(event.target);
@@ -50,7 +52,7 @@ export function Login({ done, cancel, logo, failure }) {
       ${state.error && html`<p class="error" role="alert">${state.error.message}</p>`}
       ${methods?.provider && html`<a class="button ${methods.password ? "" : "primary"}" href="${ROOT}/v1/session/openid" onClick=${remember}>Log in with ${methods.provider}</a>`}
       ${methods?.password &&
-      html`<${Field} label="User"><input name="user" autocomplete="username" required autofocus /><//>
+      html`<${Field} label="User"><input name="user" autocomplete="username" required ref=${user} /><//>
         <${Field} label="Password" note="The same as for Kafka clients">
           <input name="password" type="password" autocomplete="current-password" required />
         <//>

@@ -9,6 +9,7 @@ import { forget, useLive } from "./live.mjs";
 import { afterLogin, Login } from "./login.mjs";
 import { MENU, routed } from "./menu.mjs";
 import { Badge, Empty, Problem } from "./parts.mjs";
+import { Principal } from "./rights.mjs";
 import { visible, ZONE } from "./text.mjs";
 import { FIRING, audible, grouped } from "./views/alerts.mjs";
 
@@ -126,7 +127,7 @@ function Frame({ session, again, onSession }) {
     </aside>
     <${Page} session=${session} onSession=${onSession}>
       ${found
-        ? html`<${Guarded} key=${found.key} view=${found.view} at=${at} />`
+        ? html`<${Principal.Provider} value=${session.principal}><${Guarded} key=${found.key} view=${found.view} at=${at} /><//>`
         : html`<${Empty} title="Page not found"><a href="#/">Go to the overview</a><//>`}
     <//>
     ${keys && html`<${Keys} close=${() => showKeys(false)} />`}

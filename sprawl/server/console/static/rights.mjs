@@ -1,6 +1,10 @@
 // Knows what the user may do. Buttons for what the cluster would refuse are off, and say why.
 
+import { createContext } from "./html.mjs";
 import { useLive } from "./live.mjs";
+
+/** The principal of the session. */
+export const Principal = createContext("");
 
 const off = (title) => ({ disabled: true, title });
 

@@ -37,7 +37,7 @@ function Nodes({ nodes }) {
     { title: "Network", by: (row) => row.network, of: (row) => load(row.network, "Network", row.id) },
     { title: "Load", by: (row) => row.cpu, of: (row) => load(row.cpu, "Load", row.id) },
   ];
-  return html`<${Panel} title="Brokers now" note="utilization"><${Table} columns=${columns} rows=${nodes} label="Loads" /><//>`;
+  return html`<${Panel} title="Brokers" note="utilization at the last check"><${Table} columns=${columns} rows=${nodes} label="Loads" /><//>`;
 }
 
 function Size({ size, now }) {
@@ -87,7 +87,8 @@ function NoPlan({ state }) {
   if (state.held) return html`<${Empty} title="No moves for now">${visible(state.held[0].toUpperCase() + state.held.slice(1))}.<//>`;
   if (state.worst === null) return html`<${Empty} title="Load is not measured yet">The controller needs a few minutes of measurements.<//>`;
   if (state.worst > TOO_FULL) return html`<${Empty} title="No move would help now">A broker is expected to be overloaded. Add brokers, or partitions to the busiest topics.<//>`;
-  return html`<${Empty} title="Nothing needs to move">Load is balanced now, and is predicted to stay so for 30 minutes.<//>`;
+  const outlook = state.foreseen_by === "now" ? ". There is no forecast yet." : ", and is predicted to stay so for 30 minutes.";
+  return html`<${Empty} title="Nothing needs to move">Load was balanced at the last check${outlook}<//>`;
 }
 
 export function Balancer() {

@@ -290,7 +290,8 @@ function Gaps({ list, again, isLive }) {
 function Hints({ wanted, example, find }) {
   const offer = (filter, title = filter) => html` <button class="code" onClick=${() => find(filter)}>${visible(title)}</button>`;
   const text = wanted.contains;
-  if (!text) return !wanted.filter && example && html`<p class="hint">For example${examplesOf(example).map((filter) => offer(filter))}</p>`;
+  const examples = wanted.filter ? [] : examplesOf(example);
+  if (!text) return examples.length > 0 && html`<p class="hint">For example${examples.map((filter) => offer(filter))}</p>`;
   if (COMPARISON.test(text)) return html`<p class="hint">This is searched as text. To compare a field, use${offer(`value.${text.trim()}`)}</p>`;
   return html`<p class="hint">${offer(`key == ${JSON.stringify(text)}`, `Only the key ${text}`)}</p>`;
 }

@@ -232,6 +232,8 @@ function References({ schema }) {
 /** The registry asks for the permissions on the topic that a subject names. */
 const topicOf = (subject) => subject.slice(contextOf(subject).length).replace(/-(key|value)$/, "");
 
+const REFERENCED = /^One or more references exist .*,version=(\d+)}/; // the registry keeps Confluent's wording
+
 export function Subject({ at: [, name] }) {
   const may = useRights({ topic: topicOf(name) });
   const versions = useLive(path`/v1/schema-registry/subjects/${name}/versions`, 15);
@@ -245,7 +247,13 @@ export function Subject({ at: [, name] }) {
   const shown = useLive(number && path`/v1/schema-registry/subjects/${name}/versions/${number}`, 0);
   const older = useLive(before && path`/v1/schema-registry/subjects/${name}/versions/${before}`, 0);
   const remove = async () => {
-    await ask("DELETE", path`/v1/schema-registry/subjects/${name}`);
+    try {
+      await ask("DELETE", path`/v1/schema-registry/subjects/${name}`);
+    } catch (error) {
+      const [, version] = REFERENCED.exec(error.message) ?? [];
+      if (version) error.message = `Other schemas use version ${version} of this subject. Delete them first: that version lists them under “Used by”.`;
+      throw error;
+    }
     location.hash = "#/schemas";
   };
   return html`<${Heading} title=${html`<${Name}>${name}<//>`} back=${["#/schemas", "All schemas"]}>

@@ -1,5 +1,6 @@
 // Shows and changes settings of a topic, a broker or a group.
 
+import { useQuery } from "../address.mjs";
 import { ask } from "../api.mjs";
 import { Field, FormDialog } from "../dialogs.mjs";
 import { html, useState } from "../html.mjs";
@@ -78,7 +79,7 @@ function Edit({ setting, path, kind, name, close }) {
 /** `may`: attributes of buttons that change settings, from `useRights`. */
 export function Settings({ path, kind, name, may }) {
   const live = useLive(path, 10);
-  const [search, setSearch] = useState("");
+  const [{ search = "" }, change] = useQuery();
   const [edited, setEdited] = useState(null);
   const columns = [
     {
@@ -102,7 +103,7 @@ export function Settings({ path, kind, name, may }) {
     },
   ];
   return html`<div class="bar-of-tools">
-      <${Search} label="Search settings" value=${search} onInput=${setSearch} />
+      <${Search} label="Search settings" value=${search} onInput=${(text) => change({ search: text })} />
     </div>
     <${Loaded} live=${live} what="settings">
       ${(all) => {

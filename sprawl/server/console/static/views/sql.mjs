@@ -2,10 +2,10 @@
 
 import { useQuery } from "../address.mjs";
 import { ask } from "../api.mjs";
-import { html, useEffect, useRef, useState } from "../html.mjs";
+import { html, useContext, useEffect, useRef, useState } from "../html.mjs";
 import { useLive } from "../live.mjs";
 import { Copy, Heading, Loaded } from "../parts.mjs";
-import { useRights } from "../rights.mjs";
+import { Principal, useRights } from "../rights.mjs";
 import { examplesOf, fieldsOf, topicName } from "../sql_names.mjs";
 import { visible } from "../text.mjs";
 import { Query as IcebergTable } from "./query.mjs";
@@ -14,7 +14,7 @@ import { Result } from "./sql_result.mjs";
 
 const SAMPLE = 500; // newest records that tell the columns of a topic
 const KEPT = 30;
-const HISTORY = "sprawl-queries";
+const HISTORY = "sprawl-queries:"; // and the principal, because a query may contain values that are masked for others
 const TOPICS = 200; // in the list; its search finds the others
 const USED_TOPICS = 4; // of a query, whose columns are offered
 const ALL_ROWS = 100_000;
@@ -26,18 +26,18 @@ const COVERAGES = new Map([
 
 const requestOf = (query, coverage) => ({ query, ...COVERAGES.get(coverage)?.fields });
 
-function historyKept() {
+function historyKept(principal) {
   try {
-    return JSON.parse(localStorage.getItem(HISTORY)) ?? [];
+    return JSON.parse(localStorage.getItem(HISTORY + principal)) ?? [];
   } catch {
     return []; // no storage, or one that something else has written
   }
 }
 
-function keep(query) {
-  const next = [query, ...historyKept().filter((each) => each !== query)].slice(0, KEPT);
+function keep(principal, query) {
+  const next = [query, ...historyKept(principal).filter((each) => each !== query)].slice(0, KEPT);
   try {
-    localStorage.setItem(HISTORY, JSON.stringify(next));
+    localStorage.setItem(HISTORY + principal, JSON.stringify(next));
   } catch {
     // The history holds until the page is left.
   }
@@ -122,7 +122,8 @@ function TopicList({ live, search, setSearch, open, toggle, columnsOf, put }) {
 function Queries({ first }) {
   const [address, change] = useQuery();
   const [text, setText] = useState(address.query ?? "");
-  const [history, setHistory] = useState(historyKept);
+  const principal = useContext(Principal);
+  const [history, setHistory] = useState(() => historyKept(principal));
   const [search, setSearch] = useState("");
   const [toggled, setToggled] = useState(new Map(first ? [[first, true]] : [])); // topics that were opened or closed
   const field = useRef(null);
@@ -141,7 +142,7 @@ function Queries({ first }) {
     if (!query.trim()) return;
     setText(query);
     change({ query, coverage, ...(query !== address.query && { chart: "" }) });
-    setHistory(keep(query));
+    setHistory(keep(principal, query));
     result.run(query, coverage);
   };
   useEffect(() => {

@@ -194,7 +194,7 @@ function Summary({ topic }) {
       ${item("Partitions", count(topic.partitions))}${item("Replicas", count(topic.replicas))}
       ${item("Records", count(activity?.records))}${item("Disk, per replica", bytes(activity?.bytes))}
       ${item("Tiers", html`<${TierBar} topic=${activity} />`)}
-      ${topic.marks && item("Retention", link(path`#/topics/${topic.name}/settings`, retentionOf(topic)))}
+      ${topic.marks && item("Retention", link(path`#/topics/${topic.name}/settings?search=retention`, retentionOf(topic)))}
       ${schemas.map(({ part, subject, format }) => item(part === "key" ? "Key schema" : "Schema", link(path`#/schemas/${subject}`, FORMATS[format])))}
       ${topic.delivers_to && item("Delivers to", link(path`#/topics/${topic.delivers_to}`, topic.delivers_to))}
     </dl>
