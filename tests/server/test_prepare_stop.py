@@ -37,12 +37,12 @@ async def prepare_stop(pages: Pages, *flags: str) -> tuple[int, str]:
         ([503, 503, 200], 900, 0, "waiting: reason"),
         ([503], 0, 7, "must not stop yet: reason"),
         ([503, 409], 900, 7, "cannot determine"),
-        ([404], 900, 7, "older than 0.4.0"),
+        ([404], 900, 7, "returned status 404"),
     ],
 )
 async def test_the_hook_waits_while_that_helps(statuses: list[int], wait: int, code: int, words: str) -> None:
     answers = (HttpPage(status, "text/plain", b"reason") for status in statuses)
-    exit_code, output = await prepare_stop({"/stopz": lambda: next(answers)}, f"--wait={wait}")
+    exit_code, output = await prepare_stop({"/grantz": lambda: next(answers)}, f"--wait={wait}")
     assert (exit_code, output.count(words)) == (code, 1)
 
 

@@ -29,9 +29,7 @@ def new_dead_letters(watch: WatchedNode) -> Conditions:
         yield ActiveCondition(Subject.group(letters.group_id), letters.records, cause, step, command)
 
 
-@AlertKind(
-    "SprawlLocksExpiring", Level.WARNING, headline="Share group {name} repeats records of {part} whose locks expire"
-)
+@AlertKind("SprawlLocksExpiring", Level.WARNING, headline="Locks of share group {name} keep expiring in {part}")
 def locks_expiring(watch: WatchedNode) -> Conditions:
     """Locks keep expiring before their records are acknowledged, so jobs run again even if they have succeeded. Either
     workers keep crashing, or they hold records for longer than `share.record.lock.duration.ms`. Use a

@@ -19,7 +19,7 @@ from sprawl.broker.tiers.catalog.records import RecordKind
 from sprawl.broker.tiers.catalog.segments import LOG, MANIFEST, PAGES, ROOT, object_name, page_name
 from sprawl.broker.tiers.cleanup.deleted_topics import DeletedTopics
 from sprawl.broker.tiers.cleanup.orphaned_objects import OrphanedObjects
-from sprawl.broker.tiers.upload import compacting, gap_repair
+from sprawl.broker.tiers.upload import compacting
 from sprawl.broker.tiers.upload.archivers import _run_shutdown_step
 from sprawl.broker.tiers.upload.gap_repair import GapRepair
 from sprawl.broker.tiers.upload.joining import SegmentJoining
@@ -281,7 +281,7 @@ def paging_of(tier):
     async def write(epoch, kind, **fields):
         assert await tier.in_tier.write(kind, KEY, epoch, **fields) is None
 
-    return CatalogPaging(tier.partition, tier.in_tier, write, tier.uploads.new_id, lambda: 2, set)
+    return CatalogPaging(tier.partition, tier.in_tier, write, tier.uploads.new_id, 2, set)
 
 
 def test_page_that_cannot_be_stored_is_not_recorded_and_is_retried():
@@ -331,9 +331,7 @@ def test_lost_manifest_is_rebuilt_only_from_an_object_with_exactly_its_records(d
     run_tiered_partition(story)
 
 
-@pytest.mark.parametrize(
-    "obstacle", ["is unavailable", "replica is offline", "no batch", "transaction is unknown", "upgrade broker 2"]
-)
+@pytest.mark.parametrize("obstacle", ["is unavailable", "replica is offline", "no batch", "transaction is unknown"])
 def test_gap_stays_open_and_is_reported_until_a_replica_can_fill_it(obstacle):
     async def story(tier):
         await upload_segments(tier)
@@ -358,7 +356,6 @@ def test_gap_stays_open_and_is_reported_until_a_replica_can_fill_it(obstacle):
             "replica is offline": patch.object(replica, "read", side_effect=UNAVAILABLE),
             "no batch": patch.object(replica, "read", return_value=SimpleNamespace(buffers=[])),
             "transaction is unknown": patch.object(segment_repair, "aborted_in", side_effect=UNAVAILABLE),
-            "upgrade broker 2": patch.object(gap_repair, "upgrade_advice", return_value=obstacle),
         }
 
         with obstacles[obstacle]:

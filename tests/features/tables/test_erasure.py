@@ -6,7 +6,6 @@ from dataclasses import replace
 import pytest
 
 from sprawl.base.runtime.real import RealRuntime
-from sprawl.cluster.metadata.features import SUPPORTED
 from sprawl.features.tables.conversion import DataFile
 from sprawl.features.tables.converter import tombstones
 from sprawl.features.tables.iceberg.lake_table import TableChange
@@ -162,5 +161,3 @@ def test_setting_is_refused_where_it_would_erase_nothing():
         judge({SETTING: "60000"})
     compacted = {SETTING: "60000", "cleanup.policy": "compact"}
     judge(compacted)
-    with raises_code(ErrorCode.UNSUPPORTED_VERSION, "Broker 2"):
-        judge(compacted, features=SUPPORTED)

@@ -9,7 +9,6 @@ from zlib import crc32
 import pytest
 from pyarrow import parquet
 
-from sprawl.cluster.metadata.features import SUPPORTED
 from sprawl.features.tables.converter.row_keys import _keys_of
 from sprawl.features.tables.iceberg.table_metadata import Position
 from sprawl.features.tables.table_columns import NO_KEY
@@ -245,8 +244,6 @@ def test_settings_that_would_drop_or_corrupt_rows_are_rejected():
         for before, after in (({MODE: "auto"}, other), (other, {MODE: "auto"})):
             with raises_code(ErrorCode.INVALID_CONFIG, "rebuild"):
                 judge(after, before=before)
-    with raises_code(ErrorCode.UNSUPPORTED_VERSION, "Broker 2"):
-        judge({MODE: "upsert"}, features=SUPPORTED)
 
 
 def test_slow_commit_starts_early_but_not_continuously():

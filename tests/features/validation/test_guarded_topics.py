@@ -11,7 +11,6 @@ from uuid import UUID
 import pytest
 
 from sprawl.broker.registry.service import OwnRegistry
-from sprawl.cluster.metadata.features import SUPPORTED
 from sprawl.features.validation.feature import ValidationFeature
 from sprawl.testing import Cluster
 from sprawl_protocol.compression import Codec
@@ -245,9 +244,6 @@ async def test_a_delay_topic_refuses_what_its_target_would(tmp_path: Path) -> No
 
 
 def test_validation_is_refused_where_it_would_not_hold() -> None:
-    with raises_code(ErrorCode.INVALID_CONFIG, "Broker 2"):
-        judge(IDS, features=SUPPORTED)
-    judge({**IDS, "retention.ms": "1"}, before=IDS, features=SUPPORTED)
     with raises_code(ErrorCode.INVALID_CONFIG, "confluent.value.schema.validation", "__consumer_offsets"):
         judge(IDS, name="__consumer_offsets")
 
