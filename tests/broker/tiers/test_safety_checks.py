@@ -347,7 +347,6 @@ def test_gap_stays_open_and_is_reported_until_a_replica_can_fill_it(obstacle):
             segment_repair=segment_repair,
             ranges=Mock(collect=AsyncMock(return_value={KEY: copies})),
             replica_reader=replica,
-            calls=AsyncMock(),
             image=lambda: MetadataImage("cluster"),
             record_event=Mock(),
         )
