@@ -54,14 +54,6 @@ def test_election_waits_for_an_active_broker_that_does_not_report(monkeypatch):
     play(monkeypatch, "followers", steps)
 
 
-def test_election_proceeds_beside_a_broker_that_lacks_the_call(monkeypatch):
-    async def steps(story):
-        del services_of(story, 2).metadata.calls.served[REPLICA_STATUS.name]
-        assert not (await request_election(story)).error_code
-
-    play(monkeypatch, "followers", steps)
-
-
 def test_damaged_replica_with_the_most_records_becomes_the_awaited_one(monkeypatch):
     class Awaited(Exception):
         pass

@@ -61,9 +61,12 @@ def test_clients_make_progress_while_the_scheduler_is_saturated(
         submit(scheduler, kind, *arguments)
 
     monkeypatch.setattr(WorkScheduler, "submit", count_and_submit)
-    plan = WorldPlan(story, 10, 15.0, workloads, options | {"saturated": True})
+    for seed in range(10, 18):  # not every world queues a fetch
+        plan = WorldPlan(story, seed, 15.0, workloads, options | {"saturated": True})
+        assert not simulate(plan).problem, command_of(plan)
+        if waited[PRODUCE] and waited[FETCH]:
+            break
 
-    assert not simulate(plan).problem, command_of(plan)
     assert waited[PRODUCE]
     assert waited[FETCH]
 
