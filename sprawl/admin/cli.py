@@ -6,9 +6,11 @@ import sys
 
 from sprawl.admin.application import app as app
 from sprawl.admin.output import accept_all_characters
+from sprawl.base.runtime import collector
 
 
 def main() -> None:
+    collector.tune_for_command()
     accept_all_characters()
     try:
         app()

@@ -13,6 +13,8 @@ def main() -> None:
     if sys.argv[1:2] == ["start"]:
         _exit_on_signals()
         collector.defer_collection()
+    else:
+        collector.tune_for_command()
     app()
 
 

@@ -34,6 +34,7 @@ from sprawl.base.config.loading import Loaded
 from sprawl.base.config.members import directory_of, handover, member_id, members_of
 from sprawl.base.reporting import logs
 from sprawl.base.reporting.service_manager import ServiceManager, watchdog_seconds
+from sprawl.base.runtime import collector
 from sprawl.base.runtime.pauses import Backoff, wait_for_event
 from sprawl.base.runtime.real.network import notifier
 from sprawl.base.runtime.tasks import cancel_all
@@ -89,6 +90,7 @@ def run(loaded: Loaded, nodes: int | Literal["auto"], *, restart: bool = False) 
         log.warning(told, nodes)
     if not _in_child(partial(_prepare, config, members)):
         return 1
+    collector.freeze_and_tune()
     return asyncio.run(Supervisor(members, restart=restart).run())
 
 

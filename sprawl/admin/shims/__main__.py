@@ -12,6 +12,7 @@ from sprawl.admin.errors import INTERRUPTED, CommandExit
 from sprawl.admin.operations.errors import REFUSED, USAGE
 from sprawl.admin.output import accept_all_characters
 from sprawl.admin.shims import api_versions, configs, console, consumer_groups, topics
+from sprawl.base.runtime import collector
 
 COMMANDS = {
     "kafka-broker-api-versions": api_versions.main,
@@ -46,6 +47,7 @@ def main(words: list[str]) -> int:
 def run() -> NoReturn:
     """Runs the command that an installed shim names. SIGTERM ends it like Ctrl-C: `timeout 5 kafka-console-consumer`
     commits what it has read, and leaves its group."""
+    collector.tune_for_command()
     accept_all_characters()
     signal.signal(signal.SIGTERM, _interrupt)
     sys.exit(main(sys.argv[1:]))

@@ -1,7 +1,8 @@
-"""Tunes Python's garbage collector for processes with many long-lived objects: brokers, and the TUI."""
+"""Tunes Python's garbage collector for brokers, worker processes and commands."""
 
 from __future__ import annotations
 
+import atexit
 import gc
 from typing import Final
 
@@ -28,3 +29,14 @@ def freeze_and_tune() -> None:
     """
     gc.freeze()
     gc.set_threshold(*_THRESHOLDS)
+
+
+def tune_for_command() -> None:
+    """Tunes a process that exits after one command, and saves it the search of all modules for cycles at its exit."""
+    freeze_and_tune()
+    atexit.register(gc.freeze)
+
+
+def collect_recent() -> None:
+    """Frees recent cycles. Call it after work on large buffers, which the thresholds count as one object each."""
+    gc.collect(1)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import gc
 import json
 import os
 import resource
@@ -42,6 +43,11 @@ def echo() -> Callable[[bytes], bytes]:
                 bytearray(2**40)
             case b"many objects":
                 json.loads(b"[" + b"{}," * 10_000_000 + b"{}]")  # one call, during which no other thread runs
+            case b"collector":
+                return json.dumps([gc.get_threshold()[0], gc.get_freeze_count()]).encode()
+            case b"cycle":
+                cycle: list[object] = [bytearray(100 * MIB)]
+                cycle.append(cycle)
             case b"never":
                 signal.pause()
         return message[::-1]
@@ -58,6 +64,16 @@ async def test_it_is_killed_beyond_its_resident_memory_and_before_its_node() -> 
         assert await asyncio.to_thread(Path(f"/proc/{worker.pid}/oom_score_adj").read_text) == "1000\n"
         with pytest.raises(OSError, match="killed by signal 9"):
             await worker.ask(b"many objects")
+    finally:
+        await worker.stop()
+
+
+async def test_it_collects_garbage_seldom_but_after_each_request() -> None:
+    worker = await WorkerProcess.start(ECHO, 400 * MIB)
+    try:
+        assert min(json.loads(await worker.ask(b"collector"))) > 10_000
+        for _ in range(5):
+            assert await worker.ask(b"cycle") == b"elcyc"
     finally:
         await worker.stop()
 

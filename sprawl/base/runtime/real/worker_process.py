@@ -16,6 +16,7 @@ from importlib import import_module
 from queue import SimpleQueue
 from threading import Thread
 
+from sprawl.base.runtime import collector
 from sprawl.base.runtime.real.worker import LENGTH_BYTES
 
 _STDIN = 0
@@ -36,7 +37,9 @@ def main() -> None:
     Thread(target=_read_requests, args=(requests,), daemon=True).start()
 
     module, _, name = function.partition(":")
+    collector.defer_collection()
     handler: Callable[[bytes], bytes] = getattr(import_module(module), name)()
+    collector.freeze_and_tune()
     while True:
         response = handler(requests.get())
         try:
@@ -44,6 +47,7 @@ def main() -> None:
             responses.flush()
         except BrokenPipeError:
             os._exit(0)  # the parent is gone, but standard input has not ended yet
+        collector.collect_recent()
 
 
 def _read_requests(requests: SimpleQueue[bytes]) -> None:
