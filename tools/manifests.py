@@ -15,7 +15,10 @@ _HEAD: Final = """\
 # To scale, change `replicas` in both the ConfigMap and the StatefulSet.
 # `python -m tools.manifests` generates this file from the Helm chart.
 """  # noqa: E501
-_VALUES: Final = "existingSecret=sprawl-cluster,clusterId=4L6g3nShT-eMCtK--X86sw,defaults=0.3"
+_VALUES: Final = (
+    "existingSecret=sprawl-cluster,clusterId=4L6g3nShT-eMCtK--X86sw,authorizer=false,nodesPerPod=1,"
+    "listeners[0].name=kafka,listeners[0].port=9092,listeners[0].routing=any"
+)
 """Those of the released manifests, because users apply this file over them."""
 _OF_HELM: Final = re.compile(r"(?m)^( *(app.kubernetes.io/(instance|managed-by)|helm.sh/chart|# Source):.*)?\n")
 """The released selector lacks these labels, and Kubernetes allows no other selector later."""

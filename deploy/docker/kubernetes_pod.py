@@ -10,9 +10,7 @@ All first write a profile, with which `sprawl-admin` in this pod reaches the clu
 
 from __future__ import annotations
 
-import json
 import os
-import signal
 import subprocess
 import sys
 import time
@@ -23,7 +21,6 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 from entrypoint import DATA, escaped, with_kafkas_names
 from entrypoint import settings as image_settings
-from kubernetes_defaults import choice_of_others, store_choice, stored_choice
 
 from sprawl.admin.client_settings import Profiles, save
 from sprawl.admin.operations.errors import USAGE
@@ -38,7 +35,7 @@ from sprawl.server.supervisor import nodes_for_cores
 
 MOUNTS = Path("/etc/sprawl")
 ID_STEP = 1000
-"""The first node of a pod has the pod's number, as in charts with one node for each pod."""
+"""The first node of a pod has the pod's number."""
 APPLY_SECONDS = 240
 """Less than the five minutes for which Helm waits."""
 
@@ -57,18 +54,12 @@ def node_variables(env: Mapping[str, str], pods: int) -> dict[str, str]:
     }
 
 
-def with_cluster_defaults(env: Mapping[str, str]) -> dict[str, str]:
-    """Returns the variables for the cluster's `defaults`, and stores that choice on the volume."""
-    if "POD_DEFAULTS" not in env:  # an earlier chart
-        return dict(env)
-    rendered = choice = env["POD_DEFAULTS"]
+def check_stored_defaults(env: Mapping[str, str]) -> None:
+    """Exits if the volume has the defaults of chart 0.3, and today's would silently lock its clients out."""
     volume = Path(env.get("KAFKA_LOG_DIRS", DATA))
-    if "POD_OTHER_DEFAULTS" in env:
-        hosts = [seed.rpartition(":")[0] for seed in env["SPRAWL_SEEDS"].split(",")]
-        choice = stored_choice(volume, rendered) or choice_of_others(env["SPRAWL_PEER_HOST"], hosts, rendered)
-    store_choice(volume, choice)
-    changes = {} if choice == rendered else json.loads(env["POD_OTHER_DEFAULTS"])
-    return {name: value for name, value in {**env, **changes}.items() if changes.get(name) != ""}
+    stored = [file.read_text().strip() for where in ("", "node-*/") for file in volume.glob(f"{where}chart.defaults")]
+    if "0.3" in stored and (unset := env.get("POD_UNSET_VALUES")):
+        sys.exit(f"cannot start: this cluster has used the defaults of chart 0.3. To keep them, set {unset}")
 
 
 def start_flags(env: Mapping[str, str]) -> list[str]:
@@ -136,8 +127,7 @@ def main() -> None:
     env = node_variables(env, int((MOUNTS / "size/replicas").read_text())) | env
     if action == "recover":
         os.execvpe("sprawl", ["sprawl", "recover-quorum", *words], image_settings(env))
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))  # process 1 ignores signals without a handler
-    env = with_cluster_defaults(env)
+    check_stored_defaults(env)
     if "POD_IDLE_CORES" in env:
         print(env["POD_IDLE_CORES"], file=sys.stderr)
     if "POD_FIRST_SUPER_USER" in env and not env.get("KAFKA_SUPER_USERS"):

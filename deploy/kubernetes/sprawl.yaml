@@ -51,8 +51,6 @@ metadata:
   name: sprawl
   labels:
     app.kubernetes.io/name: sprawl
-  annotations:
-    sprawl/defaults: "0.3"
 spec:
   selector:
     app.kubernetes.io/name: sprawl
@@ -142,8 +140,6 @@ spec:
           value: PLAINTEXT://0.0.0.0:9092
         - name: KAFKA_LISTENER_SECURITY_PROTOCOL_MAP
           value: PLAINTEXT:PLAINTEXT
-        - name: POD_DEFAULTS
-          value: "0.3"
         - name: POD_NODES
           value: "1"
         - name: SPRAWL_HOST

@@ -52,8 +52,6 @@ from sprawl_protocol.message import Request, Response
 from sprawl_protocol.messages import (
     ApiVersionsRequest,
     ApiVersionsResponse,
-    DescribeClusterRequest,
-    DescribeClusterResponse,
     DescribeGroupsRequest,
     DescribeGroupsResponse,
     DescribeTransactionsRequest,
@@ -273,10 +271,6 @@ class Session:
             await self.brokers()
         if broker in self._addresses:
             return self._addresses[broker]
-        if self.offers(DescribeClusterRequest):  # with `sprawl.routing=any`, an older node's Metadata has one broker
-            for active in (await self.ask(DescribeClusterRequest(), DescribeClusterResponse)).brokers:
-                if active.broker_id == broker:
-                    return active.host, active.port
         raise ClusterRefusedError(f"broker {broker} is not active; see `broker list`", NOT_FOUND)
 
     async def host_of(self, broker: int) -> str:
@@ -493,7 +487,7 @@ class Session:
             raise NotConnectedError(message) from None
 
     async def _tunnel(self, broker: int, address: tuple[str, int], *, is_own: bool) -> KafkaClient:
-        """Connects to a broker by an address. At the broker's own address, an older node needs no tunnel.
+        """Connects to a broker by an address. Kafka has no tunnels, and needs none at the broker's own address.
 
         Raises `ClientError`, `ClusterRefusedError`.
         """
@@ -507,7 +501,7 @@ class Session:
             on_failure.push_async_callback(client.close)
             try:
                 if await open_tunnel(client, broker, self._cluster_id) is None and not is_own:
-                    raise NotConnectedError("that broker runs an older version")
+                    raise NotConnectedError("that broker does not forward requests")
             except ClientError as problem:
                 backoff = _MIN_BACKOFF if failure is None else min(1.5 * failure.backoff, _MAX_BACKOFF)
                 self._failed_tunnels[broker, address] = _TunnelFailure(str(problem), backoff, now + backoff)

@@ -296,8 +296,7 @@ class Membership:
         return majority
 
     def _others_are_down(self) -> bool:
-        """Returns False for nodes that run but do not report their time: of an earlier version, or not
-        reached by UDP."""
+        """Returns False for nodes that run but do not report their time, because UDP does not reach them."""
         others = [broker for broker in self._quorum.image.brokers.values() if broker.id != self._me.node_id]
         return bool(others) and (self._quorum.leader_id < 0 or all(broker.fenced for broker in others))
 

@@ -16,7 +16,7 @@ from sprawl import __version__
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.config.definitions import ConfigError
 from sprawl.base.config.listeners import HTTP, HttpAddress, address
-from sprawl.base.contract.nodes import CHART_DEFAULTS_PAGE, StopAnswer, StopVerdict
+from sprawl.base.contract.nodes import StopAnswer, StopVerdict
 from sprawl.base.reporting.http import HttpPage, HttpRequest, Pages, Probe, StatusServer
 from sprawl.base.reporting.node_load import LoopUse
 from sprawl.base.runtime import Runtime
@@ -69,14 +69,13 @@ class HttpServer:
     ) -> None:
         """Builds the broker's HTTP services.
 
-        `environment` holds OpenTelemetry's own variables, and those of the Helm chart.
+        `environment` holds OpenTelemetry's own variables.
         """
         self._config = config
         self._runtime = runtime
         self._node = node
         self._names = frozenset(map(str.lower, config.sprawl_http_names))
         self._environment = environment if _wants_otel(environment) else {}
-        self._chart_defaults = environment.get("POD_DEFAULTS", "")
         self._services: Services | None = None
         self._started: Services | None = None
         """None until the node serves clients. Before that, its metadata may lack topics and ACLs."""
@@ -132,10 +131,6 @@ class HttpServer:
                 config.sprawl_openid_redirect_url if config.openid else "",
             ),
         )
-
-    def chart_pages(self) -> Pages:
-        page = HttpPage(200, "text/plain; charset=utf-8", self._chart_defaults.encode())
-        return {CHART_DEFAULTS_PAGE: lambda: page} if self._chart_defaults else {}
 
     def stop_pages(self, ready: Probe) -> Pages:
         """Returns the pages for a disruption budget and for `sprawl prepare-stop`."""

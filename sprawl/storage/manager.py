@@ -63,7 +63,7 @@ from sprawl.storage.log.opening import LogOpening, has_recorded_bounds
 from sprawl.storage.log.rebuild import RebuildPlan, commit_rebuild
 from sprawl.storage.log.recovery import Recovered
 from sprawl.storage.log.tail import MemoryBudget
-from sprawl.storage.log.write_ahead import GUARD_FILE, WriteAheadLog
+from sprawl.storage.log.write_ahead import WriteAheadLog
 from sprawl.storage.maintenance import LogMaintenance
 from sprawl.storage.wal.write_ahead_replay import RECEIPTS_DIRECTORY
 from sprawl_protocol.errors import ApiError
@@ -72,8 +72,10 @@ from sprawl_protocol.framing import ReusedMemory
 log_ = logging.getLogger("sprawl.storage.manager")
 
 INDEX_DIRECTORY: Final = "index.rocksdb"
-_NOT_DELETED: Final = (GUARD_FILE, RECEIPTS_DIRECTORY, BOUNDS_DIRECTORY)
-"""Names that only earlier releases must take for deleted partitions."""
+_NOT_DELETED: Final = (RECEIPTS_DIRECTORY, BOUNDS_DIRECTORY)
+"""Stored names that only look like those of deleted partitions."""
+_DOWNGRADE_GUARD: Final = "needs-sprawl-0.2-or-later.do-not" + DELETED
+"""A file that a crash of a release up to 0.10.0 leaves."""
 _RECOVERY_ATTEMPTS: Final = 3
 _DIRECTORY_REQUESTS: Final = 4
 """Disk requests for creating or removing a partition's files."""
@@ -187,7 +189,9 @@ class LogManager:
         self._files.make_dirs(self.directory)
         self._files.sync_dir(posixpath.dirname(self.directory.rstrip("/")) or ".")
         for name in self._files.list(self.directory):
-            if name.endswith(DELETED) and not name.endswith(KEPT) and name not in _NOT_DELETED:
+            if name == _DOWNGRADE_GUARD:
+                self._files.remove(f"{self.directory}/{name}")
+            elif name.endswith(DELETED) and not name.endswith(KEPT) and name not in _NOT_DELETED:
                 self._files.remove_tree(f"{self.directory}/{name}")
 
         self._find_kept()

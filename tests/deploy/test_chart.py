@@ -28,7 +28,6 @@ from sprawl.base.config.loading import load
 from sprawl.base.config.members import members_of
 from sprawl.base.wire.sasl import Credentials
 from tests.deploy.files import entrypoint
-from tools.harness.ports import leased_ports
 from tools.manifests import MANIFESTS, generated
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
@@ -134,38 +133,20 @@ def test_the_hook_uses_all_its_time_while_waiting_can_help(lasting: int, rounds:
     assert len(calls) == rounds
 
 
-def started_with(manifests: Manifests, volume: Path) -> dict[str, str]:
-    variables = pod_program().with_cluster_defaults(environment(manifests) | {"KAFKA_LOG_DIRS": str(volume)})
-    return {name: value for name, value in variables.items() if name != "POD_OTHER_DEFAULTS"}
+@pytest.mark.parametrize("file", ["chart.defaults", "node-1/chart.defaults"])
+def test_a_volume_with_the_defaults_of_chart_0_3_starts_only_with_explicit_values(tmp_path: Path, file: str) -> None:
+    def check(**values: Any) -> None:
+        pod_program().check_stored_defaults(environment(render(tmp_path, **values)) | {"KAFKA_LOG_DIRS": str(tmp_path)})
 
-
-@pytest.mark.parametrize(
-    ("file", "choice"),
-    [("chart.defaults", "0.4"), ("node-1/chart.defaults", "0.4"), ("chart.defaults", "0.3"), ("node.sqlite", "0.3")],
-)
-def test_the_volume_decides_the_defaults_unless_the_values_do(tmp_path: Path, file: str, choice: str) -> None:
-    values: dict[str, Any] = {"users": SECURE["users"], "resources": {"requests": {"cpu": 2}}}
     (tmp_path / "node-1").mkdir()
-    (tmp_path / file).write_text(choice)
-    undecided = render(tmp_path, **values)
-    assert started_with(undecided, tmp_path) == started_with(render(tmp_path, defaults=choice, **values), tmp_path)
-    started_with(render(tmp_path, defaults="0.4", **values), tmp_path)
-    assert started_with(undecided, tmp_path)["KAFKA_AUTHORIZER_CLASS_NAME"] == "StandardAuthorizer"
-
-
-@pytest.mark.parametrize(
-    ("answers", "choice"), [(["empty", None, None, "empty"], "0.4"), (["empty", None, "empty", "0.3"], "0.3")]
-)
-def test_an_empty_pod_waits_for_a_silent_one(answers: list[str | None], choice: str) -> None:
-    left = iter(answers)
-    assert pod_program("defaults").agreed_choice(["a", "b"], lambda _: next(left), set(), pause=0) == choice
-
-
-def test_one_question_tells_two_pods_that_both_are_empty() -> None:
-    program, address = pod_program("defaults"), ("127.0.0.1", leased_ports(1))
-    with program.answering_empty(address) as askers:
-        assert (program.ask_pod(*address, "sprawl-1", "0.3"), askers) == ("empty", {"sprawl-1"})
-    assert program.ask_pod(*address, "sprawl-1", "0.3") is None
+    (tmp_path / file).write_text("0.4")
+    check(defaults="")
+    (tmp_path / file).write_text("0.3")
+    with pytest.raises(SystemExit, match="set `routing: any` in each listener, `authorizer: false`, `nodesPerPod: 1`$"):
+        check(defaults="0.3")
+    with pytest.raises(SystemExit, match="set `nodesPerPod: 1`$"):
+        check(authorizer=False, listeners=[INSIDE | {"routing": "any"}])
+    check(authorizer=False, listeners=[INSIDE | {"routing": "any"}], nodesPerPod=1)
 
 
 def test_the_recovery_pod_has_volume_and_credentials_but_gets_no_clients(tmp_path: Path) -> None:
@@ -188,7 +169,7 @@ def test_a_pod_has_time_to_leave_but_a_hung_one_is_killed_soon(tmp_path: Path) -
 def test_clients_go_direct_inside_and_use_one_address_outside(tmp_path: Path) -> None:
     gate = {"name": "gate", "port": 30092, "host": "192.0.2.1", "type": "NodePort", "insecure": True}
     listeners = [INSIDE, OUTSIDE | {"tlsSecret": "public", "trustedProxies": ["10.0.0.0/24"]}, gate]
-    manifests = render(tmp_path, defaults="0.4", users=SECURE["users"], listeners=listeners)
+    manifests = render(tmp_path, users=SECURE["users"], listeners=listeners)
     config = config_of(manifests)
     assert [(each.protocol, each.advertised_host, each.advertised_port) for each in config.endpoints] == [
         ("SASL_PLAINTEXT", "sprawl-1.sprawl-nodes.kafka.svc", 9092),
@@ -245,7 +226,7 @@ def test_wrong_values_are_refused(tmp_path: Path, values: dict[str, Any], messag
     ],
 )
 def test_a_pod_runs_a_node_for_each_core_that_has_memory(tmp_path: Path, resources: Any, nodes: int) -> None:
-    manifests = render(tmp_path, defaults="0.4", resources=resources, serviceMonitor={"enabled": True})
+    manifests = render(tmp_path, resources=resources, serviceMonitor={"enabled": True})
     members = members_of(config_of(manifests), int(environment(manifests)["POD_NODES"]), "")
     assert [member.id for member in members] == list(range(1, 1000 * nodes, 1000))
     assert ("limits.memory=8Gi" in environment(manifests).get("POD_IDLE_CORES", "")) == (nodes == 2)
@@ -272,7 +253,7 @@ def test_the_tool_in_a_pod_logs_in_as_the_super_user(tmp_path: Path, settings: A
 
 def test_the_values_of_the_manual_close_the_cluster(tmp_path: Path) -> None:
     example = (DEPLOY.parent / "docs/packaging.md").read_text().partition("```yaml")[2].partition("```")[0]
-    config = config_of(render(tmp_path, defaults="0.4", **yaml.safe_load(example)))
+    config = config_of(render(tmp_path, **yaml.safe_load(example)))
     assert (config.exposed, config.any_node_listeners) == ((), {"OUTSIDE"})
     assert config.authorizer_class_name == "StandardAuthorizer"
 
@@ -290,14 +271,13 @@ def test_an_overlay_changes_only_what_it_names(tmp_path: Path) -> None:
 
 def test_own_variables_and_settings_replace_those_of_the_chart(tmp_path: Path) -> None:
     settings, env = {"advertised.listeners": "PLAINTEXT://proxy:1"}, [{"name": "SPRAWL_HOST", "value": "$(POD_NAME)"}]
-    config = config_of(render(tmp_path, defaults="0.4", settings=settings, env=env))
+    config = config_of(render(tmp_path, settings=settings, env=env))
     assert (config.endpoints[0].advertised_host, config.any_node_listeners) == ("proxy", {"PLAINTEXT"})
     assert config.sprawl_host == "sprawl-1"
 
 
-def test_values_that_an_earlier_release_lacks_may_be_missing(tmp_path: Path) -> None:
-    """`helm upgrade --reuse-values` takes the defaults of the earlier chart."""
-    added = "nodesPerPod defaults fullnameOverride imagePullSecrets listeners authorizer apply podOverlay"
+def test_optional_values_may_be_null(tmp_path: Path) -> None:
+    added = "nodesPerPod fullnameOverride imagePullSecrets listeners authorizer apply podOverlay"
     missing: dict[str, Any] = dict.fromkeys([*added.split(), "stopWaitSeconds", "leaveSeconds", "recoveryOf"])
     assert render(tmp_path, **SECURE, **missing) == render(tmp_path, **SECURE)
 

@@ -126,32 +126,10 @@ def test_kubernetes_accepts_every_value(kubernetes: Kubernetes) -> None:
     assert kubernetes.resources(STATEFUL_SETS).ask("GET", "/full")["spec"]["replicas"] == 5
 
 
-def test_only_a_new_release_gets_an_authorizer_direct_routing_and_several_nodes(kubernetes: Kubernetes) -> None:
-    def choices(release: str) -> list[str | None]:
-        pod = kubernetes.resources(STATEFUL_SETS).ask("GET", f"/{release}")["spec"]["template"]["spec"]
-        variables = {variable["name"]: variable.get("value") for variable in pod["containers"][0]["env"]}
-        return [variables.get(name) for name in ("KAFKA_AUTHORIZER_CLASS_NAME", "SPRAWL_ROUTING", "POD_NODES")]
-
-    values: dict[str, Any] = {"users": {"existingSecret": "people"}, "resources": {"requests": {"cpu": 2}}}
-    kubernetes.install("old", defaults="0.3", **values)
-    as_released = json.dumps({"metadata": {"annotations": {"sprawl/defaults": None}}}).encode()
-    kubernetes.resources("/api/v1/namespaces/default/services").ask("PATCH", "/old", as_released)
-    for _ in range(2):
-        kubernetes.install("new", **values)
-        kubernetes.install("old", **values)
-        assert (choices("new"), choices("old")) == (["StandardAuthorizer", "direct", "2"], [None, "any", "1"])
-    kubernetes.install("old", "--reuse-values", authorizer=True)
-    assert choices("old") == ["StandardAuthorizer", "any", "1"]
-
-
 def test_a_smaller_size_is_refused_where_pods_cannot_leave(kubernetes: Kubernetes) -> None:
     kubernetes.install("sized", replicas=5)
-    released = {"serviceAccountName": "sized", "containers": [{"name": "sprawl", "image": "sprawl"}]}
-    pod = json.dumps({"metadata": {"name": "sized-3"}, "spec": released}).encode()
-    kubernetes.resources("/api/v1/namespaces/default/pods").ask("POST", "", pod)
-    for pods, message in ((2, "Keep replicas=3"), (3, "sized-3 cannot move")):
-        with pytest.raises(AssertionError, match=message):
-            kubernetes.install("sized", replicas=pods)
+    with pytest.raises(AssertionError, match="Keep replicas=3"):
+        kubernetes.install("sized", replicas=2)
     kubernetes.install("sized", replicas=0)
     with pytest.raises(AssertionError, match="Upgrade with replicas=5"):
         kubernetes.install("sized", replicas=4)

@@ -100,7 +100,6 @@ class PretendedCluster:
                 "internal": False,
                 "partitions": partitions,
                 "replicas": 3,
-                "replication_factor": 3,
                 "leaderless_partitions": 0,
                 "under_replicated_partitions": 0,
                 "marks": list(_MARKS[at % len(_MARKS)]),

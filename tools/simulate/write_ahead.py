@@ -28,7 +28,6 @@ import typer
 from sprawl.base.config.topics import Durability, TopicConfig
 from sprawl.storage.log import flusher, writing
 from sprawl.storage.log.log import Log, LogCallbacks
-from sprawl.storage.log.write_ahead import GUARD_FILE
 from sprawl.storage.manager import LogManager, StorageSettings
 from sprawl.storage.wal.write_ahead_frames import WalSegmentName
 from sprawl.storage.wal.write_ahead_replay import WAL_DIRECTORY
@@ -331,10 +330,9 @@ class _LogWorld:
         node.disk.heal()
         node.boot()
         names = node.disk.names
-        if names.exists(_WAL_PATH) and any(inode.data for inode in names.below(_WAL_PATH)):
-            assert names.exists(f"{_ROOT}/{GUARD_FILE}"), "W6: an earlier release would start without the records"
-            if ending is _Ending.KILL and not has_stopped and self._recovered_boot == node.runtime.boot_id:
-                self._damage_wal_segment()
+        is_killed = ending is _Ending.KILL and not has_stopped and self._recovered_boot == node.runtime.boot_id
+        if is_killed and names.exists(_WAL_PATH) and any(inode.data for inode in names.below(_WAL_PATH)):
+            self._damage_wal_segment()
 
     def _damage_wal_segment(self) -> None:
         names = self._node.disk.names
@@ -377,7 +375,6 @@ class _LogWorld:
         await manager.close()
         if fault is None:
             assert not runtime.files.exists(_WAL_PATH), "W6: a clean stop leaves the write-ahead log"
-            assert not runtime.files.exists(f"{_ROOT}/{GUARD_FILE}"), "W6: a clean stop keeps earlier releases out"
             for expected in self._expected:
                 expected.after_kill = expected.after_power_failure = expected.end
 

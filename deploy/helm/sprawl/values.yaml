@@ -6,10 +6,6 @@ replicas: 3
 # and only one with autoscaling. Pod 2 runs brokers 2, 1002, 2002 and so on. Lowering this never removes a broker with data.
 nodesPerPod: auto
 
-# The set of defaults for values that you omit. "0.3" keeps those of charts before 0.4: routing `any`, no authorizer, and one
-# broker per pod. If empty, a new cluster uses "0.4" and an existing one keeps its choice, which is stored on the volumes.
-defaults: ""
-
 # Name of the services and pods, for use as a subchart. Defaults to the release name, and cannot be changed later.
 fullnameOverride: ""
 

@@ -29,7 +29,7 @@ class Vantage:
     """Whose view of the cluster a client has, and what it reaches from its own location."""
 
     broker: int | None = None
-    """The broker that answers the queries; None for Kafka and older brokers."""
+    """The broker that answers the queries; None for Kafka."""
     passed_over: str = ""
     """The address of the first broker, if another one answers because it had no controller."""
     serving_fenced: frozenset[int] = frozenset()

@@ -29,11 +29,9 @@ class Disk:
 async def disks_of(cluster: ClusterQueries, broker: int) -> list[Disk]:
     answer = await cluster.ask(DescribeLogDirsRequest(topics=None), DescribeLogDirsResponse, broker)
     must_succeed(f"broker {broker}", answer)
-    own = f"node {broker}:"  # an older node with `sprawl.routing=any` lists all disks, each with its node
-    results = [result for result in answer.results if result.log_dir.startswith(own)] or answer.results
     return [
         Disk(
-            result.log_dir.removeprefix(own),
+            result.log_dir,
             result.total_bytes,
             result.usable_bytes,
             bool(result.error_code),
@@ -44,5 +42,5 @@ async def disks_of(cluster: ClusterQueries, broker: int) -> list[Disk]:
                 if not partition.is_future_key
             ),
         )
-        for result in results
+        for result in answer.results
     ]

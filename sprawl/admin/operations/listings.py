@@ -32,8 +32,6 @@ _BROKER: Final = 4
 """DescribeConfigs' number for brokers."""
 _VERSION: Final = "sprawl.version"
 _SECRET_FILE: Final = "sprawl.cluster.secret.file"  # noqa: S105 - the name of a setting
-_HOST: Final = "sprawl.host"
-"""A setting that every release has. The first releases lack `sprawl.version`."""
 _START_COMMAND: Final = "sprawl.start.command"
 WEIGHT: Final = "sprawl.weight"
 
@@ -71,18 +69,13 @@ async def all_groups(cluster: ClusterQueries, without: Container[int] = ()) -> l
 async def groups_by_coordinator(
     cluster: ClusterQueries, *types: str, without: Container[int] = ()
 ) -> AsyncIterator[tuple[int, Sequence[ListedGroup]]]:
-    """Asks each broker for the groups that it coordinates, of these types or of all.
-
-    Yields each group once, although an older node with `sprawl.routing=any` answers for all brokers.
-    """
-    seen: set[str] = set()
+    """Asks each broker for the groups that it coordinates, of these types or of all."""
     for broker in await cluster.brokers():
         if broker in without:
             continue
         answer = await cluster.ask(ListGroupsRequest(types_filter=list(types)), ListGroupsResponse, broker)
         must_succeed(f"broker {broker}", answer)
-        yield broker, [group for group in answer.groups if group.group_id not in seen]
-        seen.update(group.group_id for group in answer.groups)
+        yield broker, answer.groups
 
 
 async def list_brokers(cluster: ClusterQueries, placed: Sequence[Placed] | None = None) -> list[BrokerRow]:
@@ -118,7 +111,7 @@ async def list_broker_versions(cluster: ClusterQueries) -> list[ListedBroker]:
         settings: dict[str, str | None] = {}
         try:
             if row.is_active:
-                settings = await _broker_settings(cluster, row.id, [_VERSION, _HOST, WEIGHT], answered_by=row.id)
+                settings = await _broker_settings(cluster, row.id, [_VERSION, WEIGHT], answered_by=row.id)
         except NoAnswerError:
             row.state = BrokerStatus.SILENT
         except ClusterRefusedError as problem:
@@ -160,13 +153,6 @@ async def registered_brokers(cluster: ClusterQueries) -> tuple[int, list[Describ
     answer = await cluster.ask(DescribeClusterRequest(include_fenced_brokers=True), DescribeClusterResponse)
     must_succeed("cluster", answer)
     return answer.controller_id, sorted(answer.brokers, key=lambda broker: broker.broker_id)
-
-
-async def active_brokers(cluster: ClusterQueries) -> list[int]:
-    """Returns the brokers that are not fenced, also those that an older node hides behind one address."""
-    if not cluster.offers(DescribeClusterRequest):
-        return await cluster.brokers()
-    return [broker.id for broker in (await describe_cluster(cluster)).brokers]
 
 
 async def describe_cluster(cluster: ClusterQueries) -> ClusterDescription:

@@ -30,16 +30,13 @@ def machine_names(machines: Mapping[int, BrokerMachine]) -> dict[int, str]:
 async def machines_of(cluster: ClusterQueries, brokers: Sequence[BrokerRow]) -> dict[int, str]:
     """Returns the machine of each of these rows of `list_brokers`, also of brokers that are down.
 
-    Kafka and earlier versions report no host labels, so the brokers' addresses are used. Raises `ClusterRefusedError`,
-    also if such brokers share an address.
+    Kafka reports no host labels, so its brokers' addresses are used. Raises `ClusterRefusedError`.
     """
     keys = [machine_key(broker.id) for broker in brokers]
     resource = DescribeConfigsResource(resource_type=KINDS["broker"], resource_name="", configuration_keys=keys)
     (result,) = (await cluster.ask(DescribeConfigsRequest(resources=[resource]), DescribeConfigsResponse)).results
     must_succeed("machines", result)
     labels = {setting.name: setting.value for setting in result.configs}
-    if not labels and len({(broker.host, broker.port) for broker in brokers}) < len(brokers):
-        raise ClusterRefusedError("the brokers share one address and do not report their hosts: upgrade them")
     return machine_names(
         {
             broker.id: BrokerMachine(broker.rack or "", labels.get(key) or broker.host)

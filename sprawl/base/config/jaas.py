@@ -5,7 +5,7 @@
     };
 
 A file has named sections, and a setting has the entries of one section. Text that Java accepts has Java's meaning. A
-setting that Java rejects is parsed again with lenient tokens, because earlier releases accepted `password=a/b+c`.
+client's setting that Java rejects is parsed again with lenient tokens, because stored links can have `password=a/b+c`.
 """
 
 from __future__ import annotations
@@ -74,10 +74,7 @@ def parse_jaas_file(text: str, properties: Mapping[str, str]) -> dict[str, list[
 
 def parse_jaas(text: str) -> list[JaasEntry]:
     """Returns the entries of a broker's `sasl.jaas.config`. Raises `JaasError`."""
-    try:
-        return _JaasParser(text, _SETTING, {}).entries()
-    except JaasError:
-        return _JaasParser(text, _LENIENT, {}).entries()
+    return _JaasParser(text, _SETTING, {}).entries()
 
 
 def jaas_options(settings: Mapping[str, str]) -> dict[str, str]:

@@ -19,9 +19,7 @@ _MAX_CAUSES: Final = 3
 class Alert(Diagnosis, frozen=True, kw_only=True):
     kind: str = field(name="name")
     level: Annotated[Level, Spec(choices=(Level.WARNING, Level.CRITICAL))] = field(name="severity")
-    cause: Annotated[
-        str, "The evidence for the alert. Brokers of version 0.3.0 or older put the whole message here."
-    ] = ""
+    cause: Annotated[str, "The evidence for the alert."] = ""
     node: Annotated[int, "Broker on which the alert fires."]
     subject: Annotated[
         str,
@@ -39,7 +37,7 @@ class Alert(Diagnosis, frozen=True, kw_only=True):
     )
 
     def __post_init__(self) -> None:
-        """Fills the derived fields, and those that an older broker does not send."""
+        """Fills the derived fields."""
         force_setattr(self, "brokers", self.brokers if len(self.brokers) > 1 else (self.node,))
         if self.local_problem:
             force_setattr(self, "headline", on_brokers(self.local_problem, self.brokers))
@@ -64,14 +62,14 @@ def merge_identical(alerts: Iterable[Alert]) -> list[Alert]:
 
 
 def _merged(alerts: Sequence[Alert]) -> Alert:
-    """Lists the evidence per broker if it differs. An older broker's alert has no headline, and may have no step."""
+    """Lists the evidence per broker if it differs."""
     brokers_by_cause = defaultdict[str, set[int]](set)
     for alert in alerts:
         brokers_by_cause[alert.cause].update(alert.brokers)
     causes = [f"{brokers_named(brokers)}: {cause}" for cause, brokers in brokers_by_cause.items()]
     if len(causes) > _MAX_CAUSES:
         causes[_MAX_CAUSES:] = [f"and {len(causes) - _MAX_CAUSES} more"]
-    most_detailed = max(alerts, key=lambda alert: (bool(alert.headline), bool(alert.step)))
+    most_detailed = max(alerts, key=lambda alert: bool(alert.step))
     return with_fields(
         most_detailed,
         brokers=tuple(sorted(set[int]().union(*brokers_by_cause.values()))),

@@ -51,8 +51,6 @@ class ListedBroker(BrokerRow):
 class BrokerDetails(BrokerRow):
     machine: Annotated[str, "The broker's `sprawl.host`, or `RACK/HOST` if the same hostname occurs in several racks."]
     version: str | None
-    fenced: Annotated[bool, "True if `state` is `fenced`.", Spec(deprecated=True)]
-    leads: Annotated[int, "The same as `leaders`.", Spec(deprecated=True)]
     http_url: Annotated[str | None, "Address of the broker's HTTP API and console. Null if it has none."] = None
 
 

@@ -53,7 +53,6 @@ class Spec:
     """Unlike an enum, these let a command read an answer with a value that a later release has added."""
     pattern: str = ""
     format: str = ""
-    deprecated: bool = False
     is_open: bool = False
     """True: an answer may have further fields than its struct."""
     is_long: bool = False

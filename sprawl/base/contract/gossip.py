@@ -27,7 +27,7 @@ class PeerStatus(Struct):
     gossip: Annotated[
         dict[str, list[int]],
         "How the other brokers see this one: their IDs, grouped by `alive`, `suspect`, `dead` and `left`. Omits "
-        "brokers that do not respond, run version 0.6.0 or earlier, or have not discovered this broker.",
+        "brokers that do not respond or have not discovered this broker.",
     ]
     weight: Annotated[float, "Current weight in the DHT, which is 0 for a drained broker."]
     leaders: Annotated[int, "Number of partitions that the broker leads."]

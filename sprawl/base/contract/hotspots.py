@@ -156,7 +156,7 @@ class Hotspot(CourseOfPartition):
         HotspotCause | None, "Cause of the hotspot. Null if the partition was not sampled; `no_cause` has the reason."
     ] = None
     no_cause: str = ""
-    diagnosis: Annotated[Diagnosis | None, "Headline, evidence and action; null from brokers before 0.7.0."] = None
+    diagnosis: Annotated[Diagnosis | None, "Headline, evidence and action."] = None
     leader_load: Annotated[float | None, "The leader's load in the last ten seconds. Null if unknown."] = None
     load_share: Annotated[
         float | None,
@@ -173,7 +173,7 @@ class BusyBroker(Struct):
     node: int
     load: Annotated[float, "Load in the last ten seconds. 1 or more means overloaded."]
     summary: Annotated[str, "The load and its limiting resource in one line."]
-    attribution: Annotated[LoadAttribution | None, "Null for a broker before 0.7.0."]
+    attribution: Annotated[LoadAttribution | None, "Breakdown of the load by cause."]
     diagnosis: Diagnosis
 
 
@@ -237,7 +237,7 @@ class SampledKey(Struct):
 
 
 class SampledClient(Struct):
-    """A producer, or one connection of a consumer. Brokers before 0.7.0 add up the connections of a client."""
+    """A producer, or one connection of a consumer."""
 
     client_id: str
     principal: str

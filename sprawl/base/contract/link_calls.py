@@ -76,8 +76,8 @@ class KnownLink(Struct):
     refusals: dict[str, str]
     promoted: list[str]
     problem: str
-    excluded: list[str] | None = None
-    """Topics that the link's settings have stopped. None: the controller has version 0.3.0 or an earlier one."""
+    excluded: list[str] = []
+    """Topics that the link's settings have stopped."""
     source_id: str | None = None
     looked_at: int | None = None
     left_out: dict[str, str] = {}

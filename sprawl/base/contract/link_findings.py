@@ -162,7 +162,6 @@ class LinkDiagnosis(Diagnosis, frozen=True, kw_only=True):
     ] = None
 
     def _derive_level(self, matters: bool) -> None:
-        """Sets the level, which older nodes do not send."""
         level = Level.UNKNOWN if self.kind in _NOT_COMPARED else Level.WARNING
         msgspec.structs.force_setattr(self, "level", level if matters else Level.ADVICE)
 
@@ -252,7 +251,7 @@ class NodeFindings(msgspec.Struct):
     findings: list[LinkFinding]
     groups: int
     knows_starts: bool = False
-    """False from older nodes, which do not ask whether a group needs records that only the source has."""
+    """Always true. Version 0.10.0 fails a verification without it."""
 
 
 class RecordRange(msgspec.Struct, frozen=True):

@@ -134,7 +134,7 @@ class TopicOutcome(Struct, frozen=True):
 
 
 class VerificationReport(Struct, frozen=True, kw_only=True):
-    outcomes: Annotated[Omittable[AspectOutcomes], "Brokers before version 0.3.0 do not report this."] = UNSET
+    outcomes: AspectOutcomes
     resumed_offsets: Annotated[
         int, "Number of offsets that an earlier, interrupted run has compared. They are not in `unread`."
     ] = 0

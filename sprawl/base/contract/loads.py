@@ -225,8 +225,7 @@ class NodeLoad(Struct, kw_only=True):
         float | None,
         (
             "The broker's load: its traffic as a fraction of the highest throughput that meets the latency target "
-            "`within_ms`. 1 or more means overloaded, and the maximum is 2. Brokers of version 0.3.0 or older report "
-            "null for this field, `wait_ms`, `highest_records_per_second` and `within_ms`."
+            "`within_ms`. 1 or more means overloaded, and the maximum is 2."
         ),
     ] = None
     highest_records_per_second: Annotated[
@@ -237,28 +236,24 @@ class NodeLoad(Struct, kw_only=True):
         ),
     ] = None
     within_ms: Annotated[int | None, "The setting `sprawl.capacity.latency.ms`."] = None
-    paced_producers: Annotated[
-        int | None,
-        (
-            "Connections that the broker paces, so that they send larger batches. Null for brokers of version 0.4.0 "
-            "or older."
-        ),
-    ] = None
+    paced_producers: Annotated[int | None, "Connections that the broker paces, so that they send larger batches."] = (
+        None
+    )
     pause_ms: Annotated[float | None, "Mean throttle time per Produce response due to pacing."] = None
     disk_pressure: Annotated[
-        float | None, "Fraction of the time in which acknowledgments waited for a saturated disk. Null before 0.7.0."
+        float | None, "Fraction of the time in which acknowledgments waited for a saturated disk."
     ] = None
     attribution: Annotated[
         LoadAttribution | None,
-        "Breakdown of the load by cause. Null if `full` is null, or the broker is older than 0.7.0.",
+        "Breakdown of the load by cause. Null if `full` is null.",
     ] = None
     oldest_request: Annotated[
         WaitingRequest | None,
-        "The Kafka request that has waited longest. Null if none is waiting, or the broker is older than 0.8.0.",
+        "The Kafka request that has waited longest. Null if none is waiting.",
     ] = None
     forwarded: Annotated[
         ForwardedTraffic | None,
-        "Produce traffic that the broker forwards after leader moves. Null for brokers of version 0.8.0 or older.",
+        "Produce traffic that the broker forwards after leader moves.",
     ] = None
 
 
@@ -348,7 +343,7 @@ class NodeBackup:
     rehearsed_seconds: float | None = None
     """Time since this node last read the bucket as a restore would, without a problem. None: it never has."""
     problems: tuple[str, ...] = ()
-    """The `risks` as text. Brokers before 0.7.0 send and read only these."""
+    """The `risks` as text."""
     trash_bytes: Mapping[UUID, int] | None = None
     """By topic; None if unknown."""
     cache_bytes: Mapping[UUID, int] | None = None

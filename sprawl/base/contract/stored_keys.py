@@ -103,7 +103,6 @@ class KeySearchStep(StrEnum):
     SEGMENT_VERSIONS = "old versions of segments"
     SHARED_VERSIONS = "old versions of journals and tables"
     SET_ASIDE = "set-aside copies"
-    """Brokers up to 0.9.0 reject this step, so they are reported as not searched."""
     ERASE_DISK = "replicas"
     """Brokers up to 0.10.0 reject this step and the following ones."""
     ERASE_BUCKETS = "cloud tier"

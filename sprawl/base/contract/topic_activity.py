@@ -35,20 +35,14 @@ class TopicSums(Struct, array_like=True):
 class TierSums(Struct, array_like=True):
     memory: int = 0
     bucket: int = 0
-    memory_records: int | None = None
-    """Offsets in memory. None from nodes before 0.7.0, as is `disk_records`."""
-    disk_records: int | None = None
+    memory_records: int = 0
+    disk_records: int = 0
 
     def add(self, other: TierSums) -> None:
-        """A record count that either side lacks becomes unknown."""
         self.memory += other.memory
         self.bucket += other.bucket
-        self.memory_records = _sum(self.memory_records, other.memory_records)
-        self.disk_records = _sum(self.disk_records, other.disk_records)
-
-
-def _sum(first: int | None, second: int | None) -> int | None:
-    return None if first is None or second is None else first + second
+        self.memory_records += other.memory_records
+        self.disk_records += other.disk_records
 
 
 class NodeActivity(Struct):
@@ -56,12 +50,12 @@ class NodeActivity(Struct):
     """Sums over the partitions that the node leads."""
     groups: dict[str, list[str]]
     """Topics of the groups that the node coordinates."""
-    tiers: dict[str, TierSums] | None = None
-    """Bytes of the same partitions, by topic. None from nodes before 0.5.0."""
-    partitions: dict[str, int] | None = None
-    """The number of these partitions, by topic. None from nodes before 0.8.0."""
+    tiers: dict[str, TierSums]
+    """Bytes of the same partitions, by topic."""
+    partitions: dict[str, int]
+    """The number of these partitions, by topic."""
     unknown_rates: tuple[str, ...] = ()
-    """Topics whose rates are not measured yet. Their sums have 0, because nodes before 0.8.0 require numbers."""
+    """Topics whose rates are not measured yet. Their sums have 0."""
 
 
 class RecentWriter(Struct):
@@ -88,9 +82,7 @@ class SchemaRefusal(Struct, frozen=True):
     ]
     records: Annotated[int, "Total number of invalid records in the rejected batches that this entry covers."]
     latest: Annotated[int, "Milliseconds since 1970."]
-    summary: Annotated[str | None, "`reason` without any content of the record; null from a broker before 0.5.0."] = (
-        None
-    )
+    summary: Annotated[str | None, "`reason` without any content of the record."] = None
 
 
 class NodeSchemaRefusal(SchemaRefusal, frozen=True, kw_only=True):

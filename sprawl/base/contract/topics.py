@@ -18,7 +18,6 @@ TopicMark = Literal["compacted", "protected", "validated", "delayed", "diskless"
 TopicSelection = Literal["all", "own", "unhealthy"]
 _Internal = Annotated[bool, "True for internal topics, including `_schemas`."]
 _Replicas = Annotated[int, "Number of replicas of the first partition."]
-_ReplicationFactor = Annotated[int, "The same as `replicas`.", Spec(deprecated=True)]
 _Leaderless = Annotated[int, "Partitions without a leader."]
 _UnderReplicated = Annotated[int, "Partitions with replicas out of sync."]
 _Marks = Annotated[
@@ -63,7 +62,6 @@ class TopicDetails(TopicFacts, kw_only=True):
     internal: _Internal
     partitions: int
     replicas: _Replicas
-    replication_factor: _ReplicationFactor
     leaderless_partitions: _Leaderless
     under_replicated_partitions: _UnderReplicated
     marks: Omittable[_Marks] = UNSET
@@ -111,7 +109,6 @@ class ListedTopic(TopicOutline):
 
 
 class TopicSummary(ListedTopic):
-    replication_factor: _ReplicationFactor
     leaderless_partitions: Omittable[_Leaderless] = UNSET
     under_replicated_partitions: Omittable[_UnderReplicated] = UNSET
 
@@ -169,7 +166,6 @@ class NewTopic(Struct):
 
 
 class TopicCreation(NewTopic):
-    replication_factor: Annotated[_ReplicationFactor, Spec(1, INT16, deprecated=True)] = -1
     validate_only: Annotated[bool, "Validate the request without creating the topic."] = False
 
 

@@ -176,13 +176,11 @@ class Verdict(Diagnosis, frozen=True, kw_only=True):
         bool, "True if the diagnosis is based on the group's fetch positions instead of its commits."
     ] = False
     last_departure: Annotated[GroupMemberChange | None, "Set while no consumer reads the topic."] = None
-    members: Annotated[int | None, "Number of members in the group. Null if the coordinator runs an older release."] = (
-        None
-    )
+    members: Annotated[int | None, "Number of members in the group."] = None
     consumers_wanted: Annotated[int | None, "Members that the group needs for all its topics. Null if unknown."] = None
 
     def __post_init__(self) -> None:
-        """Derives the headline, so that it follows `kind` in copies, and exists for older coordinators."""
+        """Derives the headline, so that it follows `kind` in copies."""
         unexplained = _LAGGING if self.level is Level.WARNING else "has no diagnosis for {topic}"
         state = _HEADLINES.get(self.kind, unexplained).format(topic=self.topic)
         force_setattr(self, "headline", f"Group {self.group} {state}")

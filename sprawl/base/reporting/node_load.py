@@ -8,7 +8,6 @@ from heapq import nlargest
 from typing import Final
 
 from sprawl.base.contract.loads import ClientLoad, LoadLimit, NodeLoad
-from sprawl.base.reporting.fullness import FULL_BUSY
 from sprawl.base.reporting.producer_traffic import ProducerCounts
 
 BUSY_SECONDS: Final = 15.0
@@ -89,5 +88,4 @@ def is_disk_bound(load: NodeLoad) -> bool:
 
 
 def is_overloaded(load: NodeLoad) -> bool:
-    """Uses busy time for brokers of version 0.3.0 or earlier, which report no load."""
-    return (load.busy or 0.0) >= FULL_BUSY if load.full is None else load.full >= OVERLOADED
+    return load.full is not None and load.full >= OVERLOADED

@@ -12,7 +12,7 @@ from sprawl_protocol.messages import ApiVersionsRequest, ApiVersionsResponse
 TUNNEL_SOFTWARE: Final = "sprawl-tunnel"
 """The software name of the ApiVersions request that opens a tunnel."""
 TUNNEL_FEATURE: Final = "sprawl.tunnel.through."
-"""Prefix of a feature name that ends with the connected broker's ID. Kafka and older brokers do not send it."""
+"""Prefix of a feature name that ends with the connected broker's ID. Kafka does not send it."""
 _NODE_ID_SINCE: Final = 5
 """The first ApiVersions version that can specify a target broker."""
 

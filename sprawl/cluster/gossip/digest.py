@@ -80,14 +80,14 @@ class Digest:
     hottest: tuple[HotPartition, ...] = ()
     """Hottest partition first; the encoded digest holds at most `MAX_PARTITIONS`."""
     wall_ms: int | None = None
-    """The node's wall clock when it made the digest; None from earlier versions."""
+    """The node's wall clock when it made the digest."""
     sync_ms: float | None = None
-    """The current fsync latency, or the age of a hanging fsync. Earlier versions do not send it."""
+    """The current fsync latency, or the age of a hanging fsync."""
     links: tuple[LinkReport, ...] = ()
     """Worst link first; the encoded digest holds at most `MAX_LINKS`."""
     omitted_links: int = 0
     is_steady: bool | None = None
-    """True if the event loop has run without pauses for several seconds; None from earlier versions."""
+    """True if the event loop has run without pauses for several seconds."""
 
 
 class _HotPartitionEntry(Struct):

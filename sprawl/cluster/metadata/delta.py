@@ -58,31 +58,10 @@ def apply(
     image: MetadataImage, records: Iterable[MetadataRecord], *, offset: int, epoch: int | None = None
 ) -> MetadataImage:
     """Returns a new image with the records applied. Raises `DeltaError`."""
-    delta = _Delta(image)
+    delta = ImageDelta(image)
     for record in records:
-        _APPLY.get(type(record), _Delta.security)(delta, record)
+        delta.add(record)
     return delta.finish(offset, image.epoch if epoch is None else epoch)
-
-
-def apply_consistent(
-    image: MetadataImage, records: Iterable[MetadataRecord], *, offset: int, epoch: int
-) -> tuple[MetadataImage, list[MetadataRecord]]:
-    """Applies the records that are consistent with the image. Returns the next image and the skipped records."""
-    delta = _Delta(image)
-    skipped: list[MetadataRecord] = []
-    duplicates: set[tuple[int, str]] = set()
-    """Topics that were created a second time. The new settings must not change the existing topic."""
-    for record in records:
-        if isinstance(record, ConfigRecord) and (record.resource_type, record.resource_name) in duplicates:
-            skipped.append(record)
-            continue
-        try:
-            _APPLY.get(type(record), _Delta.security)(delta, record)
-        except DeltaError:
-            skipped.append(record)
-            if isinstance(record, TopicRecord):
-                duplicates.add((ConfigKind.TOPIC, record.name))
-    return delta.finish(offset, epoch), skipped
 
 
 def metric_name(topic: str) -> str:
@@ -90,7 +69,7 @@ def metric_name(topic: str) -> str:
     return topic.replace(".", "_")
 
 
-class _Delta:
+class ImageDelta:
     def __init__(self, image: MetadataImage) -> None:
         self._image = image
         self._topics = CopyOnWrite(image.topics)
@@ -105,6 +84,10 @@ class _Delta:
         self._changed_topics: dict[str, None] = {}
         """The names of the changed topics, as an ordered set."""
         self._security: SecurityDelta | None = None
+
+    def add(self, record: MetadataRecord) -> None:
+        """Raises `DeltaError`."""
+        _APPLY.get(type(record), ImageDelta.security)(self, record)
 
     def finish(self, offset: int, epoch: int) -> MetadataImage:
         image = self._image
@@ -321,20 +304,20 @@ def _updated(value: list[V] | None, before: tuple[V, ...]) -> tuple[V, ...]:
     return before if value is None else tuple(value)
 
 
-_APPLY: Final[Mapping[type[MetadataRecord], Callable[[_Delta, Any], None]]] = {
-    RegisterBrokerRecord: _Delta.register_broker,
-    UnregisterBrokerRecord: _Delta.unregister_broker,
-    TopicRecord: _Delta.topic,
-    PartitionRecord: _Delta.partition,
-    ConfigRecord: _Delta.config,
-    PartitionChangeRecord: _Delta.partition_change,
-    FenceBrokerRecord: _Delta.fence_broker,
-    UnfenceBrokerRecord: _Delta.unfence_broker,
-    RemoveTopicRecord: _Delta.remove_topic,
-    FeatureLevelRecord: _Delta.feature_level,
-    ProducerIdsRecord: _Delta.producer_ids,
-    BrokerRegistrationChangeRecord: _Delta.broker_change,
-    NoOpRecord: _Delta.no_op,
+_APPLY: Final[Mapping[type[MetadataRecord], Callable[[ImageDelta, Any], None]]] = {
+    RegisterBrokerRecord: ImageDelta.register_broker,
+    UnregisterBrokerRecord: ImageDelta.unregister_broker,
+    TopicRecord: ImageDelta.topic,
+    PartitionRecord: ImageDelta.partition,
+    ConfigRecord: ImageDelta.config,
+    PartitionChangeRecord: ImageDelta.partition_change,
+    FenceBrokerRecord: ImageDelta.fence_broker,
+    UnfenceBrokerRecord: ImageDelta.unfence_broker,
+    RemoveTopicRecord: ImageDelta.remove_topic,
+    FeatureLevelRecord: ImageDelta.feature_level,
+    ProducerIdsRecord: ImageDelta.producer_ids,
+    BrokerRegistrationChangeRecord: ImageDelta.broker_change,
+    NoOpRecord: ImageDelta.no_op,
 }
 
 

@@ -12,6 +12,7 @@ from enum import Enum
 from typing import Final
 
 from sprawl.base.config.topics import TopicConfig
+from sprawl.cluster.metadata.migrations import stop_code
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 LINK: Final = "sprawl.link"
@@ -85,19 +86,13 @@ STOP_REASONS: Final[Mapping[MirrorState, str]] = {
     _S.DIVERGED: "the source's log has diverged from this mirror",
 }
 _STOP_CODES: Final = {state.value: state for state in STOP_REASONS}
-LEGACY_STOP_REASONS: Final = {
-    "the link's settings exclude it": _S.EXCLUDED,
-    "the topic was deleted at the source, or the link is no longer authorized to describe it": _S.SOURCE_GONE,
-    "the topic was deleted and created again at the source": _S.RECREATED,
-}
-"""Version 0.1 stored these sentences without a code, and 0.3.0 still sends none. Other sentences mean `DIVERGED`."""
 
 
 @dataclass(frozen=True, slots=True)
 class LinkedTopic:
     """A topic's state, with the data that belong to the state.
 
-    It is stored in the settings that nodes of version 0.1 read, too:
+    It is stored in these settings:
 
         sprawl.link            LINK                    a mirror
         sprawl.link.stopped    CODE: REASON            a mirror in a stopped state
@@ -155,7 +150,7 @@ def _read_stop(stored: str) -> tuple[MirrorState, str]:
     code, _, reason = stored.partition(": ")
     if code in _STOP_CODES:
         return _STOP_CODES[code], reason
-    return LEGACY_STOP_REASONS.get(stored, MirrorState.DIVERGED), stored
+    return MirrorState(stop_code(stored)), stored
 
 
 def reject_producer(topic: str, config: TopicConfig) -> ApiError:

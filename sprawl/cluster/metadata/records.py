@@ -10,9 +10,8 @@ own records (KIP-595, KIP-630, KIP-853): leader changes, voters, and the header 
 
 from __future__ import annotations
 
-import logging
 import struct
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, ClassVar, Final
 from uuid import UUID
@@ -41,11 +40,8 @@ from sprawl_protocol.messages import (
     VotersRecord,
 )
 from sprawl_protocol.primitives import NO_ID, Buffer
-from sprawl_protocol.records import Record, build_batch, check_crc, headers, records_of
-from sprawl_protocol.text import MAX_TEXT_BYTES
+from sprawl_protocol.records import Record, build_batch
 from sprawl_protocol.unencodable import rejects_unencodable
-
-log = logging.getLogger("sprawl.quorum.orphaned_records")
 
 FRAME_VERSION: Final = 1
 NO_CHANGE: Final = -2
@@ -293,17 +289,6 @@ class RemoveDelegationTokenRecord(MetadataRecord, key=26, versions="0", flexible
     token_id: str = field(string, default="")
 
 
-_WITH_CLIENT_TEXT: Final = (
-    ConfigRecord,
-    AccessControlEntryRecord,
-    ClientQuotaRecord,
-    DelegationTokenRecord,
-    UserScramCredentialRecord,
-    RemoveUserScramCredentialRecord,
-)
-"""Controllers up to 0.6.0 could write these with strings that no broker can parse."""
-
-
 @rejects_unencodable
 def encode(record: MetadataRecord) -> bytes:
     """Returns the value that represents the record in the log. Raises `UnencodableError`."""
@@ -330,15 +315,6 @@ def decode(value: Buffer) -> MetadataRecord:
     try:
         return kind.parse(value, version, 3)
     except ProtocolError as problem:
-        if len(value) > MAX_TEXT_BYTES and kind in _WITH_CLIENT_TEXT:
-            log.warning(
-                "metadata log: skipped 1 %s of %d bytes, because an older controller stored a string of more than %d "
-                "bytes in it. See docs/operations.md#the-metadata-log-cannot-be-replayed",
-                kind.__name__,
-                len(value),
-                MAX_TEXT_BYTES,
-            )
-            return NoOpRecord()
         raise UnreadableRecordError(f"{kind.__name__} version {version} is malformed: {problem}") from problem
 
 
@@ -374,43 +350,7 @@ def encoded_batch(
     return build_batch(records, base_offset=base_offset, leader_epoch=epoch, control=control)
 
 
-def read_batches(buffer: Buffer) -> Iterator[MetadataBatch]:
-    """Validates and yields each batch in `buffer`. Raises `UnreadableRecordError` with the offset."""
-    try:
-        batch_headers = headers(buffer)
-    except ProtocolError as problem:
-        raise UnreadableRecordError(f"a record batch of the metadata log is malformed: {problem}") from problem
-    for position, header in batch_headers:
-        location = f"offset {header.base_offset} of the metadata log"
-        if not check_crc(buffer, position, header):
-            raise UnreadableRecordError(f"the batch at {location} has a wrong checksum")
-        records: list[MetadataRecord] = []
-        controls: list[Control] = []
-        try:
-            for record in records_of(buffer, position, MAX_BATCH_BYTES):
-                location = f"offset {record.offset} of the metadata log"
-                if header.is_control:
-                    controls.append(_decode_control(record))
-                else:
-                    records.append(decode(record.value or b""))
-        except NewerRecordError as problem:
-            raise NewerRecordError(
-                f"the record at {location} cannot be read: {problem}. A newer version of Sprawl wrote it: start that "
-                "version. The broker cannot skip the record, because later records depend on it"
-            ) from problem
-        except (UnreadableRecordError, ProtocolError) as problem:
-            raise UnreadableRecordError(f"the record at {location} cannot be read: {problem}") from problem
-        yield MetadataBatch(
-            header.base_offset,
-            header.last_offset,
-            header.partition_leader_epoch,
-            header.max_timestamp,
-            records,
-            controls,
-        )
-
-
-def _decode_control(record: Record) -> Control:
+def decode_control(record: Record) -> Control:
     if record.key is None or record.value is None or len(record.key) < _KEY.size or len(record.value) < _VERSION.size:
         raise UnreadableRecordError("a control record is missing its type or version")
     _, number = _KEY.unpack_from(record.key)

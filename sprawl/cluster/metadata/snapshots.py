@@ -15,6 +15,7 @@ from typing import Final
 
 from sprawl.cluster.metadata.delta import DeltaError, apply
 from sprawl.cluster.metadata.image import BrokerImage, MetadataImage, PartitionImage, TopicImage
+from sprawl.cluster.metadata.log_batches import read_batches
 from sprawl.cluster.metadata.records import (
     BrokerEndpoint,
     BrokerFeature,
@@ -28,7 +29,6 @@ from sprawl.cluster.metadata.records import (
     UnreadableRecordError,
     control_batch,
     data_batch,
-    read_batches,
 )
 from sprawl.cluster.metadata.security_image import records_of_security
 from sprawl.cluster.metadata.voters import KRAFT_VERSION

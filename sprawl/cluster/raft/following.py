@@ -21,7 +21,8 @@ from sprawl.base.runtime.pauses import wait_for_event
 from sprawl.base.wire.client import ClientError
 from sprawl.base.wire.peers import PeerConnections
 from sprawl.cluster.metadata.addresses import AddressBook
-from sprawl.cluster.metadata.records import NewerRecordError, UnreadableRecordError, read_batches
+from sprawl.cluster.metadata.log_batches import read_batches
+from sprawl.cluster.metadata.records import NewerRecordError, UnreadableRecordError
 from sprawl.cluster.metadata.snapshots import MetadataSnapshotId, Snapshot
 from sprawl.cluster.metadata.voters import NOBODY, Address, ReplicaKey, Voters
 from sprawl.cluster.raft import requests

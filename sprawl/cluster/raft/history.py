@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 
 from sprawl.cluster.metadata.delta import apply
 from sprawl.cluster.metadata.image import MetadataImage
-from sprawl.cluster.metadata.orphaned_records import apply_logged
+from sprawl.cluster.metadata.migrations import apply_logged
 from sprawl.cluster.metadata.records import Control, MetadataBatch, MetadataRecord
 from sprawl.cluster.metadata.voters import Voters
 from sprawl_protocol.messages import LeaderChangeMessage, VotersRecord

@@ -26,13 +26,13 @@ from sprawl.base.runtime.checksums import read_if_readable
 from sprawl.base.runtime.interface import is_damage
 from sprawl.cluster.metadata.delta import DeltaError
 from sprawl.cluster.metadata.image import MetadataImage
+from sprawl.cluster.metadata.log_batches import read_batches
 from sprawl.cluster.metadata.records import (
     MetadataBatch,
     NewerRecordError,
     UnreadableRecordError,
     control_batch,
     data_batch,
-    read_batches,
 )
 from sprawl.cluster.metadata.snapshots import MetadataSnapshotId, Snapshot, read_snapshot, write_snapshot
 from sprawl.cluster.metadata.voters import Voters

@@ -10,7 +10,6 @@ from typing import Annotated, Final
 from urllib.parse import quote
 
 import click
-from msgspec import UNSET
 from msgspec.structs import asdict
 
 from sprawl.admin.declarations import Argument, CommandSet, Option
@@ -238,8 +237,7 @@ def link_verify(
         for finding in findings:
             say(f"{'MATTERS' if finding.matters else 'note   '}  {visible(str(finding))}")
         records = "the last records of partitions" if quick else f"{result.equal_records:,} equal records"
-        if result.outcomes is not UNSET:
-            say(", ".join(f"{aspect}: {outcome}" for aspect, outcome in asdict(result.outcomes).items()))
+        say(", ".join(f"{aspect}: {outcome}" for aspect, outcome in asdict(result.outcomes).items()))
         say(f"compared {result.topics:,} topics, {result.groups:,} groups and {records}: {_counts(findings)}")
         if quick and result.unread:
             say("The other records are not compared. Before you move consumers, run this command without --quick.")
@@ -275,7 +273,7 @@ def _compare_all(where: NodeTarget, name: str, topics: list[str], inventory: Ver
     if time.monotonic() - began >= _PROGRESS_SECONDS:
         inventory = _verify(where, name, TopicsToVerify(topics))
     findings = inventory.findings + [finding for finding in findings if finding not in inventory.findings]
-    outcomes = UNSET if inventory.outcomes is UNSET else outcomes_of(findings, LinkAspect)
+    outcomes = outcomes_of(findings, LinkAspect)
     return with_fields(inventory, findings=findings, equal_records=equal, unread=[], outcomes=outcomes)
 
 

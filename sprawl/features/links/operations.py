@@ -36,7 +36,6 @@ from sprawl.base.contract.links import (
     WrittenBackTopic,
 )
 from sprawl.base.runtime.durations import duration_text
-from sprawl.cluster.metadata.mirrors import LEGACY_STOP_REASONS, MirrorState
 from sprawl.features.links.advice import LinkSituation, concerned_topics, next_step, stopping, summarize_findings
 
 
@@ -66,7 +65,7 @@ def with_progress(
         has_problem=bool(link.problem),
         has_warnings=bool(warnings),
         has_promoted=bool(link.promoted),
-        excluded=_excluded(link),
+        excluded=set(link.excluded),
         mirrors=mirrors,
         groups_at_source=[group.group for group in groups if group.reads in ("source", "both")],
         findings=findings,
@@ -89,12 +88,6 @@ def with_progress(
         all_compared_at=all_compared_ms,
         next_step=next_step(link.name, situation),
     )
-
-
-def _excluded(link: KnownLink) -> set[str]:
-    if link.excluded is not None:
-        return set(link.excluded)
-    return {name for name, reason in link.topics.items() if LEGACY_STOP_REASONS.get(reason) is MirrorState.EXCLUDED}
 
 
 def _by_topic(nodes: Collection[LinkProgress]) -> Mapping[str, Sequence[FollowedPartition]]:

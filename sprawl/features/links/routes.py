@@ -190,11 +190,11 @@ class LinkRoutes(HttpRoutes):
         return with_findings(rows, verification, obstacles)
 
     async def _verified(self, call: ApiCall, node_call: NodeCall[Order, A], order: Order) -> A | LinkVerification:
-        """Requests a verification. Reports an older controller or invalid link settings as a finding."""
+        """Requests a verification. Reports invalid link settings as a finding."""
         try:
             return await self._ask_controller(call, node_call, order)
         except ApiError as refusal:
-            if refusal.code not in (ErrorCode.INVALID_REQUEST, ErrorCode.INVALID_CONFIG):
+            if refusal.code is not ErrorCode.INVALID_CONFIG:
                 raise
             reason = f"is not verified, because the controller reported: {refusal.message}"
             return LinkVerification([LinkFinding.of(FindingKind.NOT_VERIFIED, f"link {order.link_name}", reason)])

@@ -38,7 +38,7 @@ class RecentLoad:
         """Polls all brokers for their traffic of the last 20 seconds, and returns current and predicted partition
         loads.
 
-        For brokers that do not respond, such as older versions, it uses the latest per-minute report. Raises
+        For brokers that do not respond, it uses the latest per-minute report. Raises
         `ApiError`.
         """
         if self._load_monitor is None:

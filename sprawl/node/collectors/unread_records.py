@@ -171,7 +171,7 @@ class UnreadRecords:
             answer.facts = replace(facts, transaction=transactions.get(facts.open_producer))
 
     async def _answer_of(self, node: int, call: NodeCall[Q, list[A]], query: Q) -> list[A]:
-        """Queries a broker. Returns an empty list if it is offline or runs an earlier release."""
+        """Queries a broker. Returns an empty list if it is offline."""
         try:
             return await self._calls.ask_node(node, call, query)
         except (ApiError, ClientError) as problem:

@@ -66,7 +66,7 @@ class TopicQueries:
                 records = max(partition.high_watermark - partition.log.log_start_offset, 0)
                 sums.bytes += partition.log.size_bytes
                 sums.records += records
-                tiers.setdefault(name, TierSums(0, 0, 0, 0)).add(self._tier_sums(partition, records))
+                tiers.setdefault(name, TierSums()).add(self._tier_sums(partition, records))
                 sums.newest = max(sums.newest, partition.log.segments[-1].newest_ms if records else -1)
                 led[name] = led.get(name, 0) + 1
                 _add_counts(counts, partition)

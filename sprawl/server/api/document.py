@@ -109,7 +109,6 @@ def _schema(kind: JsonType, *, in_request: bool = False) -> dict[str, Any]:
         "enum": [*spec.choices, None] if spec.choices and "null" in kind.kinds else list(spec.choices),
         "pattern": spec.pattern,
         "format": spec.format,
-        "deprecated": spec.deprecated,
         "oneOf": [inner(choice) | {"title": choice.title} for choice in kind.alternatives],
     }
     schema: dict[str, Any] = {keyword: value for keyword, value in keywords.items() if value}

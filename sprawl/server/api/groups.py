@@ -107,7 +107,7 @@ class GroupRoutes(HttpRoutes):
         ]
 
     async def _if_told(self, question: NodeCall[OneGroup, list[Row]], call: ApiCall, group: str) -> list[Row]:
-        """Returns optional rows, or none from an older broker or a new coordinator.
+        """Returns optional rows, or none from a new coordinator.
 
         The lag in records is known anyway.
         """

@@ -24,8 +24,7 @@ class OverlayRoutes(HttpRoutes):
         cluster = self._cluster
         cluster.require(call.caller, Operation.DESCRIBE)
         states = await cluster.calls.ask(GOSSIP_STATES, NoQuery(), call.caller)
-        if states.silent:  # brokers of older releases respond, but do not know the call
-            call.silent.update((await cluster.silent()).intersection(states.silent))
+        call.silent.update(states.silent)
         image, duties = cluster.services.image(), await cluster.visible.duties()
         factors: Counter[int] = Counter()
         async for topic in cooperatively(list(image.topics.values())):

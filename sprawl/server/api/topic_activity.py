@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
@@ -37,24 +37,18 @@ class TopicActivity:
     silent: frozenset[int] = frozenset()
     """Brokers that did not respond."""
     tiers: Mapping[str, TierSums] = field(default_factory=dict)
-    without_tiers: frozenset[int] = frozenset()
-    """Brokers that did not respond, or are too old to report their tiers."""
-    partitions: Mapping[str, int | None] = field(default_factory=dict)
-    """The number of partitions in each sum. None if a leader is too old to report it."""
+    partitions: Mapping[str, int] = field(default_factory=dict)
+    """The number of partitions in each sum."""
     unknown_rates: frozenset[str] = frozenset()
 
     def tiers_of(self, health: TopicHealth) -> TierSums | None:
-        return (self.tiers.get(health.topic.name) or _no_tiers()) if _is_told(health, self.without_tiers) else None
+        return self.tiers.get(health.topic.name, TierSums()) if _is_told(health, self.silent) else None
 
     def of(self, health: TopicHealth) -> TopicSums | None:
         """Returns None if a partition is missing or counted twice, as it can be while its leader changes."""
         sums = self.sums.get(health.topic.name)
-        is_complete = self.partitions.get(health.topic.name) in (None, len(health.topic.partitions))
+        is_complete = self.partitions.get(health.topic.name) == len(health.topic.partitions)
         return sums if is_complete and _is_told(health, self.silent) else None
-
-
-def _no_tiers() -> TierSums:
-    return TierSums(0, 0, 0, 0)
 
 
 def _is_told(health: TopicHealth, silent: frozenset[int]) -> bool:
@@ -150,18 +144,14 @@ class TopicActivityRoutes(HttpRoutes):
         """Adds up the responses of all brokers about the named topics, or about all."""
         answers = await self._cluster.calls.ask(TOPIC_ACTIVITY, ActivityQuery(names), caller)
         sums: dict[str, TopicSums] = {}
-        partitions: dict[str, int | None] = {}
-        tiers: defaultdict[str, TierSums] = defaultdict(_no_tiers)
+        partitions: Counter[str] = Counter()
+        tiers: defaultdict[str, TierSums] = defaultdict(TierSums)
         groups: defaultdict[str, list[str]] = defaultdict(list)
         for answer in answers.by_node.values():
             async for part in cooperatively(answer.topics):
                 sums.setdefault(part.name, TopicSums(part.name)).add(part)
-                before = partitions.get(part.name, 0)
-                partitions[part.name] = (
-                    None if before is None or answer.partitions is None else before + answer.partitions[part.name]
-                )
-                if answer.tiers is not None:
-                    tiers[part.name].add(answer.tiers[part.name])
+                partitions[part.name] += answer.partitions[part.name]
+                tiers[part.name].add(answer.tiers[part.name])
             for group, topics in answer.groups.items():
                 for name in topics:
                     groups[name].append(group)
@@ -170,7 +160,6 @@ class TopicActivityRoutes(HttpRoutes):
             {name: sorted(readers) for name, readers in groups.items()},
             frozenset(answers.silent),
             tiers,
-            frozenset([*answers.silent, *(node for node, answer in answers.by_node.items() if answer.tiers is None)]),
             partitions,
             frozenset(name for answer in answers.by_node.values() for name in answer.unknown_rates),
         )

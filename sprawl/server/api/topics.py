@@ -10,7 +10,6 @@ from msgspec import UNSET, structs
 
 from sprawl.admin.http.asking import ClusterClient
 from sprawl.admin.http.declarations import ApiCall, Caller, HttpRoutes, LongRunning, PathNumber, route
-from sprawl.admin.http.problems import Problem
 from sprawl.admin.http.visible_topics import TopicHealth
 from sprawl.admin.operations.groups.unread import TopicReaders
 from sprawl.admin.operations.layout import Placed
@@ -86,12 +85,8 @@ class TopicRoutes(HttpRoutes):
     @route("POST", "/v1/topics", status=201, problems=(409, 422))
     async def create_topic(self, call: ApiCall, body: TopicCreation) -> TopicSummary:
         """Create a topic."""
-        if body.replicas < 0:
-            body.replicas = body.replication_factor
-        if body.replication_factor not in (-1, body.replicas):
-            raise Problem(400, "`replicas` conflicts with `replication_factor`: specify only `replicas`")
         created = await create_topic(self._cluster.of(call.caller), body, only_check=body.validate_only)
-        return TopicSummary(**structs.asdict(created), internal=False, replication_factor=created.replicas)
+        return TopicSummary(**structs.asdict(created), internal=False)
 
     @route("POST", "/v1/topic-growth", problems=(404, 422, 501))
     async def grow_topics(self, call: ApiCall, body: GrowthOrder) -> list[GrowingTopic]:
@@ -111,7 +106,6 @@ class TopicRoutes(HttpRoutes):
             internal=summary.internal,
             partitions=summary.partitions,
             replicas=summary.replicas,
-            replication_factor=summary.replicas,
             leaderless_partitions=health.leaderless,
             under_replicated_partitions=health.under_replicated,
             delivers_to=topic_settings(cluster.services.image(), topic).delivers_to or UNSET,
@@ -174,7 +168,6 @@ def summary_of(health: TopicHealth) -> TopicSummary:
         internal=topic.is_own,
         partitions=len(topic.partitions),
         replicas=replicas,
-        replication_factor=replicas,
         leaderless_partitions=health.leaderless,
         under_replicated_partitions=health.under_replicated,
     )

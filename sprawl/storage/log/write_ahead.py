@@ -55,12 +55,6 @@ log_ = logging.getLogger("sprawl.storage.write_ahead")
 
 WAL_SEGMENT_BYTES: Final = 64 * 1024 * 1024
 """Size at which the WAL rotates. Replay after a crash reads up to three times as much."""
-GUARD_FILE: Final = "needs-sprawl-0.2-or-later.do-not" + DELETED
-"""A file that blocks downgrades while the write-ahead log exists.
-
-Earlier releases mistake it for a deleted partition and fail to remove it as a directory, so they cannot start without
-the latest records.
-"""
 SYNCS_AT_STOP: Final = 64
 """Logs to fsync concurrently at shutdown, so that one disk flush serves many."""
 _WAL_SEGMENT_SECONDS: Final = 30.0
@@ -430,7 +424,6 @@ class WriteAheadLog:
             f"{WAL_DIRECTORY}/{self._wal_segment.name}",
             f"{WAL_DIRECTORY}/{self._standby.name}",
             f"{RECEIPTS_DIRECTORY}/{self._wal_segment.name}",
-            GUARD_FILE,
         ]
         return next((name for name in names if not self._files.exists(f"{self._directory}/{name}")), None)
 
@@ -465,7 +458,6 @@ class WriteAheadLog:
 
         def make() -> None:
             self._remove_files()
-            self._files.open(f"{self._directory}/{GUARD_FILE}", create=True).close()
             staging = self._wal_directory + DELETED
             self._create(staging, names)
             self._files.rename(staging, self._wal_directory)  # in one step, because a single file counts as damage
@@ -612,10 +604,6 @@ class WriteAheadLog:
             files.rename(self._wal_directory, trash)  # in one step, because a single file counts as damage
             files.sync_dir(self._directory)
             files.remove_tree(trash)
-
-        if files.exists(guard := f"{self._directory}/{GUARD_FILE}"):
-            files.remove(guard)
-            files.sync_dir(self._directory)
 
 
 def _logs_of(entries: list[_FrameEntry]) -> list[LogFlusher]:

@@ -43,7 +43,6 @@ LINK: dict[str, Any] = {
 
 
 def described(link: dict[str, Any], nodes: list[dict[str, Any]], *others: Any) -> dict[str, Any]:
-    """Describes a link from the JSON of version 0.3.0."""
     progress = [PROGRESS.parse_answer(node) for node in nodes]
     return msgspec.to_builtins(with_progress(DESCRIBE_LINK.parse_answer(link), progress, *others))
 

@@ -1,7 +1,6 @@
 """Nodes keep reading and writing the JSON of released calls, because clusters are upgraded node by node.
 
-`released_calls.jsonl` has queries and answers that nodes of 0.3.0 have exchanged, and an example of each further call.
-Its lines never change.
+`released_calls.jsonl` has an example of each call, which the previous release can send.
 """
 
 from __future__ import annotations

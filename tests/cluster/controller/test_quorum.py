@@ -16,13 +16,8 @@ from sprawl.cluster.controller.topic_changes import WantedTopic
 from sprawl.cluster.metadata.delta import DeltaError
 from sprawl.cluster.metadata.features import INITIAL, INITIAL_KEY, RELEASE_FLOOR, initial_levels
 from sprawl.cluster.metadata.image import MetadataImage
-from sprawl.cluster.metadata.records import (
-    FeatureLevelRecord,
-    MetadataBatch,
-    PartitionRecord,
-    TopicRecord,
-    read_batches,
-)
+from sprawl.cluster.metadata.log_batches import read_batches
+from sprawl.cluster.metadata.records import FeatureLevelRecord, MetadataBatch, PartitionRecord, TopicRecord
 from sprawl.cluster.metadata.voters import Address, ReplicaKey
 from sprawl.cluster.raft import requests
 from sprawl.cluster.raft.decisions import Announce, AskForVote

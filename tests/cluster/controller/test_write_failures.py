@@ -10,7 +10,7 @@ from sprawl.cluster.controller.topic_changes import WantedTopic
 from sprawl.cluster.metadata.delta import DeltaError, apply
 from sprawl.cluster.metadata.features import REGISTERED
 from sprawl.cluster.metadata.image import ConfigKind, MetadataImage
-from sprawl.cluster.metadata.orphaned_records import apply_logged
+from sprawl.cluster.metadata.migrations import apply_logged, decode_logged
 from sprawl.cluster.metadata.records import (
     BrokerFeature,
     ConfigRecord,
@@ -23,7 +23,6 @@ from sprawl.cluster.metadata.records import (
     RemoveTopicRecord,
     TopicRecord,
     UnreadableRecordError,
-    decode,
     encode,
 )
 from sprawl.cluster.metadata.snapshots import Snapshot
@@ -169,10 +168,10 @@ def test_inconsistent_log_of_an_upgraded_cluster_is_still_an_error():
 def test_oversized_setting_of_an_older_controller_is_skipped(caplog):
     length = b"\xc1\xb8\x02"  # 40,000 plus one, as a varint
     stored = encode(setting("x")).replace(b"\x02x", length + b"x" * 40_000)
-    assert decode(stored) == NoOpRecord()
+    assert decode_logged(stored) == NoOpRecord()
     assert "skipped 1 ConfigRecord of 400" in caplog.text
     with pytest.raises(UnreadableRecordError):
-        decode(stored[:100])
+        decode_logged(stored[:100])
 
 
 def test_snapshot_that_ends_inside_a_batch_is_reported_with_the_next_step():

@@ -85,7 +85,7 @@ async def test_a_topic_from_its_making_to_its_end(tmp_path: Path) -> None:
     async with asked(tmp_path) as api:
         wanted = {"name": "orders", "partitions": 2, "configs": {"retention.ms": "1000"}}
         status, made = await api.ask("POST", "/v1/topics", wanted)
-        assert (status, made["partitions"], made["replicas"], made["replication_factor"]) == (201, 2, 1, 1)
+        assert (status, made["partitions"], made["replicas"]) == (201, 2, 1)
         assert await api.ask("POST", "/v1/topics", {"name": "orders"}) == (
             409,
             {
@@ -328,8 +328,8 @@ async def test_the_cluster_and_its_brokers(tmp_path: Path) -> None:
         assert cluster["topics"] - cluster["internal_topics"] == 1
         assert cluster["partitions"] - cluster["internal_partitions"] == 2
         [broker] = await api.get("/v1/brokers")
-        assert (broker["id"], broker["controller"], broker["state"], broker["fenced"]) == (1, True, "active", False)
-        assert broker["leaders"] == broker["leads"] >= 2
+        assert (broker["id"], broker["controller"], broker["state"]) == (1, True, "active")
+        assert broker["leaders"] >= 2
         assert broker["version"] == __version__
         assert await api.get("/v1/brokers/1") == broker
         assert (await api.ask("GET", "/v1/brokers/9"))[0] == 404
@@ -351,8 +351,7 @@ async def test_the_cluster_and_its_brokers(tmp_path: Path) -> None:
         ("POST", "/v1/topics", {"name": "x", "partitions": True}, 400, "partitions must be an integer"),
         ("POST", "/v1/topics", {"name": "no spaces"}, 400, ""),
         ("POST", "/v1/topics", {"name": "x", "replicas": 7}, 400, ""),
-        ("POST", "/v1/topics", {"name": "x", "replication_factor": 7}, 400, ""),
-        ("POST", "/v1/topics", {"name": "x", "replicas": 1, "replication_factor": 7}, 400, "`replicas` conflicts with"),
+        ("POST", "/v1/topics", {"name": "x", "replication_factor": 1}, 400, "replication_factor"),
         ("POST", "/v1/topics", {"name": "x", "configs": {"retention.ms": "soon"}}, 400, "retention.ms"),
         ("POST", "/v1/topics/orders/records", {"records": []}, 400, "at least 1 items"),
         ("POST", "/v1/topics/orders/records", {"records": [{"value": {"base64": "!"}}]}, 400, "no base64"),

@@ -72,7 +72,7 @@ async def test_the_second_node_asks_the_true_leaders(tmp_path: Path, routing: st
 async def test_any_node_answers_for_the_others(tmp_path: Path, routing: str) -> None:
     async with two(tmp_path, routing) as api:
         async with asyncio.timeout(60):
-            while sum(not each["fenced"] for each in await api.get("/v1/brokers")) < 2:
+            while sum(each["state"] != "fenced" for each in await api.get("/v1/brokers")) < 2:
                 await asyncio.sleep(0.05)
             while [broker["version"] for broker in await api.get("/v1/brokers")] != [__version__] * 2:
                 await asyncio.sleep(0.05)

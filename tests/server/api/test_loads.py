@@ -8,10 +8,9 @@ from types import SimpleNamespace
 from unittest.mock import AsyncMock
 
 import pytest
-from msgspec import convert, structs
+from msgspec import convert
 
 from sprawl.admin.http.asking import CallerQueries
-from sprawl.admin.operations.cluster.loads import load_row
 from sprawl.admin.operations.doctor.checks import diagnose
 from sprawl.admin.tui.views.loads import ClientLoadView, LoadView
 from sprawl.base.contract.alerts import ALERTS
@@ -20,7 +19,7 @@ from sprawl.base.contract.diagnosis import (
     Level,
 )
 from sprawl.base.contract.loads import LOAD, LoadRow, NodeLoad, WaitCause, WaitingRequest
-from sprawl.base.reporting.node_load import LoopUse, is_overloaded
+from sprawl.base.reporting.node_load import LoopUse
 from tests.admin.operations.incident_facts import facts
 from tests.server.api.asked import asked
 
@@ -94,12 +93,6 @@ async def test_an_idle_node_tells_no_wait_and_no_highest_rate(tmp_path):
         [load] = await api.get("/v1/load")
         assert (load["full"], load["wait_ms"], load["highest_records_per_second"]) == (0.01, None, None)
         assert "sprawl_produce_wait_seconds" not in api.world.values()
-
-
-def test_an_earlier_version_has_no_fullness_and_is_overloaded_by_its_busy_time():
-    load = load_row(2, LOAD.parse_answer({"busy": 0.95}))
-    assert (load.unknown, load.full, load.wait_ms, is_overloaded(load)) == (None, None, None, True)
-    assert not is_overloaded(structs.replace(load, full=0.4))
 
 
 async def test_an_ended_alert_tells_its_duration_instead_of_its_complaint(tmp_path, monkeypatch):

@@ -7,7 +7,6 @@ from typing import Any
 
 import pytest
 
-from sprawl.base.contract.topic_activity import TierSums
 from sprawl.testing import Cluster
 from tools.harness.server import call
 from tools.harness.waiting import until
@@ -47,9 +46,3 @@ def test_new_records_count_in_memory_and_on_disk(cluster: Cluster) -> None:
     cluster.produce("orders", b"value")
     (topic,) = get(cluster, "/v1/topic-activity?name=orders")
     assert (topic["records"], topic["disk_records"], topic["memory_records"]) == (1, 1, 1)
-
-
-def test_record_counts_are_unknown_if_an_older_leader_omits_them() -> None:
-    sums = TierSums(1, 1, 5, 5)
-    sums.add(TierSums(2, 2))
-    assert sums == TierSums(3, 3, None, None)

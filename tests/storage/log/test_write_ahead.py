@@ -5,7 +5,6 @@ import errno
 
 import pytest
 
-from sprawl.storage.log.write_ahead import GUARD_FILE
 from sprawl.storage.log.writing import LARGE_RUN
 from sprawl.storage.salvage import salvage_logs
 from sprawl.storage.wal.write_ahead_frames import LoggedBatches, Synced, WalSegmentName, pack_frame, read_wal_segments
@@ -114,7 +113,6 @@ def test_partition_that_cannot_be_replayed_keeps_its_records_until_there_is_room
     disk = machine.node.disk
     disk.capacity, capacity = disk.used, disk.capacity
     machine.run(start_on_full_disk())
-    assert disk.names.exists(f"/data/{GUARD_FILE}")
     disk.capacity = capacity
     machine.restart(power_failed=False)
     assert machine.run(read()) == [0, 1, 2, 3]
@@ -376,7 +374,7 @@ def test_unreadable_sector_damages_a_log_only_if_its_records_exist_nowhere_else(
         assert (log.damaged, log.log_end_offset) == (None, 4)
 
 
-@pytest.mark.parametrize("path", [LAPS, RECEIPTS, f"/data/{GUARD_FILE}"])
+@pytest.mark.parametrize("path", [LAPS, RECEIPTS])
 def test_files_deleted_while_running_are_created_again(machine, path):
     async def write():
         (log,) = await machine.start_warm()

@@ -8,6 +8,7 @@ from uuid import UUID
 
 from sprawl.cluster.metadata.delta import DeltaError, apply
 from sprawl.cluster.metadata.image import ConfigKind, MetadataImage
+from sprawl.cluster.metadata.log_batches import read_batches
 from sprawl.cluster.metadata.records import (
     RECORDS,
     AccessControlEntryRecord,
@@ -27,7 +28,6 @@ from sprawl.cluster.metadata.records import (
     UserScramCredentialRecord,
     control_batch,
     data_batch,
-    read_batches,
 )
 from sprawl.cluster.metadata.snapshots import MetadataSnapshotId, Snapshot, read_snapshot, write_snapshot
 from sprawl_protocol.messages import LeaderChangeMessage, VotersRecord

@@ -20,7 +20,7 @@ _PARTITION: Final = "sprawl.broker.partitions.partition:Partition"
 _WAITING: Final = "sprawl.broker.partitions.waiting:PartitionWaiters"
 _INSYNC: Final = "sprawl.broker.partitions.insync:InSync"
 _FETCHER: Final = "sprawl.broker.partitions.fetcher:ReplicaFetcher"
-_DELTA: Final = "sprawl.cluster.metadata.delta:_Delta"
+_DELTA: Final = "sprawl.cluster.metadata.delta:ImageDelta"
 _ALL_NEEDED: Final = {**FAILOVERS, "settings": {**QUICK_SETTINGS, "min.insync.replicas": "3"}}
 """A replica of an internal topic stays eligible when it leaves the in-sync replicas."""
 _QUESTIONED: Final = {

@@ -1,24 +1,4 @@
-{{- /* Decides what the values leave open. After `helm upgrade --reuse-values`, each value that 0.3.0 lacks is missing. */}}
-
-{{- /*
-The defaults of a volume that has data, but no choice yet: charts up to 0.4 kept the choice in the service. All other
-pods decide at their start (kubernetes_defaults.py). Without a cluster at hand, `lookup` returns not even an empty list.
-*/}}
-{{- define "sprawl.defaults" -}}
-{{- include "sprawl.knownDefaults" . | default (lookup "v1" "Service" .Release.Namespace "" | empty | ternary "0.3" "0.4") }}
-{{- end }}
-
-{{- define "sprawl.knownDefaults" -}}
-{{- if .Values.defaults }}{{ .Values.defaults }}
-{{- else }}
-{{- with lookup "v1" "Service" .Release.Namespace (include "sprawl.name" .) }}{{ dig "metadata" "annotations" "sprawl/defaults" "0.3" . }}{{ end }}
-{{- end }}
-{{- end }}
-
-{{- /* Renders the named `template` as if the values of `top` had these `defaults`. */}}
-{{- define "sprawl.withDefaults" -}}
-{{- include .template (dict "Release" .top.Release "Values" (set (omit .top.Values "defaults") "defaults" .defaults)) }}
-{{- end }}
+{{- /* Decides what the values leave open. */}}
 
 {{- /* The number of pods, which a stopped cluster keeps. Refuses a smaller number if the pods cannot leave safely. */}}
 {{- define "sprawl.size" -}}
@@ -30,11 +10,8 @@ pods decide at their start (kubernetes_defaults.py). Without a cluster at hand, 
 {{- if lt $wanted 3 }}
 {{- fail (printf "replicas=%d: too few pods would remain for the replicas of partitions and the metadata quorum. Keep replicas=%d, or copy the topics to a smaller release with `sprawl-admin link`" $wanted (min $present 3)) }}
 {{- end }}
-{{- range $number := untilStep $wanted $present 1 }}
-{{- $pod := lookup "v1" "Pod" $.Release.Namespace (printf "%s-%d" $name $number) }}
-{{- if or (not $running) (and $pod (not (contains "kubernetes_stop.py" (toJson $pod.spec)))) }}
-{{- fail (printf "replicas=%d: pod %s-%d cannot move its replicas away, because it is stopped or was created by an earlier chart. Upgrade with replicas=%d, wait for `kubectl rollout status statefulset/%s`, then scale in" $wanted $name $number $present $name) }}
-{{- end }}
+{{- if not $running }}
+{{- fail (printf "replicas=%d: the pods are stopped, so they cannot move their replicas away. Upgrade with replicas=%d, wait for `kubectl rollout status statefulset/%s`, then scale in" $wanted $present $name) }}
 {{- end }}
 {{- end }}
 {{- $wanted | default $present }}
@@ -46,12 +23,23 @@ pods decide at their start (kubernetes_defaults.py). Without a cluster at hand, 
 
 {{- define "sprawl.authorizes" -}}
 {{- if not (kindIs "bool" .Values.authorizer) }}
-{{- if and .Values.users.existingSecret (ne (include "sprawl.defaults" .) "0.3") }}true{{ end }}
+{{- if .Values.users.existingSecret }}true{{ end }}
 {{- else if .Values.authorizer }}
 {{- if not (include "sprawl.hasLogins" .) }}
 {{- fail "authorizer=true requires authentication: set users.existingSecret, or tls.existingSecret and tls.clientAuth=required" }}
 {{- end }}true
 {{- end }}
+{{- end }}
+
+{{- /* The values that a cluster with the defaults of chart 0.3 must set, and has not (kubernetes_pod.py). */}}
+{{- define "sprawl.unsetValues" -}}
+{{- $unset := list }}
+{{- range .Values.listeners | default (list dict) }}
+{{- if not (or .host .routing) }}{{ $unset = list "`routing: any` in each listener" }}{{ end }}
+{{- end }}
+{{- if not (kindIs "bool" .Values.authorizer) }}{{ $unset = append $unset "`authorizer: false`" }}{{ end }}
+{{- if eq (.Values.nodesPerPod | default "auto" | toString) "auto" }}{{ $unset = append $unset "`nodesPerPod: 1`" }}{{ end }}
+{{- join ", " $unset }}
 {{- end }}
 
 {{- /* A quantity of Kubernetes as a whole number, rounded down. */}}
@@ -73,7 +61,7 @@ pods decide at their start (kubernetes_defaults.py). Without a cluster at hand, 
 {{- fail "autoscaling requires one broker per pod: set nodesPerPod=1, or autoscaling.enabled=false" }}
 {{- end }}
 {{- $nodes }}
-{{- else if or .Values.autoscaling.enabled (eq (include "sprawl.defaults" .) "0.3") }}1
+{{- else if .Values.autoscaling.enabled }}1
 {{- else }}
 {{- $resources := .Values.resources | default dict }}
 {{- $bytes := include "sprawl.quantity" (dig "limits" "memory" "64Gi" $resources) }}
@@ -88,7 +76,6 @@ pods decide at their start (kubernetes_defaults.py). Without a cluster at hand, 
 {{- if and (lt $nodes $cores) (eq (.Values.nodesPerPod | default "auto" | toString) "auto") -}}
 Each pod has {{ $cores }} cores, but its brokers use only {{ $nodes }}, because
 {{- if .Values.autoscaling.enabled }} autoscaling requires one broker per pod. Request one core
-{{- else if eq (include "sprawl.defaults" .) "0.3" }} this cluster uses the defaults of chart 0.3. Set nodesPerPod={{ min $cores 64 }}
 {{- else if eq $nodes 64 }} that is the limit. Use more pods
 {{- else }} each broker needs 1Gi of memory. Set resources.limits.memory={{ min $cores 64 }}Gi
 {{- end }}
@@ -96,20 +83,19 @@ Each pod has {{ $cores }} cores, but its brokers use only {{ $nodes }}, because
 {{- end }}
 
 {{- define "sprawl.httpPorts" -}}
-{{- $defaults := include "sprawl.knownDefaults" . | default "0.4" }}
-{{- range $node := until (include "sprawl.withDefaults" (dict "top" . "template" "sprawl.nodesPerPod" "defaults" $defaults) | int) }}
+{{- range $node := until (include "sprawl.nodesPerPod" . | int) }}
 - {name: http{{ if $node }}-{{ $node }}{{ end }}, port: {{ add 9644 $node }}}
 {{- end }}
 {{- end }}
 
 {{- /*
 The listeners, each also with protocol, routing, podPort, kafkaName and address. Their ports in a pod are 100 apart,
-because each further node takes the next port. The first listener has the name of its protocol, as in earlier charts.
+because each further node takes the next port. The first listener has the name of its protocol.
 */}}
 {{- define "sprawl.listeners" -}}
 {{- $names := list "http" "gossip" "nodes" "plaintext" "ssl" }}
 {{- $ports := list 9644 }}
-{{- $mayGoDirect := and (ne (include "sprawl.defaults" .) "0.3") (not (hasKey (.Values.settings | default dict) "advertised.listeners")) }}
+{{- $mayGoDirect := not (hasKey (.Values.settings | default dict) "advertised.listeners") }}
 {{- range $at, $listener := .Values.listeners | default (list (dict "name" "kafka" "port" 9092)) }}
 {{- $encrypts := or .tlsSecret $.Values.tls.existingSecret }}
 {{- if has .name $names }}

@@ -1,16 +1,5 @@
-{{- /* The variables of the nodes. A pod that finds other defaults than POD_DEFAULTS applies POD_OTHER_DEFAULTS. */}}
 {{- define "sprawl.variables" -}}
-{{- $variables := include "sprawl.mergedVariables" . | fromJson }}
-{{- if not .Values.defaults }}
-{{- $defaults := eq (include "sprawl.defaults" .) "0.3" | ternary "0.4" "0.3" }}
-{{- $other := include "sprawl.withDefaults" (dict "top" . "template" "sprawl.mergedVariables" "defaults" $defaults) | fromJson }}
-{{- $changes := dict }}
-{{- range keys $variables $other }}
-{{- if ne (get $variables .) (get $other .) }}{{ $_ := set $changes . (get $other .) }}{{ end }}
-{{- end }}
-{{- $_ := set $variables "POD_OTHER_DEFAULTS" (toJson $changes) }}
-{{- end }}
-{{- range $name, $value := $variables }}
+{{- range $name, $value := include "sprawl.mergedVariables" . | fromJson }}
 - {name: {{ $name }}, value: {{ quote $value }}}
 {{- end }}
 {{- range .Values.env }}
@@ -34,7 +23,9 @@
 {{- $pod := printf "$(POD_NAME).%s" (include "sprawl.podDomain" .) }}
 CLUSTER_ID: {{ include "sprawl.clusterId" . | quote }}
 POD_NODES: {{ include "sprawl.nodesPerPod" . | quote }}
-POD_DEFAULTS: {{ include "sprawl.defaults" . | quote }}
+{{- with include "sprawl.unsetValues" . }}
+POD_UNSET_VALUES: {{ quote . }}
+{{- end }}
 {{- with include "sprawl.idleCores" . }}
 POD_IDLE_CORES: {{ quote . }}
 {{- end }}

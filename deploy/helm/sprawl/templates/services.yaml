@@ -6,8 +6,6 @@ metadata:
   name: {{ $name }}
   labels:
     {{- include "sprawl.labels" . | nindent 4 }}
-  annotations:
-    sprawl/defaults: {{ include "sprawl.defaults" . | quote }}
 spec:
   selector:
     {{- include "sprawl.selector" . | nindent 4 }}

@@ -102,8 +102,8 @@ async def set_password(
         answer = await _alter(cluster, AlterUserScramCredentialsRequest(upsertions=[wanted], end_sessions=ends_now))
         if ends_now and not answer.sessions_ended:
             raise ClusterRefusedError(
-                f"the password of user {name} was changed, but existing connections stay open on Apache Kafka and on "
-                "Sprawl before 0.6.0: restart these brokers"
+                f"the password of user {name} was changed, but existing connections stay open on Apache Kafka: "
+                "restart its brokers"
             )
     return [sasl_name for sasl_name in present if sasl_name not in changed]
 

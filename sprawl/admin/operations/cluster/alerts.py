@@ -109,5 +109,5 @@ async def alert_history(cluster: ClusterQueries, limit: int) -> list[PastAlert]:
 
 
 def _ending(seconds: float | UnsetType) -> str:
-    """Describes the end of an alert. Nodes before version 0.3.0 record no duration."""
+    """Describes the end of an alert. Events stored by versions before 0.3.0 have no duration."""
     return "ended" if seconds is UNSET else f"ended after {duration_text(seconds)}"

@@ -7,10 +7,9 @@ from collections.abc import Iterable, Mapping
 from typing import Final
 from uuid import UUID
 
-from sprawl.base.contract.loads import BackupRisk, BucketUsage, ClusterBackup, NodeBackup
+from sprawl.base.contract.loads import BucketUsage, ClusterBackup, NodeBackup
 
 NO_BACKUP: Final = ClusterBackup(enabled=False, unknown="the cluster has no cloud tier")
-LIST_OBJECTS: Final = "list the affected objects"
 
 
 def backup_row(
@@ -43,15 +42,10 @@ def backup_row(
             default=None,
         ),
         problems=tuple(dict.fromkeys(problem for part in parts.values() for problem in part.problems)),
-        risks=tuple(dict.fromkeys(risk for part in parts.values() for risk in risks_in(part))),
+        risks=tuple(dict.fromkeys(risk for part in parts.values() for risk in part.risks)),
         store=None if usage is None else usage.store,
         total_old_version_bytes=None if usage is None else usage.total_old_version_bytes,
     )
-
-
-def risks_in(backup: NodeBackup | ClusterBackup) -> tuple[BackupRisk, ...]:
-    """Returns the reported risks. Brokers before 0.7.0 report them without a fix."""
-    return backup.risks or tuple(BackupRisk(cause, LIST_OBJECTS) for cause in backup.problems)
 
 
 def usage_in(parts: Iterable[NodeBackup | None]) -> BucketUsage | None:

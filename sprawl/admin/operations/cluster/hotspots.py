@@ -29,7 +29,6 @@ def when_text(hotspot: Hotspot) -> str:
 
 
 def level_of(hotspot: Hotspot) -> Level:
-    """Returns a hotspot's level. Brokers before 0.7.0 do not distinguish harmless hotspots."""
     return Level.WARNING if hotspot.diagnosis is None else hotspot.diagnosis.level
 
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from sprawl.admin.operations.cluster.backup import LIST_OBJECTS, risks_in
 from sprawl.admin.operations.doctor.facts import Facts
 from sprawl.admin.operations.doctor.kinds import (
     ProblemKind,
@@ -71,10 +70,10 @@ def check_backup(facts: Facts) -> Iterator[Finding]:
             cause += f". These brokers cannot serve the diskless topics: {some_names(diskless)}"
         yield kind.about(brokers, cause, first.step)
         return
-    risks = risks_in(backup)
+    risks = backup.risks
     for step in dict.fromkeys(risk.step for risk in risks):
         cause = "; ".join(risk.cause for risk in risks if risk.step == step)
-        yield BACKUP_AT_RISK.about([], cause, step, "sprawl-admin tier verify" if step == LIST_OBJECTS else None)
+        yield BACKUP_AT_RISK.about([], cause, step)
     if backup.age_seconds is None or backup.overdue or not risks:
         yield _explained_by_outage(_age(backup), facts)
     if backup.store is not None:

@@ -19,7 +19,6 @@ from sprawl.base.contract.diagnosis import (
     Subject,
     brokers_named,
 )
-from sprawl.base.reporting.logs import HIDDEN
 
 BROKER_DOWN: Final = ProblemKind(
     "broker-down", DoctorCheck.BROKERS, Level.CRITICAL, "operations.md#a-node-died", "Broker {names} is offline"
@@ -71,12 +70,7 @@ def check_brokers(facts: Facts) -> Iterator[Finding]:
             cause += f". {_if_gone(facts, broker)}"
             step = f"{start}, read its log"
             command = facts.starts.get(broker) or None
-            if command is not None and HIDDEN in command:  # nodes up to 0.4.0 leave no variable for a secret
-                step += (
-                    f". The broker was started with `{command}` (replace each {HIDDEN} with the secret that it hides)"
-                )
-                command = None
-            elif command is not None:
+            if command is not None:
                 step += ". On its host, run"
             yield BROKER_DOWN.about(subjects, cause, step, command)
 

@@ -60,7 +60,7 @@ async def list_transactions(cluster: ClusterQueries, *states: str) -> list[Liste
             ListedTransaction(state.transactional_id, state.transaction_state, state.producer_id, broker)
             for state in answer.transaction_states
         ]
-    by_id = {row.id: row for row in rows}  # with sprawl.routing=any, an older node answers for all brokers
+    by_id = {row.id: row for row in rows}  # while a coordinator moves, two brokers can list it
     return [by_id[name] for name in sorted(by_id)]
 
 

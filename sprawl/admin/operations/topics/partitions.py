@@ -10,7 +10,7 @@ from sprawl.admin.operations.cluster_queries import ClusterQueries
 from sprawl.admin.operations.disks import disks_of
 from sprawl.admin.operations.errors import CONFLICT, NOT_FOUND, ClusterRefusedError, must_all_succeed, must_succeed
 from sprawl.admin.operations.layout import Placed, layout
-from sprawl.admin.operations.listings import active_brokers, list_brokers
+from sprawl.admin.operations.listings import list_brokers
 from sprawl.admin.operations.machines import known_machines
 from sprawl.admin.operations.offsets import EARLIEST, LATEST, offsets_at
 from sprawl.base.contract.partitions import (
@@ -101,7 +101,7 @@ async def describe_partition(cluster: ClusterQueries, topic: str, partition: int
         part = (topic, partition)
         start = (await offsets_at(cluster, [part], EARLIEST))[part]
         end = (await offsets_at(cluster, [part], LATEST))[part]
-    alive = await active_brokers(cluster)
+    alive = await cluster.brokers()
     replicas = [StoredReplica(broker, broker == place.leader, broker in place.in_sync) for broker in place.replicas]
     for replica in replicas:
         for disk in await disks_of(cluster, replica.broker) if replica.broker in alive else ():
@@ -116,7 +116,7 @@ async def describe_partition(cluster: ClusterQueries, topic: str, partition: int
 async def plan_move(cluster: ClusterQueries, topic: str, partition: int, to: Sequence[int]) -> list[ReplicaPlan]:
     """Returns the changes that a move would make."""
     place = await placed_at(cluster, topic, partition)
-    alive = await active_brokers(cluster)
+    alive = await cluster.brokers()
     missing = [broker for broker in to if broker not in alive]
     if missing:
         raise ClusterRefusedError(f"there is no active broker {', '.join(map(str, missing))}", NOT_FOUND)

@@ -37,7 +37,6 @@ BACKUP: Final = "backup/"
 BEFORE_RECOVERY: Final = "before-"
 """Prefix of the cluster ID under which a recovery keeps the former backup."""
 FORMAT: Final = 2
-"""Only sections that reference pages have format 2, so that older versions can read all other sections."""
 HAS_PAGES: Final = "has_pages"
 CLUSTER: Final = "cluster"
 TIER: Final = "tier-"
@@ -93,7 +92,7 @@ class Section:
     def pack(self) -> bytes:
         body = json.dumps(self.body, separators=(",", ":")).encode()
         header = {
-            "format": FORMAT if HAS_PAGES in self.body else 1,
+            "format": FORMAT,
             "name": self.name,
             _CLUSTER_ID: self.cluster_id,
             "epoch": self.epoch,

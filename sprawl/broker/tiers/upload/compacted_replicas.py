@@ -37,10 +37,7 @@ class CompactedReplicas:
         """The offset below which all replicas are compacted, by led partition and leader epoch."""
 
     def until(self, partition: Partition) -> int:
-        """Returns the offset below which all replicas are compacted.
-
-        Brokers up to 0.5.0 report only their local log start offsets.
-        """
+        """Returns the offset below which all replicas are compacted."""
         return max(self._until.get((partition, partition.leader_epoch), 0), partition.replica.lowest_local_start)
 
     async def answer(self, query: CompactedQuery) -> list[int]:

@@ -32,7 +32,7 @@ const wordsOf = (text) => text.toLowerCase().match(/[\p{L}\p{N}]+/gu) ?? [];
 /** Returns true if the evidence has no word that the headline lacks. */
 const repeats = (cause, headline) => wordsOf(cause).every((word) => wordsOf(headline ?? "").includes(word));
 
-/** Shows a headline, the evidence, and one action. Brokers before 0.7.0 send no headline. `children` extend the evidence. */
+/** Shows a headline, the evidence, and one action. `children` extend the evidence. */
 export function Diagnosis({ headline, cause, subjects = [], step, command, href, children }) {
   const title = headline && (href ? html`<a href=${href}>${visible(headline)}</a>` : visible(headline));
   const fix = step && command ? `${step}: ` : (step ?? "");
@@ -67,7 +67,7 @@ export function useIncidents() {
 
 /** Adds the incidents of slow checks to the newer quick ones, and leaves out the quick ones that they explain. */
 function joined(quick, all) {
-  const keyOf = (finding) => `${finding.check} ${finding.kind} ${finding.subjects?.[0]?.name}`; // older nodes have only the check
+  const keyOf = (finding) => `${finding.check} ${finding.kind} ${finding.subjects?.[0]?.name}`;
   const known = new Set(quick.map(keyOf));
   const slow = all.filter((incident) => SLOW.includes(incident.check) && !known.has(keyOf(incident)));
   const explained = new Set(slow.flatMap((incident) => incident.explained ?? []).map(keyOf));

@@ -8,8 +8,7 @@ import { bytes, count, milliseconds, percent, rate, visible } from "../text.mjs"
 
 const NEARLY_FULL = 0.85;
 
-/** As in admin/operations/cluster/loads.py: a broker of version 0.3.0 or earlier tells only its busy time. */
-const isOverloaded = (load) => (load.full === null ? load.busy >= 0.9 : load.full >= 1);
+const isOverloaded = (load) => load.full >= 1;
 
 const whole = (number) => count(number === null ? null : Math.round(number));
 const nameOf = (client) => (client.client_id === null ? "(all other clients)" : client.client_id || "(no client ID)");
@@ -17,7 +16,7 @@ const brokerLink = (row) => html`<a href=${`#/brokers/${row.node}`}>${row.node}<
 
 function Full({ load }) {
   if (load.full === null) {
-    const reason = load.unknown ?? "has just started, or runs version 0.3.0 or earlier";
+    const reason = load.unknown ?? "has just started";
     return html`<span title=${reason}><${Badge} tone="warn">unknown<//></span>`;
   }
   const tone = isOverloaded(load) ? "bad" : load.full >= NEARLY_FULL ? "warn" : "good";

@@ -90,7 +90,7 @@ const Departure = ({ change }) => html`<p class="muted">
 </p>`;
 
 function Verdict({ verdict, choose }) {
-  const causes = verdict.causes ?? []; // older nodes send none
+  const causes = verdict.causes;
   const kinds = new Set([verdict.kind, ...causes.map((cause) => cause.kind)]);
   return html`<li class="finding verdict ${TONES[verdict.level]}">
     <header>
