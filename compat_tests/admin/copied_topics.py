@@ -5,6 +5,8 @@ from __future__ import annotations
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 
+from tools.harness.watermarks import watermarks
+
 WAIT_LIMIT_SECONDS = 90.0
 CopiedRecords = list[tuple[int, int, bytes | None, bytes | None, object]]
 
@@ -18,7 +20,7 @@ def read(bootstrap: str, topic: str, partition: int = 0) -> tuple[tuple[int, int
             "isolation.level": "read_committed",
         }
     )
-    low, high = consumer.get_watermark_offsets(TopicPartition(topic, partition), timeout=60)
+    low, high = watermarks(consumer, TopicPartition(topic, partition))
     consumer.assign([TopicPartition(topic, partition, low)])
     found: CopiedRecords = []
     while True:

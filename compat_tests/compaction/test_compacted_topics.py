@@ -21,6 +21,7 @@ from compat_tests import brokers
 from compat_tests.java_tools.tools import call
 from compat_tests.programs import building
 from tools.harness.waiting import until
+from tools.harness.watermarks import watermarks
 
 RECORDS, KEYS, DEADLINE = 3_000, 40, 90.0
 TABLE = {
@@ -161,7 +162,7 @@ def read_kafkajs(bootstrap: str, topic: str) -> list[tuple[str, str | None]]:
 
 def _read_with(program: list[str | Path], bootstrap: str, topic: str) -> list[tuple[str, str | None]]:
     consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": "none"})
-    _, end = consumer.get_watermark_offsets(TopicPartition(topic, 0), DEADLINE)
+    _, end = watermarks(consumer, TopicPartition(topic, 0))
     consumer.close()
     command = [*program, bootstrap, topic, str(end - 1)]
     output = subprocess.run(command, stdout=subprocess.PIPE, text=True, timeout=DEADLINE, check=True).stdout

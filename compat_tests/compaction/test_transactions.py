@@ -12,6 +12,7 @@ from confluent_kafka.admin import AdminClient
 from compat_tests.brokers import is_kafka
 from compat_tests.conftest import StartBroker, create_topic
 from tools.harness.waiting import until
+from tools.harness.watermarks import watermarks
 
 pytestmark = [pytest.mark.long, pytest.mark.skipif(is_kafka(), reason="Apache Kafka refuses to tier a compacted topic")]
 
@@ -83,7 +84,7 @@ def _read(bootstrap: str) -> tuple[Table, int, int]:
             error = message.error()
             if error is not None:
                 assert error.code() == KafkaError._PARTITION_EOF, error
-                return found, records, consumer.get_watermark_offsets(TopicPartition("changelog", 0), timeout=30)[1]
+                return found, records, watermarks(consumer, TopicPartition("changelog", 0))[1]
             key, value = message.key(), message.value()
             assert isinstance(key, bytes) and isinstance(value, bytes)
             found[key], records = value, records + 1

@@ -10,6 +10,7 @@ import pytest
 from confluent_kafka import Consumer, KafkaException, Message, Producer, TopicPartition
 
 from tools.harness.waiting import Deadline
+from tools.harness.watermarks import watermarks
 
 Read = Callable[..., list[Message]]
 MakeConsumer = Callable[..., Consumer]
@@ -77,7 +78,7 @@ def read(new_consumer: MakeConsumer) -> Read:
 
 def read_to_end(consumer: Consumer, topic: str, partition: int = 0) -> list[Message]:
     where = TopicPartition(topic, partition, 0)
-    low, high = consumer.get_watermark_offsets(where, timeout=20)
+    low, high = watermarks(consumer, where)
     where.offset = low
     consumer.assign([where])
     if low == high:

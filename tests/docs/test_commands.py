@@ -47,7 +47,8 @@ def follow(pages: Sequence[str], tmp_path: Path) -> None:
     command = [*UNSHARE, sys.executable, "-m", "tests.docs.reader", *pages]
     done = subprocess.run(command, cwd=tmp_path / "sprawl", env=env, capture_output=True, text=True, timeout=880)
     print(done.stdout)
-    assert done.returncode == 0, f"{done.stdout}\n{done.stderr}"
+    first_failure = done.stdout[max(done.stdout.find("FAILED "), 0) :]  # a summary shows only the first line
+    assert done.returncode == 0, f"{first_failure}\n{done.stderr}"
 
 
 @pytest.mark.needs("namespaces")

@@ -8,6 +8,8 @@ from typing import Final
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Message, TopicPartition
 
+from tools.harness.watermarks import watermarks
+
 _SECONDS: Final = 120.0
 _quiet: Final = logging.getLogger("librdkafka")
 
@@ -35,7 +37,7 @@ def committed_messages(bootstrap: str, topic: str, partition: int, start: int = 
     try:
         # A new leader may not know yet how far the partition is replicated, and then reports an end that is too early.
         # It does not answer this question before it knows.
-        _, end = consumer.get_watermark_offsets(TopicPartition(topic, partition), timeout=30)
+        _, end = watermarks(consumer, TopicPartition(topic, partition))
         consumer.assign([TopicPartition(topic, partition, start)])
         while time.monotonic() < limit:
             for message in consumer.consume(5000, 1.0):

@@ -18,18 +18,18 @@ import tempfile
 import time
 import urllib.request
 from contextlib import suppress
-from functools import partial
 from pathlib import Path
 from typing import Any
 
 import boto3
-from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic, ResourceType
 
 from tools.harness.earlier_version import earlier_version
 from tools.harness.ports import leased_ports
 from tools.harness.sprawl_server import SPRAWL, SprawlServer
 from tools.harness.waiting import until
+from tools.harness.watermarks import watermarks
 from tools.stored_format import stored_history, stored_safeguards, stored_state
 
 BUCKET = "stored"
@@ -137,16 +137,6 @@ def ask_registry(http: int, path: str, body: dict[str, Any] | None = None) -> An
         return json.load(answer)
 
 
-def _watermarks(consumer: Consumer, partition: TopicPartition) -> tuple[int, int] | None:
-    """Returns None while a diskless partition reads its journal. librdkafka does not repeat this request."""
-    try:
-        return consumer.get_watermark_offsets(partition, timeout=30)
-    except KafkaException as problem:
-        if problem.args[0].code() != KafkaError.NOT_LEADER_FOR_PARTITION:
-            raise
-        return None
-
-
 def read(bootstrap: str) -> dict[str, Any]:
     """All records and committed offsets, in a form to compare."""
     consumer = Consumer({
@@ -161,7 +151,7 @@ def read(bootstrap: str) -> dict[str, Any]:
     begins: dict[str, int] = {}
     for name in names:
         for partition in sorted(consumer.list_topics(name, timeout=30).topics[name].partitions):
-            low, _ = until("a leader", partial(_watermarks, consumer, TopicPartition(name, partition)))
+            low, _ = watermarks(consumer, TopicPartition(name, partition))
             begins[f"{name}-{partition}"] = low
             consumer.assign([TopicPartition(name, partition, low)])
             while (message := consumer.poll(30)) is None or message.error() != KafkaError._PARTITION_EOF:

@@ -18,6 +18,7 @@ from confluent_kafka.admin import AdminClient
 from tools.harness.coordinator_history import committer, transactional_producer
 from tools.harness.sprawl_server import SprawlServer
 from tools.harness.waiting import until
+from tools.harness.watermarks import watermarks
 from tools.stored_format.stored_safeguards import admin
 
 FIRST_TABLE_FORMAT: Final = 12
@@ -92,4 +93,4 @@ def trim_coordinator_logs(bootstrap: str) -> None:
 
 def _is_trimmed(consumer: Consumer, topic: str) -> bool:
     partitions = consumer.list_topics(topic, timeout=30).topics[topic].partitions
-    return all(consumer.get_watermark_offsets(TopicPartition(topic, index), timeout=30)[0] for index in partitions)
+    return all(watermarks(consumer, TopicPartition(topic, index))[0] for index in partitions)

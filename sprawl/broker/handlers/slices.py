@@ -26,7 +26,7 @@ def in_slices(handler: Handler) -> Handler:
 async def _serve_slices(handler: Handler, context: RequestContext, request: Any) -> Response:
     items = request.ITEMS[-1]
     asked = getattr(request, items.asked)
-    if isinstance(asked[0], str):  # DeleteGroups answers a repeated name only once
+    if isinstance(asked[0], str):  # a later slice would not find a group that DeleteGroups names twice
         asked = list(dict.fromkeys(asked))
 
     response: Response = request.RESPONSE()
