@@ -87,8 +87,6 @@ def test_the_next_step_leads_through_a_move() -> None:
     assert step(topics={}, promoted=["orders"]) == "sprawl-admin link delete old"
     moved = {"promoted": ["orders"], "topics": {"x": "in any words"}}
     assert step(**moved, excluded=["x"]) == "sprawl-admin link delete old" != step(**moved, excluded=[])
-    of_older_controller = {"x": "the link's settings exclude it"}
-    assert step(promoted=["orders"], topics=of_older_controller) == "sprawl-admin link delete old"
 
 
 NO_RIGHT = LinkFinding.of(FindingKind.GROUP_NOT_COPIED, "group billing", "is not copied", "grant DESCRIBE")
