@@ -1,6 +1,7 @@
 """Fetches names for shell completion from the cluster that the command would use.
 
-If the cluster does not respond within a second, there are no candidates and no error.
+If the cluster does not respond within a second, there are no candidates and no error. Every command imports
+this module, so the less common operations are imported on use.
 """
 
 from __future__ import annotations
@@ -13,10 +14,6 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from sprawl.admin.errors import CommandExit
-from sprawl.admin.operations.access.users import list_users
-from sprawl.admin.operations.configs import list_subscriptions
-from sprawl.admin.operations.groups.groups import list_share_groups
-from sprawl.admin.operations.groups.transactions import list_transactions
 from sprawl.admin.operations.listings import list_brokers, list_groups, list_topics
 from sprawl.admin.options import target
 from sprawl.admin.output import all_cells
@@ -45,6 +42,8 @@ def groups_of_kind(context: click.Context, incomplete: str) -> list[str]:
     if context.parent is None or context.parent.info_name != "share":
         return groups(context, incomplete)
 
+    from sprawl.admin.operations.groups.groups import list_share_groups
+
     return _names(list_share_groups, incomplete)
 
 
@@ -60,14 +59,20 @@ def named(context: click.Context, incomplete: str) -> list[str]:
 
 
 def users(_context: click.Context, incomplete: str) -> list[str]:
+    from sprawl.admin.operations.access.users import list_users
+
     return _names(list_users, incomplete)
 
 
 def client_metrics(_context: click.Context, incomplete: str) -> list[str]:
+    from sprawl.admin.operations.configs import list_subscriptions
+
     return _names(list_subscriptions, incomplete)
 
 
 def transactions(_context: click.Context, incomplete: str) -> list[str]:
+    from sprawl.admin.operations.groups.transactions import list_transactions
+
     return _names(list_transactions, incomplete)
 
 

@@ -28,7 +28,7 @@ from sprawl.base.runtime.tasks import unless_stopped
 from sprawl.base.security.access import ANONYMOUS, Principal
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.groups.health.consumer_lag import NextRead
-from sprawl.broker.registry.service import RegistryCaller
+from sprawl.broker.registry.subject_access import RegistryCaller
 from sprawl.node.node import BrokerNode
 from sprawl.node.services import Services
 from sprawl.server.data_directory import prepare

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+from importlib.util import find_spec
 
 import pytest
 from click.testing import CliRunner
@@ -58,6 +59,16 @@ def test_a_command_imports_its_own_module_only() -> None:
     assert not found & _NEVER
     commands = {name for name in found if name.startswith("sprawl.admin.commands.")}
     assert commands == {"sprawl.admin.commands.topic"}
+
+
+@pytest.mark.long
+def test_declaring_the_commands_imports_neither_raft_nor_the_storage_engine() -> None:
+    """They would double the time in which a command starts."""
+    found = imported("sprawl.admin.cli", "sprawl-admin", "--version", prepared="import tests.admin.command_tree")
+    assert "sprawl.admin.commands.record" in found
+    for package in ("sprawl.cluster.raft", "sprawl.storage"):
+        assert find_spec(package) is not None
+        assert package not in found
 
 
 def test_a_noun_alone_prints_its_help() -> None:

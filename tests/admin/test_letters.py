@@ -11,7 +11,7 @@ from click.testing import CliRunner
 from confluent_kafka import Producer
 
 from sprawl.admin import cli
-from sprawl.admin.commands import topic
+from sprawl.admin.commands import letters as letter_commands
 from sprawl.admin.operations.errors import NOT_FOUND, PARTIAL, USAGE
 from sprawl.admin.operations.records.dead_letters import letter_of
 from sprawl.testing import Cluster
@@ -74,7 +74,7 @@ def test_a_redrive_is_not_begun_again_after_a_lost_connection(monkeypatch: pytes
         seen.append(once)
         return [], None
 
-    monkeypatch.setattr(topic, "run", run)
+    monkeypatch.setattr(letter_commands, "run", run)
     assert CliRunner().invoke(cli.app, ["topic", "redrive", "dlq", "-b", "a:1", "--yes"]).exit_code == 0
     assert seen == [True]
 

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 import numpy as np
 
 from sprawl.base.contract.loads import NodeLoad
-from sprawl.broker.healing.healing_service import NodeDisk
+from sprawl.broker.healing.disk_room import NodeDisk
 from sprawl.cluster.metadata.image import BrokerImage, MetadataImage
 from sprawl.intelligence.balancer.moves import Goal
 from sprawl.intelligence.balancer.projection import ForecastQuantiles, Outlook

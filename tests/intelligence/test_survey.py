@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from sprawl.base.contract.loads import LoadAttribution, LoadLimit, NodeLoad, PartitionShare
-from sprawl.broker.healing.healing_service import NodeDisk
+from sprawl.broker.healing.disk_room import NodeDisk
 from sprawl.intelligence.balancer.moves import Goal
 from tests.cluster.controller.placed import at, placed, with_slow
 from tests.intelligence.surveys import of, outlook

@@ -9,7 +9,6 @@ import click
 
 from sprawl.admin.declarations import CommandSet, Option
 from sprawl.admin.errors import fail, fail_by
-from sprawl.admin.kafka_logs import scan_directories
 from sprawl.admin.operations.access.renaming import check_new_name
 from sprawl.admin.operations.errors import USAGE, ClusterRefusedError
 from sprawl.admin.options import (
@@ -25,7 +24,6 @@ from sprawl.admin.options import (
     target,
 )
 from sprawl.admin.session import run
-from sprawl.admin.topic_import import LEFT_OUT, ImportRequest, commit_offsets, examined, imported, offsets_in
 from sprawl.base.contract.local_commands import ImportedPartition
 
 if TYPE_CHECKING:
@@ -95,6 +93,10 @@ def topic_import(
 
     Example: `sprawl-admin topic import --kafka-log-dir /var/lib/kafka/orders-0 --yes`
     """
+    # These import the storage engine, which `topic --help` does not need.
+    from sprawl.admin.kafka_logs import scan_directories
+    from sprawl.admin.topic_import import LEFT_OUT, ImportRequest, commit_offsets, examined, imported, offsets_in
+
     if yes and dry_run:
         fail("--dry-run and --yes cannot be combined.", USAGE)
     request = ImportRequest(to, count, replicas, settings_in(settings or ()), accept_loss, skip_existing)

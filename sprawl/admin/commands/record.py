@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import math
 import sys
-from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Callable, Iterable, Mapping, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
 from functools import partial
@@ -33,12 +34,12 @@ from sprawl.admin.operations.records.record_lines import (
     write_line,
 )
 from sprawl.admin.operations.records.record_reading import Reader, StartPosition, begins
-from sprawl.admin.operations.records.record_schemas import RecordSchemas, encoded, payload_contents
+from sprawl.admin.operations.records.record_schemas import RecordSchemas, contents_of_payloads, encoded
 from sprawl.admin.operations.records.record_writing import NoPartitionError, Writer, Written
 from sprawl.admin.operations.records.table_records import TableRecords
 from sprawl.admin.operations.records.topic_registry import schemas_of
 from sprawl.admin.options import LOCAL, Bootstrap, OutputOption, Timeout, show_rows, target
-from sprawl.admin.output import CONTROL_ESCAPES, say
+from sprawl.admin.output import CONTROL_ESCAPES
 from sprawl.admin.schema_settings import RegistryOption, registry_for
 from sprawl.admin.session import run
 from sprawl.admin.standard_input import input_lines
@@ -49,6 +50,8 @@ from sprawl.base.runtime.real import RealRuntime
 from sprawl.base.schemas.framing import Header, RecordPart, SchemaName
 from sprawl.base.schemas.record_filter import FilterError, RecordFilter
 from sprawl.broker.reading.budget import ANY_SIZE
+from sprawl.broker.reading.connect_payloads import connect_payloads
+from sprawl.broker.reading.loaded_codecs import SchemaNeeded
 from sprawl.broker.reading.reader import RecordReader
 from sprawl.broker.reading.record_fields import FieldsOfRecord
 from sprawl.broker.reading.record_matching import RecordMatcher
@@ -56,6 +59,7 @@ from sprawl_protocol.compression import Codec
 from sprawl_protocol.text import is_unicode
 
 if TYPE_CHECKING:
+    from sprawl.admin.operations.offsets import Partition
     from sprawl.admin.session import Session
     from sprawl.base.contract.schemas import SchemaField
     from sprawl.base.schemas.settings import RegistrySettings
@@ -85,6 +89,8 @@ _PROBLEMS: Final = 5
 _CHECKED_KEYS: Final = 3
 """A producer with another partitioner disagrees about most keys, so checking a few is enough."""
 _RETENTION: Final = ("retention.ms", "cleanup.policy", "message.timestamp.type")
+_Condition = Callable[["Record", int, Mapping[RecordPart, Content]], bool]
+"""A predicate over a record, its partition and its decoded content."""
 
 
 def topic_produce(
@@ -204,17 +210,16 @@ class _RecordDefaults:
     """True if the partitions in the input are ignored."""
 
     def complete(self, line: RecordLine) -> RecordLine:
+        contents = line.contents
+        if contents and line.key is None:
+            contents = {part: content for part, content in contents.items() if part is RecordPart.VALUE}
         return RecordLine(
             self.key if line.key is None else line.key,
             line.value,
-            (*line.headers, *self.headers),
+            line.headers + self.headers,
             self.partition if line.partition is None or self.any_partition else line.partition,
             line.timestamp,
-            {
-                part: content
-                for part, content in line.contents.items()
-                if part is RecordPart.VALUE or line.key is not None
-            },
+            contents,
         )
 
 
@@ -359,33 +364,17 @@ def topic_consume(
         fail("--from and --tail cannot be combined.", USAGE)
     place = _begin(begin, tail)
     follow = follow or place.latest
-    fits = _fitting(condition)
+    fits = None if condition is None else _fitting(condition)
     settings = None if raw else registry_for(registry, bootstrap)
 
     async def work(session: Session) -> None:
         reader = Reader(session, await begins(session, topic, partition, place), committed=not uncommitted)
         schemas = None if raw else await schemas_for(settings, session, timeout)
-        decoder = reader_of(topic, schemas)
-        matcher = RecordMatcher(decoder.codecs, words=words or ())
-        escapes = _terminal_escapes(shape) if sys.stdout.isatty() else None
-        shows_payloads = sys.stdout.isatty() and not raw and shape is not LineFormat.JSON
-        reported: set[str] = set()
-        shown = 0
-        async with aclosing(reader.records_by_time(follow=follow)) as records:
-            async for (name, number), record in records:
-                if words and await decoder.run(partial(matcher.match, record), is_short=True) is None:
-                    continue
-                decoded = {} if schemas is None else await schemas.contents(name, record)
-                if not fits(record, number, decoded):
-                    continue
-                if shows_payloads:
-                    decoded |= await payload_contents(schemas, name, record)
-                line = write_line(name, number, record, shape, separator, decoded)
-                say(line if escapes is None else line.translate(escapes))
-                for part, content in decoded.items():
-                    _tell(reported, f"{name}-{number}@{record.offset}", part, content.problem)
-                shown += 1
-                if shown == count:
+        printer = _RecordPrinter(topic, schemas, words or (), fits, shape, separator, raw=raw, count=count)
+        async with aclosing(reader.runs_by_time(follow=follow)) as runs:
+            async for records in runs:
+                await printer.print_all(records)
+                if not printer.left:
                     return
         for (name, number), offsets in sorted(reader.held_back.items()):
             _warn(f"{name}-{number}: {offsets:,} offsets after an open transaction are not shown; use --uncommitted")
@@ -394,6 +383,66 @@ def topic_consume(
         run(target(bootstrap, timeout), work, once=True)
     except KeyboardInterrupt:
         raise CommandExit(0 if follow else 1) from None
+
+
+class _RecordPrinter:
+    """Searches, decodes, filters and prints the records of `topic consume`."""
+
+    def __init__(
+        self,
+        topic: str,
+        schemas: RecordSchemas | None,
+        words: Sequence[str],
+        fits: _Condition | None,
+        shape: LineFormat,
+        separator: str,
+        *,
+        raw: bool,
+        count: int | None,
+    ) -> None:
+        self.left = sys.maxsize if count is None else count
+        self._topic = topic
+        self._schemas = schemas
+        self._words = words
+        self._fits = fits
+        self._shape = shape
+        self._separator = separator
+        self._escapes = _terminal_escapes(shape) if sys.stdout.isatty() else None
+        self._shows_payloads = sys.stdout.isatty() and not raw and shape is not LineFormat.JSON
+        self._reported: set[str] = set()
+
+    async def print_all(self, records: Iterable[tuple[Partition, Record]]) -> None:
+        """Prints up to `left` records, and flushes them before any wait. Each call retries failed schema lookups."""
+        schemas = self._schemas
+        reader = reader_of(self._topic, None) if schemas is None else schemas.reader(self._topic, math.inf)
+        matcher = RecordMatcher(reader.codecs, words=self._words) if self._words else None
+        try:
+            for (_, partition), record in records:
+                try:
+                    self._print(reader, matcher, partition, record)
+                except SchemaNeeded:
+                    sys.stdout.flush()
+                    await reader.run(partial(self._print, reader, matcher, partition, record), is_short=True)
+                if not self.left:
+                    return
+        finally:
+            sys.stdout.flush()
+
+    def _print(self, reader: RecordReader, matcher: RecordMatcher | None, partition: int, record: Record) -> None:
+        """Raises `SchemaNeeded` before it prints the record."""
+        if matcher is not None and matcher.match(record) is None:
+            return
+        decoded = {} if self._schemas is None else self._schemas.contents_in(reader, record)
+        if self._fits is not None and not self._fits(record, partition, decoded):
+            return
+        if self._shows_payloads:
+            decoded |= contents_of_payloads(connect_payloads(record, reader.codecs))
+        line = write_line(self._topic, partition, record, self._shape, self._separator, decoded)
+        sys.stdout.write(f"{line if self._escapes is None else line.translate(self._escapes)}\n")
+        self.left -= 1
+        for part, content in decoded.items():
+            if content.problem:
+                _tell(self._reported, f"{self._topic}-{partition}@{record.offset}", part, content.problem)
 
 
 def _terminal_escapes(shape: LineFormat) -> Mapping[int, str]:
@@ -418,6 +467,7 @@ async def _written(writer: Writer, lines: list[RecordLine], written_before: int)
 
 
 def _warn(text: str) -> None:
+    sys.stdout.flush()  # both streams may go to one file
     click.echo(f"warning: {text}", err=True)
 
 
@@ -431,11 +481,7 @@ def _source(shape: InputFormat, separator: str, fields: Sequence[SchemaField]) -
     )
 
 
-def _fitting(condition: str | None) -> Callable[[Record, int, Mapping[RecordPart, Content]], bool]:
-    """Returns a predicate over a record, its partition and its decoded content."""
-    if condition is None:
-        return lambda *_: True
-
+def _fitting(condition: str) -> _Condition:
     try:
         wanted = RecordFilter.parse(condition)
     except FilterError as problem:
@@ -468,10 +514,11 @@ async def schemas_for(settings: RegistrySettings | None, session: Session, timeo
 
 def _tell(reported: set[str], record: str, part: RecordPart, problem: str) -> None:
     """Reports each reason for not decoding records once."""
-    if not problem or problem in reported or len(reported) > _PROBLEMS:
+    if problem in reported or len(reported) > _PROBLEMS:
         return
     reported.add(problem)
     more = "; further reasons are not listed" if len(reported) > _PROBLEMS else ""
+    sys.stdout.flush()
     click.echo(f"{record}: the {part} is shown undecoded: {problem}{more}", err=True)
 
 

@@ -131,18 +131,15 @@ def _declared_fields(struct: Any) -> Iterator[tuple[str, str, bool, bool]]:
 def read_json(expected: JsonType, value: object, position: str = "the body") -> object:
     """Converts parsed JSON to the expected type. Raises a `Problem` or an `InvalidFieldError` that names the field."""
     if expected.alternatives:
-        for alternative in expected.alternatives:
-            with suppress(Problem):
-                return read_json(alternative, value, position)
-        raise Problem(400, f"{position} must be {' or '.join(choice.title for choice in expected.alternatives)}")
+        return _read_alternative(expected.alternatives, value, position)
     if not expected.kinds:  # the user's own JSON, which may have a million numbers
         return value
-    kind = next(name for python_type, name in _KINDS.items() if isinstance(value, python_type))
-    if kind not in expected.kinds and not (kind == "integer" and "number" in expected.kinds):
+    if not _has_kind(expected, value):
         raise Problem(400, f"{position} must be {_in_words(expected.kinds)}")
     if value is None:
         return None
-    _check_spec(expected.spec, value, position)
+    if expected.spec is not _ANY_VALUE:
+        _check_spec(expected.spec, value, position)
     _check_encodable(expected, value, position)
     if isinstance(value, dict) and expected.fields is not None:
         return expected.build(**_read_fields(expected.fields, value, position))
@@ -154,6 +151,23 @@ def read_json(expected: JsonType, value: object, position: str = "the body") -> 
         return expected.build(value)
     except (ValueError, OverflowError) as problem:
         raise Problem(400, f"{position} is invalid: {problem}") from None
+
+
+def _read_alternative(alternatives: tuple[JsonType, ...], value: object, position: str) -> object:
+    """Reads by the first alternative that fits. Most misfits are skipped first, because errors are expensive."""
+    for alternative in alternatives:
+        if alternative.kinds and not _has_kind(alternative, value):
+            continue
+        if alternative.fields is not None and isinstance(value, dict) and not value.keys() <= alternative.fields.keys():
+            continue
+        with suppress(Problem):
+            return read_json(alternative, value, position)
+    raise Problem(400, f"{position} must be {' or '.join(choice.title for choice in alternatives)}")
+
+
+def _has_kind(expected: JsonType, value: object) -> bool:
+    kind = _KINDS.get(type(value)) or next(name for base, name in _KINDS.items() if isinstance(value, base))
+    return kind in expected.kinds or (kind == "integer" and "number" in expected.kinds)
 
 
 def read_parameter(expected: JsonType, text: str, position: str) -> object:
@@ -203,7 +217,8 @@ def _check_encodable(expected: JsonType, value: object, position: str) -> None:
         check_text(value, position, None if expected.spec.is_long else MAX_TEXT_BYTES)
     elif isinstance(value, dict):
         for name in value:
-            check_text(name, f"the key {name[:_QUOTED_CHARACTERS]!r} of {position}")
+            if expected.fields is None or name not in expected.fields:
+                check_text(name, f"the key {name[:_QUOTED_CHARACTERS]!r} of {position}")
     elif isinstance(value, float) and not math.isfinite(value):
         raise InvalidFieldError(f"{position} must be a finite number")
     elif isinstance(value, int) and "number" not in expected.kinds and not -INT64 - 1 <= value <= INT64:

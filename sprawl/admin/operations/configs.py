@@ -7,7 +7,6 @@ from typing import Final
 
 from sprawl.admin.operations.cluster_queries import ClusterQueries
 from sprawl.admin.operations.errors import CONFLICT, DENIED, NOT_FOUND, ClusterRefusedError, must_succeed
-from sprawl.base.config.broker import BROKER_DEFINITIONS
 from sprawl.base.config.definitions import text_of
 from sprawl.base.config.share_groups import DEAD_LETTER_QUEUE
 from sprawl.base.config.topics import TOPIC_DEFINITIONS, TopicConfig
@@ -179,6 +178,8 @@ def _default(kind: str, setting: DescribeConfigsResourceResult, sources: Contain
     `log.retention.hours`."""
     known_as = next((synonym for synonym in setting.synonyms if synonym.source in sources), None)
     if known_as is None:
+        from sprawl.base.config.broker import BROKER_DEFINITIONS  # would add a tenth to every command's start
+
         known = (TOPIC_DEFINITIONS if kind == "topic" else BROKER_DEFINITIONS).get(setting.name)
         return None if known is None else text_of(known.default)
     unit = _UNITS.get(known_as.name.rpartition(".")[2])

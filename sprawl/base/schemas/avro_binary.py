@@ -34,11 +34,12 @@ class AvroInput:
 
     def take(self, size: int) -> bytes:
         """Reads the next `size` bytes. Raises `SchemaError`."""
-        if not 0 <= size <= self.left:
+        start = self._at
+        end = start + size
+        if not start <= end <= len(self._data):
             raise SchemaError(f"the data is truncated: expected {size:,} bytes, but only {self.left:,} remain")
-        begun = self._at
-        self._at += size
-        return self._data[begun : self._at]
+        self._at = end
+        return self._data[start:end]
 
     def expect(self, items: int) -> None:
         """Counts items of a list before they are read. Raises `SchemaError`."""
@@ -55,16 +56,21 @@ class AvroInput:
 
     def long(self) -> int:
         """Reads a zigzag varint. Raises `SchemaError`."""
-        number = 0
-        for place in range(_LONGEST):
-            if self._at >= len(self._data):
-                raise SchemaError("the data ends inside a number")
-            byte = self._data[self._at]
-            self._at += 1
-            number |= (byte & 0x7F) << 7 * place
-            if byte < 0x80:
-                return (number >> 1) ^ -(number & 1)
-        raise SchemaError("invalid Avro integer: its encoding has more than ten bytes")
+        at = self._at
+        try:
+            number = byte = self._data[at]
+            shift = 0
+            while byte > 0x7F:
+                at += 1
+                shift += 7
+                if shift == 7 * _LONGEST:
+                    raise SchemaError("invalid Avro integer: its encoding has more than ten bytes")
+                byte = self._data[at]
+                number += (byte - 1) << shift  # subtracting 1 cancels the previous byte's continuation bit
+        except IndexError:
+            raise SchemaError("the data ends inside a number") from None
+        self._at = at + 1
+        return (number >> 1) ^ -(number & 1)
 
 
 def write_long(number: int, out: bytearray) -> None:
@@ -83,6 +89,12 @@ def _read_text(source: AvroInput) -> str:
 
 
 def _write_bytes(data: bytes, out: bytearray) -> None:
+    write_long(len(data), out)
+    out += data
+
+
+def _write_text(text: str, out: bytearray) -> None:
+    data = text.encode()
     write_long(len(data), out)
     out += data
 
@@ -123,5 +135,5 @@ WRITERS: Final[dict[str, Callable[[Any, bytearray], None]]] = {
     "float": _writes("<f"),
     "double": _writes("<d"),
     "bytes": _write_bytes,
-    "string": lambda value, out: _write_bytes(value.encode(), out),
+    "string": _write_text,
 }

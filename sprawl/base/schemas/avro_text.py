@@ -81,7 +81,7 @@ def _read_text_or_count(read_text: Callable[[str], int], plain: JsonText, time: 
 def _plain(primitive: str, size: int | None) -> JsonText:
     match primitive:
         case "int" | "long":
-            return JsonText(_same, partial(_read_whole, _BITS[primitive]))
+            return JsonText(unchanged, partial(_read_whole, _BITS[primitive]))
         case "float":
             return JsonText(lambda number: _show_float(shortest_float(number)), _read_float)
         case "double":
@@ -91,14 +91,14 @@ def _plain(primitive: str, size: int | None) -> JsonText:
         case "fixed":
             return JsonText(bytes_to_json, lambda given: _sized(bytes_of_json(given), size))
         case "string":
-            return JsonText(_same, _string)
+            return JsonText(unchanged, _string)
         case "boolean":
-            return JsonText(_same, partial(_of_type, bool, "true or false"))
+            return JsonText(unchanged, partial(_of_type, bool, "true or false"))
         case _:
-            return JsonText(_same, partial(_of_type, type(None), "null"))
+            return JsonText(unchanged, partial(_of_type, type(None), "null"))
 
 
-def _same(value: Any) -> Any:
+def unchanged(value: Any) -> Any:
     return value
 
 
@@ -109,7 +109,7 @@ def _of_type(kind: type, called: str, given: Any) -> Any:
 
 
 def _string(given: Any) -> str:
-    return str(_of_type(str, "a string", given))
+    return given if type(given) is str else str(_of_type(str, "a string", given))
 
 
 def _sized(data: bytes, size: int | None) -> bytes:
@@ -119,6 +119,8 @@ def _sized(data: bytes, size: int | None) -> bytes:
 
 
 def _read_whole(bits: int, given: Any) -> int:
+    if type(given) is int and given.bit_length() < bits:
+        return given
     whole = isinstance(given, int) or (isinstance(given, float) and given.is_integer())
     if not whole or isinstance(given, bool) or not -(1 << bits - 1) <= given < 1 << bits - 1:
         raise ValueError(f"{given!r} is not a {bits}-bit integer")

@@ -6,13 +6,13 @@ A union of null and one type is represented by its value. Other unions name the 
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any, Protocol
 
 from sprawl.base.schemas.avro_binary import READERS, WRITERS, AvroInput, write_long
-from sprawl.base.schemas.avro_text import JsonText
+from sprawl.base.schemas.avro_text import JsonText, unchanged
 from sprawl.base.schemas.decoded_size import object_size
 from sprawl.base.schemas.errors import SchemaError
 
@@ -22,7 +22,8 @@ class AvroType(Protocol):
     def name(self) -> str:
         """Returns the name that the type has as a branch of a union."""
 
-    def read(self, source: AvroInput) -> Any:
+    @property
+    def read(self) -> Callable[[AvroInput], Any]:
         """Decodes one value. Raises `SchemaError`."""
 
     def write(self, given: Any, out: bytearray, default: bool = False) -> None:
@@ -32,18 +33,23 @@ class AvroType(Protocol):
         """
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class AvroPrimitive:
     name: str
     text: JsonText
     logical: str = ""
     """Logical type, if it has one."""
 
-    def read(self, source: AvroInput) -> Any:
-        return self.text.show(READERS[self.name](source))
+    @cached_property
+    def read(self) -> Callable[[AvroInput], Any]:
+        read, show = READERS[self.name], self.text.show
+        return read if show is unchanged else lambda source: show(read(source))
 
     def write(self, given: Any, out: bytearray, default: bool = False) -> None:
-        value = _default_bytes(given) if default and self.name == "bytes" else _read_back(self.text, given)
+        try:
+            value = _default_bytes(given) if default and self.name == "bytes" else self.text.read(given)
+        except ValueError as problem:
+            raise SchemaError(str(problem)) from None
         WRITERS[self.name](value, out)
 
 
@@ -57,7 +63,10 @@ class AvroFixed:
         return self.text.show(source.take(self.size))
 
     def write(self, given: Any, out: bytearray, default: bool = False) -> None:
-        out += _default_bytes(given) if default else _read_back(self.text, given)
+        try:
+            out += _default_bytes(given) if default else self.text.read(given)
+        except ValueError as problem:
+            raise SchemaError(str(problem)) from None
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,8 +100,10 @@ class AvroArray:
         if given:
             write_long(len(given), out)
         for at, each in enumerate(given):
-            with _Within(str(at)):
+            try:
                 self.items.write(each, out, default)
+            except SchemaError as problem:
+                raise _within(str(at), problem) from None
         write_long(0, out)
 
 
@@ -111,8 +122,10 @@ class AvroMap:
             write_long(len(given), out)
         for key, each in given.items():
             WRITERS["string"](key, out)
-            with _Within(key):
+            try:
                 self.values.write(each, out, default)
+            except SchemaError as problem:
+                raise _within(key, problem) from None
         write_long(0, out)
 
 
@@ -137,28 +150,37 @@ class AvroRecord:
     def _size(self) -> int:
         return object_size(each.name for each in self.fields)
 
+    @cached_property
+    def _names(self) -> frozenset[str]:
+        return frozenset(each.name for each in self.fields)
+
+    @cached_property
+    def _readers(self) -> list[tuple[str, Callable[[AvroInput], Any]]]:
+        return [(each.name, each.type.read) for each in self.fields]
+
     def read(self, source: AvroInput) -> Any:
         source.spend(self._size)
-        return {each.name: each.type.read(source) for each in self.fields}
+        return {name: read(source) for name, read in self._readers}
 
     def write(self, given: Any, out: bytearray, default: bool = False) -> None:
         if not isinstance(given, dict):
             raise SchemaError(f"{given!r} is not an object: it must have the fields of {self.name}")
-        unknown = given.keys() - {each.name for each in self.fields}
-        if unknown and not default:
+        if not self._names.issuperset(given) and not default:
             known = ", ".join(each.name for each in self.fields)
-            raise SchemaError(f"{self.name} has no field {min(unknown)}; it has {known}")
+            raise SchemaError(f"{self.name} has no field {min(given.keys() - self._names)}; it has {known}")
         for each in self.fields:
-            with _Within(each.name):
+            try:
                 if each.name in given:
                     each.type.write(given[each.name], out, default)
                 elif each.default:
                     each.type.write(each.default[0], out, True)
                 else:
                     raise SchemaError("is missing, and has no default")
+            except SchemaError as problem:
+                raise _within(each.name, problem) from None
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class AvroUnion:
     branches: Sequence[AvroType]
     name: str = "union"
@@ -169,26 +191,31 @@ class AvroUnion:
             raise SchemaError(f"the union has {len(self.branches)} types, so branch index {number} is out of range")
         branch = self.branches[number]
         value = branch.read(source)
-        if branch.name == "null" or self._plain:
+        if self._plain or branch.name == "null":
             return value
         source.spend(object_size([branch.name]))
         return {branch.name: value}
 
     def write(self, given: Any, out: bytearray, default: bool = False) -> None:
         """Encodes a union. A default value uses the first branch that accepts it."""
+        if given is None and self._null_number is not None:
+            write_long(self._null_number, out)
+            return
         named = None if default else self._named(given)
         if named is not None and not self._plain:
             self._write_named(named, given, out)
             return
         fitting: list[bytearray] = []
-        problem = SchemaError("null is not allowed")
+        problem: SchemaError | None = None
         for number, branch in enumerate(self.branches):
+            if number == self._null_number:
+                continue
             written = bytearray()
             write_long(number, written)
             try:
                 branch.write(given, written, default)
             except SchemaError as refusal:
-                problem = refusal if branch.name != "null" else problem
+                problem = refusal
             else:
                 fitting.append(written)
         if len(fitting) == 1 or (fitting and default):
@@ -198,7 +225,7 @@ class AvroUnion:
         elif named is not None:
             self._write_named(named, given, out)
         elif self._plain:
-            raise problem
+            raise problem or SchemaError(f"{given!r} is not null")
         else:
             names = ", ".join(branch.name for branch in self.branches)
             fits = "several" if fitting else "none"
@@ -210,7 +237,11 @@ class AvroUnion:
         write_long(number, out)
         branch.write(given[branch.name], out)
 
-    @property
+    @cached_property
+    def _null_number(self) -> int | None:
+        return next((number for number, branch in enumerate(self.branches) if branch.name == "null"), None)
+
+    @cached_property
     def _plain(self) -> bool:
         """True if the union has only one branch besides null, so that a value needs no branch name."""
         return sum(branch.name != "null" for branch in self.branches) <= 1
@@ -222,22 +253,11 @@ class AvroUnion:
         return next((number for number, each in enumerate(self.branches) if each.name in given), None)
 
 
-class _Within:
+def _within(name: str, problem: SchemaError) -> FieldError:
     """Puts the name of a field in front of an error: `address.street: 5 is not a string`."""
-
-    __slots__ = ("_name",)
-
-    def __init__(self, name: str) -> None:
-        self._name = name
-
-    def __enter__(self) -> None:
-        return None
-
-    def __exit__(self, kind: object, problem: BaseException | None, trace: object) -> None:
-        if isinstance(problem, FieldError):
-            raise FieldError(f"{self._name}.{problem.path}", problem.reason) from None
-        if isinstance(problem, SchemaError):
-            raise FieldError(self._name, str(problem)) from None
+    if isinstance(problem, FieldError):
+        return FieldError(f"{name}.{problem.path}", problem.reason)
+    return FieldError(name, str(problem))
 
 
 class FieldError(SchemaError):
@@ -251,13 +271,6 @@ def _default_bytes(given: Any) -> bytes:
     if not isinstance(given, str) or max(given, default="") > "\xff":
         raise SchemaError(f"the default {given!r} is not an ISO 8859-1 string")
     return given.encode("latin-1")
-
-
-def _read_back(text: JsonText, given: Any) -> Any:
-    try:
-        return text.read(given)
-    except ValueError as problem:
-        raise SchemaError(str(problem)) from None
 
 
 def _counted(source: AvroInput) -> Iterator[None]:

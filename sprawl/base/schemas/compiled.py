@@ -5,12 +5,13 @@ The codec of a schema is made once, with the schemas that it refers to.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, Protocol
 from uuid import UUID
+
+from msgspec import Struct
 
 from sprawl.base.runtime import Runtime
 from sprawl.base.schemas.errors import ExtraInstalling, RegistryError, SchemaError, UnknownSchema, needs_extra
@@ -66,6 +67,15 @@ class CompiledSchemas:
         if isinstance(codec, SchemaError):
             raise SchemaError(str(codec))
         return codec
+
+    async def encoder(self, place: TopicPart, name: SchemaName) -> Callable[[Any], Encoded]:
+        """Returns a function that serializes a value, and frames it with its schema ID.
+
+        Raises `RegistryError` if the schema is unavailable. The function raises `SchemaError` for a mismatch.
+        """
+        subject = name.schema if isinstance(name.schema, str) else place
+        schema = await self.newest(subject) if isinstance(name.schema, str) else name.schema
+        return partial(_encode, await self.codec(schema, subject), RecordPart(place.part), schema, name.message)
 
     async def source(self, schema: SchemaId, subject: TopicPart | str) -> tuple[Schema, dict[str, str]]:
         """Returns a schema, and those that it refers to, by name. Raises `SchemaError`, `RegistryError`."""
@@ -147,35 +157,21 @@ def compiled(schema: Schema, references: Mapping[str, str]) -> SchemaCodec | Sch
         return problem
 
 
-@dataclass(frozen=True, slots=True)
-class Encoded:
+class Encoded(Struct, frozen=True):
     data: bytes
     headers: tuple[Header, ...]
     """Headers that name the schema. They replace those of the same name."""
 
 
-class SchemaEncoder:
-    def __init__(self, schemas: CompiledSchemas, runtime: Runtime) -> None:
-        self._schemas = schemas
-        self._runtime = runtime
-
-    async def encode(self, topic: str, part: RecordPart, value: Any, name: SchemaName) -> Encoded:
-        """Serializes a value, and frames it with its schema ID.
-
-        Raises `RegistryError` if the schema is unavailable, and `SchemaError` if the value does not match it.
-        """
-        subject = name.schema if isinstance(name.schema, str) else TopicPart(topic, part)
-        schema = await self._schemas.newest(subject) if isinstance(name.schema, str) else name.schema
-        codec = await self._schemas.codec(schema, subject)
-        try:
-            indexes, data = await self._runtime.in_thread(partial(codec.encode, value, name.message))
-        except UnicodeEncodeError:
-            raise SchemaError("it contains an unpaired surrogate, which is not valid Unicode") from None
-        return Encoded(*frame(part, schema, indexes, data))
+def _encode(codec: SchemaCodec, part: RecordPart, schema: SchemaId, message: str, value: Any) -> Encoded:
+    try:
+        indexes, data = codec.encode(value, message)
+    except UnicodeEncodeError:
+        raise SchemaError("it contains an unpaired surrogate, which is not valid Unicode") from None
+    return Encoded(*frame(part, schema, indexes, data))
 
 
-@dataclass(frozen=True, slots=True)
-class Decoded:
+class Decoded(Struct, frozen=True):
     value: Any
     """The value as JSON data: dates, decimals and UUIDs are text."""
     schema: SchemaName

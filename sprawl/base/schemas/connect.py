@@ -18,7 +18,7 @@ from sprawl.base.schemas.avro_text import ELAPSED, text_for
 from sprawl.base.schemas.decimal_bytes import show_decimal
 from sprawl.base.schemas.decoded_size import check_json_size
 from sprawl.base.schemas.errors import SchemaError
-from sprawl.base.schemas.exact_json import bytes_of_json, exact_number
+from sprawl.base.schemas.exact_json import bytes_of_json, read_json
 
 DECIMAL: Final = "org.apache.kafka.connect.data.Decimal"
 VARIABLE_DECIMAL: Final = "io.debezium.data.VariableScaleDecimal"
@@ -129,7 +129,6 @@ class _EnvelopeParts(msgspec.Struct, forbid_unknown_fields=True):
 
 
 _split: Final = msgspec.json.Decoder(_EnvelopeParts).decode
-_read_json: Final = json.JSONDecoder(parse_float=exact_number).decode
 
 
 def read_envelope(data: bytes) -> ConnectEnvelope | None:
@@ -143,7 +142,7 @@ def read_envelope(data: bytes) -> ConnectEnvelope | None:
         kind = _parse_schema(bytes(parts.schema))
         payload = bytes(parts.payload)
         check_json_size(payload)
-        return ConnectEnvelope(kind, _read_json(payload.decode()))
+        return ConnectEnvelope(kind, read_json(payload.decode()))
     except (msgspec.DecodeError, *_MALFORMED):
         return None
 

@@ -1,6 +1,6 @@
 """Reads and writes JSON without rounding its numbers. A float has only 17 digits.
 
-value = json.loads(text, parse_float=exact_number)
+value = read_json(text)
 text = write_json(value)
 """
 
@@ -9,12 +9,14 @@ from __future__ import annotations
 import base64
 import binascii
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from functools import lru_cache
 from typing import Any, Final
 
 COMPACT: Final = (",", ":")
 """Separators without blanks."""
 _READABLE: Final = (", ", ": ")
+_PLAIN_TYPES: Final = frozenset((str, int, float, bool, type(None)))
 
 
 class SpelledNumber(float):
@@ -37,6 +39,10 @@ def exact_number(text: str) -> float:
     return number if repr(number) == text else SpelledNumber(text)
 
 
+read_json: Final[Callable[[str], Any]] = json.JSONDecoder(parse_float=exact_number).decode
+"""Raises `ValueError`, `RecursionError`. `json.loads` builds a decoder per call, which costs more than a record."""
+
+
 def write_json(
     value: Any,
     separators: tuple[str, str] = _READABLE,
@@ -50,22 +56,31 @@ def write_json(
     `default` is as for `json.dumps`. Raises `ValueError` for NaN and infinity unless they are allowed,
     `RecursionError`.
     """
-    write = json.JSONEncoder(
-        ensure_ascii=ensure_ascii, separators=separators, allow_nan=allow_nan, default=default
-    ).encode
+    write = _encoder(separators, allow_nan, ensure_ascii, default)
     return _spelled(value, separators, write) if _has_spelled_number(value) else write(value)
 
 
+@lru_cache(maxsize=16)
+def _encoder(
+    separators: tuple[str, str], allow_nan: bool, ensure_ascii: bool, default: Callable[[Any], Any] | None
+) -> Callable[[Any], str]:
+    return json.JSONEncoder(
+        ensure_ascii=ensure_ascii, separators=separators, allow_nan=allow_nan, default=default, check_circular=False
+    ).encode
+
+
 def _has_spelled_number(value: Any) -> bool:
-    left = [value]
-    while left:
-        each = left.pop()
-        if isinstance(each, dict):
-            left.extend(each.values())
-        elif isinstance(each, list):
-            left.extend(each)
-        elif isinstance(each, SpelledNumber):
-            return True
+    containers: list[Iterable[Any]] = [(value,)]
+    while containers:
+        for item in containers.pop():
+            if type(item) in _PLAIN_TYPES:
+                continue
+            if isinstance(item, dict):
+                containers.append(item.values())
+            elif isinstance(item, list):
+                containers.append(item)
+            elif isinstance(item, SpelledNumber):
+                return True
     return False
 
 

@@ -9,14 +9,16 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Iterable
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 from uuid import UUID
+
+from msgspec import Struct
 
 from sprawl.base.schemas.errors import NotFramed
 from sprawl_protocol.text import whole_number
 
 if TYPE_CHECKING:
+    from sprawl_protocol.primitives import Buffer
     from sprawl_protocol.records import Record
 
 SchemaId = int | UUID
@@ -35,11 +37,16 @@ class RecordPart(enum.StrEnum):
 
     @property
     def header(self) -> str:
-        return f"__{self}_schema_id"
+        return _HEADERS[self]
 
 
-@dataclass(frozen=True, slots=True)
-class Framed:
+PARTS: Final = tuple(RecordPart)
+"""For loops that run per record, because iterating over an enum takes a microsecond."""
+_HEADERS: Final = {part: f"__{part}_schema_id" for part in PARTS}
+_HEADER_NAMES: Final = frozenset(_HEADERS.values())
+
+
+class Framed(Struct, frozen=True, gc=False):
     schema: SchemaId
     data: bytes
     """Begins with the indexes of a Protobuf message unless a header has them."""
@@ -51,14 +58,27 @@ def headers_of(record: Record) -> tuple[Header, ...]:
     return tuple((name, None if value is None else bytes(value)) for name, value in record.headers)
 
 
-def unframe(part: RecordPart, data: bytes, headers: Iterable[Header]) -> Framed:
+def may_have_schema(record: Record) -> bool:
+    """Returns False if `unframe` would raise `NotFramed` for both the key and the value."""
+    for name, _ in record.headers:
+        if name in _HEADER_NAMES:
+            return True
+    key, value = record.key, record.value
+    return bool((value and value[0] in _LENGTHS) or (key and key[0] in _LENGTHS))
+
+
+def unframe(part: RecordPart, data: bytes, headers: Iterable[tuple[str, Buffer | None]]) -> Framed:
     """Splits a key or value into its schema ID and its payload. Raises `NotFramed`.
 
     The last schema header wins, because a forwarded record may still carry an earlier one.
     """
-    named = [value for name, value in headers if name == part.header and value]
-    if named:
-        schema, rest = _split(named[-1])
+    header_name = _HEADERS[part]
+    named = None
+    for name, value in headers:
+        if name == header_name and value:
+            named = value
+    if named is not None:
+        schema, rest = _split(bytes(named))
         return Framed(schema, data, rest)
     schema, rest = _split(data)
     return Framed(schema, rest)
@@ -79,8 +99,7 @@ def _split(data: bytes) -> tuple[SchemaId, bytes]:
     return (UUID(bytes=named) if data[0] == _BY_GUID else int.from_bytes(named)), rest
 
 
-@dataclass(frozen=True, slots=True)
-class SchemaName:
+class SchemaName(Struct, frozen=True, gc=False):
     schema: SchemaId | str
     """A subject stands for its newest version."""
     message: str = ""

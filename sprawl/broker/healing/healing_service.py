@@ -9,14 +9,14 @@ from __future__ import annotations
 import asyncio
 import logging
 from asyncio.tasks import sleep
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable
 from typing import Final
 
 from sprawl.base.config.topics import MIN_IN_SYNC
 from sprawl.base.runtime import Runtime
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.events.event_log import EventLog
+from sprawl.broker.healing.disk_room import NodeDisk, PartitionName, ReplicaCopy, without_room
 from sprawl.broker.healing.healing import (
     EndGrowth,
     Healing,
@@ -38,9 +38,6 @@ log = logging.getLogger("sprawl.routing.healing_service")
 _INTERVAL: Final = 1.0
 _FULL_SECONDS: Final = 60.0
 """Time for which a node without room gets no replicas."""
-PartitionName = tuple[str, int]
-SPARE: Final = 0.05
-"""Fraction of a disk that reassignments leave free, because a full disk rejects writes. Below it, alerts fire."""
 _REQUEST_TIMEOUT: Final = 5.0
 
 
@@ -155,29 +152,6 @@ def _copies(image: MetadataImage, action: HealingAction) -> list[ReplicaCopy]:
     return [ReplicaCopy(moved.topic, moved.partition, node) for node in moved.target or () if node not in action.before]
 
 
-@dataclass(frozen=True, slots=True)
-class NodeDisk:
-    """The disk of one node."""
-
-    sizes: Mapping[PartitionName, int]
-    """Bytes by topic and partition."""
-    free: int
-    total: int = 0
-
-
-@dataclass(frozen=True, slots=True)
-class ReplicaCopy:
-    """A replica that is, or would be, copied to a node."""
-
-    topic: str
-    partition: int
-    target: int
-
-    @property
-    def name(self) -> PartitionName:
-        return self.topic, self.partition
-
-
 async def disks_of(
     nodes: Iterable[int], dependencies: TopicDependencies, partitions: Iterable[PartitionName] | None = None
 ) -> dict[int, NodeDisk]:
@@ -202,35 +176,6 @@ def copies_under_way(image: MetadataImage) -> list[ReplicaCopy]:
         for partition in topic.partitions
         for node in partition.adding_replicas
     ]
-
-
-def without_room(
-    disks: Mapping[int, NodeDisk], under_way: Iterable[ReplicaCopy], wanted: Sequence[ReplicaCopy]
-) -> list[ReplicaCopy]:
-    """Returns those of the `wanted` copies that would fill the disk of their target.
-
-    Copies in progress need room too. A target with an unknown disk counts as having room.
-    """
-    room = {node: disk.free - SPARE * disk.total for node, disk in disks.items()}
-
-    def left(copy: ReplicaCopy) -> int:
-        """Returns the bytes that are not on the target yet."""
-        size = max((disk.sizes.get(copy.name, 0) for disk in disks.values()), default=0)
-        return size - disks[copy.target].sizes.get(copy.name, 0)
-
-    for copy in under_way:
-        if copy.target in room:
-            room[copy.target] -= left(copy)
-    refused = []
-    for copy in wanted:
-        if copy.target not in room:
-            continue
-        size = left(copy)
-        if size > room[copy.target]:
-            refused.append(copy)
-        else:
-            room[copy.target] -= size
-    return refused
 
 
 async def _disk_of(node: int, dependencies: TopicDependencies, topics: list[TopicPartition] | None) -> NodeDisk | None:

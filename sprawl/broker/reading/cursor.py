@@ -10,7 +10,7 @@ import asyncio
 from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from functools import partial
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from sprawl.base.client.topic_client import (
     EARLIEST,
@@ -23,11 +23,9 @@ from sprawl.base.client.topic_client import (
     fetch_of,
     offsets_of,
 )
+from sprawl.broker.reading.quota import ReadQuota
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import PartitionData
-
-if TYPE_CHECKING:
-    from sprawl.broker.reading.quota import ReadQuota  # imports the quorum, which commands do not need
 
 _PAUSE: Final = 0.1
 

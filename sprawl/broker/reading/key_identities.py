@@ -7,7 +7,6 @@ key is identified by its bytes. `key_format.py` decides which keys have a schema
 
 from __future__ import annotations
 
-import json
 import re
 from base64 import b64encode
 from collections.abc import Collection, Iterator, Mapping
@@ -31,7 +30,7 @@ from sprawl.base.schemas.connect import (
 )
 from sprawl.base.schemas.decimal_bytes import read_decimal
 from sprawl.base.schemas.errors import SchemaError
-from sprawl.base.schemas.exact_json import COMPACT, exact_number, with_sorted_keys, write_json
+from sprawl.base.schemas.exact_json import COMPACT, exact_number, read_json, with_sorted_keys, write_json
 from sprawl.base.schemas.framing import Framed, SchemaId
 from sprawl.base.schemas.json_schema import JsonSchemaCodec
 from sprawl.broker.reading.key_format import framed_key
@@ -58,7 +57,6 @@ _MAX_DEPTH: Final = 100
 _DECIMAL_TEXT: Final = re.compile(r"(-?[0-9]+)(\.[0-9]+)?")
 _ZONED_TEXT: Final = re.compile(r"(.*T[0-9:]{8})(?:\.([0-9]+))?(Z|[+-][0-9:]+)")
 _FRACTION: Final = re.compile(r"\.[0-9]+")
-_read_json: Final = json.JSONDecoder(parse_float=exact_number).decode
 
 
 class JsonKey(NamedTuple):
@@ -85,7 +83,7 @@ def read_json_key(key: bytes) -> JsonKey | None:
         return None
     try:
         envelope = read_envelope(key)
-        parsed = JsonKey(envelope.payload, envelope.type) if envelope else JsonKey(_read_json(key.decode()))
+        parsed = JsonKey(envelope.payload, envelope.type) if envelope else JsonKey(read_json(key.decode()))
     except (ValueError, RecursionError):
         return None
     return None if len(key) > 2 * _MAX_DEPTH and is_too_deep(parsed.value) else parsed

@@ -9,12 +9,12 @@ from typing import Final
 
 from sprawl.base.schemas.compiled import Decoded, SchemaCodec
 from sprawl.base.schemas.errors import RegistryError, SchemaError, UnknownSchema
-from sprawl.base.schemas.framing import RecordPart, SchemaId, SchemaName, headers_of, unframe
+from sprawl.base.schemas.framing import RecordPart, SchemaId, SchemaName, unframe
 from sprawl.base.schemas.topic_subjects import SchemaRelation, TopicPart
 from sprawl.broker.reading.subjects import schema_topic
 from sprawl_protocol.records import Record
 
-_MAX_FAILURES: Final = 100
+MAX_FAILURES: Final = 100
 """Failed lookups after which no more schemas are requested. Binary data can look like thousands of schema IDs."""
 
 
@@ -27,8 +27,9 @@ class SchemaNeeded(Exception):
 
 
 class LoadedCodecs:
-    def __init__(self, topic: str) -> None:
+    def __init__(self, topic: str, max_failures: float = MAX_FAILURES) -> None:
         self._topic = topic
+        self._max_failures = max_failures
         self._codecs: dict[tuple[TopicPart, SchemaId], SchemaCodec | SchemaError] = {}
         """By topic and part, too, because each context of a registry has its own ids."""
         self._failures: list[SchemaError] = []
@@ -60,9 +61,9 @@ class LoadedCodecs:
         """
         subject = TopicPart(self._topic if record is None else schema_topic(self._topic, record), part)
         codec = self._codecs.get((subject, schema))
-        if codec is None and len(self._failures) >= _MAX_FAILURES:
+        if codec is None and len(self._failures) >= self._max_failures:
             kind = UnknownSchema if isinstance(self._failures[-1], UnknownSchema) else RegistryError
-            raise kind(f"schema {schema} was not looked up, because {_MAX_FAILURES} other lookups have failed")
+            raise kind(f"schema {schema} was not looked up, because {self._max_failures} other lookups have failed")
         if codec is None:
             raise SchemaNeeded(schema, subject)
         if isinstance(codec, SchemaError):
@@ -71,7 +72,7 @@ class LoadedCodecs:
 
     def decode(self, record: Record, part: RecordPart) -> Decoded:
         """Decodes a key or value. Raises `SchemaNeeded`, `SchemaError`, or `NotFramed` if it has no schema ID."""
-        framed = unframe(part, bytes(getattr(record, part)), headers_of(record))
+        framed = unframe(part, bytes(getattr(record, part)), record.headers)
         value, message = self.codec(part, framed.schema, record).decode(framed)
         return Decoded(value, SchemaName(framed.schema, message))
 

@@ -11,12 +11,14 @@ import math
 from asyncio.tasks import sleep
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from sprawl.base.runtime import Clock
-from sprawl.broker.quotas.client_quotas import ClientQuotas
 from sprawl.cluster.controller.security_changes import QuotaKey
 from sprawl_protocol.errors import ApiError, ErrorCode
+
+if TYPE_CHECKING:
+    from sprawl.broker.quotas.client_quotas import ClientQuotas  # commands read without quotas
 
 _MIN_PAUSE: Final = 0.005
 _FETCHES: Final = 4

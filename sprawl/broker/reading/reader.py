@@ -21,7 +21,7 @@ from sprawl.base.client.topic_client import FETCHED_BYTES, BrokerRequests, Leade
 from sprawl.base.runtime.cooperative import InThread, rest, without_thread
 from sprawl.base.schemas.compiled import CompiledSchemas, Decoded
 from sprawl.base.schemas.errors import RegistryError, SchemaError
-from sprawl.base.schemas.framing import RecordPart, SchemaId
+from sprawl.base.schemas.framing import PARTS, RecordPart, SchemaId
 from sprawl.base.schemas.topic_subjects import TopicPart
 from sprawl.broker.reading.batches import StoredBatches
 from sprawl.broker.reading.budget import LARGEST_RECORD, ReadBudget, detached, size_of
@@ -29,7 +29,7 @@ from sprawl.broker.reading.connect_payloads import RecordPayloads, connect_paylo
 from sprawl.broker.reading.cursor import within_quota
 from sprawl.broker.reading.field_mask import MaskedRecord
 from sprawl.broker.reading.left_out import LeftOut, LeftOutCause
-from sprawl.broker.reading.loaded_codecs import LoadedCodecs, SchemaNeeded
+from sprawl.broker.reading.loaded_codecs import MAX_FAILURES, LoadedCodecs, SchemaNeeded
 from sprawl.broker.reading.quota import ReadQuota
 from sprawl.broker.reading.topic_mask import OriginNeeded, TopicMask
 from sprawl_protocol.messages import PartitionData
@@ -56,14 +56,15 @@ class RecordReader:
         in_thread: InThread = without_thread,
         largest: int = LARGEST_RECORD,
         schema_seconds: float = math.inf,
+        max_failures: float = MAX_FAILURES,
     ) -> None:
         """Creates a reader for one topic.
 
         `schemas` is None without a registry. The reader stops requesting schemas once it has waited for the registry
-        for `schema_seconds` in total.
+        for `schema_seconds` in total, or after `max_failures` failed lookups.
         """
         self.topic: Final = topic
-        self.codecs: Final = None if schemas is None else LoadedCodecs(topic)
+        self.codecs: Final = None if schemas is None else LoadedCodecs(topic, max_failures)
         self.mask: Final = mask
         self.quota: Final = quota
         self._schemas = schemas
@@ -142,7 +143,7 @@ class RecordReader:
     async def contents(self, records: Sequence[Record], keep: Callable[[RecordContents], T]) -> list[T]:
         """Decodes keys and values. A part that cannot be decoded has the reason. `keep` takes the contents of one
         record at a time, because decoded values are much larger than their bytes."""
-        return await self._map(records, lambda record: keep(self._contents_of(record)))
+        return await self._map(records, lambda record: keep(self.contents_of(record)))
 
     async def payloads(self, records: Sequence[Record], keep: Callable[[RecordPayloads], T]) -> list[T]:
         """Like `contents`, for the readable form of Kafka Connect's data."""
@@ -158,11 +159,11 @@ class RecordReader:
         await self.run(decode, is_short=len(records) <= _REST_RECORDS and sum(map(size_of, records)) <= _SHORT_BYTES)
         return kept
 
-    def _contents_of(self, record: Record) -> RecordContents:
-        """Returns the decoded key and value, or the error for each. Raises `SchemaNeeded`."""
+    def contents_of(self, record: Record) -> RecordContents:
+        """Returns the decoded key and value, or the error for each. Only for work in `run`."""
         contents: RecordContents = {}
         problems = record.problems if isinstance(record, MaskedRecord) else {}
-        for part in RecordPart:
+        for part in PARTS:
             if part in problems:
                 contents[part] = SchemaError(f"hidden entirely, because its fields cannot be decoded: {problems[part]}")
             elif self.codecs is not None and getattr(record, part) is not None:

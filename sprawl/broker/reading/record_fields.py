@@ -2,21 +2,18 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Mapping
 from types import MappingProxyType
 from typing import Any, Final
 
 from sprawl.base.schemas.decoded_size import TooManyValues, check_json_size
 from sprawl.base.schemas.errors import SchemaError
-from sprawl.base.schemas.exact_json import bytes_to_json, exact_number
+from sprawl.base.schemas.exact_json import bytes_to_json, read_json
 from sprawl.base.schemas.framing import RecordPart
 from sprawl.broker.reading.loaded_codecs import LoadedCodecs, is_undecided
 from sprawl_protocol.records import Record
 
 _JSON: Final = (b"{", b"[", b'"')
-_read_json: Final = json.JSONDecoder(parse_float=exact_number).decode
-"""`json.loads` would make a new decoder for each record, which takes longer than most records."""
 
 
 class FieldsOfRecord:
@@ -60,7 +57,7 @@ class FieldsOfRecord:
         if data.lstrip()[:1] in _JSON:
             try:
                 check_json_size(data)
-                return _read_json(data.decode())
+                return read_json(data.decode())
             except TooManyValues as problem:
                 self.problems[part] = str(problem)
             except (ValueError, RecursionError):

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from typing import Any, Final
+from typing import Any
 
 from sprawl.base.schemas.errors import SchemaError
 from sprawl.base.schemas.exact_json import COMPACT, write_json
-from sprawl.base.schemas.framing import RecordPart
+from sprawl.base.schemas.framing import PARTS, may_have_schema
 from sprawl.base.schemas.record_filter import RecordFilter
 from sprawl.base.schemas.text_search import TextSearch
 from sprawl.broker.reading.connect_payloads import connect_payloads
@@ -21,10 +21,6 @@ from sprawl.broker.reading.left_out import LeftOut, LeftOutCause
 from sprawl.broker.reading.loaded_codecs import LoadedCodecs
 from sprawl.broker.reading.record_fields import FieldsOfRecord
 from sprawl_protocol.records import Record
-
-_MAGIC_BYTES: Final = (0, 1)
-_KEY_HEADER: Final = RecordPart.KEY.header
-_VALUE_HEADER: Final = RecordPart.VALUE.header
 
 
 class RecordMatcher:
@@ -82,7 +78,9 @@ class RecordMatcher:
             parts += (name.encode(errors="replace"), value or b"")
         text = b"\0".join(parts)
 
-        displayed = [] if self._codecs is None else list(_decoded_values(record, self._codecs))
+        displayed: list[Any] = []
+        if self._codecs is not None and may_have_schema(record):
+            displayed += _decoded_values(record, self._codecs)
         if displayed or b'"payload"' in text:
             displayed += connect_payloads(record, self._codecs).values()
             texts = list(map(write_json, displayed))
@@ -98,10 +96,7 @@ class RecordMatcher:
 
 def _decoded_values(record: Record, codecs: LoadedCodecs) -> Iterator[Any]:
     """Yields the parts that have a schema, because their bytes contain numbers and enums only in binary."""
-    for part, header, data in (
-        (RecordPart.KEY, _KEY_HEADER, record.key),
-        (RecordPart.VALUE, _VALUE_HEADER, record.value),
-    ):
-        if data and (data[0] in _MAGIC_BYTES or header in dict(record.headers)):
+    for part in PARTS:
+        if getattr(record, part):
             with suppress(SchemaError):  # such a part is also displayed as its bytes, which are searched
                 yield codecs.decode(record, part).value

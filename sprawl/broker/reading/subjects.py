@@ -22,7 +22,10 @@ def origins_of(record: Record) -> list[str]:
 
 def schema_topic(topic: str, record: Record) -> str:
     """Returns the topic whose subjects have the record's schemas. A copy names them as the original does."""
-    return next(iter(origins_of(record)), topic) if record.headers else topic
+    for name, _ in record.headers:
+        if name in ORIGIN_HEADERS:
+            return origins_of(record)[0]
+    return topic
 
 
 def schema_id_of(name: str) -> SchemaId:

@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from sprawl.base.contract.schemas import ASK_REGISTRY, RestRequest, RestResponse
@@ -20,6 +19,7 @@ from sprawl.base.wire.client import ClientError, ConnectionLostError, NotConnect
 from sprawl.broker.internal_topics.common_topic import CommonTopic, TopicDependencies
 from sprawl.broker.internal_topics.keyed_log import KeyedLog
 from sprawl.broker.registry.audited_changes import RecordAudit, audit_change
+from sprawl.broker.registry.subject_access import RegistryCaller
 from sprawl.broker.routing.router import Router
 from sprawl.cluster.metadata.image import SCHEMAS_TOPIC
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -149,15 +149,6 @@ def _may_repeat(request: RestRequest, problem: ClientError) -> bool:
     if isinstance(problem, ConnectionLostError):
         return request.method != "DELETE" and not isinstance(problem, TimedOutError)
     return isinstance(problem, NotConnectedError)
-
-
-@dataclass(frozen=True, slots=True)
-class RegistryCaller:
-    """The caller of a request, for the authorizer."""
-
-    principal: Principal
-    client_host: str = ""
-    listener: str = ""
 
 
 class OwnRegistry:

@@ -7,13 +7,23 @@ schemas. Any other subject is treated as a topic of the same name. Global settin
 from __future__ import annotations
 
 import re
+from dataclasses import dataclass
 from typing import Final
 
-from sprawl.base.security.access import CLUSTER, Authorizer, Operation, Requester, Resource, topic, word
+from sprawl.base.security.access import CLUSTER, Authorizer, Operation, Principal, Requester, Resource, topic, word
 from sprawl.broker.registry.refusals import RegistryRefusal
 from sprawl.broker.registry.subject_name import SubjectName
 
 _PART: Final = re.compile("-(key|value)$")
+
+
+@dataclass(frozen=True, slots=True)
+class RegistryCaller:
+    """The caller of a request, for the authorizer."""
+
+    principal: Principal
+    client_host: str = ""
+    listener: str = ""
 
 
 class SubjectAccess:

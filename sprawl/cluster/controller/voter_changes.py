@@ -13,15 +13,17 @@ from asyncio.tasks import sleep
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from sprawl.base.runtime import Clock
 from sprawl.cluster.metadata.addresses import peer_address
 from sprawl.cluster.metadata.image import BrokerImage
 from sprawl.cluster.metadata.machines import BrokerMachine, failure_domain_counts, machine_of
 from sprawl.cluster.metadata.voters import Address, ReplicaKey, Voters
-from sprawl.cluster.raft.quorum import MetadataQuorum
 from sprawl_protocol.errors import ApiError, ErrorCode
+
+if TYPE_CHECKING:
+    from sprawl.cluster.raft.quorum import MetadataQuorum  # commands need only `next_voters`
 
 log = logging.getLogger("sprawl.quorum.voter_changes")
 

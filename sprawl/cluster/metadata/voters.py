@@ -19,6 +19,11 @@ from sprawl_protocol.messages import (
     VotersRecordVoter,
 )
 
+STALL_SECONDS: Final = 10
+"""The commit delay from which a controller counts as stalled.
+
+A commit takes milliseconds, and a leader without a majority steps down within five seconds.
+"""
 KRAFT_VERSION: Final = 1
 """Version of the quorum's protocol: voters have directory ids and are in the log (KIP-853)."""
 LISTENER: Final = "PEER"

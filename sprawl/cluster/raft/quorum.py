@@ -30,7 +30,7 @@ from sprawl.cluster.metadata.features import INITIAL, INITIAL_KEY
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.cluster.metadata.records import FeatureLevelRecord, MetadataRecord, UnreadableRecordError
 from sprawl.cluster.metadata.snapshots import Snapshot
-from sprawl.cluster.metadata.voters import NOBODY, Address, ReplicaKey, Voters
+from sprawl.cluster.metadata.voters import NOBODY, STALL_SECONDS, Address, ReplicaKey, Voters
 from sprawl.cluster.raft.decisions import Announce, AskForVote, CommittedUpTo, Effect, Follow, Lead, StopLeading
 from sprawl.cluster.raft.following import Follower
 from sprawl.cluster.raft.history import MetadataHistory, Step
@@ -45,11 +45,6 @@ from sprawl_protocol.identifiers import uuid_of
 log = logging.getLogger("sprawl.quorum.quorum")
 Subscriber = Callable[[MetadataImage, MetadataImage], None]
 _FILE_CHECK_SECONDS: Final = 10.0
-STALL_SECONDS: Final = 10
-"""The commit delay from which a controller counts as stalled.
-
-A commit takes milliseconds, and a leader without a majority steps down within five seconds.
-"""
 
 
 @dataclass(frozen=True, slots=True)

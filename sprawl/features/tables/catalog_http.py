@@ -15,7 +15,7 @@ from sprawl.base.config.tables import can_write_tables
 from sprawl.base.objects.errors import StoreError
 from sprawl.base.reporting.http import HttpPage, HttpRequest
 from sprawl.base.security.access import Operation, Principal, Requester, topic
-from sprawl.broker.registry.service import RegistryCaller
+from sprawl.broker.registry.subject_access import RegistryCaller
 from sprawl.broker.routing.old_rights import OLD_RIGHTS
 from sprawl.cluster.metadata.image import ConfigKind
 from sprawl.cluster.metadata.own_settings import topic_settings

@@ -17,7 +17,7 @@ import numpy as np
 from sprawl.base.contract.loads import LoadLimit, NodeLoad
 from sprawl.base.reporting.load_causes import remedy
 from sprawl.base.reporting.node_load import is_disk_bound
-from sprawl.broker.healing.healing_service import NodeDisk
+from sprawl.broker.healing.disk_room import NodeDisk
 from sprawl.cluster.controller.demotion import demoted_brokers
 from sprawl.cluster.metadata.image import BrokerImage, MetadataImage, Move, PartitionImage, TopicIdPartition
 from sprawl.cluster.metadata.pinned_topics import pinned_topics

@@ -7,7 +7,6 @@ schema that encodes it: `{"schema": "7", "text": "..."}`.
 
 from __future__ import annotations
 
-import json
 import re
 from collections.abc import Sequence
 from functools import partial
@@ -41,8 +40,8 @@ from sprawl.base.contract.records import (
 )
 from sprawl.base.runtime.cooperative import InThread, without_thread
 from sprawl.base.schemas.errors import RegistryError, SchemaError, UnknownSchema
-from sprawl.base.schemas.exact_json import COMPACT, bytes_of_json, exact_number, write_json
-from sprawl.base.schemas.framing import RecordPart
+from sprawl.base.schemas.exact_json import COMPACT, bytes_of_json, read_json, write_json
+from sprawl.base.schemas.framing import PARTS
 from sprawl.base.schemas.topic_subjects import TopicPart
 from sprawl.base.security.access import Operation, Resource, ResourceType
 from sprawl.broker.quotas.long_requests import WorkKind
@@ -82,9 +81,8 @@ class RecordRoutes(HttpRoutes):
         lines = await in_thread(
             lambda: [_line(record, f"the body.records[{at}]") for at, record in enumerate(body.records)]
         )
-        for at, line in enumerate(lines):
-            if line.contents:
-                lines[at] = await self._encoded(topic, line, f"the body.records[{at}]")
+        if any(line.contents for line in lines):
+            lines = await self._encoded(topic, lines)
         if body.validate_only:
             resource = Resource(ResourceType.TOPIC, topic)
             if not self._cluster.authorizer.authorize(call.caller, Operation.WRITE, resource, quiet=True):
@@ -99,18 +97,21 @@ class RecordRoutes(HttpRoutes):
         }
         return [placed[at] for at in sorted(placed)]
 
-    async def _encoded(self, topic: str, line: RecordLine, position: str) -> RecordLine:
+    async def _encoded(self, topic: str, lines: Sequence[RecordLine]) -> list[RecordLine]:
         """Encodes parts that name a schema. Raises `Problem`."""
+        done: list[RecordLine] = []
         try:
-            return await self._cluster.readers.schemas.encode(topic, line, {})
+            await self._cluster.readers.schemas.encode_into(done, topic, lines, {})
         except SchemaError as problem:
+            position = f"the body.records[{len(done)}]"
             if isinstance(problem, RegistryError) and not isinstance(problem, UnknownSchema):
                 raise Problem(503, f"{position}: {problem}", Retry_After="1") from None
             raise Problem(422, f"{position}: {problem}") from None
+        return done
 
     async def _check_schemas(self, call: ApiCall, topic: str, records: Sequence[PostedRecord]) -> None:
         """Checks that the caller may see every schema that the records refer to. Raises `Problem`."""
-        parts = (part for record in records for part in _parts(record).items())
+        parts = (part for record in records for part in zip(PARTS, (record.key, record.value), strict=True))
         named = ((part, content.schema) for part, content in parts if isinstance(content, JsonBySchema))
         for part, schema in dict.fromkeys(named):
             try:
@@ -244,15 +245,12 @@ async def _page(reader: RecordReader, partition: int, batches: StoredBatches, li
     return records, records[-1].offset + 1 if records else batches.next_offset
 
 
-def _parts(record: PostedRecord) -> dict[RecordPart, NewContent]:
-    return {RecordPart.KEY: record.key, RecordPart.VALUE: record.value}
-
-
 def _line(record: PostedRecord, position: str) -> RecordLine:
     """Converts a record to bytes, except for the parts that name a schema. Raises `Problem`."""
-    parts = _parts(record).items()
+    parts = zip(PARTS, (record.key, record.value), strict=True)
     contents = {part: _content(new, f"{position}.{part}") for part, new in parts if isinstance(new, JsonBySchema)}
-    key, value = (_bytes(new, f"{position}.{part}") for part, new in parts)
+    key = _bytes(record.key, f"{position}.key")
+    value = _bytes(record.value, f"{position}.value")
     headers = tuple(_header(header, f"{position}.headers[{at}]") for at, header in enumerate(record.headers))
     return RecordLine(key, value, headers, or_none(record.partition), or_none(record.timestamp), contents)
 
@@ -265,7 +263,7 @@ def _header(header: ShownHeader, position: str) -> tuple[str, bytes | None]:
 
 def _content(content: JsonBySchema, position: str) -> Content:
     try:
-        return Content(json.loads(content.text, parse_float=exact_number), content.schema)
+        return Content(read_json(content.text), content.schema)
     except (ValueError, RecursionError) as problem:
         raise Problem(422, f"{position} is invalid JSON: {problem}") from None
 

@@ -10,11 +10,12 @@ from uuid import UUID
 import pytest
 
 from sprawl.base.runtime import Runtime
-from sprawl.base.schemas.compiled import CompiledSchemas, SchemaEncoder
+from sprawl.base.schemas.compiled import CompiledSchemas, Encoded
 from sprawl.base.schemas.errors import NotFramed, RegistryError, SchemaError
 from sprawl.base.schemas.framing import RecordPart, SchemaName
 from sprawl.base.schemas.registry import SchemaRegistry
 from sprawl.base.schemas.settings import registry_settings
+from sprawl.base.schemas.topic_subjects import TopicPart
 from sprawl.broker.reading.reader import RecordReader
 from sprawl_protocol.records import Record
 from tests.base.schemas.simulated_registry import ADDRESS, SimulatedRegistry, play
@@ -52,7 +53,10 @@ class Codecs:
         assert found is not None
         schemas = CompiledSchemas(SchemaRegistry(found, runtime), runtime)
         self.decoder = PartReader(schemas)
-        self.encoder = SchemaEncoder(schemas, runtime)
+        self._schemas = schemas
+
+    async def encode(self, topic: str, part: RecordPart, value: object, name: SchemaName) -> Encoded:
+        return (await self._schemas.encoder(TopicPart(topic, part), name))(value)
 
 
 def test_a_schema_and_its_references_are_fetched_once() -> None:
@@ -63,7 +67,7 @@ def test_a_schema_and_its_references_are_fetched_once() -> None:
         for _ in range(3):
             found = await codecs.decoder.decode("orders", RecordPart.VALUE, b"\0\0\0\0\x07\x06Ulm")
             assert (found.value, str(found.schema)) == ({"town": {"name": "Ulm"}}, "7")
-        again = await codecs.encoder.encode("orders", RecordPart.VALUE, found.value, found.schema)
+        again = await codecs.encode("orders", RecordPart.VALUE, found.value, found.schema)
         assert (again.data, again.headers) == (b"\0\0\0\0\x07\x06Ulm", ())
 
     play(registry, story)
@@ -85,7 +89,7 @@ def test_a_registry_learns_the_subject_and_the_program() -> None:
 def test_a_header_may_name_the_schema() -> None:
     async def story(runtime: Runtime) -> None:
         codecs = Codecs(runtime)
-        encoded = await codecs.encoder.encode("orders", RecordPart.KEY, {"b": "x"}, SchemaName(GUID))
+        encoded = await codecs.encode("orders", RecordPart.KEY, {"b": "x"}, SchemaName(GUID))
         assert encoded.data == b"\x0a\x01x"
         assert encoded.headers == (("__key_schema_id", b"\x01" + GUID.bytes + b"\0"),)
         found = await codecs.decoder.decode("orders", RecordPart.KEY, encoded.data, encoded.headers)
@@ -125,13 +129,13 @@ def test_a_subject_can_be_asked_for_its_newest_schema_at_present() -> None:
 def test_a_subject_stands_for_its_newest_schema() -> None:
     async def story(runtime: Runtime) -> None:
         codecs = Codecs(runtime)
-        encoded = await codecs.encoder.encode("orders", RecordPart.VALUE, {"id": 1}, SchemaName.parse("orders-value"))
+        encoded = await codecs.encode("orders", RecordPart.VALUE, {"id": 1}, SchemaName.parse("orders-value"))
         assert encoded.data == b'\0\0\0\0\x08{"id":1}'
         assert (await codecs.decoder.decode("orders", RecordPart.VALUE, encoded.data)).value == {"id": 1}
         with pytest.raises(SchemaError, match="'id' is a required property"):
-            await codecs.encoder.encode("orders", RecordPart.VALUE, {}, SchemaName.parse("orders-value"))
+            await codecs.encode("orders", RecordPart.VALUE, {}, SchemaName.parse("orders-value"))
         with pytest.raises(SchemaError, match="an unpaired surrogate"):
-            await codecs.encoder.encode("orders", RecordPart.VALUE, {"id": "\ud83d"}, SchemaName.parse("orders-value"))
+            await codecs.encode("orders", RecordPart.VALUE, {"id": "\ud83d"}, SchemaName.parse("orders-value"))
 
     play(SimulatedRegistry(ANSWERS), story)
 

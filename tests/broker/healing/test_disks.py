@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from sprawl.broker.healing.healing_service import NodeDisk, ReplicaCopy, without_room
+from sprawl.broker.healing.disk_room import NodeDisk, ReplicaCopy, without_room
 
 GB = 10**9
 ORDERS = {("orders", each): 30 * GB for each in range(4)}

@@ -8,9 +8,8 @@ from typing import Any
 from sprawl.base.contract.schemas import RestRequest
 from sprawl.base.security.access import ANONYMOUS, AllowAll, Authorizer, Principal
 from sprawl.broker.registry.rest import RegistryApi
-from sprawl.broker.registry.service import RegistryCaller
 from sprawl.broker.registry.state import RegistryState
-from sprawl.broker.registry.subject_access import SubjectAccess
+from sprawl.broker.registry.subject_access import RegistryCaller, SubjectAccess
 
 
 class AskedRegistry:

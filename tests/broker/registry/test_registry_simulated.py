@@ -11,8 +11,8 @@ import pytest
 from sprawl.base.contract.schemas import RestRequest
 from sprawl.base.security.access import ANONYMOUS
 from sprawl.base.wire.client import ClientError
-from sprawl.broker.registry.service import RegistryCaller
 from sprawl.broker.registry.state import highest_schema_id
+from sprawl.broker.registry.subject_access import RegistryCaller
 from sprawl_protocol.errors import ApiError
 from tests.simulated_cluster import run_cluster
 from tools.harness.waiting import eventually

@@ -83,6 +83,19 @@ async def test_values_are_encoded_by_the_schema_that_they_name(tmp_path: Path) -
         assert [each["value"] for each in read["records"]] == [{"base64": base64.b64encode(value).decode()}]
 
 
+async def test_a_request_with_many_records_names_the_one_that_does_not_match(tmp_path: Path) -> None:
+    async with asked(tmp_path) as api:
+        await api.world.create("orders", partitions=1)
+        await api.register("orders-value", TOWN)
+        records = [{"value": {"schema": "1", "text": '{"people": 1}'}}, {"value": "plain"}] * 200
+        wrong = {"value": {"schema": "orders-value", "text": "{}"}}
+        status, answer = await api.ask("POST", "/v1/topics/orders/records", {"records": [*records, wrong]})
+        assert (status, answer["detail"].partition(":")[0]) == (422, "the body.records[400]")
+        assert (await api.ask("POST", "/v1/topics/orders/records", {"records": records}))[0] == 200
+        read = await api.get("/v1/topics/orders/partitions/0/records?limit=1000")
+        assert [each["value"] for each in read["records"]] == ["\0\0\0\0\x01\x02", "plain"] * 200
+
+
 def test_encoded_records_are_matched_by_their_fields() -> None:
     async def story(runtime: Runtime) -> None:
         wanted, reader = RecordFilter.parse("value.people > 5"), schemas_of(runtime).reader("towns")

@@ -14,7 +14,7 @@ from sprawl.admin.operations.disks import Disk, disks_of
 from sprawl.admin.operations.layout import Placed
 from sprawl.admin.operations.listings import WEIGHT, registered_brokers
 from sprawl.admin.operations.topics.partitions import moves
-from sprawl.broker.healing.healing_service import SPARE, NodeDisk, ReplicaCopy, without_room
+from sprawl.broker.healing.disk_room import SPARE, NodeDisk, ReplicaCopy, without_room
 
 _MB: Final = 1_000_000
 

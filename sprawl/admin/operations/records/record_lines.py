@@ -16,8 +16,10 @@ from collections.abc import AsyncGenerator, Callable, Iterable, Iterator, Mappin
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
+from msgspec import Struct
+
 from sprawl.base.schemas.exact_json import COMPACT, bytes_of_json, bytes_to_json, write_json
-from sprawl.base.schemas.framing import Header, RecordPart, headers_of
+from sprawl.base.schemas.framing import PARTS, Header, RecordPart, headers_of
 
 if TYPE_CHECKING:
     from sprawl_protocol.primitives import Buffer
@@ -55,8 +57,7 @@ Warn = Callable[[str], None]
 """Tells the user about input that is left out, or that may be misread."""
 
 
-@dataclass(frozen=True, slots=True)
-class Content:
+class Content(Struct, frozen=True):
     """A key or value as JSON data."""
 
     json: Any
@@ -66,9 +67,9 @@ class Content:
     """Reason why it was not decoded."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class RecordLine:
-    """A record that is to be written."""
+    """A record that is to be written. It is not frozen, because that would triple the cost of creating it."""
 
     key: bytes | None
     value: bytes | None
@@ -88,6 +89,8 @@ class RecordLine:
 _AT_ONCE: Final = 10_000
 """Maximum number of records that are yielded together, if a long line has many."""
 _AS_IT_IS: Final[Mapping[RecordPart, Content]] = {}
+_write_plain_json: Final = json.JSONEncoder(ensure_ascii=False, check_circular=False).encode
+"""Equals `write_json` for data without fractions, and saves its search for them."""
 
 
 class RecordSource(Protocol):
@@ -179,24 +182,25 @@ def write_line(
     separator: str,
     decoded: Mapping[RecordPart, Content] = _AS_IT_IS,
 ) -> str:
-    key, value = decoded.get(RecordPart.KEY), decoded.get(RecordPart.VALUE)
-    if shape is LineFormat.JSON:
-        return write_json(
-            {
-                "topic": topic,
-                "partition": partition,
-                "offset": record.offset,
-                "timestamp": record.timestamp,
-                "key": bytes_to_json(record.key) if key is None else key.json,
-                "value": bytes_to_json(record.value) if value is None else value.json,
-                "headers": [{"name": name, "value": bytes_to_json(value)} for name, value in record.headers],
-                **{f"{part}_schema": content.schema for part, content in decoded.items() if content.schema},
-                **{f"{part}_problem": content.problem for part, content in decoded.items() if content.problem},
-            }
-        )
+    key, value = map(decoded.get, PARTS) if decoded else (None, None)
+    if shape is LineFormat.VALUE:
+        return _shown(record.value, value)
     if shape is LineFormat.KEYED:
         return f"{_shown(record.key, key)}{separator}{_shown(record.value, value)}"
-    return _shown(record.value, value)
+    fields = {
+        "topic": topic,
+        "partition": partition,
+        "offset": record.offset,
+        "timestamp": record.timestamp,
+        "key": bytes_to_json(record.key) if key is None else key.json,
+        "value": bytes_to_json(record.value) if value is None else value.json,
+        "headers": [{"name": name, "value": bytes_to_json(value)} for name, value in record.headers],
+    }
+    if not decoded:
+        return _write_plain_json(fields)
+    fields |= {f"{part}_schema": content.schema for part, content in decoded.items() if content.schema}
+    fields |= {f"{part}_problem": content.problem for part, content in decoded.items() if content.problem}
+    return write_json(fields)
 
 
 def one_line(value: Any) -> str:
@@ -221,7 +225,7 @@ def record_of_json(fields: Any) -> RecordLine:
         tuple(_headers(fields.get("headers"))),
         _whole(fields, "partition", 0),
         _whole(fields, "timestamp", _NO_TIMESTAMP),
-        {part: Content(fields.get(part), str(fields.get(f"{part}_schema") or "")) for part in RecordPart},
+        {part: Content(fields.get(part), str(fields.get(f"{part}_schema") or "")) for part in PARTS},
     )
 
 
@@ -272,4 +276,4 @@ def _bytes(value: Any) -> bytes | None:
 
 
 def _text(data: Buffer | None) -> str:
-    return "null" if data is None else bytes(data).decode(errors="replace")
+    return "null" if data is None else str(data, "utf-8", "replace")

@@ -11,7 +11,7 @@ from contextlib import aclosing
 from dataclasses import dataclass, replace
 from functools import partial
 from heapq import heappop, heappush, heapreplace
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from sprawl.admin.operations.cluster_queries import ClusterQueries
 from sprawl.admin.operations.errors import NOT_FOUND, ClusterRefusedError, NoAnswerError, must_succeed
@@ -21,13 +21,11 @@ from sprawl.broker.reading.batches import StoredBatches
 from sprawl.broker.reading.budget import ANY_SIZE
 from sprawl.broker.reading.cursor import TopicCursor
 from sprawl.broker.reading.left_out import LeftOut, LeftOutCause
+from sprawl.broker.reading.quota import ReadQuota
 from sprawl_protocol.errors import ErrorCode, ProtocolError
 from sprawl_protocol.messages import PartitionData
 from sprawl_protocol.primitives import INT64_MAX
 from sprawl_protocol.records import Record
-
-if TYPE_CHECKING:
-    from sprawl.broker.reading.quota import ReadQuota  # imports the quorum, which commands do not need
 
 _WAIT_MS: Final = 500
 _MERGE_BYTES: Final = 64 * 1024 * 1024
@@ -109,15 +107,28 @@ class Reader:
                 for record in self._taken(part, data):
                     yield part, record
 
-    async def records_by_time(self, *, follow: bool) -> AsyncGenerator[tuple[Partition, Record], None]:
+    async def runs_by_time(self, *, follow: bool) -> AsyncGenerator[Iterator[tuple[Partition, Record]], None]:
         """Reads as `records` does, but merges the partitions by timestamp. `position` runs one record ahead.
 
+        A run has the records that are available without another fetch. Exhaust it before you take the next one.
         The merge does not wait for a partition that is offline, or whose batches do not fit into `_MERGE_BYTES`.
         """
         cursor = await self._open(follow=follow)
         partition_bytes = min(FETCHED_BYTES, _MERGE_BYTES // (2 * len(self.position)))
         heads: list[tuple[int, Partition, Record, Iterator[Record]]] = []
         buffered: dict[Partition, PartitionData] = {}
+
+        def run() -> Iterator[tuple[Partition, Record]]:
+            while heads:
+                _, part, record, records = heads[0]
+                yield part, record
+                if (following := next(records, None)) is not None:
+                    heapreplace(heads, (following.timestamp, part, following, records))
+                    continue
+                heappop(heads)
+                if self.position[part] < buffered.pop(part).high_watermark:
+                    return  # its next record may be the oldest
+
         while True:
             unread = {part: at for part, at in self.position.items() if follow or at < self._ends[part]}
             wanted = {part: at for part, at in unread.items() if part not in buffered}
@@ -139,15 +150,7 @@ class Reader:
                 ):
                     continue  # the response had no room for a partition, or only its transaction markers
 
-            while heads:
-                _, part, record, records = heads[0]
-                yield part, record
-                if (following := next(records, None)) is not None:
-                    heapreplace(heads, (following.timestamp, part, following, records))
-                    continue
-                heappop(heads)
-                if self.position[part] < buffered.pop(part).high_watermark:
-                    break  # its next record may be the oldest
+            yield run()
 
     async def _open(self, *, follow: bool) -> TopicCursor:
         if not follow:

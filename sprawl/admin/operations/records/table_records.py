@@ -10,7 +10,6 @@ types.
 
 from __future__ import annotations
 
-import json
 import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -22,7 +21,7 @@ from typing import Any, Final
 from sprawl.admin.operations.records.record_lines import LineError, RecordLine, Warn, record_of_json, text_of_line
 from sprawl.admin.operations.records.table_rows import TableRow, TableRows
 from sprawl.base.contract.schemas import FieldKind, SchemaField
-from sprawl.base.schemas.exact_json import COMPACT, exact_number, write_json
+from sprawl.base.schemas.exact_json import COMPACT, read_json, write_json
 
 _EXACT: Final = "record"
 _OTHERS: Final = "others"
@@ -37,6 +36,8 @@ _MARKED: Final = re.compile(r"'(?=\s*[-+=@\d])")
 """An apostrophe that keeps spreadsheets from changing the text after it."""
 _NUMBER: Final = re.compile(r"[-+]?[0-9]+(\.[0-9]+)?([eE][-+]?[0-9]{1,3})?")
 _WORDS: Final = {"TRUE": "true", "FALSE": "false"}
+_MAY_BE_JSON: Final = re.compile(r"[\s\[{]|(?:-?[0-9][0-9.eE+-]*|true|false|null|TRUE|FALSE)\s*\Z")
+"""Excludes quoted text, `NaN` and `Infinity`, which stay text, and saves other text the cost of a parser error."""
 _LIKE_DATA: Final = re.compile(r"[-+]?\d[\d.,:/ T-]*|\S+@\S+")
 """Matches numbers, dates and mail addresses, which are seldom column headers."""
 _IN_1970: Final = re.compile(r"\d{5,10}")
@@ -181,7 +182,7 @@ def _title(text: str) -> str:
 
 def _object(text: str, title: str) -> dict[str, Any]:
     try:
-        parsed = json.loads(text, parse_float=exact_number)
+        parsed = read_json(text)
     except ValueError:
         parsed = None
     if isinstance(parsed, dict):
@@ -287,7 +288,7 @@ def _fields_of(value: Any) -> dict[str, Any] | None:
     """Returns the fields of a value that is a JSON object, or the text of one. Bytes are no object."""
     if isinstance(value, str):
         try:
-            value = json.loads(value, parse_float=exact_number)
+            value = read_json(value)
         except (ValueError, RecursionError):
             return None
     elif isinstance(value, dict) and set(value) == {"base64"}:
@@ -341,10 +342,10 @@ def _inferred(cell: str) -> Any:
     if not cell:
         return None
     text = _text(cell)
-    if text[0] in '"N' or text == "-Infinity" or text == "Infinity":
+    if not _MAY_BE_JSON.match(text):
         return text
     try:
-        return json.loads(_WORDS.get(text, text), parse_float=exact_number)
+        return read_json(_WORDS.get(text, text))
     except (ValueError, RecursionError):
         return text
 

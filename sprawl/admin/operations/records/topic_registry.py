@@ -19,10 +19,8 @@ from sprawl.base.runtime import Runtime
 from sprawl.base.runtime.http_get import HttpResult
 from sprawl.base.security.access import ANONYMOUS, AllowAll
 from sprawl.base.wire.client import ClientError
-from sprawl.broker.registry.rest import RegistryApi
-from sprawl.broker.registry.service import RegistryCaller
 from sprawl.broker.registry.state import RegistryState
-from sprawl.broker.registry.subject_access import SubjectAccess
+from sprawl.broker.registry.subject_access import RegistryCaller, SubjectAccess
 from sprawl.cluster.metadata.image import SCHEMAS_TOPIC
 from sprawl_protocol.messages import DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse
 
@@ -80,6 +78,8 @@ class TopicRegistry:
 
     async def get(self, target: str) -> HttpResult:
         """Serves a GET request from the topic's current content. Raises `OSError`."""
+        from sprawl.broker.registry.rest import RegistryApi  # most records have no schema
+
         try:
             if self._reader is None:
                 start = await begins(self._cluster, SCHEMAS_TOPIC, None, StartPosition())
