@@ -77,6 +77,7 @@ MODULES: Final = """
     sprawl.storage.log.flusher
     sprawl.storage.wal.generation
     sprawl.storage.log.log
+    sprawl.storage.log.log_core
     sprawl.storage.files.producer_state
     sprawl.storage.files.producers
     sprawl.storage.log.recent_places

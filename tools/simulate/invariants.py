@@ -230,7 +230,7 @@ class Invariants:
         log = partition.log
         if log.config.durability is not Durability.FSYNC:
             return
-        if log.failed or log.damaged or log.durable_offset < log.servable_offset or log.truncation.running:
+        if log.failed or log.damaged or log.durable_offset < log.servable_offset or log.truncating:
             return
         active = log.segments.active
         if not member.machine.disk.names.exists(active.file.path):
@@ -555,7 +555,7 @@ def _replica_state(partition: Partition) -> _ReplicaState:
         bool(replica.lost),
         log.failed,
         log.damaged,
-        log.truncation.running is not None,
+        log.truncating is not None,
     )
 
 

@@ -455,7 +455,7 @@ MUTANTS: Final = (
     Mutant(
         "W7: a search by time misses logged batches",
         "sprawl.storage.log.log_reader:LogReader.offset_for_timestamp",
-        "self._log.write_pending()",
+        "self._flusher.write_pending()",
         "pass",
     ),
     Mutant(

@@ -33,7 +33,8 @@ from sprawl.cluster.controller.demotion import MIN_ISR_AFTER_DEMOTION
 from sprawl.cluster.controller.elections import HANDED_OVER_SECONDS
 from sprawl.cluster.metadata.image import PartitionImage
 from sprawl.cluster.metadata.mirrors import reject_producer
-from sprawl.storage.log.log import Log, LogOwner
+from sprawl.storage.log.log import Log
+from sprawl.storage.log.log_core import LogOwner
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 NO_LEADER: Final = -1

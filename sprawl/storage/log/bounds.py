@@ -2,26 +2,26 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from msgspec.structs import replace
 
 from sprawl.base.contract.replica_loss import AcceptedLoss
 from sprawl.storage.files.log_bounds import BoundsFile, LogBounds, TierEnd
+from sprawl.storage.log.flusher import LogFlusher
+from sprawl.storage.log.log_core import LogCore
 from sprawl.storage.log.syncing import LogSync
-
-if TYPE_CHECKING:
-    from sprawl.storage.log.log import Log
 
 
 class RecordedBounds:
     """The methods that wait return once the change is durable, and raise `OSError`."""
 
-    __slots__ = ("_file", "_log", "_sync", "current")
+    __slots__ = ("_file", "_flusher", "_log", "_sync", "current")
 
-    def __init__(self, log: Log, sync: LogSync, bounds: LogBounds, file: BoundsFile | None) -> None:
+    def __init__(
+        self, log: LogCore, flusher: LogFlusher, sync: LogSync, bounds: LogBounds, file: BoundsFile | None
+    ) -> None:
         """Adds the log to `file`, which is None for a log whose completeness is verified elsewhere."""
         self._log = log
+        self._flusher = flusher
         self._sync = sync
         self._file = file
         self._put(bounds)
@@ -29,7 +29,7 @@ class RecordedBounds:
     def observe(self) -> None:
         """Updates what may be stored later: the end of the synced records, and the topic's settings."""
         log = self._log
-        end = log.flusher.synced_offset
+        end = self._flusher.synced_offset
         if end > self.current.end and log.is_steady():
             self._put(replace(self.current, end=end))
         in_segments = self._sync.stable_offset

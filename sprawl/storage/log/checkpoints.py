@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from sprawl.base.config.topics import Durability
 from sprawl.storage.files.index import Change, Checkpoint
+from sprawl.storage.log.flusher import LogFlusher
+from sprawl.storage.log.log_core import LogCore
+from sprawl.storage.log.log_start import LogStart
 from sprawl.storage.log.syncing import LogSync
 from sprawl.storage.log.writing import LogWriter
-
-if TYPE_CHECKING:
-    from sprawl.storage.log.log import Log
 
 _INTERVAL_BYTES: Final = 16 * 1024 * 1024
 """Checkpoint interval in bytes, which limits what recovery must read after `kill -9` (10 ms per log)."""
@@ -23,13 +23,30 @@ _RECOVERY_BYTES_PER_PRODUCER: Final = 1024
 
 
 class LogCheckpoints:
-    __slots__ = ("_is_requested", "_log", "_page_cache_id", "_stored_high_watermark", "_sync", "_writer", "is_outdated")
+    __slots__ = (
+        "_flusher",
+        "_is_requested",
+        "_log",
+        "_page_cache_id",
+        "_start",
+        "_stored_high_watermark",
+        "_sync",
+        "_writer",
+    )
 
-    def __init__(self, log: Log, sync: LogSync, writer: LogWriter, page_cache_id: str | None) -> None:
+    def __init__(
+        self,
+        log: LogCore,
+        sync: LogSync,
+        writer: LogWriter,
+        flusher: LogFlusher,
+        start: LogStart,
+        page_cache_id: str | None,
+    ) -> None:
         """Creates the component. `page_cache_id` (see `LogIndex.mark_written`) is None without a boot ID."""
-        self.is_outdated = True
-        """True if the log may have changed since its last checkpoint."""
         self._log = log
+        self._flusher = flusher
+        self._start = start
         self._sync = sync
         self._writer = writer
         self._page_cache_id = page_cache_id
@@ -41,7 +58,11 @@ class LogCheckpoints:
     def is_current(self) -> bool:
         """Returns True if `sync_and_store` has nothing to do."""
         log = self._log
-        return not self.is_outdated and log.index.has_checkpoint and log.stored_start_offset == log.log_start_offset
+        return (
+            not log.is_checkpoint_outdated
+            and log.index.has_checkpoint
+            and log.stored_start_offset == log.log_start_offset
+        )
 
     async def sync_and_store(self, *, may_wait: bool = False) -> None:
         """Fsyncs the log and stores a checkpoint, even while more records arrive. Raises `ApiError`.
@@ -50,12 +71,12 @@ class LogCheckpoints:
         """
         self._is_requested = not (may_wait and self._may_defer())
         try:
-            await self._log.make_stable()
+            await self._flusher.make_stable()
         finally:
             self._is_requested = False
 
         self.store(may_wait=may_wait)
-        await self._log.start.until_stored()
+        await self._start.until_stored()
 
     def store(self, *, may_wait: bool = False) -> None:
         """Stores a checkpoint if the whole log is on stable storage, so that a restart reads only later records.
@@ -76,7 +97,7 @@ class LogCheckpoints:
                 return
             log.index.checkpoint(checkpoint, log.producers.as_of(checkpoint.offset).dump(), log.aborted)
             self._writer.bytes_since_checkpoint = 0
-        self.is_outdated = log.tail.unwritten_bytes > 0
+        log.is_checkpoint_outdated = log.tail.unwritten_bytes > 0
 
     def _may_defer(self) -> bool:
         excess_producers = len(self._log.producers) - _DEFERRAL_MIN_PRODUCERS
@@ -91,7 +112,7 @@ class LogCheckpoints:
         after_gap = log.segments.active.ends_after_gap
         if not (after_gap or self._is_requested or self._is_interval_reached()):
             return None
-        if log.truncation.running is not None and self._sync.stable_offset >= log.segments.active.next_offset:
+        if log.truncating is not None and self._sync.stable_offset >= log.segments.active.next_offset:
             return None  # the truncation may have lowered the checkpoint already
 
         self._writer.write_index()
@@ -140,7 +161,7 @@ class LogCheckpoints:
         """Returns the log end if its files and index entries are complete and on stable storage."""
         log = self._log
         active = log.segments.active
-        is_unclean = not log.is_steady() or log.flusher.was_full
+        is_unclean = not log.is_steady() or self._flusher.was_full
         if is_unclean or log.tail.unwritten_bytes or not self._sync.is_complete or active.synced < active.size:
             return None
         return active.next_offset if log.index.has(self._checkpoint_at_end()) else None

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from sprawl.base.contract.replica_copies import CopyListing
 from sprawl.base.contract.replica_loss import ReplicaLoss
@@ -18,13 +18,13 @@ from sprawl.storage.files.damage_markers import (
 from sprawl.storage.files.directories import claim
 from sprawl.storage.files.epochs import LeaderEpochs
 from sprawl.storage.files.segment import DamagedError, Segment
+from sprawl.storage.log.bounds import RecordedBounds
+from sprawl.storage.log.log_core import LogCore
 from sprawl.storage.log.log_state import LogState
 from sprawl.storage.log.repair_copies import RepairCopies
 from sprawl.storage.log.syncing import LogSync
+from sprawl.storage.log.writing import LogWriter
 from sprawl_protocol.errors import ApiError, ErrorCode
-
-if TYPE_CHECKING:
-    from sprawl.storage.log.log import Log
 
 log_ = logging.getLogger("sprawl.storage.damage")
 
@@ -34,13 +34,23 @@ _MAX_LISTED_RANGES: Final = 5
 class LogDamage:
     """The only writer of `Log.damaged` and its related fields."""
 
-    __slots__ = ("_log", "_state", "_sync", "copies", "loss", "repair_error")
+    __slots__ = ("_bounds", "_log", "_state", "_sync", "_writer", "copies", "loss", "repair_error")
 
-    def __init__(self, log: Log, state: LogState, sync: LogSync) -> None:
+    def __init__(
+        self,
+        log: LogCore,
+        state: LogState,
+        sync: LogSync,
+        writer: LogWriter,
+        bounds: RecordedBounds,
+        copies: RepairCopies,
+    ) -> None:
         self._log = log
+        self._writer = writer
+        self._bounds = bounds
         self._state = state
         self._sync = sync
-        self.copies = RepairCopies(log, state)
+        self.copies = copies
         self.loss: ReplicaLoss | None = None
         """What `sprawl accept-loss` would give up. None until a repair has collected all surviving copies."""
         self.repair_error = ""
@@ -62,7 +72,7 @@ class LogDamage:
             high_watermark=max(log.high_watermark, committed),
             end=end,
             is_end_known=not log.was_opened_damaged,
-            was_compacted=log.bounds.current.was_compacted,
+            was_compacted=self._bounds.current.was_compacted,
         )
 
     def describe_offsets(self) -> str:
@@ -83,7 +93,7 @@ class LogDamage:
 
         parts = [f"{offsets.start} to {offsets.stop - 1}" for offsets in ranges if offsets]
         if log.was_opened_damaged or not parts:
-            end = log.bounds.current.end
+            end = self._bounds.current.end
             parts = [f"{log.damaged_from} to {end - 1}" if log.damaged_from < end else f"{log.damaged_from} and later"]
         return _described(parts)
 
@@ -125,7 +135,7 @@ class LogDamage:
     def observe(self, error: DamagedError) -> ApiError:
         """Marks the log as damaged, which stops appends. Returns the error for the reader that found the damage."""
         log = self._log
-        log.write_index()
+        self._writer.write_index()
         offset = max(log.index.offset_at(error.segment, error.position), log.log_start_offset)
 
         if log.damaged is None:

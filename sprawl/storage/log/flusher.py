@@ -18,21 +18,19 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from abc import ABC, abstractmethod
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from sprawl.base.config.topics import FOREVER, Durability, TopicConfig
 from sprawl.base.runtime.interface import is_full
 from sprawl.storage.files.volume import SLICE_BYTES, Volume
+from sprawl.storage.log.log_core import LogCore
 from sprawl.storage.log.syncing import LogSync
 from sprawl.storage.log.tail import MemoryBudget
 from sprawl.storage.log.writing import LARGE_RUN, LogWriter
 from sprawl.storage.wal.write_ahead_frames import LoggedBatches
 from sprawl_protocol.errors import ApiError, ErrorCode
-
-if TYPE_CHECKING:
-    from sprawl.storage.log.log import Log
-    from sprawl.storage.log.write_ahead import WriteAheadLog
 
 log_ = logging.getLogger("sprawl.storage.flusher")
 
@@ -57,9 +55,26 @@ def _may_use_wal(topic: str, config: TopicConfig) -> bool:
     return config.durability is Durability.FSYNC
 
 
+class FlusherQueue(ABC):
+    """The write-ahead log, as a flusher uses it."""
+
+    @property
+    @abstractmethod
+    def is_open(self) -> bool: ...
+
+    @abstractmethod
+    def add(self, flusher: LogFlusher, batch_size: int) -> None: ...
+
+
 class LogFlusher:
     def __init__(
-        self, log: Log, writer: LogWriter, sync: LogSync, write_ahead: WriteAheadLog, budget: MemoryBudget
+        self,
+        log: LogCore,
+        writer: LogWriter,
+        sync: LogSync,
+        write_ahead: FlusherQueue,
+        budget: MemoryBudget,
+        on_written: Callable[[], None],
     ) -> None:
         self.log = log
         self.durability = log.config.durability
@@ -80,13 +95,14 @@ class LogFlusher:
         it, and the next write resets it."""
 
         self._tail = log.tail
-        self._volume: Volume = write_ahead.volume
+        self._volume: Volume = log.volume
         self._is_sync_queued = False
         """True while an fsync of the segments is queued as background work."""
         self._writer = writer
         self._sync = sync
         self._write_ahead = write_ahead
         self._budget = budget
+        self._on_written = on_written
         self._may_use_wal = _may_use_wal(log.topic, log.config)
         self._is_scheduled = False
         self._wal_durable_offset = 0
@@ -248,6 +264,19 @@ class LogFlusher:
             self._after_write(size, is_first=is_first)
             self._budget.shrink()
 
+    def roll(self) -> None:
+        """Rolls a new segment, unless the active one is empty or cannot be written now. Raises `ApiError`."""
+        self.write_pending()
+        if self.log.is_steady() and not self.log.segments.active.is_empty and not self._tail.logged_bytes:
+            self.log.is_checkpoint_outdated = True
+            try:
+                self._writer.roll()
+                self._writer.write_index()  # an upload of the closed segment needs the producer states at its end
+            except OSError as error:
+                raise ApiError(
+                    ErrorCode.KAFKA_STORAGE_ERROR, f"{self.log}: cannot create a new segment: {error}"
+                ) from None
+
     def write_buffered(self) -> None:
         """Like `write_pending`, but leaves batches that are queued for the write-ahead log, and so starts no fsync."""
         if self._is_scheduled and self._may_use_wal:
@@ -274,7 +303,7 @@ class LogFlusher:
         """Writes to the segments. Returns False if the log cannot write now."""
         log = self.log
         tail = self._tail
-        if log.closed or log.failed is not None or log.truncation.running is not None:
+        if log.closed or log.failed is not None or log.truncating is not None:
             return False
 
         try:
@@ -292,7 +321,7 @@ class LogFlusher:
             self._on_write_error(error)
 
         self._writer.write_index_if_due()
-        log.checkpoints.mark_written_if_due()
+        self._on_written()
         return True
 
     def _after_write(self, size: int, *, is_first: bool) -> None:
@@ -330,7 +359,7 @@ class LogFlusher:
 
     def sync_if_due(self, now_ms: int) -> None:
         """Enforces `flush.ms`, which bounds how long writes stay unsynced if the durability requires no fsync."""
-        if self.log.truncation.running is None and self._sync.is_due(now_ms, self.log.config.flush_ms):
+        if self.log.truncating is None and self._sync.is_due(now_ms, self.log.config.flush_ms):
             self._sync.request_sync()
 
     def became_stable(self, offset: int) -> None:

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, TypeVar
+from typing import TypeVar
 
 from sprawl.base.runtime import Buffer
 from sprawl.storage.files.batches_in_file import BatchesInFile
@@ -19,14 +19,13 @@ from sprawl.storage.files.large_batches import TimestampMatch
 from sprawl.storage.files.segment import DamagedError, Segment
 from sprawl.storage.files.transactions import TransactionIndexEntry
 from sprawl.storage.files.volume import Volume
+from sprawl.storage.log.damage import LogDamage
+from sprawl.storage.log.flusher import LogFlusher
+from sprawl.storage.log.log_core import LogCore
 from sprawl.storage.log.log_state import LogState
 from sprawl.storage.log.reading import LogFiles, LogRead, LogRegion, ReadInvalidatedError, read_segment
-from sprawl.storage.log.tail import Tail
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import BatchHeader
-
-if TYPE_CHECKING:
-    from sprawl.storage.log.log import Log
 
 T = TypeVar("T")
 
@@ -84,10 +83,12 @@ class LogReader:
     All methods raise `ApiError` with KAFKA_STORAGE_ERROR for corrupt or unreadable records.
     """
 
-    def __init__(self, log: Log, state: LogState, tail: Tail, files: LogFiles) -> None:
+    def __init__(self, log: LogCore, state: LogState, files: LogFiles, flusher: LogFlusher, damage: LogDamage) -> None:
         self._log = log
+        self._flusher = flusher
+        self._damage = damage
         self._state = state
-        self._tail = tail
+        self._tail = log.tail
         self._files = files
 
     # -- by offset ------------------------------------------------------------------------------------------
@@ -118,7 +119,7 @@ class LogReader:
         try:
             return self._files.read_now(offset, max_bytes, until, minimum_one)
         except DamagedError as error:
-            raise self._log.damage.observe(error) from None
+            raise self._damage.observe(error) from None
         except (OSError, ValueError) as error:
             raise self._read_error(error) from None
 
@@ -156,7 +157,7 @@ class LogReader:
         try:
             found = self._files.read_now(offset, max_bytes, min(until, log.written_offset), minimum_one)
         except DamagedError as error:
-            raise log.damage.observe(error) from None
+            raise self._damage.observe(error) from None
         except OSError as error:
             raise self._read_error(error) from None
         return None if found is None else self._files.as_file_region(found)
@@ -210,12 +211,12 @@ class LogReader:
 
     async def offset_for_timestamp(self, timestamp: int) -> TimestampMatch | None:
         """Returns the first record whose timestamp is at least `timestamp`."""
-        self._log.write_pending()
+        self._flusher.write_pending()
         return await self._with_retries(lambda: self._files.first_at_or_after(timestamp, self._log.log_start_offset))
 
     async def max_timestamp_offset(self) -> TimestampMatch | None:
         """Returns the first record with the largest timestamp."""
-        self._log.write_pending()
+        self._flusher.write_pending()
         return await self._with_retries(lambda: self._files.newest(self._log.log_start_offset))
 
     # -- by segment -----------------------------------------------------------------------------------------
@@ -245,7 +246,7 @@ class LogReader:
 
     def active_end(self) -> SegmentEnd:
         """Writes buffered records to the active segment, and returns its end."""
-        self._log.write_pending()
+        self._flusher.write_pending()
         active = self._state.segments.active
         producers = self._state.producers.as_of(active.next_offset).dump()
         return SegmentEnd(active, active.size, active.next_offset, producers)
@@ -278,7 +279,7 @@ class LogReader:
             end.producers,
             tuple(state.aborted.overlapping(base, end.offset)),
             self._log.volume,
-            self._log.damage.observe,
+            self._damage.observe,
         )
 
     async def batches_at(
@@ -291,7 +292,7 @@ class LogReader:
         try:
             return await self._files.batches_at(segment, position, expected_offset)
         except DamagedError as error:
-            raise self._log.damage.observe(error) from None
+            raise self._damage.observe(error) from None
 
     async def batches_for_repair(
         self, segment: Segment, position: int, expected_offset: int
@@ -308,7 +309,7 @@ class LogReader:
             except ReadInvalidatedError:
                 continue
             except DamagedError as error:
-                raise self._log.damage.observe(error) from None
+                raise self._damage.observe(error) from None
             except (OSError, ValueError) as error:
                 raise self._read_error(error) from None
 

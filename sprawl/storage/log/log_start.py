@@ -5,29 +5,41 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 from sprawl.base.config.topics import Durability
 from sprawl.base.runtime import FileSystem
 from sprawl.base.runtime.interface import is_full
 from sprawl.storage.files.log_start_file import record_start, save_tier_start
 from sprawl.storage.files.segment import Segment
+from sprawl.storage.log.bounds import RecordedBounds
+from sprawl.storage.log.damage import LogDamage
+from sprawl.storage.log.flusher import LogFlusher
+from sprawl.storage.log.log_core import LogCore
 from sprawl.storage.log.log_state import LogState
 from sprawl.storage.log.reading import LogFiles
 from sprawl.storage.log.syncing import LogSync
 from sprawl_protocol.errors import ApiError, ErrorCode
 
-if TYPE_CHECKING:
-    from sprawl.storage.log.log import Log
-
 log_ = logging.getLogger("sprawl.storage.log_start")
 
 
 class LogStart:
-    __slots__ = ("_log", "_log_files", "_state", "_store_task", "_sync")
+    __slots__ = ("_bounds", "_damage", "_flusher", "_log", "_log_files", "_state", "_store_task", "_sync")
 
-    def __init__(self, log: Log, state: LogState, log_files: LogFiles, sync: LogSync) -> None:
+    def __init__(
+        self,
+        log: LogCore,
+        state: LogState,
+        log_files: LogFiles,
+        sync: LogSync,
+        flusher: LogFlusher,
+        bounds: RecordedBounds,
+        damage: LogDamage,
+    ) -> None:
         self._log = log
+        self._flusher = flusher
+        self._bounds = bounds
+        self._damage = damage
         self._state = state
         self._log_files = log_files
         self._sync = sync
@@ -37,11 +49,11 @@ class LogStart:
         """Deletes the records below `offset`. `until_stored` waits until that is durable. Raises `ApiError`."""
         log = self._log
         if offset > log.log_start_offset:
-            if log.truncation.running is not None:
+            if log.truncating is not None:
                 raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{log} is being truncated")
             log.log_start_offset = offset
             log.epochs.truncate_start(offset)
-            log.checkpoints.is_outdated = True
+            log.is_checkpoint_outdated = True
             log.owner.log_changed()
 
         task = self._store_task
@@ -71,7 +83,7 @@ class LogStart:
                 await self._sync_remaining_records()
                 try:
                     await self._write(record_start, start)
-                    await log.bounds.record_start(start, log.segments[0].base_offset)
+                    await self._bounds.record_start(start, log.segments[0].base_offset)
                 except OSError as error:
                     if not is_retry:
                         log_.error(
@@ -91,8 +103,8 @@ class LogStart:
 
         A power failure could otherwise lose both. A full disk is no error here, because the deletion frees space.
         """
-        if self._log.flusher.durability in (Durability.DISK, Durability.MEMORY):
-            self._log.write_pending()
+        if self._flusher.durability in (Durability.DISK, Durability.MEMORY):
+            self._flusher.write_pending()
             await self._sync.until_synced()
 
     async def _write(self, save: Callable[[FileSystem, str, int], None], start: int) -> None:
@@ -112,9 +124,9 @@ class LogStart:
         """
         log = self._log
         if count >= len(log.segments):
-            log.roll()
+            self._flusher.roll()
         expired = log.segments.all[: min(count, len(log.segments) - 1)]
-        if not expired or log.truncation.running is not None:
+        if not expired or log.truncating is not None:
             return []
 
         end = expired[-1].next_offset
@@ -133,13 +145,13 @@ class LogStart:
                 log.log_start_offset = end  # before the wait, so that no truncation goes below the recorded start
                 log.epochs.truncate_start(end)
 
-            await log.bounds.record_start(log.log_start_offset, end)
+            await self._bounds.record_start(log.log_start_offset, end)
             if not tiered:
                 log.stored_start_offset = max(log.stored_start_offset, end)
             if not self._may_drop(expired, end):
                 return []
             log.segments.take_first(len(expired))
-        log.checkpoints.is_outdated = True
+        log.is_checkpoint_outdated = True
         for segment in expired:
             log.index.forget_segment(segment.base_offset)
         self._log_files.invalidate_reads()
@@ -150,7 +162,7 @@ class LogStart:
         log.owner.log_changed()
         for segment in expired:
             if segment.base_offset in log.damaged_segments:
-                await log.damage.mark_repaired(segment.base_offset)
+                await self._damage.mark_repaired(segment.base_offset)
         return expired
 
     def _may_drop(self, expired: list[Segment], end: int) -> bool:

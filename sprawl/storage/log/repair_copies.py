@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, TypeVar
+from typing import TypeVar
 
 from sprawl.base.runtime import FileSystem
 from sprawl.storage.files.directories import DAMAGED_COPY
@@ -16,20 +16,20 @@ from sprawl.storage.files.intact_runs import IntactRun, ScannedSegment, copy_run
 from sprawl.storage.files.log_copies import CopySources, create_copy, create_former_copy, former_copies, store_sources
 from sprawl.storage.files.segment import base_offsets_in, file_name
 from sprawl.storage.files.stray_copies import StrayCopies
+from sprawl.storage.log.flusher import LogFlusher
+from sprawl.storage.log.log_core import LogCore
 from sprawl.storage.log.log_state import LogState
 from sprawl.storage.log.missing_segments import discard_segment
-
-if TYPE_CHECKING:
-    from sprawl.storage.log.log import Log
 
 T = TypeVar("T")
 
 
 class RepairCopies:
-    __slots__ = ("_log", "_path", "_state", "exist")
+    __slots__ = ("_flusher", "_log", "_path", "_state", "exist")
 
-    def __init__(self, log: Log, state: LogState) -> None:
+    def __init__(self, log: LogCore, state: LogState, flusher: LogFlusher) -> None:
         self._log = log
+        self._flusher = flusher
         self._state = state
         self._path = f"{state.directory}/{DAMAGED_COPY}"
         self.exist = state.files.exists(self._path)
@@ -54,7 +54,7 @@ class RepairCopies:
     async def keep_from(self, offset: int) -> None:
         """Keeps the intact batches from `offset` onward, before a repair truncates them."""
         log = self._log
-        log.write_pending()
+        self._flusher.write_pending()
         copy = await self.begin()
         boundary = log.segments[log.segments.index_for_offset(offset)]
         for run in (await self._scan(boundary.file.path)).runs:
@@ -66,7 +66,7 @@ class RepairCopies:
     async def set_aside(self) -> None:
         """Sets aside the former segments with records that the log lacks now, and removes all other copies."""
         state = self._state
-        self._log.write_pending()
+        self._flusher.write_pending()
         for name in await state.disk.run(former_copies, state.files, state.directory):
             strays = StrayCopies(state.files, state.disk, self._log.location, state.clock.wall_ms())
             may_have_markers = False

@@ -22,21 +22,19 @@ import logging
 from asyncio.tasks import sleep
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
 
 from sprawl.base.runtime import Buffer, File
 from sprawl.storage.files.index import Change, Checkpoint, LogIndex, SegmentSummary
 from sprawl.storage.files.segment import CLEANED, DamagedError, Segment
 from sprawl.storage.files.volume import SLICE_BYTES
+from sprawl.storage.log.damage import LogDamage
+from sprawl.storage.log.log_core import LogCore
 from sprawl.storage.log.log_state import LogState
 from sprawl.storage.log.reading import SCAN_CHUNK, LogFiles
 from sprawl.storage.log.syncing import LogSync
-from sprawl.storage.log.tail import Tail
+from sprawl.storage.log.writing import LogWriter
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.records import BatchHeader
-
-if TYPE_CHECKING:
-    from sprawl.storage.log.log import Log
 
 log_ = logging.getLogger("sprawl.storage.segment_replacement")
 
@@ -69,15 +67,19 @@ class Replacement:
 
 
 class SegmentReplacement:
-    def __init__(self, log: Log, state: LogState, log_files: LogFiles, tail: Tail, sync: LogSync) -> None:
+    def __init__(
+        self, log: LogCore, state: LogState, log_files: LogFiles, sync: LogSync, writer: LogWriter, damage: LogDamage
+    ) -> None:
         self._log = log
+        self._writer = writer
+        self._damage = damage
         self._state = state
         self._files = state.files
         self._segments = state.segments
         self._index = state.index
         self._aborted = state.aborted
         self._log_files = log_files
-        self._tail = tail
+        self._tail = log.tail
         self._sync = sync
 
     def begin(self, run: Sequence[Segment]) -> Replacement:
@@ -133,7 +135,7 @@ class SegmentReplacement:
         if not self._may_swap(run, new.segment, is_repair=is_repair):
             return False
 
-        self._log.write_index()
+        self._writer.write_index()
         base = run[0].base_offset
         self._move_checkpoint_to(run[-1].next_offset)
         self._index.forget_positions(base)
@@ -199,7 +201,7 @@ class SegmentReplacement:
         base = segment.base_offset
         self._index.write([*new.position_changes, *self._index.closed(base, new.summary), *self._index.swapped(base)])
         if is_repair:
-            await self._log.damage.mark_repaired(base)
+            await self._damage.mark_repaired(base)
 
     async def reindex_swapped(self, interval: int) -> None:
         """Indexes the segments whose swap was interrupted by a crash.
@@ -231,7 +233,7 @@ class SegmentReplacement:
                 while not await self._reindex_segment(segment):
                     await sleep(0)
             except DamagedError as error:
-                self._log.damage.observe(error)
+                self._damage.observe(error)
 
     async def _reindex_segment(self, segment: Segment) -> bool:
         """Returns False if the segment was truncated meanwhile."""

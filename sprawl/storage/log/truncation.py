@@ -28,7 +28,7 @@ import asyncio
 import posixpath
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from sprawl.base.runtime.tasks import shielded
 from sprawl.storage.files.index import Checkpoint
@@ -36,6 +36,12 @@ from sprawl.storage.files.log_start_file import reset_files, save_tier_start
 from sprawl.storage.files.producers import ProducerStates
 from sprawl.storage.files.segment import DamagedError, Segment, file_name
 from sprawl.storage.files.stray_copies import stray_path
+from sprawl.storage.log.bounds import RecordedBounds
+from sprawl.storage.log.checkpoints import LogCheckpoints
+from sprawl.storage.log.damage import LogDamage
+from sprawl.storage.log.flusher import LogFlusher
+from sprawl.storage.log.log_core import LogCore
+from sprawl.storage.log.log_reader import LogReader
 from sprawl.storage.log.log_state import LogState
 from sprawl.storage.log.reading import LogFiles
 from sprawl.storage.log.syncing import LogSync
@@ -43,18 +49,44 @@ from sprawl.storage.log.writing import LogWriter
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import BatchHeader, read_header
 
-if TYPE_CHECKING:
-    from sprawl.storage.log.log import Log
-
 _COPY_CHUNK_BYTES: Final = 4 * 1024 * 1024
 
 
 class Truncation:
-    __slots__ = ("_index", "_log", "_log_files", "_segments", "_state", "_sync", "_writer", "running")
+    __slots__ = (
+        "_bounds",
+        "_checkpoints",
+        "_damage",
+        "_flusher",
+        "_index",
+        "_log",
+        "_log_files",
+        "_reader",
+        "_segments",
+        "_state",
+        "_sync",
+        "_writer",
+    )
 
-    def __init__(self, log: Log, state: LogState, log_files: LogFiles, sync: LogSync, writer: LogWriter) -> None:
-        self.running: asyncio.Task[None] | None = None
+    def __init__(
+        self,
+        log: LogCore,
+        state: LogState,
+        log_files: LogFiles,
+        sync: LogSync,
+        writer: LogWriter,
+        flusher: LogFlusher,
+        bounds: RecordedBounds,
+        damage: LogDamage,
+        reader: LogReader,
+        checkpoints: LogCheckpoints,
+    ) -> None:
         self._log = log
+        self._flusher = flusher
+        self._bounds = bounds
+        self._damage = damage
+        self._reader = reader
+        self._checkpoints = checkpoints
         self._state = state
         self._segments = state.segments
         self._index = state.index
@@ -83,7 +115,7 @@ class Truncation:
             await self._run(lambda: self._reset(log.log_start_offset))
         else:
             self._state.epochs.truncate_end(target)
-        log.truncated()
+        self._notify_owner()
 
     async def export_from(self, offset: int) -> str:
         """Copies the records from `offset` onward to a directory that `topic import` can read, and returns its path.
@@ -102,7 +134,7 @@ class Truncation:
         await disk.run(files.make_dirs, path)
         try:
             while offset < end:
-                read = await log.reader.read(offset, _COPY_CHUNK_BYTES, end)
+                read = await self._reader.read(offset, _COPY_CHUNK_BYTES, end)
                 if read.size:
                     batches = b"".join(read.buffers)
                     await disk.run(files.write_atomic, f"{path}/{file_name(read_header(batches).base_offset)}", batches)
@@ -116,7 +148,7 @@ class Truncation:
 
     async def splits_transaction(self, offset: int) -> bool:
         """Returns True if truncating the damage at `offset` would leave a transaction open. Raises `OSError`."""
-        self._log.write_pending()
+        self._flusher.write_pending()
         async with self._state.lock:
             boundary = await self._find_boundary(offset, offset)
         return bool(boundary.producers.unstable.open)
@@ -129,7 +161,7 @@ class Truncation:
         await self._prepare()
         self._log.drop_unwritten(-1)
         await self._run(lambda: self._reset(offset, keep_in=keep_in))
-        self._log.truncated()
+        self._notify_owner()
 
     async def reset_to_tier_end(
         self, offset: int, start: int, epochs: Iterable[tuple[int, int]], producers: ProducerStates
@@ -141,31 +173,31 @@ class Truncation:
         await self._prepare()
         self._log.drop_unwritten(-1)
         await self._run(lambda: self._reset(offset, start))
-        self._log.truncated()
+        self._notify_owner()
 
         self._state.epochs.precede(entry for entry in epochs if entry[1] < offset)
         self._state.epochs.truncate_start(self._log.log_start_offset)
         self._state.producers.restore(producers)
-        self._log.checkpoints.store()
+        self._checkpoints.store()
 
     def close(self) -> None:
-        if self.running is not None:
-            self.running.cancel()
+        if self._log.truncating is not None:
+            self._log.truncating.cancel()
 
     async def _prepare(self) -> None:
         """Waits for other truncations, and voids the log's entries in the write-ahead log."""
-        while self.running is not None or self._log.generation.has_entries:
-            if self.running is not None:
-                await asyncio.wait({self.running})
+        while self._log.truncating is not None or self._log.generation.has_entries:
+            if self._log.truncating is not None:
+                await asyncio.wait({self._log.truncating})
             else:
                 await self._log.generation.void()
         self._log.check_usable()
 
     async def _run(self, work: Callable[[], Awaitable[None]]) -> None:
         """Runs work to completion, even if the caller is cancelled."""
-        self.running = asyncio.create_task(self._between_syncs(work), name=f"truncate {self._log}")
-        self.running.add_done_callback(self._on_done)
-        await shielded(self.running)
+        self._log.truncating = asyncio.create_task(self._between_syncs(work), name=f"truncate {self._log}")
+        self._log.truncating.add_done_callback(self._on_done)
+        await shielded(self._log.truncating)
 
     async def _between_syncs(self, work: Callable[[], Awaitable[None]]) -> None:
         async with self._state.lock:
@@ -175,7 +207,7 @@ class Truncation:
             await self._sync.until_synced()  # damage markers may have been removed
 
     def _on_done(self, task: asyncio.Task[None]) -> None:
-        self.running = None
+        self._log.truncating = None
         if not task.cancelled():
             task.exception()  # the caller has it too, unless it was cancelled meanwhile
 
@@ -184,13 +216,13 @@ class Truncation:
         try:
             boundary = await self._find_boundary(target, None if log.damaged is None else log.damaged_from)
         except DamagedError as error:
-            raise log.damage.observe(error) from None
+            raise self._damage.observe(error) from None
 
         if target == log.log_start_offset or boundary.offset < log.log_start_offset:
             await self._reset(log.log_start_offset)
             return
 
-        await log.bounds.record_truncation(boundary.offset)
+        await self._bounds.record_truncation(boundary.offset)
         self._writer.write_index()
         self._truncate_index(boundary)
         await self._flush_index()
@@ -199,11 +231,11 @@ class Truncation:
             await self._state.disk.run(self._segments.remove_files_after, boundary.segment)
             await self._sync.until_synced()  # a reader may have found damage meanwhile
             truncate_file = self._truncate_segments(boundary)
-            log.end_at(boundary.offset, boundary.producers)
+            self._end_at(boundary.offset, boundary.producers)
             if truncate_file is not None:
                 await self._state.disk.run(truncate_file)
             await boundary.segment.file.sync()
-            log.damage.truncated(boundary.offset)
+            self._damage.truncated(boundary.offset)
             await self._sync.until_synced()  # the removal of damage markers must be durable before any append
         except (OSError, ValueError) as error:
             log.check_usable()
@@ -298,7 +330,7 @@ class Truncation:
     async def _reset(self, offset: int, start: int | None = None, *, keep_in: str | None = None) -> None:
         """Makes the log start and end at `offset`. With `start`, it starts there instead, in the cloud tier."""
         state = self._state
-        bounds = self._log.bounds
+        bounds = self._bounds
         start = offset if start is None else start
         if start < offset:  # first, so that a full disk leaves the log unchanged
             await state.disk.run(save_tier_start, state.files, state.directory, start)
@@ -319,7 +351,47 @@ class Truncation:
         except OSError as error:
             raise self._fail_log(error) from None
 
-        self._log.begin_at(offset, start)
+        self._begin_at(offset, start)
+
+    def _end_at(self, offset: int, producers: ProducerStates) -> None:
+        """Updates the in-memory state after a truncation to `offset`.
+
+        `producers` has the producer states at that offset.
+        """
+        self._log.epochs.truncate_end(offset)
+        self._log.producers.restore(producers)
+        self._log.aborted.truncate(offset)
+        self._log.tail.truncate(offset)
+        self._sync.truncated(offset)
+        self._on_truncated(offset)
+
+    def _begin_at(self, offset: int, start: int) -> None:
+        """Updates the in-memory state after a reset to `offset`.
+
+        Records from `start` up to there are in the cloud tier.
+        """
+        self._log.epochs.truncate_end(0)
+        self._log.producers.clear()
+        self._log.aborted.clear()
+        self._log.tail.begin_at(offset)
+        self._sync.reset(offset)
+
+        self._log.log_start_offset = start
+        self._log.stored_start_offset = start
+        self._damage.emptied(offset)
+        self._on_truncated(offset)
+        self._damage.truncated(offset)
+        self._log.mark_durable(offset)
+
+    def _on_truncated(self, offset: int) -> None:
+        self._log.move_end(offset)
+        self._log.high_watermark = min(self._log.high_watermark, offset)
+        self._log.is_checkpoint_outdated = True
+        self._flusher.truncated()
+
+    def _notify_owner(self) -> None:
+        self._log.owner.log_changed()
+        self._log.owner.log_advanced()
 
     async def _flush_index(self) -> None:
         """Flushes the index. Raises `ApiError` if its changes are not durable."""

@@ -407,7 +407,7 @@ def test_log_start_cannot_advance_during_a_truncation(machine):
     async def story():
         (log,) = await machine.start()
         truncation = asyncio.create_task(log.truncation.truncate_to(2))
-        await eventually(lambda: log.truncation.running is not None, pause=0.00001)
+        await eventually(lambda: log.truncating is not None, pause=0.00001)
         with storage_error("truncated"):
             log.start.advance(6)
 

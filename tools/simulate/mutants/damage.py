@@ -19,7 +19,7 @@ MUTANTS: Final = (
     Mutant(
         "deletion-is-not-recorded",
         "sprawl.storage.log.log_start:LogStart.drop_segments",
-        "await log.bounds.record_start(log.log_start_offset, end)",
+        "await self._bounds.record_start(log.log_start_offset, end)",
         "pass",
         **_world("full stop", "small files", tiered=True),
     ),

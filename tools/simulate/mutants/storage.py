@@ -115,8 +115,8 @@ MUTANTS: Final = (
     ),
     Mutant(
         "what-was-cut-stays-in-memory",
-        "sprawl.storage.log.log:Log.end_at",
-        "self.tail.truncate(offset)",
+        "sprawl.storage.log.truncation:Truncation._end_at",
+        "self._log.tail.truncate(offset)",
         "pass",
         kinds=(FaultKind.PAUSE,),
         world=FAILOVERS,
