@@ -297,7 +297,7 @@ def play(script, kind=ClassicClient):
     run_cluster(lambda cluster: PauseScene(cluster).play(script, kind, 2), 3, SETTINGS, strict=True)
 
 
-CALLS = "sprawl.node.wiring.group_pauses:GroupPauseCalls"
+CALLS = "sprawl.broker.groups.pause_calls:GroupPauseCalls"
 SHELL = "sprawl.broker.groups.coordinator.pause_shell:GroupPauseShell"
 PLANTED_BUGS = {
     pause_needs_a_commit_in_a_partition_with_records: [

@@ -29,6 +29,7 @@ from sprawl.base.runtime.cooperative import finish_cooperatively
 from sprawl.base.runtime.pauses import wait_for_event
 from sprawl.base.runtime.tasks import cancel_all, restarting
 from sprawl.base.wire.dispatch import Handler
+from sprawl.broker.monitoring.topic_queries import leader_counts
 from sprawl.cluster.gossip.members import GossipMember, State
 from sprawl.node.collectors.cluster import ClusterMetrics
 from sprawl.node.collectors.disk_use import limited_logs
@@ -42,7 +43,6 @@ from sprawl.node.collectors.partitions import (
 )
 from sprawl.node.collectors.traffic import QuotaMetrics, Traffic
 from sprawl.node.collectors.unread_records import UnreadRecords
-from sprawl.node.wiring.topic_queries import leader_counts
 from sprawl.storage.files.stray_copies import stray_directories
 from sprawl_protocol.api import ApiKey
 

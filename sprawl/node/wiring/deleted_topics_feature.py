@@ -16,9 +16,9 @@ from sprawl.base.contract.deleted_topics import (
 )
 from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.access import Requester
+from sprawl.broker.handlers.deleted_topic_orders import DeletedTopicOrders
 from sprawl.broker.partitions.deleted_logs import DeletedLogs
 from sprawl.node.feature import NodeFeature, NodeParts
-from sprawl.node.wiring.deleted_topic_orders import DeletedTopicOrders
 from sprawl.node.wiring.metadata_feature import MetadataFeature
 from sprawl.node.wiring.records_feature import RecordsFeature
 from sprawl.node.wiring.tiers_feature import TiersFeature

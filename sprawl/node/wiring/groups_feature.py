@@ -23,6 +23,7 @@ from sprawl.base.security.access import Operation, Requester, check_access, grou
 from sprawl.broker.coordinators.topic import CoordinatorKind
 from sprawl.broker.groups.coordinator.retention_waits import RetentionWaits
 from sprawl.broker.groups.health.consumer_lag import ConsumerLag
+from sprawl.broker.groups.pause_calls import GroupPauseCalls
 from sprawl.broker.groups.records import TOPIC
 from sprawl.broker.groups.service import GroupService
 from sprawl.broker.groups.settings import GroupSettings
@@ -38,7 +39,6 @@ from sprawl.broker.internal_topics.common_topic import NodeChannel
 from sprawl.broker.internal_topics.keyed_log import KeyedLog
 from sprawl.broker.share.settings import ResetPoint
 from sprawl.node.feature import NodeFeature, NodeParts
-from sprawl.node.wiring.group_pauses import GroupPauseCalls
 from sprawl.node.wiring.metadata_feature import MetadataFeature
 from sprawl.node.wiring.records_feature import RecordsFeature
 from sprawl.node.wiring.shares_feature import SharesFeature
@@ -92,8 +92,11 @@ class GroupsFeature(NodeFeature):
         metadata.calls.serve(REBALANCE_NOW, self._rebalance)
         metadata.calls.serve(BEFORE_SEEK, self._before_seek)
         self.pauses = GroupPauseCalls(
-            node,
-            metadata,
+            node.image,
+            node.runtime.clock,
+            metadata.calls,
+            metadata.authorizer,
+            metadata.events,
             self.service.topic.led,
             self.service.coordinator.activity,
             self.consumer_lag,

@@ -21,6 +21,7 @@ from sprawl.base.contract.nodes import UNREACHABLE_BROKERS, UnreachableBrokers
 from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.access import Requester
 from sprawl.base.wire.client import ClientError
+from sprawl.broker.routing.peer_probes import PeerProbes
 from sprawl.cluster.controller.brokers import MAX_CHANGES_PER_BATCH
 from sprawl.cluster.controller.demotion import demoted_brokers
 from sprawl.cluster.controller.elections import leadership_rules
@@ -32,7 +33,6 @@ from sprawl.cluster.metadata.image import MetadataImage, TopicIdPartition
 from sprawl.cluster.metadata.records import MetadataRecord
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.wiring.metadata_feature import MetadataFeature
-from sprawl.node.wiring.peer_probes import PeerProbes
 from sprawl.node.wiring.records_feature import RecordsFeature
 from sprawl_protocol.errors import ApiError
 
@@ -49,7 +49,16 @@ class NetworkFeature(NodeFeature):
         self._metadata = metadata
         self._records = records
         self._isolation = metadata.endpoints.isolation
-        self.probes = PeerProbes(node, metadata, self._report)
+        self.probes = PeerProbes(
+            node.identity.node_id,
+            node.quorum,
+            node.peers,
+            metadata.calls,
+            node.runtime.clock,
+            metadata.endpoints.isolation,
+            node.gossip.state_of,
+            self._report,
+        )
         self.links = LinkTable()
         self._detector = NetworkCutDetector(2 * metadata.controller.brokers.heartbeats.times.failover_delay)
         self._reported = asyncio.Event()

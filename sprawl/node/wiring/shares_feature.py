@@ -30,6 +30,7 @@ from sprawl.broker.handlers.share_groups import ShareStateHandlers
 from sprawl.broker.internal_topics.keyed_log import KeyedLog
 from sprawl.broker.reading.mask_rules import MaskRules
 from sprawl.broker.share.dead_letter_queue import DeadLetterQueue
+from sprawl.broker.share.key_promises import KeyPromises
 from sprawl.broker.share.partition_state import SharePartitionKey
 from sprawl.broker.share.receipt_handler import ReceiptHandler
 from sprawl.broker.share.settings import TOPIC, ShareSettings, ShareStateSettings
@@ -37,7 +38,6 @@ from sprawl.broker.share.share_partitions import SharePartitions
 from sprawl.broker.share.state_client import ShareStateClient
 from sprawl.broker.share.state_service import ShareStateService
 from sprawl.node.feature import NodeFeature, NodeParts
-from sprawl.node.wiring.key_promises import KeyPromises
 from sprawl.node.wiring.metadata_feature import MetadataFeature
 from sprawl.node.wiring.records_feature import RecordsFeature
 from sprawl_protocol.api import ApiKey

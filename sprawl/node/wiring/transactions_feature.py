@@ -15,11 +15,11 @@ from sprawl.broker.handlers.transactions import TransactionHandlers, Transaction
 from sprawl.broker.internal_topics.keyed_log import KeyedLog
 from sprawl.broker.partitions.transaction_verification import TransactionGuard
 from sprawl.broker.transactions.coordinator import TOPIC, TransactionSettings
+from sprawl.broker.transactions.former_transactions import FormerTransactions
 from sprawl.broker.transactions.service import ProducerIds, TransactionService
 from sprawl.broker.transactions.verifier import CoordinatorClient
 from sprawl.cluster.metadata.recoveries import first_valid_producer_id
 from sprawl.node.feature import NodeFeature, NodeParts
-from sprawl.node.wiring.former_transactions import FormerTransactions
 from sprawl.node.wiring.metadata_feature import MetadataFeature
 from sprawl.node.wiring.records_feature import RecordsFeature
 
@@ -43,7 +43,7 @@ class TransactionsFeature(NodeFeature):
         )
         self._verifier = CoordinatorClient(self.service.topic.leader_of, node.ask_coordinator, node.image)
         self.guard = TransactionGuard(self._verifier, node.present, clock)
-        self._former = FormerTransactions(node, metadata.calls, records.partitions)
+        self._former = FormerTransactions(node.image, metadata.calls, records.partitions, node.serve_here)
         metadata.calls.serve(UNFINISHED_PRODUCERS, self._unfinished_producers)
 
     async def _unfinished_producers(self, requester: Requester, _: NoQuery) -> dict[int, list[int]]:

@@ -13,7 +13,7 @@ LEAKS = [
     (
         Mutant(
             "new-name-drops-the-mask",
-            "sprawl.node.wiring.deleted_topic_orders:DeletedTopicOrders._protection_losses",
+            "sprawl.broker.handlers.deleted_topic_orders:DeletedTopicOrders._protection_losses",
             "return mask_losses + acl_losses",
             "return acl_losses",
         ),

@@ -7,7 +7,7 @@ from typing import Any, Final
 from tools.simulate.planting import Mutant
 
 _RESOLVER: Final = "sprawl.base.runtime.resolver:HostResolver"
-_PROBES: Final = "sprawl.node.wiring.peer_probes:PeerProbes"
+_PROBES: Final = "sprawl.broker.routing.peer_probes:PeerProbes"
 _TABLE: Final = "sprawl.cluster.gossip.link_health"
 _FEATURE: Final = "sprawl.node.wiring.link_health_feature:LinkHealthFeature"
 

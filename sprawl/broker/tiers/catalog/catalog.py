@@ -32,6 +32,7 @@ from typing import Final, Self
 
 from sprawl.broker.tiers.catalog.records import RecordKind, TierRecord
 from sprawl.broker.tiers.catalog.segments import TierSegment
+from sprawl.storage.cleanup.log_retention import SegmentExtent, aging_since
 from sprawl.storage.files.epochs import LeaderEpochs
 
 
@@ -56,6 +57,11 @@ class Entry:
     def member(self, segment: TierSegment) -> Entry:
         """Returns the catalog entry for one of the segments that this page lists."""
         return Entry(segment, self.state, self.leader_epoch, self.since_ms, segment.end_offset)
+
+    def extent(self, now_ms: int) -> SegmentExtent:
+        newest_ms = self.segment.max_timestamp
+        since_ms = aging_since(newest_ms, self.since_ms, now_ms) if newest_ms > 0 else self.since_ms
+        return SegmentExtent(self.segment.size, since_ms, self.end_offset)
 
 
 @dataclass(frozen=True, slots=True)

@@ -23,20 +23,20 @@ from sprawl.base.contract.pauses import (
     PauseStatus,
     ResumeQuery,
 )
+from sprawl.base.runtime import Clock
 from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.runtime.durations import duration_text
-from sprawl.base.security.access import Operation, Requester, check_access, group, may_see_topic, topic
+from sprawl.base.security.access import Authorizer, Operation, Requester, check_access, group, may_see_topic, topic
 from sprawl.broker.coordinators.led_partitions import LedPartitions
-from sprawl.broker.events.event_log import OFFSETS_MOVED
+from sprawl.broker.events.event_log import OFFSETS_MOVED, EventLog
 from sprawl.broker.groups.coordinator.coordinator_shard import GroupCoordinatorShard
 from sprawl.broker.groups.health.activity import GroupActivity
 from sprawl.broker.groups.health.consumer_lag import ConsumerLag
 from sprawl.broker.groups.offsets import CommittedOffset, TopicNamePartition
 from sprawl.broker.groups.saved_offsets import NO_OFFSET
 from sprawl.broker.groups.share.group import ShareGroup
-from sprawl.cluster.metadata.image import TopicIdPartition
-from sprawl.node.feature import NodeParts
-from sprawl.node.wiring.metadata_feature import MetadataFeature
+from sprawl.cluster.calls.node_calls import NodeCalls
+from sprawl.cluster.metadata.image import MetadataImage, TopicIdPartition
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 Q = TypeVar("Q", bound=OneGroup)
@@ -45,8 +45,11 @@ Q = TypeVar("Q", bound=OneGroup)
 class GroupPauseCalls:
     def __init__(
         self,
-        node: NodeParts,
-        metadata: MetadataFeature,
+        image: Callable[[], MetadataImage],
+        clock: Clock,
+        calls: NodeCalls,
+        authorizer: Authorizer,
+        events: EventLog,
         groups: LedPartitions[GroupCoordinatorShard],
         activity: GroupActivity,
         lag: ConsumerLag,
@@ -54,15 +57,18 @@ class GroupPauseCalls:
     ) -> None:
         self.changed: Final = asyncio.Event()
         """Set when an operator has paused or resumed a group."""
-        self._node = node
-        self._metadata = metadata
+        self._image = image
+        self._clock = clock
+        self._calls = calls
+        self._authorizer = authorizer
+        self._events = events
         self._groups = groups
         self._activity = activity
         self._lag = lag
         self._reload_shares = reload_shares
 
     def serve(self) -> None:
-        calls = self._metadata.calls
+        calls = self._calls
         calls.serve(PAUSE_STATUS, partial(self._with_proof, self._status))
         calls.serve(PAUSE_GROUP, partial(self._with_proof, self._pause))
         calls.serve(RESUME_GROUP, partial(self._with_proof, self._resume))
@@ -76,7 +82,7 @@ class GroupPauseCalls:
         proofs = self._groups.proofs([query.group])
         status = await answer(requester, query)
         for name, index in await self._lag.uncommitted(query.group):
-            if may_see_topic(self._metadata.authorizer, requester, name):
+            if may_see_topic(self._authorizer, requester, name):
                 status.uncommitted.setdefault(name, []).append(index)
         for proof in proofs:
             await proof.wait()
@@ -84,7 +90,7 @@ class GroupPauseCalls:
 
     def _check(self, requester: Requester, query: OneGroup, *operations: Operation) -> None:
         for operation in (Operation.DESCRIBE, *operations):
-            check_access(self._metadata.authorizer, requester, operation, group(query.group))
+            check_access(self._authorizer, requester, operation, group(query.group))
 
     async def _status(self, requester: Requester, query: OneGroup) -> PauseStatus:
         self._check(requester, query)
@@ -121,7 +127,7 @@ class GroupPauseCalls:
         starts = await self._lag.starts(uncommitted)
         ends = await self._lag.ends(uncommitted)
         if unknown := [key for key in uncommitted if key not in starts or starts[key] != ends.get(key)]:
-            authorizer = self._metadata.authorizer
+            authorizer = self._authorizer
             names = [f"{name}-{index}" for name, index in unknown if may_see_topic(authorizer, requester, name)]
             raise ApiError(
                 ErrorCode.UNSTABLE_OFFSET_COMMIT,
@@ -130,7 +136,7 @@ class GroupPauseCalls:
                 "Retry after they have committed there, or stop them and set the offsets with `group seek`",
             )
 
-        topics = self._node.image().topics
+        topics = self._image().topics
         return {(topics[name].id, index): start for (name, index), start in starts.items() if name in topics}
 
     async def _resume(self, requester: Requester, query: ResumeQuery) -> PauseStatus:
@@ -159,12 +165,12 @@ class GroupPauseCalls:
         return shard.pauses.status(query.group)
 
     def _commit_of(self, requester: Requester, row: MovedOffset) -> CommittedOffset:
-        check_access(self._metadata.authorizer, requester, Operation.READ, topic(row.topic))
-        known = self._node.image().topics.get(row.topic)
+        check_access(self._authorizer, requester, Operation.READ, topic(row.topic))
+        known = self._image().topics.get(row.topic)
         if known is None or not 0 <= row.partition < len(known.partitions):
             raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"{row.topic}-{row.partition} does not exist")
         offset = NO_OFFSET if row.offset is None else row.offset
-        return CommittedOffset(offset, -1, "", self._node.runtime.clock.agreed_ms(), topic_id=known.id)
+        return CommittedOffset(offset, -1, "", self._clock.agreed_ms(), topic_id=known.id)
 
     async def _move_shares(self, requester: Requester, group_id: str, starts: Mapping[tuple[UUID, int], int]) -> None:
         """Resets a share group's offsets.
@@ -173,10 +179,10 @@ class GroupPauseCalls:
         """
         shard = self._groups.shard_of(group_id)
         results = await shard.shares.reset_offsets(group_id, starts, lambda _: shard.pauses.check_stopped(group_id))
-        topics = self._node.image().topics_by_id
+        topics = self._image().topics_by_id
         leaders = {topics[topic_id].partitions[index].leader for topic_id, index in starts if topic_id in topics}
         nodes = sorted(leader for leader in leaders if leader >= 0)
-        answers = await self._metadata.calls.ask(RELOAD_SHARES, OneGroup(group_id), requester, nodes=nodes)
+        answers = await self._calls.ask(RELOAD_SHARES, OneGroup(group_id), requester, nodes=nodes)
         for refusal in results.values():
             if refusal is not None:
                 raise refusal
@@ -192,4 +198,4 @@ class GroupPauseCalls:
         self._reload_shares(query.group)
 
     def _observe(self, kind: str, requester: Requester, query: OneGroup, act: str) -> None:
-        self._metadata.events.record(kind, f"group {query.group}", f"{requester.principal} {act}")
+        self._events.record(kind, f"group {query.group}", f"{requester.principal} {act}")

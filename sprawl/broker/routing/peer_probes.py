@@ -14,15 +14,18 @@ from collections.abc import Awaitable, Callable
 from typing import Final
 
 from sprawl.base.contract.nodes import HANDOVER, PROBE, PROBE_SECONDS, UNREACHABLE_BROKERS, PaddedProbe
+from sprawl.base.runtime import Clock
 from sprawl.base.security.access import Requester
 from sprawl.base.wire.client import ClientError, NotConnectedError
+from sprawl.base.wire.peers import PeerConnections
 from sprawl.broker.partitions import fetcher
+from sprawl.broker.routing.isolation import Isolation
+from sprawl.cluster.calls.node_calls import NodeCalls
 from sprawl.cluster.controller import lifecycle
 from sprawl.cluster.gossip.link_stalls import LinkStalls, LoopPauses
 from sprawl.cluster.gossip.members import State
 from sprawl.cluster.raft import following
-from sprawl.node.feature import NodeParts
-from sprawl.node.wiring.metadata_feature import MetadataFeature
+from sprawl.cluster.raft.quorum import MetadataQuorum
 from sprawl_protocol.errors import ApiError
 
 log = logging.getLogger("sprawl.node.network_feature")
@@ -52,22 +55,33 @@ _KEPT_CHANNELS: Final = (
 
 class PeerProbes:
     def __init__(
-        self, node: NodeParts, metadata: MetadataFeature, report_unreachable: Callable[[], Awaitable[None]]
+        self,
+        node_id: int,
+        quorum: MetadataQuorum,
+        peers: PeerConnections,
+        calls: NodeCalls,
+        clock: Clock,
+        isolation: Isolation,
+        gossip_state: Callable[[int], State | None],
+        report_unreachable: Callable[[], Awaitable[None]],
     ) -> None:
         """`report_unreachable` is called while an active broker is unreachable, and once afterwards."""
-        self._node = node
-        self._calls = metadata.calls
-        self._unreachable = metadata.endpoints.isolation.unreachable
+        self._node_id = node_id
+        self._quorum = quorum
+        self._peers = peers
+        self._gossip_state = gossip_state
+        self._calls = calls
+        self._unreachable = isolation.unreachable
         self._report_unreachable = report_unreachable
-        self._clock = node.runtime.clock
+        self._clock = clock
         self._pauses = LoopPauses()
         self._suspects: asyncio.Queue[int] = asyncio.Queue()
         """Has each broker at most once."""
         self._watched: set[int] = set()
         self._probed_at: dict[int, float] = {}
         self.stalls = LinkStalls()
-        node.peers.on_failure = self.suspect
-        metadata.calls.serve(PROBE, self._answer)
+        peers.on_failure = self.suspect
+        calls.serve(PROBE, self._answer)
 
     @property
     def is_steady(self) -> bool:
@@ -76,12 +90,12 @@ class PeerProbes:
 
     def suspect(self, broker: int) -> None:
         """Probes a broker at least once."""
-        if broker not in self._watched and broker != self._node.identity.node_id and self._may_be_running(broker):
+        if broker not in self._watched and broker != self._node_id and self._may_be_running(broker):
             self._watched.add(broker)
             self._suspects.put_nowait(broker)
 
     async def run(self) -> None:
-        await self._node.quorum.until(lambda image: len(image.brokers) > 1)
+        await self._quorum.until(lambda image: len(image.brokers) > 1)
         async with asyncio.TaskGroup() as group:
             group.create_task(self._tick(), name="idle probes")
             while True:
@@ -99,12 +113,12 @@ class PeerProbes:
 
     def _idle_peers(self) -> list[int]:
         """Returns the active peers. In a large cluster, it returns those whose IDs follow this broker's."""
-        me = self._node.identity.node_id
-        peers = [broker.id for broker in self._node.image().brokers.values() if broker.active and broker.id != me]
+        me = self._node_id
+        peers = [broker.id for broker in self._quorum.image.brokers.values() if broker.active and broker.id != me]
         return sorted(peers, key=lambda broker: (broker < me, broker))[:_MAX_IDLE_CONNECTIONS]
 
     def _is_due(self, broker: int, now: float) -> bool:
-        is_connected = self._node.peers.is_connected(broker, PROBE.channel)
+        is_connected = self._peers.is_connected(broker, PROBE.channel)
         return not is_connected or now - self._probed_at.get(broker, -math.inf) >= _IDLE_INTERVAL_SECONDS
 
     async def _watch(self, broker: int) -> None:
@@ -124,7 +138,7 @@ class PeerProbes:
 
     async def _probe(self, broker: int) -> bool:
         """Probes a link, and records the outcome. Returns False if the link is down."""
-        peers, started_at = self._node.peers, self._clock.monotonic()
+        peers, started_at = self._peers, self._clock.monotonic()
         self._probed_at[broker] = started_at
         stalled_at = self.stalls.stalled_at(broker)
         window = started_at - (started_at if stalled_at is None else stalled_at) + 2 * PROBE_SECONDS
@@ -156,7 +170,7 @@ class PeerProbes:
 
     async def _check_new_connections(self, broker: int) -> None:
         """Repeats a failed connection attempt, because established connections do not reveal that fault."""
-        peers, started_at = self._node.peers, self._clock.monotonic()
+        peers, started_at = self._peers, self._clock.monotonic()
         if peers.has_failed_to_connect(broker):
             try:
                 (await peers.client_of(broker, _NEW_CONNECTION_CHANNEL)).abort()
@@ -176,22 +190,22 @@ class PeerProbes:
             return
         now = self._clock.monotonic()
         if now - self._unreachable.setdefault(broker, now) >= GIVE_UP_SECONDS:
-            self._node.peers.drop(broker, keep_channels=_KEPT_CHANNELS)
+            self._peers.drop(broker, keep_channels=_KEPT_CHANNELS)
         await self._report_unreachable()
 
     async def _clear_unreachable(self, broker: int) -> None:
         """Stops reporting a broker that responds again, or that has been fenced."""
         if self._unreachable.pop(broker, None) is not None:
             if not self._is_active(broker):
-                self._node.peers.drop(broker, keep_channels=_KEPT_CHANNELS)
+                self._peers.drop(broker, keep_channels=_KEPT_CHANNELS)
             await self._report_unreachable()
 
     def _is_active(self, broker_id: int) -> bool:
-        broker = self._node.image().brokers.get(broker_id)
+        broker = self._quorum.image.brokers.get(broker_id)
         return broker is not None and broker.active
 
     def _may_be_running(self, broker: int) -> bool:
         """Returns True for an active broker, and for a fenced one that gossip still reaches."""
         if self._is_active(broker):
             return True
-        return broker in self._node.image().brokers and self._node.gossip.state_of(broker) is State.ALIVE
+        return broker in self._quorum.image.brokers and self._gossip_state(broker) is State.ALIVE

@@ -1,20 +1,29 @@
-"""Handles queries about the topics on this broker: their size, traffic, clients and segments."""
+"""Handles queries about the topics on this broker: their size, traffic and clients."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from uuid import UUID
 
 from sprawl.base.contract.topic_activity import ActivityQuery, NodeActivity, RecentWriter, TierSums, TopicSums
-from sprawl.base.contract.topics import LocatedSegment, OneTopic, SegmentsQuery
+from sprawl.base.contract.topics import OneTopic
 from sprawl.base.reporting.history import NodeHistory
 from sprawl.base.reporting.leader_rates import LeaderCounts
+from sprawl.base.runtime import Clock
 from sprawl.base.runtime.cooperative import cooperatively
-from sprawl.base.security.access import Operation, Requester, Resource, ResourceType, check_access, group, topic
+from sprawl.base.security.access import (
+    Authorizer,
+    Operation,
+    Requester,
+    Resource,
+    ResourceType,
+    check_access,
+    group,
+    topic,
+)
+from sprawl.broker.partitions.manager import PartitionManager
 from sprawl.broker.partitions.partition import Partition
-from sprawl.node.feature import NodeParts
-from sprawl.node.wiring.metadata_feature import MetadataFeature
-from sprawl.node.wiring.records_feature import RecordsFeature
-from sprawl.node.wiring.tiers_feature import TiersFeature
+from sprawl.cluster.metadata.image import MetadataImage
 
 
 async def leader_counts(partitions: Iterable[Partition]) -> dict[str, LeaderCounts]:
@@ -35,21 +44,23 @@ def _add_counts(topics: dict[str, LeaderCounts], partition: Partition) -> None:
 class TopicQueries:
     def __init__(
         self,
-        node: NodeParts,
-        metadata: MetadataFeature,
-        tiers: TiersFeature,
-        records: RecordsFeature,
+        image: Callable[[], MetadataImage],
+        clock: Clock,
+        authorizer: Authorizer,
+        partitions: PartitionManager,
+        tier_bytes: Callable[[UUID, int], int],
         history: NodeHistory,
     ) -> None:
-        self._node = node
-        self._authorizer = metadata.authorizer
-        self._tiers = tiers
-        self._records = records
+        self._image = image
+        self._clock = clock
+        self._authorizer = authorizer
+        self._partitions = partitions
+        self._tier_bytes = tier_bytes
         self._history = history
 
     async def activity(self, requester: Requester, query: ActivityQuery) -> NodeActivity:
         """Returns the topics and groups of this node that the requester may describe."""
-        partitions = self._records.partitions if query.topics is None else self._partitions_of(query.topics)
+        partitions = self._partitions if query.topics is None else self._partitions_of(query.topics)
         scope = self._authorizer.scope(requester, Operation.DESCRIBE, ResourceType.TOPIC)
         by_topic: dict[str, TopicSums | None] = {}
         tiers: dict[str, TierSums] = {}
@@ -71,7 +82,7 @@ class TopicQueries:
                 led[name] = led.get(name, 0) + 1
                 _add_counts(counts, partition)
 
-        now = self._node.runtime.clock.monotonic()
+        now = self._clock.monotonic()
         unknown_rates = []
         async for sums in cooperatively(filter(None, by_topic.values())):
             rates = self._history.leader_rates.rates(now, sums.name, counts[sums.name])
@@ -93,30 +104,19 @@ class TopicQueries:
         writers = self._history.writers.of(query.topic)
         return [RecentWriter(writer.client_id, writer.principal, writer.host, time_ms) for writer, time_ms in writers]
 
-    async def segments(self, requester: Requester, query: SegmentsQuery) -> list[LocatedSegment]:
-        """Lists the segments of a partition that this node leads. Raises `ApiError`."""
-        check_access(self._authorizer, requester, Operation.DESCRIBE, topic(query.topic))
-        partition = self._records.router.leader(query.topic, query.partition)
-        from sprawl.broker.tiers.catalog.segment_locations import locate_segments  # few nodes are asked
-
-        in_tier = await self._tiers.segments(partition.topic_id, query.partition)
-        partition = self._records.router.leader(query.topic, query.partition)  # it may have moved meanwhile
-        partition.log.flusher.write_logged()
-        return locate_segments(partition.log.segments, in_tier)
-
     def _tier_sums(self, partition: Partition, records: int) -> TierSums:
         log, end = partition.log, partition.high_watermark
         memory_start = log.tail.start_offset
         return TierSums(
             memory=log.tail.size_bytes,
-            bucket=self._tiers.size_bytes(partition.topic_id, partition.index),
+            bucket=self._tier_bytes(partition.topic_id, partition.index),
             memory_records=0 if memory_start is None else max(0, min(records, end - memory_start)),
             disk_records=max(0, min(records, end - log.local_start_offset)),
         )
 
     def _partitions_of(self, names: Iterable[str]) -> Iterator[Partition]:
         """Yields the partitions of these topics that this node has."""
-        here, topics = self._records.partitions, self._node.image().topics
+        here, topics = self._partitions, self._image().topics
         for name in filter(topics.__contains__, names):
             yield from filter(None, (here.find(name, partition.index) for partition in topics[name].partitions))
 

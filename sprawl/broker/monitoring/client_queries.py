@@ -10,14 +10,14 @@ from itertools import islice
 from typing import Final
 
 from sprawl.base.contract.client_facts import ClientFactsQuery, ClientName, FetchPosition, NodeClientFacts
+from sprawl.base.reporting.client_counters import ClientCounters
 from sprawl.base.reporting.history import NodeHistory
 from sprawl.base.reporting.node_load import is_overloaded
 from sprawl.base.runtime import Clock
 from sprawl.base.runtime.cooperative import cooperatively
-from sprawl.base.security.access import CLUSTER, Operation, Requester, check_access
-from sprawl.broker.partitions.fetch_sessions import FetchSession
-from sprawl.node.wiring.metadata_feature import MetadataFeature
-from sprawl.node.wiring.records_feature import RecordsFeature
+from sprawl.base.security.access import CLUSTER, Authorizer, Operation, Requester, check_access
+from sprawl.broker.partitions.fetch_sessions import FetchSession, FetchSessions
+from sprawl.broker.routing.router import Router
 
 _MAX_POSITIONS: Final = 20_000
 _REPEATED: Final = 3
@@ -25,24 +25,34 @@ _RETRY_SECONDS: Final = 90.0
 
 
 class ClientQueries:
-    def __init__(self, metadata: MetadataFeature, records: RecordsFeature, history: NodeHistory, clock: Clock) -> None:
-        self._metadata = metadata
-        self._records = records
+    def __init__(
+        self,
+        authorizer: Authorizer,
+        counters: ClientCounters,
+        sessions: FetchSessions,
+        router: Router,
+        history: NodeHistory,
+        clock: Clock,
+    ) -> None:
+        self._authorizer = authorizer
+        self._counters = counters
+        self._sessions = sessions
+        self._router = router
         self._history = history
         self._clock = clock
 
     async def facts(self, requester: Requester, query: ClientFactsQuery) -> NodeClientFacts:
-        check_access(self._metadata.authorizer, requester, Operation.CLUSTER_ACTION, CLUSTER)
+        check_access(self._authorizer, requester, Operation.CLUSTER_ACTION, CLUSTER)
         clients = set(query.positions_of)
         positions = (
             position
-            for session in self._records.fetch_sessions.kept()
+            for session in self._sessions.kept()
             if session.consumer is not None and session.consumer in clients
             for position in self._positions(session.consumer, session)
         )
         load = self._history.load
         return NodeClientFacts(
-            self._metadata.client_counters.facts(),
+            self._counters.facts(),
             [position async for position in cooperatively(islice(positions, _MAX_POSITIONS))],
             load is not None and is_overloaded(load),
         )
@@ -52,7 +62,7 @@ class ClientQueries:
         idle_seconds = now - session.latest_fetch.at
         for wanted in tuple(session.partitions):
             topic, index = wanted.topic, wanted.position.partition
-            name = self._records.router.topic_name(topic.name, topic.id)
+            name = self._router.topic_name(topic.name, topic.id)
             restarts = session.restarts.get((topic.name, topic.id, index))
             if restarts is not None and restarts.count >= _REPEATED and now - restarts.at < _RETRY_SECONDS:
                 yield FetchPosition(client, name, index, restarts.offset, idle_seconds, is_repeated=True)

@@ -10,9 +10,10 @@ import logging
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from itertools import islice
-from typing import TYPE_CHECKING, Final
+from typing import Final
 from uuid import UUID
 
+from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.contract.unread import (
     UNREAD,
     KeySample,
@@ -25,25 +26,21 @@ from sprawl.base.contract.unread import (
     UnreadQuery,
     UnreadQuestion,
 )
+from sprawl.base.runtime import Runtime
 from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.access import CLUSTER, Authorizer, Operation, Requester, check_access
 from sprawl.broker.groups.health.countdown import retention_facts
 from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.reading.key_sample import frequent_keys, shown_key
 from sprawl.broker.transactions.coordinator import TransactionCoordinator
-from sprawl.node.feature import NodeParts
 from sprawl.storage.cleanup.log_retention import (
     SegmentExtent,
-    aging_since,
     extent_of,
     retention_hold_of,
     tombstones_kept_from,
 )
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.records import headers
-
-if TYPE_CHECKING:
-    from sprawl.broker.tiers.catalog.catalog import Entry
 
 log: Final = logging.getLogger("sprawl.handlers.unread_queries")
 
@@ -56,17 +53,18 @@ class UnreadQueries:
     def __init__(
         self,
         find: Callable[[str, int], Partition | None],
-        tiered: Callable[[UUID, int, Sequence[int]], Awaitable[Sequence[Entry]]],
+        tiered: Callable[[UUID, int, Sequence[int]], Awaitable[Sequence[SegmentExtent]]],
         transactions: TransactionCoordinator,
-        node: NodeParts,
+        runtime: Runtime,
+        config: Callable[[], BrokerConfig],
         authorizer: Authorizer,
     ) -> None:
-        """Creates the service. For `tiered`, see `TiersFeature.segments`."""
+        """Creates the service. `tiered` returns the extents of a partition's uploaded segments around some offsets."""
         self._find = find
         self._tiered = tiered
         self._transactions = transactions
-        self._node = node
-        self._runtime = node.runtime
+        self._config = config
+        self._runtime = runtime
         self._authorizer = authorizer
 
     async def unread(self, requester: Requester, query: UnreadQuery) -> list[UnreadFacts | None]:
@@ -130,22 +128,14 @@ class UnreadQueries:
             starts=partition.readers.starts_at(question.offset),
         )
 
-    def _retention(self, partition: Partition, offset: int, chain: Sequence[Entry]) -> RetentionFacts | None:
+    def _retention(self, partition: Partition, offset: int, chain: Sequence[SegmentExtent]) -> RetentionFacts | None:
         here, config = partition.log, partition.config
         if here.segments.active.next_offset <= offset < partition.high_watermark:
             with suppress(ApiError):  # the record is in no segment then, and gets no countdown
                 here.flusher.write_logged()
         now_ms = self._runtime.clock.wall_ms()
         local = [extent_of(segment, now_ms) for segment in here.segments.all]
-        cold = [
-            SegmentExtent(
-                entry.segment.size, aging_since(entry.segment.max_timestamp, entry.since_ms, now_ms), entry.end_offset
-            )
-            if entry.segment.max_timestamp > 0
-            else SegmentExtent(entry.segment.size, entry.since_ms, entry.end_offset)
-            for entry in chain
-            if here.log_start_offset < entry.end_offset <= here.local_start_offset
-        ]
+        cold = [extent for extent in chain if here.log_start_offset < extent.next_offset <= here.local_start_offset]
         active = here.segments.active
         began_ms = active.first_timestamp if active.first_timestamp > 0 else active.created_ms
         return retention_facts(
@@ -165,7 +155,7 @@ class UnreadQueries:
         keys = await frequent_keys(partition, self._runtime.in_thread)
         if not keys:
             return KeySample(None, 0.0)
-        return KeySample(shown_key(keys[0], self._node.present().sprawl_masked_fields), keys[0].records_share)
+        return KeySample(shown_key(keys[0], self._config().sprawl_masked_fields), keys[0].records_share)
 
 
 def _tombstones(partition: Partition, offset: int) -> TombstoneFacts | None:

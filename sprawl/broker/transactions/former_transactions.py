@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import logging
 from asyncio.tasks import sleep
+from collections.abc import Awaitable, Callable
 from typing import Final
 
 from sprawl.base.contract.calls import NoQuery
@@ -19,8 +20,8 @@ from sprawl.broker.partitions.manager import PartitionManager
 from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.transactions.coordinator import TOPIC
 from sprawl.cluster.calls.node_calls import NodeCalls
+from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.cluster.metadata.recoveries import first_valid_producer_id
-from sprawl.node.feature import NodeParts
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.messages import TopicPartitionIndexes, WritableTxnMarker, WriteTxnMarkersRequest
 
@@ -30,8 +31,15 @@ _POLL_SECONDS: Final = 5.0
 
 
 class FormerTransactions:
-    def __init__(self, node: NodeParts, calls: NodeCalls, partitions: PartitionManager) -> None:
-        self._node = node
+    def __init__(
+        self,
+        image: Callable[[], MetadataImage],
+        calls: NodeCalls,
+        partitions: PartitionManager,
+        serve_here: Callable[[WriteTxnMarkersRequest], Awaitable[object]],
+    ) -> None:
+        self._image = image
+        self._serve_here = serve_here
         self._calls = calls
         self._partitions = partitions
 
@@ -40,7 +48,7 @@ class FormerTransactions:
         while True:
             await sleep(_POLL_SECONDS)
             try:
-                if first_valid := first_valid_producer_id(self._node.image()):
+                if first_valid := first_valid_producer_id(self._image()):
                     await self._abort_unknown(first_valid)
             except (ApiError, ClientError) as problem:
                 log.warning("cannot abort transactions from before the recovery yet, retrying: %s", problem)
@@ -58,7 +66,7 @@ class FormerTransactions:
             return
         answers = await self._calls.ask(UNFINISHED_PRODUCERS, NoQuery())
         shards = [shard for answer in answers.by_node.values() for shard in answer.items()]
-        topic = self._node.image().topics.get(TOPIC)
+        topic = self._image().topics.get(TOPIC)
         if topic is not None and len(dict(shards)) < len(topic.partitions):
             return
         unfinished = {producer_id for _, producer_ids in shards for producer_id in producer_ids}
@@ -83,5 +91,4 @@ class FormerTransactions:
             topics=[TopicPartitionIndexes(name=partition.topic, partition_indexes=[partition.index])],
             coordinator_epoch=max(producer.coordinator_epoch, 0),
         )
-        request = WriteTxnMarkersRequest(markers=[marker])
-        await self._node.ask_coordinator(self._node.identity.node_id, request, "former transactions")
+        await self._serve_here(WriteTxnMarkersRequest(markers=[marker]))

@@ -1,0 +1,1 @@
+"""Answers other brokers' queries about this broker's topics, clients, traffic and unread records."""
