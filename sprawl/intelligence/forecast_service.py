@@ -73,9 +73,9 @@ class ForecastService:
         """Wall-clock times of the next forecast and the next training, in milliseconds."""
 
     @property
-    def problem(self) -> str:
-        """Returns what delays forecasts; empty if nothing does."""
-        return self._failure or self._problem
+    def problem(self) -> str | None:
+        """Returns what delays forecasts; None if nothing does."""
+        return self._failure or self._problem or None
 
     def latest(self) -> TrafficForecast | None:
         """Returns the latest forecast; None if there is none or it is too old."""

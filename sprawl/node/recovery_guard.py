@@ -136,10 +136,10 @@ class RecoveryGuard:
             log.error("%s. This cluster continues: make sure that %s is stopped", cause, peer)
         return PeerRefused(cause)
 
-    def _why_not_to_join(self, peer: PeerIdentity, missed: Sequence[ClusterRecovery]) -> str:
+    def _why_not_to_join(self, peer: PeerIdentity, missed: Sequence[ClusterRecovery]) -> str | None:
         quorum = self._quorum()
         if not missed or quorum is None or self._me.node_id not in (image := quorum.newest_image()).brokers:
-            return ""
+            return None
         if any(self._me.directory_id not in recovery.directories for recovery in missed):
             return given_up_by(peer.node_id)
         if has_advanced_past(missed[0], image):
@@ -148,7 +148,7 @@ class RecoveryGuard:
                 "which it would lose by joining. To keep that data, stop the recovered brokers, and run the command "
                 f"on this host. Otherwise: {_JOIN_ANEW}"
             )
-        return ""
+        return None
 
     async def before_serving(self, peers: PeerConnections) -> None:
         await self._call_former_nodes(peers)

@@ -136,10 +136,10 @@ async def check_dead_letter_topic(cluster: ClusterQueries, kind: str, changes: M
         raise ClusterRefusedError(f"dead letters cannot be written to the topic {topic}: {problem}", CONFLICT)
 
 
-async def dead_letter_problem(cluster: ClusterQueries, topic: str) -> str:
+async def dead_letter_problem(cluster: ClusterQueries, topic: str) -> str | None:
     """Returns the reason why a share group could not write dead letters to the topic now.
 
-    Returns an empty text if it could, or if the user may not read the settings. Raises `ClusterRefusedError`."""
+    Returns None if it could, or if the user may not read the settings. Raises `ClusterRefusedError`."""
     is_created = False
     try:
         broker = str((await cluster.brokers())[0])
@@ -155,7 +155,7 @@ async def dead_letter_problem(cluster: ClusterQueries, topic: str) -> str:
             raise
         if problem.exit_code == NOT_FOUND and not is_created:
             return f"it does not exist. Create it with the setting {_TAKES_LETTERS}=true"
-    return ""
+    return None
 
 
 def level_of(kind: str, name: str) -> int:

@@ -49,7 +49,7 @@ class Allowed:
 
     words: str
     test: Callable[[Any], bool]
-    problem: Callable[[Any], str] | None = None
+    problem: Callable[[Any], str | None] | None = None
     """Returns the reason why a value fails the test."""
 
 

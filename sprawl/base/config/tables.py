@@ -105,13 +105,13 @@ def column_types(text: str) -> dict[str, str]:
     return types
 
 
-def column_problem(text: str) -> str:
-    """Returns the reason why `text` is not a valid list of column types, or an empty string."""
+def column_problem(text: str) -> str | None:
+    """Returns the reason why `text` is not a valid list of column types, or None."""
     try:
         column_types(text)
     except ValueError as problem:
         return str(problem)
-    return ""
+    return None
 
 
 def can_write_tables() -> bool:

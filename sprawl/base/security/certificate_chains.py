@@ -33,15 +33,15 @@ def authorities_in_force(trusted: Iterable[Certificate], now: datetime) -> list[
     return [authority for authority in newest if end_of(authority) > now] or newest
 
 
-def broken_link(chain: Sequence[Certificate]) -> str:
-    """Returns the reason why peers would reject a signature in this chain, or an empty string."""
+def broken_link(chain: Sequence[Certificate]) -> str | None:
+    """Returns the reason why peers would reject a signature in this chain, or None."""
     for certificate, issuer in pairwise(chain):
         if not _has_issued(issuer, certificate):
             return (
                 f"the certificate of {certificate.subject.rfc4514_string()} was signed with a different key than "
                 f"that of {issuer.subject.rfc4514_string()} in this file: use the issuer's current certificate"
             )
-    return ""
+    return None
 
 
 def _has_issued(issuer: Certificate, certificate: Certificate) -> bool:

@@ -88,11 +88,11 @@ class TlsStores:
         trust(context, self.trusted)
         return context
 
-    def refusal_by_clients(self, now: datetime) -> str:
-        """Returns the reason why every client would reject this certificate, or an empty string."""
+    def refusal_by_clients(self, now: datetime) -> str | None:
+        """Returns the reason why every client would reject this certificate, or None."""
         return _invalid(self.chain, now) or _not_for_servers(self.key_store.chain) or broken_link(self.chain)
 
-    def refusal_by_peer(self) -> str:
+    def refusal_by_peer(self) -> str | None:
         """Returns the reason why a broker with the same stores would reject this one as a client, or an
         empty string."""
         context = server_context(self.key_store)
@@ -107,7 +107,7 @@ class TlsStores:
                     end.do_handshake()
         except ssl.SSLError as problem:
             return _reason(problem)
-        return ""
+        return None
 
 
 class ListenerTls:
@@ -236,7 +236,7 @@ class ListenerTls:
         lacks_issuer = len(new) == 1 and not any(root.subject == root.issuer for root in stores.chain[1:])
         problem = stores.refusal_by_clients(now)
         if self._stores.refusal_by_clients(now):
-            problem = ""  # nothing gets worse
+            problem = None  # nothing gets worse
         elif not problem and self._nodes_log_in_with(present[0]) and not self._nodes_log_in_with(new[0]):
             problem = (
                 "the certificate is only valid for servers, but brokers also present it to each other as clients: "
@@ -380,19 +380,19 @@ def certificate_hash(certificate: bytes) -> bytes:
     return hashlib.sha256(certificate).digest()
 
 
-def _invalid(certificates: Sequence[x509.Certificate], now: datetime) -> str:
-    """Returns the reason why clients would now reject one of these certificates, or an empty string."""
+def _invalid(certificates: Sequence[x509.Certificate], now: datetime) -> str | None:
+    """Returns the reason why clients would now reject one of these certificates, or None."""
     for certificate in certificates:
         subject = certificate.subject.rfc4514_string()
         if certificate.not_valid_after_utc <= now:
             return f"the certificate of {subject} expired at {certificate.not_valid_after_utc}"
         if certificate.not_valid_before_utc > now:
             return f"the certificate of {subject} is not valid before {certificate.not_valid_before_utc}"
-    return ""
+    return None
 
 
-def _not_for_servers(chain: Sequence[x509.Certificate]) -> str:
-    """Returns the reason why clients would reject this chain's key usage, or an empty string."""
+def _not_for_servers(chain: Sequence[x509.Certificate]) -> str | None:
+    """Returns the reason why clients would reject this chain's key usage, or None."""
     for certificate in chain[:2]:
         if not _is_for(certificate, ExtendedKeyUsageOID.SERVER_AUTH):
             subject = certificate.subject.rfc4514_string()
@@ -400,9 +400,9 @@ def _not_for_servers(chain: Sequence[x509.Certificate]) -> str:
     try:
         usage = chain[0].extensions.get_extension_for_class(x509.KeyUsage).value
     except x509.ExtensionNotFound:
-        return ""
+        return None
     is_for_tls = usage.digital_signature or usage.key_encipherment or usage.key_agreement
-    return "" if is_for_tls else "the certificate is not for TLS: its key usage lacks digitalSignature"
+    return None if is_for_tls else "the certificate is not for TLS: its key usage lacks digitalSignature"
 
 
 def _is_for(certificate: x509.Certificate, purpose: x509.ObjectIdentifier) -> bool:

@@ -118,9 +118,9 @@ class Admission:
         return sum(self._unadmitted.values())
 
     @property
-    def full(self) -> str:
-        """Returns the reason why clients are waiting for a slot, or an empty string if none are."""
-        return self._full_reason if self.waiting else ""
+    def full(self) -> str | None:
+        """Returns the reason why clients are waiting for a slot, or None if none are."""
+        return self._full_reason if self.waiting else None
 
     @property
     def room(self) -> float:

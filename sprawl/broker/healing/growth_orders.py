@@ -47,10 +47,10 @@ class GrowthOrders:
         return growing
 
 
-def _why_left_out(image: MetadataImage, topic: TopicImage) -> str:
+def _why_left_out(image: MetadataImage, topic: TopicImage) -> str | None:
     if topic.is_own:
         return "is internal, and gets more replicas automatically"
-    return "is diskless, and needs only one replica" if topic_settings(image, topic.name).is_diskless else ""
+    return "is diskless, and needs only one replica" if topic_settings(image, topic.name).is_diskless else None
 
 
 def _records(notes: Sequence[WantedReplicas], _: DecisionContext) -> list[MetadataRecord]:

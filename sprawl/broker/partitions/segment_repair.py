@@ -57,6 +57,7 @@ class SegmentRepair:
                 elif not await self._patch(partition, segment):
                     return False
         except (ApiError, ProtocolError, DamagedError, OSError, ValueError, ReadInvalidatedError) as problem:
+            # A segment that was closed meanwhile raises `ValueError`.
             log_.warning("%s: cannot repair segments from other replicas: %s", partition, str(problem) or repr(problem))
             return False
         finally:

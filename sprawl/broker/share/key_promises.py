@@ -69,8 +69,8 @@ class KeyPromises:
                 f"Cannot add partitions to {name} now, because keys would map to different partitions. {obstacle}",
             )
 
-    async def _obstacle(self, topic: TopicImage) -> str:
-        """Returns the guarantee that would break and what to do, or an empty text. Raises `ApiError`, `ClientError`."""
+    async def _obstacle(self, topic: TopicImage) -> str | None:
+        """Returns the guarantee that would break and what to do, or None. Raises `ApiError`, `ClientError`."""
         image = self._cluster.image
         is_read_in_order = False
         for group_id in image.configured(ConfigKind.GROUP):
@@ -106,7 +106,7 @@ class KeyPromises:
                     "producers until no records are pending, or deliver the records with `sprawl-admin topic due "
                     f"{delay_topic.name} --now`."
                 )
-        return ""
+        return None
 
     async def _unfinished(self, states: _GroupStates, reset: OffsetReset, topic: TopicImage) -> int:
         """Returns the lag of a group that has these states in the topic. Raises `ApiError`, `ClientError`."""

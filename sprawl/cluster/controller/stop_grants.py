@@ -32,9 +32,9 @@ def grant_holders(image: MetadataImage) -> frozenset[int]:
     )
 
 
-def grant_obstacle(image: MetadataImage, host: frozenset[int]) -> str:
+def grant_obstacle(image: MetadataImage, host: frozenset[int]) -> str | None:
     others = grant_holders(image) - host
-    return f"the host of broker {min(others)} must stop first" if others else ""
+    return f"the host of broker {min(others)} must stop first" if others else None
 
 
 class StopGrants:

@@ -178,7 +178,7 @@ class StopSafety:
         )
         self._voters_will_change = wanted is not None
 
-    def stop_obstacle(self, broker: int) -> str:
+    def stop_obstacle(self, broker: int) -> str | None:
         """Returns why a stop must wait. It omits harm that waiting cannot prevent, which `unavoidable_harm` reports."""
         host = self._census.hosts[broker]
         if count := self._census.only_copies[host]:
@@ -187,7 +187,7 @@ class StopSafety:
             return f"{_partitions(count)} would become unavailable, because other replicas are offline or lagging"
         if self._majority_depends_on(host):
             return "the quorum would lose its majority, because other voters are offline or still joining"
-        return ""
+        return None
 
     def unavoidable_harm(self, broker: int) -> str:
         host, effects = self._census.hosts[broker], []
@@ -197,7 +197,7 @@ class StopSafety:
             effects.append("the voters on other hosts are not a majority")
         return "; ".join(effects)
 
-    def availability_obstacle(self, broker: int) -> str:
+    def availability_obstacle(self, broker: int) -> str | None:
         """Returns why a host is not available.
 
         If all hosts are behind, the oldest counts as available, so that a load balancer still reaches one.
@@ -206,10 +206,10 @@ class StopSafety:
         reason = self._backlog(hosts[broker])
         if reason and running and all(map(self._backlog, running)):
             oldest = min(running, key=lambda host: max(self._image.brokers[member].epoch for member in host))
-            return "" if broker in oldest else reason
+            return None if broker in oldest else reason
         return reason
 
-    def departure_obstacle(self, broker: int, departing: Mapping[int, object]) -> str:
+    def departure_obstacle(self, broker: int, departing: Mapping[int, object]) -> str | None:
         """Returns why a host cannot leave yet.
 
         Hosts with voters leave one at a time, the highest id first, so that each can hand over its votes.
@@ -234,7 +234,7 @@ class StopSafety:
             return False
         return self._voters_will_change or keeps_majority(self._voters, host)
 
-    def _backlog(self, host: frozenset[int]) -> str:
+    def _backlog(self, host: frozenset[int]) -> str | None:
         """Returns the work that the host must finish before other hosts may stop."""
         if count := self._census.catching_up[host]:
             return f"replicas are catching up in {_partitions(count)}; other hosts must keep running"
@@ -247,7 +247,7 @@ class StopSafety:
         lacks_vote = host & (self._voters - self._voting) or (self._voters_will_change and not host & self._voting)
         if lacks_vote and any(map(self._majority_depends_on, set(self._census.hosts.values()) - {host})):
             return "joining the metadata quorum; other hosts must keep running"
-        return ""
+        return None
 
 
 def _partitions(count: int) -> str:

@@ -329,7 +329,7 @@ def is_topic_name(name: str) -> bool:
     return not _name_problem(name)
 
 
-def _name_problem(name: str) -> str:
+def _name_problem(name: str) -> str | None:
     if not name:
         return "A topic name cannot be empty."
     if name in (".", ".."):
@@ -338,7 +338,7 @@ def _name_problem(name: str) -> str:
         return f"A topic name cannot be longer than {MAX_NAME_LENGTH} characters; this one has {len(name)}."
     if not _LEGAL_NAME.fullmatch(name):
         return f"Topic name {name!r} may contain only ASCII letters, digits, '.', '_' and '-'."
-    return ""
+    return None
 
 
 def check_new_topic_name(name: str, lookalikes: Mapping[str, frozenset[str]]) -> None:

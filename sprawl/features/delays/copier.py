@@ -117,11 +117,11 @@ class DelayCopier:
         return len(self._plan) if self._plan is not None and self._is_read else None
 
     @property
-    def refused(self) -> str:
-        """Describes the waiting records that the target has rejected; empty if there are none."""
+    def refused(self) -> str | None:
+        """Describes the waiting records that the target has rejected; None if there are none."""
         count = 0 if self._plan is None else self._plan.waiting.postponed
         if not count:
-            return ""
+            return None
         reason = self._refusal or "the reason is unknown until the next attempt"
         return f"the target rejects {count} of the partition's records, which are kept and retried: {reason}"
 

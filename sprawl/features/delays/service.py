@@ -128,7 +128,7 @@ class DelayService:
                 hours=nsmallest(maximum, copier.hours().items()),
                 late_seconds=copier.late_seconds,
                 problem=copier.problem,
-                refused=copier.refused,
+                refused=copier.refused or "",
             )
             async for index, copier in cooperatively(copiers.items(), 1)
         ]

@@ -70,10 +70,10 @@ def producer_id_collisions(producers: Sequence[LowProducer], topics: Iterable[st
     }
 
 
-def why_not_forwarded(producers: Sequence[LowProducer]) -> str:
+def why_not_forwarded(producers: Sequence[LowProducer]) -> str | None:
     """Returns the reason why writes cannot be forwarded yet. Ignores transactions, which are never forwarded."""
     own = next((producer for producer in producers if not producer.linked and not producer.transactional), None)
-    return "" if own is None else f"The source may allocate the same ID as that of {_restart_advice(own)}."
+    return None if own is None else f"The source may allocate the same ID as that of {_restart_advice(own)}."
 
 
 def _restart_advice(producer: LowProducer) -> str:

@@ -39,7 +39,7 @@ async def plan_refresh(
         else:
             there = await _state_at_source(image, topic, source)
             ends = (await ends_of(image, [topic], nodes))[topic]
-            problem = why_not_refreshable(here, there, force=force)
+            problem = why_not_refreshable(here, there, force=force) or ""
             rows.append(TopicOutcome(topic, problem, describe_diverged_records(here, there, ends)))
     return rows
 
@@ -88,14 +88,14 @@ async def _state_at_source(image: MetadataImage, topic: str, source: SourceClust
     raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"The topic {topic!r} does not exist at the link's source.")
 
 
-def why_not_refreshable(here: LinkedTopic, there: LinkedTopic, *, force: bool) -> str:
+def why_not_refreshable(here: LinkedTopic, there: LinkedTopic, *, force: bool) -> str | None:
     """Returns the reason, if any, why a topic that is not a mirror of this link cannot be refreshed."""
     if here.is_mirror:
         return f"it belongs to the link {here.link!r}"
     if there.is_mirror or there.state is MirrorState.PROMOTED:
         return "the source mirrors it through a link, possibly from this cluster: fail over there, or delete that link"
     return (
-        ""
+        None
         if force
         else "it has been promoted here: save the records that the source lacks (`topic consume`), then use --force"
     )

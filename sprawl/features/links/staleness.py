@@ -19,20 +19,20 @@ LOST_SUCCESSORS: Final = (
 already has."""
 
 
-async def why_stale(partition: Partition, records: memoryview, current_ms: int, now_ms: int) -> str:
-    """Returns the reason why a mirror is stale once it has these records; empty if it is not.
+async def why_stale(partition: Partition, records: memoryview, current_ms: int, now_ms: int) -> str | None:
+    """Returns the reason why a mirror is stale once it has these records; None if it is not.
 
     `current_ms`: the latest time at which this node saw that nothing was missing; 0 if it never did."""
     log = partition.log
     config = partition.config
     limit = now_ms - config.delete_retention_ms
     if not config.compacts or config.sprawl_link_stale or max(current_ms, config.sprawl_link_begun) >= limit:
-        return ""
+        return None
     if not _lacks_offsets(records, log.log_end_offset):
-        return ""
+        return None
     newest = await partition.unified_log.max_timestamp_offset()
     if newest is None or limit <= newest[1] <= now_ms:
-        return ""  # no key is here yet, or a missed tombstone would be too young for its removal
+        return None  # no key is here yet, or a missed tombstone would be too young for its removal
     return "it may have missed deletions, because it lagged for longer than delete.retention.ms"
 
 

@@ -88,7 +88,7 @@ async def survey(context: DecisionContext, nodes: BrokerRequests, link: str, sou
         name = topic.name or ""
         estimate = estimates.get(name, 0)
         size = None if sizes is None or estimate is None else max(sizes[name], estimate)
-        problem = why_not_copied(image, link, topic, described.get(name), settings)
+        problem = why_not_copied(image, link, topic, described.get(name), settings) or ""
         topics.append(PlannedMirror(name, len(topic.partitions), size, problem))
     followed = [row for row in topics if not row.problem]
     new = [row for row in followed if row.topic not in image.topics]
@@ -102,18 +102,18 @@ async def survey(context: DecisionContext, nodes: BrokerRequests, link: str, sou
         source_id=answer.cluster_id,
         topics=topics,
         summary=summary(len(followed), needed, settings) + _tiered_size_note(estimates),
-        problem=(await why_exposed(context.broker, source) or why_no_room(needed, room, settings))
+        problem=(await why_exposed(context.broker, source) or why_no_room(needed, room, settings) or "")
         if has_ids
         else _WITHOUT_IDS,
     )
 
 
-async def why_exposed(broker: BrokerConfig, source: SourceCluster) -> str:
+async def why_exposed(broker: BrokerConfig, source: SourceCluster) -> str | None:
     """Returns an obstacle if other hosts could read here what the source's ACLs protect. Raises `ClientError`."""
     hosts = [endpoint.host for endpoint in broker.endpoints] + [http.host for http in broker.http_listeners]
     if broker.has_authorizer or all(map(is_loopback, hosts)) or await source.version_of(DescribeAclsRequest) < 0:
-        return ""
-    return _WITHOUT_AUTHORIZER if await source.read(ALL_ACLS, _enforces_acls, channel=OPTIONAL) else ""
+        return None
+    return _WITHOUT_AUTHORIZER if await source.read(ALL_ACLS, _enforces_acls, channel=OPTIONAL) else None
 
 
 def _enforces_acls(answer: DescribeAclsResponse) -> bool:
@@ -141,14 +141,14 @@ def why_not_copied(
     topic: MetadataResponseTopic,
     described: SourceSettings | ErrorCode | None,
     settings: LinkSettings,
-) -> str:
-    """Returns the reason why a link cannot follow a topic; empty if it can."""
+) -> str | None:
+    """Returns the reason why a link cannot follow a topic; None if it can."""
     if described is None or isinstance(described, ErrorCode):
         reason = why_not_followed(image, link, source_topic(topic))
-        return reason or missing_permissions(topic, settings) or why_unknown(described)
+        return reason or missing_permissions(topic, settings) or why_unknown(described) or None
     values = {name: setting.value for name, setting in described.items()}
     reason = why_not_followed(image, link, replace(source_topic(topic), settings=values))
-    return reason or missing_permissions(topic, settings)
+    return reason or missing_permissions(topic, settings) or None
 
 
 def _is_tiered(described: SourceSettings | ErrorCode | None) -> bool:
@@ -212,9 +212,9 @@ def summary(count: int, size: int | None, settings: LinkSettings) -> str:
     return f"{topics} totaling {_bytes(size)}: the copy takes about {lasts} at {_bytes(rate)}/s"
 
 
-def why_no_room(needed: int | None, room: int | None, settings: LinkSettings) -> str:
+def why_no_room(needed: int | None, room: int | None, settings: LinkSettings) -> str | None:
     if needed is None or room is None or needed <= room or settings.start_ms is not None:
-        return ""
+        return None
     return (
         f"the topics have {_bytes(needed)}, but this cluster's disks have room for only {_bytes(room)}, so nothing is "
         "copied: select fewer topics (--set topics.include=PATTERN), skip old records (--set start=latest), or store "

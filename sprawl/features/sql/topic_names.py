@@ -37,8 +37,8 @@ def topic_named(name: str, topics: Iterable[str]) -> str | None:
     return name if name in matches else matches[0] if len(matches) == 1 else None
 
 
-def why_ambiguous(topics: Iterable[str]) -> str:
-    """Returns the reason why one query cannot read all these topics; empty if it can."""
+def why_ambiguous(topics: Iterable[str]) -> str | None:
+    """Returns the reason why one query cannot read all these topics; None if it can."""
     seen: dict[str, str] = {}
     for topic in topics:
         if (other := seen.setdefault(topic.casefold(), topic)) != topic:
@@ -46,4 +46,4 @@ def why_ambiguous(topics: Iterable[str]) -> str:
                 f"SQL cannot distinguish the topics {other} and {topic}, because it ignores case. Query them "
                 "separately."
             )
-    return ""
+    return None

@@ -66,7 +66,7 @@ class BalancerRequests:
     def _state(self, requester: Requester) -> BalancerState:
         balancer = self._balancer
         state = BalancerState(balancer.mode.value, balancer.paused, balancer.node_id)
-        state.held = balancer.why_held
+        state.held = balancer.why_held or ""
         state.pinned = [name for name in balancer.pinned_topics if may_see_topic(self._authorizer, requester, name)]
         if balancer.last is not None:
             _add_evaluation(state, balancer.last)

@@ -21,7 +21,7 @@ FIRST_FORECAST_MINUTES: Final = 12
 _RECENT_MS: Final = 30 * 60_000
 
 
-def no_forecast(busy_minutes: int, problem: str) -> str:
+def no_forecast(busy_minutes: int, problem: str | None) -> str:
     """Explains why there is no forecast. `problem` is the forecaster's error, if any."""
     if problem:
         return f"no forecast: {problem}"

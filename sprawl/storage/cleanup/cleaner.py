@@ -356,12 +356,12 @@ class Cleaner:
                 raise ApiError(ErrorCode.REQUEST_TIMED_OUT, f"{log} {obstacle or 'is busy with an upload or fsync'}")
             await sleep(_ERASURE_POLL_SECONDS)
 
-    def _why_not_replaceable(self, log: Log, segment: Segment) -> str:
+    def _why_not_replaceable(self, log: Log, segment: Segment) -> str | None:
         if not log.is_steady() or segment is log.segments.active:
             return "is damaged, or cannot be written"
         if segment.next_offset > self._stable_offset(log):
             return "has an open transaction, or records that are not replicated yet"
-        return ""
+        return None
 
     async def _clean(self, work: CleanableLog) -> bool:
         log = work.log

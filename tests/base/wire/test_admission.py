@@ -75,7 +75,7 @@ async def test_connection_limit_is_reported_while_clients_are_queued(caplog: pyt
     assert admission.full in caplog.text
     assert admission.waiting == 1
     admission.leave(first)
-    assert (admission.full, admission.waiting) == ("", 0)
+    assert (admission.full, admission.waiting) == (None, 0)
 
 
 async def test_raising_the_connection_rate_admits_queued_connections() -> None:

@@ -135,7 +135,7 @@ def check_meant(entry: AclEntry) -> None:
         raise ClusterRefusedError(problem, USAGE)
 
 
-def _problem_of_principal(principal: str) -> str:
+def _problem_of_principal(principal: str) -> str | None:
     kind, _, name = principal.partition(":")
     if not kind or not name:
         return f"{principal}: a principal needs a type, such as User:{principal.strip(':') or 'alice'}"
@@ -145,13 +145,13 @@ def _problem_of_principal(principal: str) -> str:
         return f"{principal} matches no client: the only pattern for principals is {ANY_PRINCIPAL}"
     if "," in name and "=" not in name and kind == "User":
         return f"{principal} would be treated as a single name: create separate ACLs for each principal"
-    return ""
+    return None
 
 
-def _problem_of_name(entry: AclEntry) -> str:
+def _problem_of_name(entry: AclEntry) -> str | None:
     name = entry.name
     if name == ANY_NAME:
-        return "the prefix * matches only names that begin with *" if entry.pattern is Pattern.PREFIXED else ""
+        return "the prefix * matches only names that begin with *" if entry.pattern is Pattern.PREFIXED else None
     if not name or name != name.strip():
         return f"{name!r}: the name of a {word(entry.type)} is empty, or has leading or trailing whitespace"
     if ANY_NAME in name:
@@ -160,12 +160,12 @@ def _problem_of_name(entry: AclEntry) -> str:
         return f"{name}: * is not a wildcard inside a name; {remedy if prefix else 'ACLs match names and prefixes'}"
     if "," in name and entry.type is ResourceType.TOPIC:
         return f"{name}: topic names cannot contain commas; specify each topic separately"
-    return ""
+    return None
 
 
-def _problem_of_host(host: str) -> str:
+def _problem_of_host(host: str) -> str | None:
     if host == ANY_HOST or parses(partial(ipaddress.ip_network, strict=False), host):
-        return ""
+        return None
     return f"{host} matches no client: a host is one IP address, a range such as 10.0.0.0/8, or *"
 
 

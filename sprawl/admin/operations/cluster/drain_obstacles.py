@@ -23,10 +23,10 @@ async def is_drained(cluster: ClusterQueries, broker: int) -> bool:
     return float(await setting_of(cluster, "broker", broker, WEIGHT) or 1) == 0
 
 
-async def obstacle_of(cluster: ClusterQueries, broker: int, placed: Sequence[Placed]) -> str:
-    """Returns the reason and the next step; empty while replicas move."""
+async def obstacle_of(cluster: ClusterQueries, broker: int, placed: Sequence[Placed]) -> str | None:
+    """Returns the reason and the next step; None while replicas move."""
     if await moves(cluster):
-        return ""
+        return None
     controller, brokers = await registered_brokers(cluster)
     active = [broker.broker_id for broker in brokers if not broker.is_fenced]
     others = [other for other in active if other != broker and not await is_drained(cluster, other)]
@@ -37,13 +37,15 @@ async def obstacle_of(cluster: ClusterQueries, broker: int, placed: Sequence[Pla
     )
 
 
-def obstacle(left: Sequence[Placed], broker: int, others: Collection[int], disks: Mapping[int, Sequence[Disk]]) -> str:
-    """Returns an empty string if a replica of the partitions in `left` can move from `broker` to one of `others`.
+def obstacle(
+    left: Sequence[Placed], broker: int, others: Collection[int], disks: Mapping[int, Sequence[Disk]]
+) -> str | None:
+    """Returns None if a replica of the partitions in `left` can move from `broker` to one of `others`.
 
     `disks` has all active brokers.
     """
     nodes = {node: _whole(directories) for node, directories in disks.items()}
-    stuck = ""
+    stuck = None
     for partition in left:
         free = [node for node in others if node not in partition.replicas]
         name = f"{partition.topic}-{partition.partition}"
@@ -60,7 +62,7 @@ def obstacle(left: Sequence[Placed], broker: int, others: Collection[int], disks
         else:
             wanted = [ReplicaCopy(partition.topic, partition.partition, node) for node in free]
             if any(not without_room(nodes, (), [copy]) for copy in wanted):
-                return ""
+                return None
             size = max(
                 (disk.sizes.get((partition.topic, partition.partition), 0) for disk in nodes.values()), default=0
             )

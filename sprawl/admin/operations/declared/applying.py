@@ -82,13 +82,13 @@ class FilePlan:
             raise ClusterRefusedError("\n".join([*map(str, refusals), "nothing was changed"]), refusals[0].exit_code)
         return changes
 
-    def _why_kept(self, step: PlanStep) -> str:
-        """Returns the reason why the plan leaves a step out; empty if it takes the step."""
+    def _why_kept(self, step: PlanStep) -> str | None:
+        """Returns the reason why the plan leaves a step out; None if it takes the step."""
         if not only_removes(step):
-            return ""
+            return None
         if place := unread_place(self._files, step):
             return f"not declared in the files that were read, but possibly in the skipped {place}"
-        return "" if self._prune else _NEEDS_PRUNE
+        return None if self._prune else _NEEDS_PRUNE
 
     async def _put_in_order(self, taken: Sequence[PlanStep]) -> None:
         self._changes_acls = any(isinstance(step, AclStep) for step in taken)
@@ -219,7 +219,7 @@ class FilePlan:
                 undoing = await undo_notes(self._cluster, [step.name])
                 note = _remarks(await self._readers.before_deletion(step.name), *undoing)
                 return [change("delete", present=records, note=note)]
-        return [change("keep", note=self._why_kept(step))]
+        return [change("keep", note=self._why_kept(step) or "")]
 
     async def _setting_changes(self, step: SettingsStep) -> AsyncIterator[DeclaredChange]:
         change = partial(DeclaredChange, step.name, step.kind)

@@ -84,8 +84,8 @@ class StrimziResources:
                 self._files.exclude(DeclaredKind.ACL, f"User:{user}")
                 self._files.exclude(DeclaredKind.QUOTA, quota_name({"user": user}))
 
-    def _why_idle(self, resource: YamlValue, metadata: YamlFields) -> str:
-        """Returns the reason why Strimzi would not reconcile a resource here; empty if it would."""
+    def _why_idle(self, resource: YamlValue, metadata: YamlFields) -> str | None:
+        """Returns the reason why Strimzi would not reconcile a resource here; None if it would."""
         if label := metadata.section("labels").fields().text("strimzi.io/cluster", ""):
             self._labels.setdefault(label, resource.place)
         if self._cluster is None and len(self._labels) > 1:
@@ -95,7 +95,7 @@ class StrimziResources:
             return f"is not labeled for the cluster {self._cluster}"
         if _annotation(metadata, "pause-reconciliation") == "true":
             return "is paused"
-        return "" if metadata.section("deletionTimestamp").is_null else "is being deleted in Kubernetes"
+        return None if metadata.section("deletionTimestamp").is_null else "is being deleted in Kubernetes"
 
     def _add_topic(self, resource: YamlValue, fields: YamlFields) -> None:
         metadata = fields["metadata"].fields()

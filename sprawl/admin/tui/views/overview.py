@@ -139,13 +139,13 @@ async def _unmeasured(access: ClusterAccess, measured: Container[str]) -> list[s
     return [group.name for group in groups or () if group.name not in measured and group.protocol != "connect"]
 
 
-async def _coordinator_gap(access: ClusterAccess) -> str:
-    """Returns why some groups may have no coordinator that reports them, or an empty string."""
+async def _coordinator_gap(access: ClusterAccess) -> str | None:
+    """Returns why some groups may have no coordinator that reports them, or None."""
     placed, silent = await asyncio.gather(access.layout(), access.silent())
     if silent:
         return f"no response from {brokers_named(silent)}"
     offline = sum(partition.leader < 0 for partition in placed if partition.topic == _OFFSETS_TOPIC)
-    return f"{_OFFSETS_TOPIC} has {counted(offline, 'offline partition')}" if offline else ""
+    return f"{_OFFSETS_TOPIC} has {counted(offline, 'offline partition')}" if offline else None
 
 
 class AlertsPanel(View):

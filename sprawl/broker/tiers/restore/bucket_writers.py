@@ -31,8 +31,10 @@ _MAX_CLOCK_SKEW_MS: Final = 15 * 60_000
 _POLL_SECONDS: Final = 1.0
 
 
-async def find_writer(store: ObjectStore, runtime: Runtime, cluster_id: str, ignored: Collection[int] = ()) -> str:
-    """Returns the ID of a broker that is still writing, or an empty string. Raises `StoreError`.
+async def find_writer(
+    store: ObjectStore, runtime: Runtime, cluster_id: str, ignored: Collection[int] = ()
+) -> str | None:
+    """Returns the ID of a broker that is still writing, or None. Raises `StoreError`.
 
     Right after a crash, this takes up to two minutes with the default settings."""
     prefix = f"{BACKUP}{cluster_id}/{NODE}"
@@ -48,7 +50,7 @@ async def find_writer(store: ObjectStore, runtime: Runtime, cluster_id: str, ign
     renewals = {key: await _renewal_ms(store, key, runtime.clock.wall_ms()) for key in before}
     deadlines = [before[key] + renewal_ms + _MARGIN_MS for key, renewal_ms in renewals.items() if renewal_ms]
     if not deadlines:
-        return ""
+        return None
 
     longest_ms = max(renewals.values()) + _MARGIN_MS  # a wrong clock can put a modification time in the future
     seconds = min(max(deadlines) - await _store_time_ms(store, runtime), longest_ms) / 1000
@@ -60,7 +62,7 @@ async def find_writer(store: ObjectStore, runtime: Runtime, cluster_id: str, ign
         if written := [key for key, time_ms in (await write_times()).items() if time_ms != before.get(key)]:
             return broker_of(written[0])
         if is_last:
-            return ""
+            return None
         await sleep(_POLL_SECONDS)
 
 

@@ -47,11 +47,11 @@ async def abort_open(
     return {topic: reasons.get(topic, f"not reached within {_TIMEOUT_SECONDS:g} s") for topic, _ in left}
 
 
-async def _abort(image: MetadataImage, topic: str, index: int, nodes: BrokerRequests) -> str:
-    """Returns the reason why a transaction of the source may still be open in the partition; empty if none is."""
+async def _abort(image: MetadataImage, topic: str, index: int, nodes: BrokerRequests) -> str | None:
+    """Returns the reason why a transaction of the source may still be open in the partition; None if none is."""
     ends = linked_topic(image, topic).ends
     if index >= len(ends):
-        return ""  # the partition was added, or the topic was deleted, after the promotion
+        return None  # the partition was added, or the topic was deleted, after the promotion
     partition = image.topics[topic].partitions[index]
     place = [TopicPartitionIndexes(name=topic, partition_indexes=[index])]
     try:
@@ -68,13 +68,13 @@ async def _abort(image: MetadataImage, topic: str, index: int, nodes: BrokerRequ
             and (producer.current_txn_start_offset < ends[index] or not may_be_own(image, producer.producer_id))
         ]
         if not markers:
-            return ""
+            return None
         written = await nodes.ask(WriteTxnMarkersRequest(markers=markers), WriteTxnMarkersResponse, partition.leader)
         for marker in written.markers:
             check(marker.topics[0].partitions[0].error_code, f"partition {index} rejected a transaction marker")
     except (ApiError, ClientError) as problem:
         return str(problem)
-    return ""
+    return None
 
 
 def _marker(producer: ProducerState, place: Sequence[TopicPartitionIndexes]) -> WritableTxnMarker:

@@ -51,17 +51,17 @@ class Promotion:
                     problems[here.name] = why
         candidates = [topic for topic in following if topic not in problems]
         answers = await asyncio.gather(*(self._check(image, topic) for topic in candidates))
-        return problems | dict(zip(candidates, answers, strict=True))
+        return problems | {topic: answer or "" for topic, answer in zip(candidates, answers, strict=True)}
 
-    def _problem_of_state(self, image: MetadataImage, topic: str) -> str:
+    def _problem_of_state(self, image: MetadataImage, topic: str) -> str | None:
         mirror = linked_topic(image, topic)
         if mirror.stop_reason:
             return f"it has stopped mirroring: {mirror.stop_reason}; `link failover` promotes it"
         if mirror.stale and not self._order.force:
             return f"{mirror.stale}: use `link refresh`, or --force"
-        return ""
+        return None
 
-    async def _check(self, image: MetadataImage, topic: str) -> str:
+    async def _check(self, image: MetadataImage, topic: str) -> str | None:
         """Returns the leaders' objection to a promotion, and records its side effects."""
         checked = await self._leaders.prepare(image.topics[topic], ReadyToPromote, hold=False)
         if isinstance(checked, NotReady):
@@ -72,7 +72,7 @@ class Promotion:
             self.notes[topic] = _NOT_FORWARDED
         elif is_transactional:
             self.notes[topic] = _TRANSACTIONS
-        return await self._explain(checked) if isinstance(checked, NotReady) else ""
+        return await self._explain(checked) if isinstance(checked, NotReady) else None
 
     def _forwards(self, image: MetadataImage) -> bool:
         return link_settings(image, self._order.link_name).forwards

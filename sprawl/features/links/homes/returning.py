@@ -27,13 +27,14 @@ class TopicReturn:
         """Returns each topic with the reason why it cannot return now. Raises `ApiError`."""
         if not link_settings(image, self._link).forwards:
             return dict.fromkeys(topics, "the former source gets new records only with --set writes=forward")
-        return dict(zip(topics, await asyncio.gather(*(self._problem(image, topic) for topic in topics)), strict=True))
+        problems = await asyncio.gather(*(self._problem(image, topic) for topic in topics))
+        return {topic: problem or "" for topic, problem in zip(topics, problems, strict=True)}
 
-    async def _problem(self, image: MetadataImage, topic: str) -> str:
+    async def _problem(self, image: MetadataImage, topic: str) -> str | None:
         if linked_topic(image, topic).state is MirrorState.FAILED_OVER:
             return "a failover cannot be rolled back: `link refresh --force` copies the topic again"
         checked = await self._leaders.prepare(image.topics[topic], WayBackOpen, hold=False)
-        return checked.problem if isinstance(checked, NotReady) else ""
+        return checked.problem if isinstance(checked, NotReady) else None
 
     async def return_all(self, image: MetadataImage, topics: Sequence[str]) -> dict[str, str]:
         """Rolls back the promotions, and returns each topic with the reason for a failure. Raises `ApiError`."""

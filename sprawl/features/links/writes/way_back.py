@@ -52,11 +52,11 @@ def next_sequence(last: int) -> int:
     return (last + 1) % _SEQUENCES
 
 
-def _why_not_writable(header: BatchHeader, due: int) -> str:
-    """Returns the reason why no producer can write this batch at offset `due`; empty if a producer can."""
+def _why_not_writable(header: BatchHeader, due: int) -> str | None:
+    """Returns the reason why no producer can write this batch at offset `due`; None if a producer can."""
     if header.is_transactional or header.is_control:
         return f"offset {header.base_offset} belongs to a transaction, and transaction markers cannot be written back"
-    return _deleted_reason(due) if header.base_offset != due or _is_compacted(header) else ""
+    return _deleted_reason(due) if header.base_offset != due or _is_compacted(header) else None
 
 
 def _deleted_reason(offset: int) -> str:
