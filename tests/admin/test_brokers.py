@@ -124,7 +124,7 @@ def test_latencies_of_an_overloaded_node_name_the_wait_that_they_lack() -> None:
     calm = NodeLoad(busy=0.5, produce_p50_ms=40.0, produce_p99_ms=96.0)
     assert "produce latency after the queue p50 40.0 ms" in load_sentence(calm)
     assert "clients see higher latencies" not in load_sentence(calm)
-    assert "clients see higher latencies" in load_sentence(structs.replace(calm, busy=0.99))
+    assert "clients see higher latencies" in load_sentence(structs.replace(calm, busy=0.99, full=1.1))
 
 
 def test_a_drain_counts_the_replicas_after_a_move_under_way(cluster: Cluster) -> None:

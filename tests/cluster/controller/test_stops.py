@@ -137,7 +137,7 @@ def test_a_pod_does_not_leave_with_the_last_copy_of_a_deleted_topic(replicas, de
     deleted = TopicImage("invoices", UUID(int=10), (partition(replicas, replicas),), internal=False)
     image = apply(image, mark_deletion(MetadataImage("cluster"), deleted, now_ms=1), offset=1, epoch=1)
     counted = finish(ReplicaCensus(image).count(lambda _: TWO_IN_SYNC, lambda _: 0))
-    assert ("invoices" in judge(counted).departure_obstacle(3, dict.fromkeys(departing))) == waits
+    assert ("invoices" in (judge(counted).departure_obstacle(3, dict.fromkeys(departing)) or "")) == waits
 
 
 def test_pod_removal_is_rejected_if_too_few_brokers_would_remain() -> None:

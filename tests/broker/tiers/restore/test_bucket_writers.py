@@ -13,7 +13,7 @@ SECTION = f"{BACKUP}cluster/{NODE}7.json"
 DAY_MS = 86_400_000
 
 
-@pytest.mark.parametrize("writer", ["", "7"], ids=["stopped", "running"])
+@pytest.mark.parametrize("writer", [None, "7"], ids=["stopped", "running"])
 def test_backup_from_the_future_is_watched_for_one_renewal_period(writer, monkeypatch):
     async def find(runtime):
         store = await SimulatedTier().open("", runtime)
