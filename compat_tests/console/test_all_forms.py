@@ -310,3 +310,5 @@ def test_all_dead_letters_of_a_group_are_redriven_once(page: Browser, real: Cons
         page.click("dialog .primary")
         page.shows(outcome)
     assert [row["value"] for row in real.get("/v1/topics/jobs/partitions/0/records")["records"]] == ["mailer"] * 60
+    page.find("[aria-label=Messages] li:first-child .badge", "redriven")
+    assert [real.get(f"/v1/topics/dlq.jobs/redrive?group={name}")["pending"] for name in ("mailer", "other")] == [0, 2]

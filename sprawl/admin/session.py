@@ -20,7 +20,15 @@ from sprawl.admin.errors import fail, fail_by
 from sprawl.admin.http_api import A, OlderNodeError, address_at, request
 from sprawl.admin.operations.cluster.port_probe import is_port_closed
 from sprawl.admin.operations.cluster_queries import Vantage
-from sprawl.admin.operations.errors import DENIED, FOR_A_MOMENT, NOT_FOUND, USAGE, ClusterRefusedError, must_succeed
+from sprawl.admin.operations.errors import (
+    DENIED,
+    FOR_A_MOMENT,
+    NOT_FOUND,
+    USAGE,
+    ClusterRefusedError,
+    NoAnswerError,
+    must_succeed,
+)
 from sprawl.admin.operations.listings import registered_brokers
 from sprawl.admin.operations.retries import refusal_of, with_retries
 from sprawl.admin.target import Target as Target
@@ -530,6 +538,8 @@ def run(target: Target, work: Callable[[Session], Awaitable[T]], *, once: bool =
     try:
         return run_or_raise(target, work, once=once)
     except ClusterRefusedError as problem:
+        if isinstance(problem, NoAnswerError) and problem.lost and target.credentials is None:
+            fail(f"{problem}. If the listener requires SASL, add credentials with --command-config", problem.exit_code)
         fail_by(problem)
     except struct.error as problem:
         fail(f"a number is out of range for the Kafka protocol: {problem}", USAGE)

@@ -350,3 +350,18 @@ def test_celery_uses_an_existing_queue_without_permission_to_create_it(broker):
         app.send_task("mail", queue="tasks", connection=connection)
         until("a task", lambda: connection.default_channel.basic_get("tasks", no_ack=True))
     assert_documented("how-to/work-queue.md", "`Read` on the topic and the group")
+
+
+def test_a_command_without_credentials_names_them(broker):
+    result = CliRunner().invoke(cli.app, ["topic", "list", "-b", broker.bootstrap, "--timeout", "5"])
+    assert result.exit_code != 0
+    assert "If the listener requires SASL, add credentials" in " ".join(result.output.split())
+
+
+def test_silences_are_listed_while_their_alert_does_not_fire(broker):
+    broker.must_run("admin", "alert silence SprawlDiskFull --subject node")
+
+    def listed():
+        return [(row["name"], row["subject"]) for row in json.loads(broker.run("admin", "alert silences").stdout)]
+
+    assert until("the silence is listed", listed) == [("SprawlDiskFull", "node")]

@@ -145,6 +145,7 @@ class PretendedCluster:
             "/v1/topics/{name}/schemas": lambda name: [],
             "/v1/topics/{name}/refusals": lambda name: {"validates": False, "refusals": []},
             "/v1/topics/{name}/clients": lambda name: {"groups": ["orders-reader"], "writers": [WRITER]},
+            "/v1/topics/{name}/redrive": lambda name, group="": {"redriven": [], "pending": 0, "has_more": False},
             "/v1/topics/{name}/search": self._search,
             "/v1/schema-registry/schemas": lambda **_: [SCHEMA],
             "/v1/schema-registry/subjects/{name}/versions": lambda name: [1, 2],

@@ -508,6 +508,7 @@ EXAMPLES: Final = [
     *_example("purgeQueue", _once(_job_queue)),
     *_example("produce", _once(_topic)),
     *_example("redriveLetters, planLetters", _once(_dead_letter), {"group": OMITTED}),
+    *_example("getRedriveProgress", _once(_dead_letter)),
     *_example("searchRecords", {"filter": 'value.id == "x"'}),
     *_example("getKey, getKeyCopies, deleteKey, getStoredKey", _once(_compacted_topic), {"keys": "a2V5"}),
     *_example("getSetAsideKey, deleteSetAsideKey, deleteStoredKey", _once(_compacted_topic), {"keys": "a2V5"}),

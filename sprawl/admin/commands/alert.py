@@ -14,12 +14,12 @@ from sprawl.admin.operations.cluster import alerts
 from sprawl.admin.operations.cluster.alerts import list_alerts, silence_alert, unknown_alerts
 from sprawl.admin.operations.plans.fixed import silence_plan
 from sprawl.admin.options import DryRun, NodeTarget, OutputOption, Watch, for_people, show_rows, shown_again
-from sprawl.admin.output import Cells, Output, chosen, flat_rows
+from sprawl.admin.output import Cells, Output, all_cells, chosen, flat_rows
 from sprawl.admin.plan_output import print_dry_run
 from sprawl.admin.session import Session, run
 from sprawl.admin.target import Target
 from sprawl.admin.times import lasted, utc
-from sprawl.base.contract.alerts import Alert, merge_identical
+from sprawl.base.contract.alerts import Alert, ListedSilence, merge_identical
 from sprawl.base.runtime.durations import duration_text
 
 app = CommandSet()
@@ -101,6 +101,18 @@ def alert_silence(
 
     until = run(where, lambda session: silence_alert(session, name, subject, minutes))
     click.echo(f"{name} is no longer silenced" if until is None else f"{name} is silenced until {utc(until)}")
+
+
+@app.command("silences")
+def alert_silences(where: Target, output: OutputOption = None) -> None:
+    """List the silences, also those of alerts that do not fire now. `silence --minutes 0` ends one.
+
+    Example: `sprawl-admin alert silences`
+    """
+    rows = [
+        ListedSilence(silence.name, silence.subject, silence.until_ms) for silence in run(where, alerts.active_silences)
+    ]
+    show_rows(rows, output, columns=lambda row: {**all_cells(row), "silenced_until": utc(row.silenced_until)})
 
 
 @app.command("history")

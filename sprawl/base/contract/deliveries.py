@@ -86,6 +86,18 @@ class ChosenLetters(Struct):
     again: Annotated[bool, "With `letters`: also send those that were already redriven."] = False
 
 
+class RedrivenRange(Struct):
+    partition: int
+    start: int
+    end: Annotated[int, "The offset after the last one."]
+
+
+class RedriveProgress(Struct):
+    redriven: Annotated[list[RedrivenRange], "Offsets that need no redrive, because they were sent or deleted."]
+    pending: Annotated[int | None, "The group's dead letters that were not redriven. Null without `group`."] = None
+    has_more: Annotated[bool, "True if the count has stopped early, so that `pending` is a lower bound."] = False
+
+
 class ReturnedLetter(Struct, kw_only=True):
     id: Annotated[str, "The dead letter: TOPIC-PARTITION@OFFSET."]
     origin: Annotated[str, "The original record: TOPIC-PARTITION@OFFSET."] = field(name="from")

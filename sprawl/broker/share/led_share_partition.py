@@ -475,7 +475,7 @@ class LedSharePartition:
                 _settle(entries, problem and self._stop_error)
                 return
             for entry in entries:
-                if entry.write.released and (entry.stored is None or problem is None):
+                if (entry.write.released or entry.write.dead_letters) and (entry.stored is None or problem is None):
                     self._observe_releases(entry.write)
                 if entry.stored is None and problem is not None:
                     self._unstored.append(entry)
@@ -497,8 +497,12 @@ class LedSharePartition:
         self._writing = None
 
     def _observe_releases(self, write: StateWrite) -> None:
-        given_up = ClientFactKind.DEAD_LETTERED if write.dead_letters else ClientFactKind.DROPPED
-        for kind, count in ((ClientFactKind.RELEASED, write.released), (given_up, write.given_up)):
+        letters = sum(run.end - run.first for run in write.dead_letters)
+        for kind, count in (
+            (ClientFactKind.RELEASED, write.released),
+            (ClientFactKind.DEAD_LETTERED, letters),
+            (ClientFactKind.DROPPED, 0 if letters else write.given_up),
+        ):
             if count:
                 self._observe(kind, count)
 

@@ -8,7 +8,7 @@ schema that encodes it: `{"schema": "7", "text": "..."}`.
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Annotated, Final
 
@@ -24,7 +24,7 @@ from sprawl.admin.operations.records.record_lines import Content, RecordLine
 from sprawl.admin.operations.records.record_reading import refusal_for
 from sprawl.admin.operations.records.record_writing import Writer
 from sprawl.admin.operations.records.redrives import Redrive
-from sprawl.base.contract.deliveries import ChosenLetters, ReturnedLetter
+from sprawl.base.contract.deliveries import ChosenLetters, RedriveProgress, ReturnedLetter
 from sprawl.base.contract.fields import INT64, Spec, or_none
 from sprawl.base.contract.plans import ActionPlan
 from sprawl.base.contract.records import (
@@ -62,6 +62,8 @@ QUOTA_SECONDS: Final = 1.0
 _SHORT_BODY_BYTES: Final = 16 * 1024
 _SHORT_RECORDS: Final = 16
 """Limits of a request whose records cost less on the event loop than the switch to a thread."""
+_MAX_COUNTED_LETTERS: Final = 5000
+"""Limits the work of a count, which the console repeats for each share group."""
 _REDRIVE_BYTES: Final = 64 * 1024 * 1024
 _ENDS: Final = {"earliest": EARLIEST, "latest": LATEST}
 
@@ -171,18 +173,39 @@ class RecordRoutes(HttpRoutes):
         redrive, rows = await self._redrive(call, topic, body, execute=False)
         return await redrive.plan(rows, is_complete=body.letters is not UNSET or len(rows) < MAX_RECORDS)
 
+    @route("GET", "/v1/topics/{topic}/redrive", problems=(404, 409, 413, 429), long=LongRunning(WorkKind.SEARCH))
+    async def get_redrive_progress(
+        self, call: ApiCall, topic: str, group: Annotated[str, "Counts the dead letters of this group."] = ""
+    ) -> RedriveProgress:
+        """Which dead letters were redriven, and how many of a group were not."""
+        redrive, new_source = self._new_redrive(call, topic, again=False)
+        await redrive.begin(execute=False)
+        progress = RedriveProgress(redrive.redriven())
+        if group:
+            progress.pending = read = 0
+            async for page in redrive.pending(new_source):
+                if read >= _MAX_COUNTED_LETTERS:
+                    progress.has_more = True
+                    break
+                read += len(page)
+                progress.pending += sum(letter.who == group for letter in page)
+        return progress
+
+    def _new_redrive(self, call: ApiCall, topic: str, *, again: bool) -> tuple[Redrive, Callable[[], LetterSource]]:
+        cluster = self._cluster.of(call.caller)
+        in_thread = partial(self._cluster.budget.in_thread, call.caller)
+        quota = self._cluster.readers.quota(call.caller, QUOTA_SECONDS)
+        reader_of = partial(RecordReader, mask=None, quota=quota, in_thread=in_thread)
+        new_source = partial(LetterSource, cluster, reader_of, _REDRIVE_BYTES)
+        return Redrive(cluster, topic, again=again, in_thread=in_thread), new_source
+
     async def _redrive(
         self, call: ApiCall, topic: str, body: ChosenLetters, *, execute: bool
     ) -> tuple[Redrive, list[ReturnedLetter]]:
         """Returns rows without the letters' reasons, which may quote masked fields."""
         if body.again if body.letters is UNSET else body.group:
             raise Problem(400, "`again` requires `letters`, and `group` cannot be combined with `letters`")
-        cluster = self._cluster.of(call.caller)
-        in_thread = partial(self._cluster.budget.in_thread, call.caller)
-        quota = self._cluster.readers.quota(call.caller, QUOTA_SECONDS)
-        reader_of = partial(RecordReader, mask=None, quota=quota, in_thread=in_thread)
-        new_source = partial(LetterSource, cluster, reader_of, _REDRIVE_BYTES)
-        redrive = Redrive(cluster, topic, again=body.again, in_thread=in_thread)
+        redrive, new_source = self._new_redrive(call, topic, again=body.again)
 
         async def handle(source: LetterSource, letters: Sequence[Letter]) -> list[ReturnedLetter]:
             returns = await redrive.returns(source, letters)

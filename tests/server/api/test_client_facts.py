@@ -89,3 +89,23 @@ async def test_a_share_group_that_gives_up_records_warns_unless_its_limit_is_off
         with patch.object(api.world.built[0].metadata.calls, "ask", return_value=NodeAnswers({}, [1])):
             await api.world.watch.measure()
         assert api.world.watch.health.verdicts[0].kind is VerdictKind.RECORDS_DROPPED, "one late answer changes nothing"
+
+
+async def test_a_share_group_that_rejects_records_is_diagnosed_with_its_dead_letters(tmp_path: Path) -> None:
+    async with asked(tmp_path) as api:
+        assert (await api.ask("POST", "/v1/queues", {"name": "mail"}))[0] == 200
+        await api.world.produce("mail", 12)
+        rejected = 0
+        while rejected < 12:
+            _, answer = await api.ask("POST", "/v1/groups/mail/receive", {"topics": ["mail"], "wait_ms": 20_000})
+            receipts = [record["receipt"] for record in answer["records"]]
+            assert receipts
+            await api.ask("POST", "/v1/groups/mail/acknowledge", {"reject": receipts})
+            rejected += len(receipts)
+        await api.world.watch.measure()
+        (verdict,) = (verdict for verdict in api.world.watch.health.verdicts if verdict.group == "mail")
+        assert (verdict.kind, verdict.step) == (
+            VerdictKind.RECORDS_DROPPED,
+            "fix the consumers, and redrive the dead letters",
+        )
+        assert "has dropped 12 records of mail" in verdict.cause

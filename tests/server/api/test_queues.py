@@ -190,7 +190,14 @@ async def test_a_rejected_record_goes_back_with_its_headers(tmp_path: Path, copi
         assert (await api.get(f"/v1/topics/dlq.orders/partitions/0/records?wait_ms={LONG_MS}"))["records"]
         redrive = ("POST", "/v1/topics/dlq.orders/redrive", {"letters": [{"partition": 0, "offset": 0}]})
         row = {"id": "dlq.orders-0@0", "from": "orders-0@0", "into": "orders", "problem": None}
+        progress = "/v1/topics/dlq.orders/redrive?group=invoices"
+        assert await api.get(progress) == {"redriven": [], "pending": 1, "has_more": False}
+        assert (await api.get("/v1/topics/dlq.orders/redrive?group=other"))["pending"] == 0
         assert await api.ask(*redrive) == (200, [row])
+        sent = {"redriven": [{"partition": 0, "start": 0, "end": 1}], "pending": 0, "has_more": False}
+        async with asyncio.timeout(60):
+            while await api.get(progress) != sent:  # the transaction's marker follows its commit
+                await asyncio.sleep(0.05)
         again = (await receive(api))["a0"]
         assert (again["offset"], again["headers"]) == (1, headers)
 

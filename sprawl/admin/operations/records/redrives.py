@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
-from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from itertools import accumulate, pairwise
 from typing import Final
@@ -24,7 +24,7 @@ from sprawl.admin.operations.records.record_lines import RecordLine
 from sprawl.admin.operations.records.record_reading import StartPosition, begins
 from sprawl.admin.operations.records.record_writing import Writer
 from sprawl.admin.operations.records.transactional_producer import OffsetCommittingProducer
-from sprawl.base.contract.deliveries import ReturnedLetter
+from sprawl.base.contract.deliveries import RedrivenRange, ReturnedLetter
 from sprawl.base.contract.plans import ActionPlan
 from sprawl.base.runtime.cooperative import InThread, without_thread
 from sprawl.base.runtime.tasks import shielded
@@ -59,6 +59,9 @@ class RedrivenOffsets:
     def metadata(self) -> str:
         return ",".join(str(end - start) for start, end in pairwise(self._edges[1:]))
 
+    def ranges(self) -> Iterator[tuple[int, int]]:
+        return zip(self._edges[::2], self._edges[1::2], strict=True)
+
     def add(self, start: int, end: int) -> None:
         if start < end:
             low, high = bisect_left(self._edges, start), bisect_right(self._edges, end)
@@ -90,6 +93,14 @@ class Redrive:
         for part, start in starts.items():
             self._redriven[part] = RedrivenOffsets(*commits.get(part, (0, "")))
             self._redriven[part].add(0, start)
+
+    def redriven(self) -> list[RedrivenRange]:
+        return [
+            RedrivenRange(partition, max(start, 0), end)
+            for (_, partition), offsets in sorted(self._redriven.items())
+            for start, end in offsets.ranges()
+            if end > 0
+        ]
 
     async def pending(
         self, new_source: Callable[[], LetterSource], *, group: str = "", partition: int | None = None, first: int = 0

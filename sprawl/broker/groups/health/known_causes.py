@@ -91,7 +91,7 @@ class KnownCauses:
             return None
         records = "1 record" if total.count == 1 else f"{total.count:,} records"
         cause = f"has dropped {records} of {self._topic} in {duration_text(total.first_seconds_ago)} "
-        cause += f"at share.delivery.count.limit, {'without' if dropped else 'with'} dead letters"
+        cause += "at share.delivery.count.limit, without dead letters" if dropped else "as dead letters"
         step = "fix the consumers, and "
         step += "set errors.deadletterqueue.topic.name to keep such records" if dropped else "redrive the dead letters"
         command = shlex.join(["sprawl-admin", "config", "describe", "group", self._group])

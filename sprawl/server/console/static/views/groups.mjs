@@ -29,18 +29,18 @@ const GroupLag = ({ lag }) =>
 const Topics = ({ names }) =>
   names.length ? html`<span title=${visible(names.join(", "))}><${Name}>${names[0]}<//>${names.length > 1 && ` +${names.length - 1}`}</span>` : "–";
 
-/** Returns a share group's dead-letter topic and its number of records, which includes those of other groups. */
+/** Returns a share group's dead-letter topic, and its letters there that were not redriven. */
 function useDeadLetters(id) {
   const configs = useLive(path`/v1/groups/${id}/configs`, 30);
   const topic = configs.data?.find((setting) => setting.name === LETTERS)?.value;
-  const activity = useLive(topic && path`/v1/topic-activity?name=${topic}`, 10);
+  const { pending, has_more } = useLive(topic && path`/v1/topics/${topic}/redrive?group=${id}`, 30).data ?? {};
   const href = topic ? `${path`#/topics/${topic}`}?${new URLSearchParams({ find: lettersOf(id) })}` : undefined;
-  return { isLoaded: Boolean(configs.data), topic, records: activity.data?.[0]?.records, href };
+  return { isLoaded: Boolean(configs.data), topic, pending, shown: `${has_more ? "≥ " : ""}${count(pending)}`, href };
 }
 
 function LetterCount({ id }) {
-  const { topic, records, href } = useDeadLetters(id);
-  return records ? html`<a href=${href} title=${`All records in ${visible(topic)}`}><${Badge} tone="warn">${count(records)}<//></a>` : count(records);
+  const { topic, pending, shown, href } = useDeadLetters(id);
+  return pending ? html`<a href=${href} title=${`Not redriven yet, in ${visible(topic)}`}><${Badge} tone="warn">${shown}<//></a>` : shown;
 }
 
 const LETTER_COLUMN = { title: "Dead letters", kind: "number", of: (row) => (row.type === "share" ? html`<${LetterCount} id=${row.id} />` : "") };
@@ -206,13 +206,13 @@ function Rebalances({ id }) {
 
 /** Leads to the records that a share group has given up. */
 function DeadLetters({ id }) {
-  const { isLoaded, topic, records, href } = useDeadLetters(id);
+  const { isLoaded, topic, pending, shown, href } = useDeadLetters(id);
   const deliveries = useLive(path`/v1/groups/${id}/deliveries`, 10);
   const locked = deliveries.data?.reduce((sum, each) => sum + each.locked, 0);
   return html`<${Facts}>
     <${Fact} label="Acquired">${count(locked)}<small> records</small><//>
-    <${Fact} label="Dead letters" href=${href} tone=${records ? "warn" : ""}>
-      ${topic ? html`${count(records)}<small> in <${Name}>${topic}<//></small>` : isLoaded ? html`<small>No topic is set: ${LETTERS}</small>` : "–"}
+    <${Fact} label="Dead letters" href=${href} tone=${pending ? "warn" : ""}>
+      ${topic ? html`${shown}<small> to redrive in <${Name}>${topic}<//></small>` : isLoaded ? html`<small>No topic is set: ${LETTERS}</small>` : "–"}
     <//>
   <//>`;
 }

@@ -133,7 +133,7 @@ function Details({ topic, record, again, sendBack, pick }) {
   </div>`;
 }
 
-function Row({ topic, record, text, columns, isChosen, opened, toggled, again, sendBack, pick }) {
+function Row({ topic, record, text, columns, isChosen, isRedriven, opened, toggled, again, sendBack, pick }) {
   const [open, setOpen] = useState(opened);
   const toggle = () => {
     setOpen(!open);
@@ -150,6 +150,7 @@ function Row({ topic, record, text, columns, isChosen, opened, toggled, again, s
       ${hasCells
         ? html`<span class="cells"><${Cells} record=${record} columns=${columns} /></span>`
         : html`<span class="what code">
+            ${letter && isRedriven && html`<${Badge}>redriven<//>`}
             ${letter && html`<${Badge} tone="warn">${visible(`${letter.topic}-${letter.partition}@${letter.offset}: ${letter.why.slice(0, 60)}`)}<//>`}
             ${!(letter && record.value === null) && html`<bdi>${value}</bdi>`}
           </span>`}
@@ -326,6 +327,10 @@ export function Messages({ topic, may }) {
   const [example, setExample] = useState(null); // stays while a filter finds nothing
   if (list.rows.length && example !== list.rows[0] && !find) setExample(list.rows[0]);
 
+  const letters = list.rows.filter((record) => letterOf(record.headers));
+  const redriven = useLive(letters.length > 0 && path`/v1/topics/${topic.name}/redrive`, 30).data?.redriven ?? [];
+  const isRedriven = ({ partition, offset }) => redriven.some((range) => range.partition === partition && range.start <= offset && offset < range.end);
+
   const close = () => setDialog({});
   const pick = (field, json) => {
     const before = find.includes("||") ? `(${find})` : find;
@@ -343,10 +348,9 @@ export function Messages({ topic, may }) {
   };
   const isLinked = (record) => wanted.partition === record.partition && wanted.offset === record.offset;
   const row = (record, isChosen) => html`<${Row} key=${idOf(record)} topic=${topic} record=${record} text=${wanted.contains ?? ""} columns=${columns}
-    isChosen=${isChosen} opened=${isChosen || query.open === idOf(record)} toggled=${(isOpen) => change({ open: isOpen ? idOf(record) : "" })}
+    isChosen=${isChosen} isRedriven=${isRedriven(record)} opened=${isChosen || query.open === idOf(record)} toggled=${(isOpen) => change({ open: isOpen ? idOf(record) : "" })}
     again=${() => setDialog({ send: true, from: record })} sendBack=${() => setDialog({ letters: [record], isOne: true })} pick=${pick} />`;
 
-  const letters = list.rows.filter((record) => letterOf(record.headers));
   const tools = html`<div class="bar-of-tools">
     <${Search} label="Find text, or filter" value=${find} onInput=${(text) => change({ find: text, open: "" })} />
     <${Begin} query=${query} change=${change} total=${topic.partitions} begin=${begin} setBegin=${setBegin} />
