@@ -86,6 +86,7 @@ SHELL |= {
     "sprawl/features/sql/memory_share.py",
     "sprawl/features/sql/newest_records.py",
     "sprawl/features/sql/opened_topic.py",
+    "sprawl/features/sql/temporary_files.py",
 }
 """The process that answers SQL queries."""
 SHELL |= {"sprawl/base/objects/azure_blobs.py", "sprawl/base/objects/gcs.py", "sprawl/base/objects/urls.py"}

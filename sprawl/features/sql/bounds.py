@@ -1,13 +1,14 @@
 """Derives predicates to push down, so that a query reads fewer records.
 
 `WHERE kafka.timestamp > now() - INTERVAL 1 HOUR` excludes older records, and `WHERE kafka.key = 'c77'` excludes other
-keys. A predicate is pushed down only if the query reads the topic once, and every row must satisfy it.
+keys. A predicate is pushed down only if the query reads the topic once, and every row must satisfy it. `LIMIT 10` needs
+only ten matching records, if each row depends on one record alone.
 """
 
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from typing import Any, Final
 
 import duckdb
@@ -51,6 +52,40 @@ def key_bound(parser: duckdb.DuckDBPyConnection, select: Tree, table: Tree, *, i
         if keys and None not in keys:
             return sorted({key.hex() for key in keys})
     return []
+
+
+def row_limit(parser: duckdb.DuckDBPyConnection, select: Tree, scalar_functions: Collection[str]) -> int | None:
+    """Returns the LIMIT of a statement that any matching records can fill, or None for other statements."""
+    match select:
+        case {
+            "type": "SELECT_NODE",
+            "from_table": {"type": "BASE_TABLE", "sample": None},
+            "modifiers": [
+                {"type": "LIMIT_MODIFIER", "limit": {"class": "CONSTANT"} as limit, "offset": None} as clause
+            ],
+            "cte_map": {"map": []},
+            "group_expressions": [],
+            "group_sets": [],
+            "aggregate_handling": "STANDARD_HANDLING",
+            "having": None,
+            "qualify": None,
+            "sample": None,
+        } if clause.get("limit_type", "ROW_COUNT") == "ROW_COUNT" and _is_per_row(select, scalar_functions):
+            count: int | None = _evaluate_constant(parser, limit, "COLUMNS(*)::BIGINT")
+            return count or None  # LIMIT 0 asks for the columns of all records
+    return None
+
+
+def _is_per_row(value: Any, scalar_functions: Collection[str]) -> bool:
+    """Returns False if a tree has a window, a subquery, an aggregate, or a macro, which may hide any of them."""
+    if isinstance(value, dict):
+        is_call = value.get("class") == "FUNCTION"
+        if value.get("class") in ("WINDOW", "SUBQUERY") or (
+            is_call and value["function_name"].lower() not in scalar_functions
+        ):
+            return False
+        value = list(value.values())
+    return not isinstance(value, list) or all(_is_per_row(part, scalar_functions) for part in value)
 
 
 def _conditions(condition: Any) -> Iterator[Any]:

@@ -60,7 +60,10 @@ class LockedDatabase:
         if files:
             sources.append(f"read_parquet([{', '.join(map(quoted_text, files))}], union_by_name = true)")
         all_rows = [f"FROM {source}" for source in sources]
-        masks = () if newest is None else (newest.in_memory, newest.in_files)
+        masks = []
+        if newest is not None:
+            file_rows = len(newest.is_current) - rows.num_rows
+            masks = [newest.is_current[file_rows:], newest.is_current[:file_rows]]
         latest_rows = [
             _SELECTED_ROWS.format(rows=source, mask=self._register(pa.table({"selected": mask})))
             for source, mask in zip(sources, masks, strict=False)

@@ -37,6 +37,7 @@ class MaskedRecords:
         """Schemas of the values that have become JSON without some fields."""
         self.hidden_keys: list[pa.RecordBatch] = []
         """The unmasked keys, which are needed to group records by key. Queries must never access them."""
+        self.hidden_bytes = 0
         self._unreadable: set[tuple[int, int]] = set()
         """Partitions and offsets of records and batches that cannot be read."""
 
@@ -79,6 +80,7 @@ class MaskedRecords:
             records.append(detached(visible))
         if keys:
             self.hidden_keys.append(pa.RecordBatch.from_pylist(keys, HIDDEN_KEYS))
+            self.hidden_bytes += self.hidden_keys[-1].nbytes
         return replace(take, aborted=[], end=end, batches=b"".join(_batches(records)))
 
 

@@ -22,7 +22,7 @@ def memory_share(root: str = "") -> int:
 
 
 def record_bytes(share: int) -> int:
-    """Returns the part of a query's memory for its records. Files from a bucket may take as much."""
+    """Returns the part of a query's memory for rows from logs. Files from a bucket may take as much."""
     return share // 4
 
 

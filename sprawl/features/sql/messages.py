@@ -36,6 +36,8 @@ class TableUse:
     """Time before which no record can match; None if there is no bound."""
     keys: Sequence[str] = ()
     """The only keys that can match, in hex; empty if any key can."""
+    limit: int | None = None
+    """Number of rows that complete the result, whichever records they come from; None if it needs all records."""
 
     @property
     def is_latest(self) -> bool:
@@ -178,9 +180,7 @@ class TopicSize:
     """The response to `ForTopic`."""
 
     bytes: int
-    """Memory that the records of all topics take."""
-    maximum: int
-    """Memory that they may take."""
+    """Uncompressed size of the topic's records so far."""
     answer: Buffer
     """A message of `sprawl.features.tables.conversion`."""
 

@@ -8,7 +8,6 @@ file is resolved separately.
 from __future__ import annotations
 
 import math
-import shutil
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass
@@ -22,6 +21,8 @@ from numpy.typing import NDArray
 from pyarrow import compute, ipc, parquet
 
 from sprawl.broker.reading.loaded_codecs import LoadedCodecs
+from sprawl.features.sql.log_rows import LogRows
+from sprawl.features.sql.temporary_files import NoTemporarySpace, check_space, spill_limit
 from sprawl.features.tables.conversion import BeginTable, SourceChanges, TableMode
 from sprawl.features.tables.converter.arrays import RowMask, as_mask
 from sprawl.features.tables.converter.key_columns import (
@@ -33,9 +34,9 @@ from sprawl.features.tables.converter.key_columns import (
     schema_headers,
     superseded_rows,
 )
+from sprawl.features.tables.converter.schema import arrow_schema
 from sprawl.features.tables.converter.source_changes import SourceChangeScan, source_tables
 from sprawl.features.tables.converter.unchanged_values import UnchangedValues
-from sprawl.features.tables.table_columns import KAFKA
 
 HIDDEN_KEYS: Final = pa.schema([("p", pa.int32()), ("o", pa.int64()), ("k", pa.binary()), ("h", pa.binary())])
 """Partition, offset, key, and the header that names the key's schema, which may be null."""
@@ -44,35 +45,26 @@ _KEY_COPIES: Final = 3
 """With `_BYTES_PER_ROW`, the memory that `superseded_rows` needs."""
 _MAX_TEMPORARY_FILES: Final = 256
 _MAX_SKEW: Final = 1.3
-_DISK_SHARE: Final = 0.25
-
-
-class NoTemporarySpace(Exception):
-    """The keys fit neither into memory nor into temporary files."""
 
 
 @dataclass(frozen=True, slots=True)
 class NewestRecords:
-    in_files: pa.BooleanArray
-    """True for each row of the files that belongs to the result."""
-    in_memory: pa.BooleanArray
+    is_current: pa.BooleanArray
+    """True for each row that belongs to the result: first those of the table's files, then those of the log."""
     without_key: int
     problem: str
     """Reason why one key may count as several."""
     changes: SourceChanges
-    rows: pa.Table
-    """The rows in memory, with the values that they inherit from earlier rows."""
 
 
 class KeyVersions:
     def __init__(
-        self, table: BeginTable, files: Sequence[str], rows: pa.Table, hidden: pa.Table, memory_bytes: int
+        self, table: BeginTable, files: Sequence[str], rows: LogRows, hidden: pa.Table, memory_bytes: int
     ) -> None:
         """Collects the schemas of all keys. `hidden` has the columns of `HIDDEN_KEYS`."""
         self._files = files
-        self._in_memory = rows
-        self._kafka = rows[KAFKA]
-        self._hidden = _by_row(hidden, self._kafka) if hidden.num_rows else None
+        self._log = rows
+        self._hidden = _by_row(hidden, rows) if hidden.num_rows else None
         self._upserts = table.mode == TableMode.UPSERT
         self._identities = ColumnIdentities(table.key_settings, are_primary_keys=self._upserts)
         self._sources: set[str] = set()
@@ -91,14 +83,15 @@ class KeyVersions:
         """Selects the current records, and all without a key. Raises `SchemaNeeded`, `NoTemporarySpace`.
 
         `deleted` covers the rows of all files of an upsert table, which has also `stored` the changes of its source.
+        The log's rows get the values that they inherit from earlier rows.
         """
         self._identities.resolve(codecs)
-        file_rows = self._rows - len(self._kafka)
+        file_rows = self._rows - self._log.count
         is_current = np.ones(self._rows, np.bool_)
         changes = SourceChangeScan(stored, self._identities, self._sources)
         if deleted is not None:
             is_current[:file_rows] = ~deleted
-        for kafka in self._kafka.chunks if self._upserts else ():
+        for kafka in self._log.kafka_columns() if self._upserts else ():
             changes.add_truncations(kafka)
 
         without_key = 0
@@ -123,36 +116,27 @@ class KeyVersions:
 
         for rows in _superseded(versions(), self._parts, directory):
             is_current[rows] = False
-        in_memory = self._in_memory
         if inherited_versions:
             incomplete = changes.incomplete[changes.incomplete >= file_rows]
             unchanged = UnchangedValues(pa.Table.from_batches(inherited_versions), incomplete)
             self._collect(unchanged)
             changes.mark_complete(unchanged.resolve())
-            in_memory = self._filled(unchanged, file_rows)
-        bits = pa.array(is_current)
-        return NewestRecords(
-            bits[:file_rows],
-            bits[file_rows:],
-            without_key,
-            self._identities.problem,
-            changes.result(is_current),
-            in_memory,
-        )
+            self._fill(unchanged, file_rows)
+        return NewestRecords(pa.array(is_current), without_key, self._identities.problem, changes.result(is_current))
 
     def _inheriting_keys(self) -> pa.Array:
         """Returns the identities of the records of an upsert table that have placeholders."""
-        chunks = self._kafka.chunks if self._upserts else ()
+        chunks = self._log.kafka_columns() if self._upserts else ()
         if not any(is_incomplete(kafka).any() for kafka in chunks):
             return pa.array([], pa.binary())
         identities = [
             self._identities.of(keys, headers).filter(is_incomplete(kafka))
-            for kafka, keys, headers in self._batches_in_memory()
+            for kafka, keys, headers in self._batches_of_log()
         ]
         return pa.concat_arrays(identities).drop_null().unique()
 
     def _collect(self, unchanged: UnchangedValues) -> None:
-        kind = pa.struct(list(self._in_memory.schema))
+        kind = pa.struct(list(arrow_schema(self._log.schema)))
         first = 0
         for path in self._files:
             with parquet.ParquetFile(path) as file:
@@ -162,27 +146,28 @@ class KeyVersions:
                         rows = file.read_row_group(group, use_threads=False).to_struct_array()
                         unchanged.collect(first, rows.combine_chunks(), kind)
                     first += count
-        for batch in self._in_memory.to_batches():
-            unchanged.collect(first, batch.to_struct_array(), kind)
-            first += len(batch)
+        for rows in self._log.held():
+            unchanged.collect(first, rows, kind)
+            first += len(rows)
 
-    def _filled(self, unchanged: UnchangedValues, first: int) -> pa.Table:
-        batches = []
-        for batch in self._in_memory.to_batches():
-            batches.append(pa.RecordBatch.from_struct_array(unchanged.filled(first, batch.to_struct_array())))
-            first += len(batch)
-        return pa.Table.from_batches(batches, self._in_memory.schema)
+    def _fill(self, unchanged: UnchangedValues, first: int) -> None:
+        def filled(rows: pa.StructArray) -> pa.StructArray:
+            nonlocal first
+            first += len(rows)
+            return unchanged.filled(first - len(rows), rows)
+
+        self._log.rewrite(filled, self._log.schema)
 
     def _batches(self) -> Iterator[tuple[pa.StructArray, pa.Array, pa.Array]]:
         """Yields the column `kafka` of the files and then of the records, with the real keys and their headers."""
         for path in self._files:
             for kafka in key_columns(path):
                 yield kafka, kafka.field("key"), schema_headers(kafka)
-        yield from self._batches_in_memory()
+        yield from self._batches_of_log()
 
-    def _batches_in_memory(self) -> Iterator[tuple[pa.StructArray, pa.Array, pa.Array]]:
+    def _batches_of_log(self) -> Iterator[tuple[pa.StructArray, pa.Array, pa.Array]]:
         first = 0
-        for kafka in self._kafka.chunks:
+        for kafka in self._log.kafka_columns():
             keys = kafka.field("key")
             headers = schema_headers(kafka)
             if self._hidden is not None:
@@ -197,17 +182,14 @@ def record_ids(partitions: pa.Array, offsets: pa.Array) -> pa.Array:
     return compute.binary_join_element_wise(partitions.cast(pa.string()), offsets.cast(pa.string()), "@")
 
 
-def record_ids_of(kafka: pa.Array) -> pa.Array:
-    return record_ids(compute.struct_field(kafka, "partition"), compute.struct_field(kafka, "offset"))
+def record_ids_of(batches: Iterable[pa.StructArray]) -> pa.ChunkedArray:
+    """Takes batches of the column `kafka`."""
+    ids = (record_ids(kafka.field("partition"), kafka.field("offset")) for kafka in batches)
+    return pa.chunked_array(ids, pa.string())
 
 
-def _by_row(hidden: pa.Table, kafka: pa.ChunkedArray) -> pa.Table:
-    return hidden.take(compute.index_in(record_ids_of(kafka), record_ids(hidden["p"], hidden["o"])))
-
-
-def spill_limit(directory: str) -> int:
-    """Returns the bytes that temporary files may take, so that the logs keep most of the free space."""
-    return int(shutil.disk_usage(directory).free * _DISK_SHARE)
+def _by_row(hidden: pa.Table, rows: LogRows) -> pa.Table:
+    return hidden.take(compute.index_in(record_ids_of(rows.kafka_columns()), record_ids(hidden["p"], hidden["o"])))
 
 
 def _superseded(batches: Iterable[pa.RecordBatch], parts: int, directory: str) -> Iterator[NDArray[np.int64]]:
@@ -225,8 +207,7 @@ def _superseded(batches: Iterable[pa.RecordBatch], parts: int, directory: str) -
             writers: list[ipc.RecordBatchStreamWriter] = []
             max_bytes = spill_limit(directory)
             for batch in batches:
-                if sum(file.tell() for file in files) > max_bytes:
-                    raise NoTemporarySpace(f"they exceed {max_bytes >> 20:,} MB, a quarter of its free space")
+                check_space(sum(file.tell() for file in files), max_bytes)
                 writers = writers or [ipc.new_stream(file, batch.schema, options=options) for file in files]
                 hashes = hasher.from_arrow(pa.table(batch)).project("hash(identity) AS h").fetchnumpy()["h"]
                 targets = (hashes % parts).astype(np.uint8)

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import os
 import time
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
+from itertools import chain
 from pathlib import Path
-from tempfile import TemporaryFile, gettempdir
-from typing import BinaryIO, Final
+from typing import Final
 
 import numpy as np
 import pyarrow as pa
@@ -21,25 +20,19 @@ from sprawl.broker.reading.budget import LARGEST_RECORD
 from sprawl.broker.reading.loaded_codecs import LoadedCodecs
 from sprawl.broker.reading.subjects import origins_of
 from sprawl.features.sql.locked_database import LockedDatabase
+from sprawl.features.sql.log_rows import LogRows
 from sprawl.features.sql.masked_records import MaskedRecords
 from sprawl.features.sql.messages import AddDeletes, MaskFacts, MaskTopic, OpenTopic, RowFacts, has_latest
 from sprawl.features.sql.named_fields import NamedFields
-from sprawl.features.sql.newest_records import (
-    HIDDEN_KEYS,
-    KeyVersions,
-    NewestRecords,
-    NoTemporarySpace,
-    record_ids_of,
-    spill_limit,
-)
+from sprawl.features.sql.newest_records import HIDDEN_KEYS, KeyVersions, NewestRecords, record_ids_of
+from sprawl.features.sql.temporary_files import NoTemporarySpace, TemporaryFiles
 from sprawl.features.tables import conversion
 from sprawl.features.tables.converter.arrays import RowMask, as_mask, projected
 from sprawl.features.tables.converter.converter import Converter
 from sprawl.features.tables.converter.key_columns import key_columns
 from sprawl.features.tables.converter.key_scans import load_schema
-from sprawl.features.tables.converter.parquet_files import CollectedRows
 from sprawl.features.tables.converter.position_deletes import mark_deleted
-from sprawl.features.tables.converter.schema import leaves, split_fields, type_at, value_type
+from sprawl.features.tables.converter.schema import arrow_schema, leaves, split_fields, type_at, value_type
 from sprawl.features.tables.table_columns import KAFKA, REST, TableSchema, has_renewed, readers_of
 from sprawl_protocol.primitives import Buffer
 from sprawl_protocol.records import Record
@@ -55,26 +48,25 @@ class OpenedTopic:
     def __init__(self, opened: OpenTopic, query: str, file_bytes: int, database_bytes: int) -> None:
         """Prepares a topic for conversion to rows.
 
-        `file_bytes` limits the memory for files that are rewritten with other columns, and `database_bytes` limits
-        DuckDB's.
+        `file_bytes` limits the memory for files that are rewritten with other columns. The log's rows may take half as
+        much. `database_bytes` limits DuckDB's memory.
         """
         self._opened = opened
         self._named = NamedFields(query)
         self._file_bytes = file_bytes
-        self._collected = CollectedRows()
+        self._files = TemporaryFiles(opened.spill_directory)
+        self._rows = LogRows(self._files, file_bytes // 2)
         self._converter = Converter(
-            opened.table, self._collected, frozenset(map(bytes.fromhex, opened.keys)), LARGEST_RECORD
+            opened.table, self._rows, frozenset(map(bytes.fromhex, opened.keys)), LARGEST_RECORD
         )
         self._database_bytes = database_bytes
         self._codecs = LoadedCodecs(opened.topic)
         self._paths = list(opened.files)
         """The table's files, the oldest first."""
-        self._open_files: list[BinaryIO] = []
         self._mask: MaskedRecords | None = None
-        self._spill_directory = opened.spill_directory or gettempdir()
         self._records = 0
-        self._rows: pa.Table | None = None
-        """All records, once the topic is finished."""
+        self._query_columns: pa.StructType | None = None
+        """The columns that the query sees, once the topic is finished."""
         self._facts: RowFacts | None = None
         self._keys: KeyVersions | None = None
         """Exists while `finish` waits for the schemas of keys."""
@@ -86,13 +78,20 @@ class OpenedTopic:
 
     @property
     def size(self) -> int:
-        """Returns the memory of the records."""
-        keys = 0 if self._mask is None else sum(some.nbytes for some in self._mask.hidden_keys)
-        return keys + (self._converter.held if self._rows is None else int(self._rows.nbytes))
+        """Returns the memory of the rows."""
+        return self._rows.size
+
+    @property
+    def bytes_read(self) -> int:
+        return self._converter.size
 
     @property
     def is_finished(self) -> bool:
-        return self._rows is not None
+        return self._query_columns is not None
+
+    def spill(self) -> None:
+        """Frees the memory of the rows. Raises `NoTemporarySpace`."""
+        self._rows.spill()
 
     def mask(self, request: MaskTopic) -> None:
         self._mask = MaskedRecords(request, self._codecs, keeps_keys=has_latest(self._opened.names))
@@ -105,7 +104,10 @@ class OpenedTopic:
             load_schema(self._codecs, TopicPart(*facts.place), conversion.KnownSchema(**facts.schema))
 
     def answer(self, message: conversion.Message) -> conversion.Message:
-        """Passes a message to the converter, after masking its records. Raises `SchemaNeeded`, `OriginNeeded`."""
+        """Passes a message to the converter, after masking its records.
+
+        Raises `SchemaNeeded`, `OriginNeeded`, `NoTemporarySpace`, `MemoryError`.
+        """
         if isinstance(message, conversion.KnownSchema) and message.kind == "AVRO":
             self._has_debezium_types |= has_debezium_types(message.text)
         if not isinstance(message, conversion.TakeRecords):
@@ -113,22 +115,22 @@ class OpenedTopic:
         masked = message if self._mask is None else self._mask.masked(message)
         taken = self._converter.take(masked)
         self._records += taken.rows
+        if self._mask is not None and self._mask.hidden_bytes > self._file_bytes:
+            raise MemoryError("masked keys must stay in memory")
         if masked is message or masked.end is None or taken.next_offset < masked.stored(masked.batches).next_offset:
             return taken
         return replace(taken, next_offset=masked.end)  # the last offsets may have no visible record
 
     def add_file(self, content: Buffer) -> None:
         """Adds a file, which must be older than those added before."""
-        self._paths.insert(0, self._in_memory(content))
+        self._paths.insert(0, self._files.in_memory(content))
 
     def spill_file(self, content: Buffer) -> bool:
-        """Like `add_file`, but on disk. Returns False if there is no room. Raises `NoTemporarySpace`."""
+        """Like `add_file`, but on disk. Returns False if there is no room."""
         try:
-            if len(content) + sum(file.tell() for file in self._open_files) > spill_limit(self._spill_directory):
-                return False
-            self._paths.insert(0, self._write_temporary_file(TemporaryFile(dir=self._spill_directory), content))  # noqa: SIM115
-        except OSError as problem:
-            raise NoTemporarySpace(str(problem)) from None
+            self._paths.insert(0, self._files.on_disk(content))
+        except NoTemporarySpace:
+            return False
         return True
 
     def add_deletes(self, request: AddDeletes) -> None:
@@ -141,7 +143,7 @@ class OpenedTopic:
     def origins(self) -> list[str]:
         """Returns the topics that dead letters in the files were copied from."""
         origins: set[str] = set()
-        for kafka in self._columns(f"{KAFKA}.headers"):
+        for kafka in _columns(self._paths, f"{KAFKA}.headers"):
             names, values = kafka.field("headers").flatten().flatten()
             for name in names.unique().to_pylist():
                 if origins_of(Record(0, 0, None, None, [(name, b"")])):
@@ -166,20 +168,23 @@ class OpenedTopic:
             masks = list(self._deleted.values()) or self._empty_masks()
             masks = masks[len(masks) - len(self._paths) :]  # `_renew_files` may have left out the oldest files
             deleted = np.concatenate([np.zeros(0, np.bool_), *masks])
-        newest = self._newest = self._keys.newest(self._codecs, deleted, self._opened.changes, self._spill_directory)
-        self._rows = newest.rows
+        newest = self._newest = self._keys.newest(self._codecs, deleted, self._opened.changes, self._files.directory)
         self._keys = None
         problems = list(newest.changes.problems())
         return replace(facts, without_key=newest.without_key, key_problem=newest.problem, source_problems=problems)
 
     def _drop_records_in_files(self) -> None:
-        assert self._rows is not None, "the records are converted"
-        records = record_ids_of(self._rows[KAFKA])
+        records = record_ids_of(self._rows.kafka_columns())
         is_new = np.ones(len(records), np.bool_)
         for path in self._paths:
-            in_file = pa.chunked_array(map(record_ids_of, key_columns(path)), pa.string())
-            is_new &= ~as_mask(compute.is_in(records, in_file))
-        self._rows = self._rows.filter(is_new)
+            is_new &= ~as_mask(compute.is_in(records, record_ids_of(key_columns(path))))
+
+        def new_rows(rows: pa.StructArray) -> pa.StructArray:
+            nonlocal is_new
+            own, is_new = np.split(is_new, [len(rows)])
+            return rows.filter(own)
+
+        self._rows.rewrite(new_rows, self._rows.schema)
 
     def _has_unread_connect_types(self, schema: TableSchema) -> bool:
         columns = value_type(schema)
@@ -192,14 +197,14 @@ class OpenedTopic:
         left_out = self._renew_files(rest)
         schema = self._converter.settled_schema()
         rest.update(self._converter.rest)
-        rows = self._collected.finish(schema)
-        self._rows = _with_columns(rows, self._converter.kinds.with_null_fields(pa.struct(list(rows.schema))))
+        self._rows.schema = schema
+        self._query_columns = self._converter.kinds.with_null_fields(pa.struct(list(arrow_schema(schema))))
         doubts = list(self._converter.kinds.doubts(schema))
-        without_fields = self._count_unstructured_values(rows) if len(schema.columns) > 1 else 0
+        without_fields = self._count_unstructured_values() if len(schema.columns) > 1 else 0
         split = list(split_fields(value_type(schema))) if self._has_schemas(schema) else []
         incomplete = self._incomplete_columns(schema, +rest, split, lacks_fields=without_fields > 0)
         return RowFacts(
-            invalid=self._records - rows.num_rows + (0 if self._mask is None else self._mask.unreadable),
+            invalid=self._records - self._rows.count + (0 if self._mask is None else self._mask.unreadable),
             without_fields=without_fields,
             has_hidden_fields=self._mask is not None and self._mask.has_hidden,
             has_unresolved_versions=self._mask is not None and len(self._mask.schemas) > 1,
@@ -227,16 +232,15 @@ class OpenedTopic:
 
     def add_columns(self, sample: OpenedTopic) -> None:
         """Adds the fields that only other records of the topic have."""
-        assert self._rows is not None and sample._rows is not None, "both are finished"
-        columns = _with_missing(pa.struct(list(self._rows.schema)), pa.struct(list(sample._rows.schema)))
-        self._rows = _with_columns(self._rows, columns)
+        assert self._query_columns is not None and sample._query_columns is not None, "both are finished"
+        self._query_columns = _with_missing(self._query_columns, sample._query_columns)
 
     def add_to(self, database: LockedDatabase) -> None:
-        database.add(self._opened.names, self._paths, self._rows, self._newest)
+        rows = _with_columns(self._rows.in_memory(), self._query_columns)
+        database.add(self._opened.names, self._paths + self._rows.paths, rows, self._newest)
 
     def close(self) -> None:
-        for file in self._open_files:
-            file.close()
+        self._files.close()
 
     def _has_schemas(self, schema: TableSchema) -> bool:
         """Returns True if rows may have schemas, which is assumed for tables of earlier releases without counts."""
@@ -268,37 +272,30 @@ class OpenedTopic:
             contents, file_changes = self._converter.renewed_contents()
             changes.update(file_changes)
             room -= sum(map(len, contents))
-            renewed[:0] = [path] if seen.is_current else map(self._in_memory, contents)
+            renewed[:0] = [path] if seen.is_current else map(self._files.in_memory, contents)
         self._paths = renewed
         rest.update(changes)
         return sum(parquet.read_metadata(path).num_rows for path in waiting)
 
-    def _count_unstructured_values(self, rows: pa.Table) -> int:
+    def _count_unstructured_values(self) -> int:
         """Counts the values that are bytes in `kafka.value`, or JSON in `rest` that is no object."""
+        rows = self._rows.in_memory()
+        paths = self._paths + self._rows.paths
         count = 0
-        for kafka in (*rows[KAFKA].chunks, *self._columns(f"{KAFKA}.value")):
+        for kafka in chain(rows[KAFKA].chunks, _columns(paths, f"{KAFKA}.value")):
             count += len(kafka) - kafka.field("value").null_count
         if REST in rows.column_names:
-            for texts in (*rows[REST].chunks, *self._columns(REST)):
+            for texts in chain(rows[REST].chunks, _columns(paths, REST)):
                 count += compute.sum(compute.invert(compute.starts_with(texts, "{"))).as_py() or 0
         return count
 
-    def _columns(self, name: str) -> Iterator[pa.Array]:
-        """Yields one column of the files in chunks. A field of `kafka` stays nested in that column."""
-        for path in self._paths:
-            with parquet.ParquetFile(path) as file:
-                for batch in file.iter_batches(columns=[name], use_threads=False):
-                    yield from batch.columns
 
-    def _in_memory(self, content: Buffer) -> str:
-        return self._write_temporary_file(os.fdopen(os.memfd_create("table"), "wb"), content)
-
-    def _write_temporary_file(self, file: BinaryIO, content: Buffer) -> str:
-        """Fills an unnamed file, which stays open until `close`, and returns the path by which DuckDB finds it."""
-        self._open_files.append(file)
-        file.write(content)
-        file.flush()
-        return f"/dev/fd/{file.fileno()}"
+def _columns(paths: Iterable[str], name: str) -> Iterator[pa.Array]:
+    """Yields one column of Parquet files in chunks. A field of `kafka` stays nested in that column."""
+    for path in paths:
+        with parquet.ParquetFile(path) as file:
+            for batch in file.iter_batches(columns=[name], use_threads=False):
+                yield from batch.columns
 
 
 def _with_columns(rows: pa.Table, columns: pa.StructType) -> pa.Table:

@@ -34,9 +34,9 @@ from sprawl.features.sql.messages import (
     pack,
     unpack,
 )
-from sprawl.features.sql.newest_records import NoTemporarySpace
 from sprawl.features.sql.opened_topic import OpenedTopic
 from sprawl.features.sql.statement import Statements
+from sprawl.features.sql.temporary_files import NoTemporarySpace
 from sprawl.features.tables import conversion
 
 log = logging.getLogger("sprawl.sql.query_process")
@@ -68,7 +68,10 @@ class QueryProcess:
         except (duckdb.Error, MemoryError) as problem:
             refusal = refusal_of(problem, seconds, self._memory_bytes)
         except NoTemporarySpace as problem:
-            reason = f"latest() cannot store temporary files on the broker's disk: {problem}. Free some space."
+            reason = (
+                f"The query cannot store temporary files on the broker's disk: {problem}. Free some space, add a "
+                "condition on kafka.timestamp, or request a sample with --records (`records` over HTTP)."
+            )
             refusal = QueryRefused(reason, is_limit=True)
         except Exception as bug:
             log.exception("query failed")
@@ -85,6 +88,9 @@ class QueryProcess:
             case OpenTopic():
                 if self._topics and not self._topics[-1].is_finished:
                     self._topics.pop().close()
+                if sum(topic.size for topic in self._topics) > self._record_bytes // 2:
+                    for topic in self._topics:
+                        topic.spill()
                 self._topics.append(OpenedTopic(request, self._query, self._record_bytes, self._database_bytes))
                 self._is_sample = not request.names
             case AddFile(spills=True):
@@ -101,8 +107,7 @@ class QueryProcess:
                 self._topics[-1].learn(request)
             case ForTopic():
                 answer = self._topics[-1].answer(conversion.unpack(bytes(request.message)))
-                size = sum(topic.size for topic in self._topics)
-                return TopicSize(size, self._record_bytes, b"".join(conversion.pack(answer)))
+                return TopicSize(self._topics[-1].bytes_read, b"".join(conversion.pack(answer)))
             case FinishTopic():
                 return self._finish_topic(request)
             case RunQuery():
@@ -116,6 +121,7 @@ class QueryProcess:
         if self._is_sample:
             sample = self._topics.pop()
             self._topics[-1].add_columns(sample)
+            sample.close()
         return facts
 
     def _forget(self) -> None:

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from sprawl.base.config.topics import TopicConfig
@@ -96,6 +97,7 @@ class SqlService:
                 await self._tables(),
                 max_records,
                 file_bytes,
+                began,
                 quota,
                 self._spill_directory,
             )
@@ -116,9 +118,11 @@ async def run_query(
     max_rows: int,
     *,
     samples: bool = False,
+    reads_all: bool = False,
 ) -> tuple[QueryRows, list[QueriedTopic]]:
     """Runs a query, and retries it with `samples` if a missing column may exist in records that were not selected.
 
+    A query with a plain LIMIT first gets only the newest records, and is retried with `reads_all` if it needs more.
     Raises `QueryError`, and what `access` raises.
     """
     uses: dict[str, list[TableUse]] = {}
@@ -130,10 +134,14 @@ async def run_query(
     settings = {topic: access.settings(topic) for topic in uses}
     reports = []
     is_bounded = False
+    row_limit = None
     for topic, together in _group_uses(uses, settings):
         first, *others = together
         names = [use.name for use in together]
         wanted = WantedRecords(names) if others else WantedRecords(names, first.since_ms, first.keys)
+        if first.limit is not None and not (reads_all or wanted.keys or sources.max_records):
+            row_limit = first.limit
+            wanted = replace(wanted, only_newest=True)
         is_latest = all(use.is_latest for use in together)
         limit = sources.max_records or _UNLIMITED
         report = await TopicReading(sources, process, access, topic, settings[topic], limit).read(wanted)
@@ -145,13 +153,22 @@ async def run_query(
             if samples and not (is_latest and settings[topic].sprawl_table_mode == TableMode.UPSERT):
                 sample = TopicReading(sources, process, access, topic, settings[topic], min(limit, _SAMPLE_RECORDS))
                 await sample.read(WantedRecords())
+    retry = partial(run_query, query, sources, process, access, max_rows, samples=samples, reads_all=True)
+    stopped_early = row_limit is not None and reports[0].left_out > 0
     try:
         run = RunQuery(_QUERY_SECONDS, max_rows, _ANSWER_BYTES)
-        return await process.ask(run, QueryRows, _QUERY_SECONDS + _KILL_GRACE_SECONDS), reports
+        rows = await process.ask(run, QueryRows, _QUERY_SECONDS + _KILL_GRACE_SECONDS)
     except QueryError as problem:
         if problem.is_unknown_name and is_bounded and not samples:
-            return await run_query(query, sources, process, access, max_rows, samples=True)
+            return await retry(samples=True)
+        if stopped_early and not problem.is_limit:  # older records may add a column, or change its type
+            return await retry()
         raise QueryError(_explain_error(problem, reports, access), is_limit=problem.is_limit) from None
+    if stopped_early:
+        if rows.count != row_limit and not rows.is_cut:
+            return await retry()
+        reports[0] = replace(reports[0], left_out=0, stopped_at_limit=True)
+    return rows, reports
 
 
 def _group_uses(

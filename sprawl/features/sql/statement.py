@@ -10,7 +10,7 @@ from typing import Any, Final
 import duckdb
 
 from sprawl.features.sql import query_text
-from sprawl.features.sql.bounds import key_bound, time_bound
+from sprawl.features.sql.bounds import key_bound, row_limit, time_bound
 from sprawl.features.sql.messages import LATEST, TableName, TableUse
 
 _TABLE_FUNCTIONS: Final = frozenset(
@@ -26,8 +26,10 @@ _TABLE_FUNCTIONS: Final = frozenset(
 class Statements:
     def __init__(self, parser: duckdb.DuckDBPyConnection) -> None:
         self._parser = parser
-        functions = parser.execute("SELECT function_name FROM duckdb_functions() WHERE function_type LIKE 'table%'")
-        self._forbidden = {name.lower() for (name,) in functions.fetchall()} - _TABLE_FUNCTIONS
+        functions = parser.execute("SELECT lower(function_name), function_type FROM duckdb_functions()").fetchall()
+        self._forbidden = {name for name, kind in functions if kind.startswith("table")} - _TABLE_FUNCTIONS
+        others = {name for name, kind in functions if kind not in ("scalar", "table")}
+        self._scalar_functions = {name for name, _ in functions} - others
 
     def parse(self, query: str) -> tuple[str, list[TableUse]]:
         """Returns the query as DuckDB runs it, and its tables. Raises `duckdb.Error`, also for other statements."""
@@ -65,7 +67,10 @@ class Statements:
                 if counts[name] == 1 and not select.get("sample"):
                     is_alone = table is select["from_table"]
                     since_ms = time_bound(self._parser, select, table) if is_alone and name[0] != LATEST else None
-                    uses[name] = TableUse(name, since_ms, key_bound(self._parser, select, table, is_alone=is_alone))
+                    keys = key_bound(self._parser, select, table, is_alone=is_alone)
+                    may_stop = select is tree["statements"][0]["node"] and name[0] != LATEST
+                    limit = row_limit(self._parser, select, self._scalar_functions) if may_stop else None
+                    uses[name] = TableUse(name, since_ms, keys, limit)
         return list(uses.values())
 
 

@@ -2,7 +2,7 @@
 
 If the topic has an Iceberg table, most rows are in files that DuckDB reads itself. Newer records, and those of other
 topics, are read from the log, newest first. So are records that retention has removed from the table, but not from
-the log. The report counts the records that exceed the limits on memory and time, or the user's sample.
+the log. The report counts the records that exceed the time limit, or the user's sample.
 """
 
 from __future__ import annotations
@@ -74,13 +74,16 @@ _FILE: Final = "file://"
 _ENCODED_KEY: Final = "00"
 """First byte of a key with a schema id, in hex."""
 _SAMPLE: Final = 100
-"""Number of records sampled to estimate how many fit in memory."""
+"""Number of records sampled to estimate their size."""
 _FIRST_RECORDS: Final = 100_000
-_MIN_RECORDS: Final = 100
+_MAX_STEP_RECORDS: Final = 500_000
+_MAX_STEP_BYTES: Final = 128 * 1024 * 1024
+"""Limits on the records that are read between two checks of the deadline."""
 _MIN_REMAINING_FRACTION: Final = 0.05
 """Minimum remaining fraction of the limit that justifies another timestamp search."""
-_READ_SECONDS: Final = 120.0
-"""Time limit for reading a topic's log, and for downloading its table's files."""
+_READ_SECONDS: Final = 240.0
+"""Time limit for reading all logs of a query, and for downloading its tables' files. With the query itself, it fits
+into the deadline of a long request."""
 _FINISH_SECONDS: Final = 180.0
 """Includes the comparison of all keys for `latest()`."""
 _HIDDEN_FIELDS: Final = "its files contain fields that are masked for you"
@@ -98,6 +101,8 @@ class QuerySources:
     """Size of the sample that the user has requested from each log; None for all records."""
     max_file_bytes: int
     """Limit of the files that are read from a bucket."""
+    began: float
+    """Monotonic time at which the query arrived."""
     quota: ReadQuota | None = None
     spill_directory: str | None = None
 
@@ -110,6 +115,8 @@ class WantedRecords:
     """As in `OpenTopic`."""
     since_ms: int | None = None
     keys: Sequence[str] = ()
+    only_newest: bool = False
+    """Stops after the first step of reading, which probably has enough rows for the query's LIMIT."""
 
 
 class TopicReading:
@@ -140,10 +147,9 @@ class TopicReading:
         self._invalid_in_table = 0
         self._expired: Mapping[int, int] = {}
         """The offsets before which the table may lack rows."""
-        self._deadline = sources.clock.monotonic() + _READ_SECONDS
+        self._deadline = sources.began + _READ_SECONDS
         self._skips_files = False
         self._bytes = 0
-        self._max_bytes = 0
         self._schema: int | None = None
         """Id of the schema that all values have; None if each names its own."""
 
@@ -157,7 +163,7 @@ class TopicReading:
         if wanted.keys and has_latest(wanted.names) and (upserts or await self._have_schemas(wanted.keys)):
             wanted = replace(wanted, keys=())  # a record with other key bytes may supersede these
         await records.open(await self._open(self._config, wanted), wanted.since_ms)
-        read_records = partial(self._read_keys, wanted.keys) if wanted.keys else self._read_newest
+        read_records = partial(self._read_keys, wanted.keys) if wanted.keys else partial(self._read_newest, wanted)
         await read_records()
         unread = records.left
         since_ms = records.since_ms if unread else wanted.since_ms
@@ -196,16 +202,18 @@ class TopicReading:
             return f"reading takes longer than {_READ_SECONDS:g} s"
         if self._skips_files:
             return "its table's files exceed the query's memory and a quarter of the broker's free disk space"
-        return f"the records exceed the {self._max_bytes >> 20} MB of memory that a query has for them"
+        return "the sample is complete"
 
-    async def _read_newest(self) -> None:
+    async def _read_newest(self, wanted: WantedRecords) -> None:
         records = self._records
         if records.left:
             await records.sample(min(_SAMPLE, self._max_records), self._take)
         count = self._next_count(_FIRST_RECORDS)
         while records.left and count:
             await records.older(count, self._take)
-            count = self._next_count(2 * count) if self._clock.monotonic() < self._deadline else 0
+            if wanted.only_newest or self._clock.monotonic() >= self._deadline:
+                return
+            count = self._next_count(2 * count)
 
     async def _read_keys(self, keys: Sequence[str]) -> None:
         """Reads the records with these keys. Only they count against the limits, so that old keys are found too."""
@@ -214,7 +222,7 @@ class TopicReading:
         count = _FIRST_RECORDS // 10
         while records.left and self._next_count(count) and self._clock.monotonic() < self._deadline:
             await records.older_of(partitions, count, self._take)
-            count = min(2 * count, 5 * _FIRST_RECORDS)
+            count = min(2 * count, _MAX_STEP_RECORDS)
 
     async def _misses_encoded_keys(self, keys: Sequence[str]) -> bool:
         if self._report.records or all(key.startswith(_ENCODED_KEY) for key in keys):
@@ -269,7 +277,7 @@ class TopicReading:
         if has_table and is_hidden:
             self._report.unread_table = _HIDDEN_FIELDS
         elif has_table and wanted.names:
-            positions = await self._open_table(config, opened, wanted.since_ms)
+            positions = await self._open_table(config, opened, wanted)
         if positions is None:
             await self._process.ask(opened, Done)
         if self._masks:
@@ -279,7 +287,7 @@ class TopicReading:
         return positions or {}
 
     async def _open_table(
-        self, config: TopicConfig, opened: OpenTopic, since_ms: int | None
+        self, config: TopicConfig, opened: OpenTopic, wanted: WantedRecords
     ) -> Mapping[int, int] | None:
         """Returns the offsets at which the files end; None if the topic must be read without them."""
         if self._sources.tables is None:
@@ -298,7 +306,7 @@ class TopicReading:
                 "see the log of the broker that writes it"
             )
             return None
-        since_us = 0 if since_ms is None else since_ms * 1000
+        since_us = (wanted.since_ms or 0) * 1000
         files = [file for file in content.files if file.upper.get(TIMESTAMP_ID, since_us) >= since_us]
         paths = [url.removeprefix(_FILE) for url in map(table.rows.url_of, files) if url.startswith(_FILE)]
         rows = sum(file.rows for file in content.files)
@@ -311,7 +319,7 @@ class TopicReading:
             kinds=content.kinds,
         )
         await self._process.ask(replace(opened, table=begin, files=paths, changes=content.changes), Done)
-        may_spill = has_latest(opened.names) or self._sources.max_records is None
+        may_spill = has_latest(opened.names) or (self._sources.max_records is None and not wanted.only_newest)
         loaded = files if paths else await self._load(table, files, may_spill=may_spill)
         if self._masks and await self._has_hidden_dead_letters():
             self._report.unread_table = _HIDDEN_FIELDS
@@ -356,15 +364,14 @@ class TopicReading:
         return TopicMask(topic, self._masks, self._access.may_alter).hides_own_fields
 
     def _next_count(self, wanted: int) -> int:
-        """Returns how many more older records fit."""
+        """Returns the number of records for the next step of reading; 0 if the user's sample is complete."""
         read = self._report.records
         if not read:
             return wanted
-        fitting = (self._max_bytes - self._bytes) * read // max(self._bytes, 1)
         allowed = self._max_records - read
-        needed = min(_MIN_RECORDS, max(self._records.left, 1))
-        is_full = fitting < needed or allowed < self._max_records * _MIN_REMAINING_FRACTION
-        return 0 if is_full else min(wanted, allowed, fitting)
+        if allowed < self._max_records * _MIN_REMAINING_FRACTION:
+            return 0
+        return min(wanted, allowed, _MAX_STEP_RECORDS, _MAX_STEP_BYTES * read // max(self._bytes, 1) + 1)
 
     async def _take(self, fetched: Fetched, end: int) -> int:
         """Sends records to the process, and returns the next offset."""
@@ -389,7 +396,6 @@ class TopicReading:
         answer = await self._send(ForTopic(b"".join(pack(message))))
         assert isinstance(answer, TopicSize), "the process answers messages for a topic"
         self._bytes = answer.bytes
-        self._max_bytes = answer.maximum
         return unpack(bytes(answer.answer))
 
     async def _send(

@@ -34,6 +34,8 @@ class QueriedTopic:
     """The limit that `left_out` records exceed."""
     allows_sample: bool = False
     """The user has requested only the newest records."""
+    stopped_at_limit: bool = False
+    """Older records were not needed, because the newest ones have filled the query's LIMIT."""
     since_ms: int | None = None
     """Time since which all records were read; None if there are no older ones, or if it is not known."""
     missing_partitions: Sequence[int] = ()
@@ -95,7 +97,7 @@ class QueriedTopic:
     def _describe_coverage(self) -> str:
         if self.table_rows is not None:
             extent = f"{_count_of(self.table_rows, 'row')} of its table and {_count_of(self.records, 'newer record')}"
-        elif self.left_out:
+        elif self.left_out or self.stopped_at_limit:
             extent = f"the newest {_count_of(self.records, 'record')}"
         elif self.missing_partitions or (self.unread_table and self.has_deleted_records) or self.held_back:
             extent = f"only {_count_of(self.records, 'record')}"
@@ -107,7 +109,7 @@ class QueriedTopic:
             extent += " with the key"
         if self.since_ms is not None:
             extent += f" since {datetime.fromtimestamp(self.since_ms / 1000, UTC):%Y-%m-%d %H:%M:%S} UTC"
-        return extent
+        return f"{extent}, which fill the LIMIT" if self.stopped_at_limit else extent
 
     def _omissions(self) -> Iterator[str]:
         """Yields the reasons why the query fails, unless the user accepts a partial result."""

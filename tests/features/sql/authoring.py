@@ -111,7 +111,9 @@ async def answer(
 
     registry = schemas_here(schemas or {}, runtime)
     tables = cast(Any, SimpleNamespace(table=table))
-    sources = QuerySources(cast(Any, topic), runtime.clock, registry, tables, records, file_bytes)
+    sources = QuerySources(
+        cast(Any, topic), runtime.clock, registry, tables, records, file_bytes, runtime.clock.monotonic()
+    )
     try:
         rows, [report, *_] = await run_query(query, sources, Conversation(WorkerHere(), 1 << 30), author, 1000)
     finally:

@@ -5,7 +5,7 @@ from random import Random
 
 import pytest
 
-from sprawl.features.sql import newest_records, topic_reading
+from sprawl.features.sql import newest_records, temporary_files, topic_reading
 from sprawl.features.sql.conversation import QueryError
 from sprawl.features.tables.conversion import TableMode
 from sprawl.features.tables.writer import table_files, table_writer
@@ -116,7 +116,7 @@ async def test_keys_that_exceed_the_memory_give_the_same_result(tmp_path, monkey
     query = "SELECT n FROM latest(orders) WHERE n > 90 AND kafka.offset >= 1 ORDER BY n LIMIT 5"
     assert (await answer(query, topic, Author(), tmp_path))[0] == [row for row in expected if row[0] > 90][:5]
 
-    monkeypatch.setattr(newest_records, "_DISK_SHARE", 0)
+    monkeypatch.setattr(temporary_files, "_DISK_SHARE", 0)
     with pytest.raises(QueryError, match="free space"):
         await answer(LATEST, topic, Author(), tmp_path)
 
@@ -179,7 +179,7 @@ async def test_latest_downloads_files_beyond_its_memory_or_is_partial(tmp_path, 
             await write(topic, tmp_path)
     rows, report = await answer(LATEST, topic, author, tmp_path, file_bytes=0)
     assert (rows, report.is_partial) == ([[number] for number in range(1, 10)], False)
-    monkeypatch.setattr(newest_records, "_DISK_SHARE", 0)
+    monkeypatch.setattr(temporary_files, "_DISK_SHARE", 0)
     assert (await answer(LATEST, topic, author, tmp_path, file_bytes=0))[1].is_partial
 
 

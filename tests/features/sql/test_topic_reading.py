@@ -64,20 +64,6 @@ async def test_records_that_their_schema_cannot_read_are_counted(tmp_path: Path)
     assert read.is_partial
 
 
-async def test_few_large_records_are_read_and_the_others_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("sprawl.features.sql.query_process.memory_share", lambda: 64 * 1024 * 1024)
-    topic = TimedTopic(range(300))
-    for partition in topic.partitions:
-        partition.batches, partition.end = [], 0
-        for at in range(300):
-            partition.append([b'{"text": "%s"}' % (b"x" * 100_000)], timestamp=at)
-    rows, read = await answer("SELECT count(*) FROM orders", topic, Author(), tmp_path)
-    assert rows == [[read.records]]
-    assert 100 <= read.records < 250
-    assert (read.left_out, read.is_partial) == (300 - read.records, True)
-    assert "16 MB of memory" in read.failure()
-
-
 async def test_files_older_than_the_time_of_the_query_are_not_read(tmp_path: Path) -> None:
     topic = TimedTopic([])
     await written([b'{"id": 1}'], tmp_path, topic=topic)

@@ -52,7 +52,7 @@ from sprawl.features.tables.conversion import (
 from sprawl.features.tables.converter.field_kinds import FieldKinds
 from sprawl.features.tables.converter.fitting import paths_of
 from sprawl.features.tables.converter.key_scans import KeyScans
-from sprawl.features.tables.converter.parquet_files import CollectedRows, FileWriter, WrittenFile
+from sprawl.features.tables.converter.parquet_files import FileWriter, RowSink, WrittenFile
 from sprawl.features.tables.converter.record_columns import RecordColumns, committed_records
 from sprawl.features.tables.converter.refitting import Refitter, decimals_needed, ids_of_file, rest_of, rows_of_file
 from sprawl.features.tables.converter.schema import (
@@ -138,14 +138,14 @@ class Converter:
     def __init__(
         self,
         begin: BeginTable,
-        rows: CollectedRows | None = None,
+        rows: RowSink | None = None,
         keys: Collection[bytes] = (),
         largest: int = MAX_DECOMPRESSED,
     ) -> None:
         """Starts converting a table's records.
 
-        If `rows` is given, it receives the rows instead of Parquet files. If `keys` is given, records with other keys
-        are skipped. Records larger than `largest` bytes are invalid.
+        If `rows` is given, it receives the rows instead of Parquet files, and invalid records are dropped. If `keys` is
+        given, records with other keys are skipped. Records larger than `largest` bytes are invalid.
         """
         self._keys = keys
         self._max_record_bytes = largest
@@ -168,7 +168,7 @@ class Converter:
             self.kinds.add_uncounted(begun, begin.rows, begin.rest)
         self._has_new_schemas = True
         self._files, self._invalid, self._merged = FileWriter(), FileWriter(), FileWriter()
-        self._rows = rows or self._files
+        self._rows: RowSink = self._files if rows is None else rows
         self._merge_schema = self._schema
         self._scans = KeyScans(begin)
         self._tombstones = MarkedTombstones(self._scans.identities)
@@ -397,10 +397,11 @@ class Converter:
             self._incomplete_rows += int(np.count_nonzero(incomplete))
             changes = _with_field(changes, INCOMPLETE, pa.array(incomplete, mask=~incomplete))
         valid = _with_columns(_with_writer_schemas(changes, converted.writers), columns)
-        if converted.invalid:
+        if converted.invalid and self._rows is self._files:
             wrong = sorted(converted.invalid)
             reasons = pa.array([converted.invalid[at] for at in wrong], pa.string())
             self._invalid.add(_with_columns(kafka.take(pa.array(wrong)), {"reason": reasons}), INVALID_RECORDS)
+        if converted.invalid:
             valid = valid.filter(pa.array([at not in converted.invalid for at in range(len(records))]))
         if len(valid):
             self._rows.add(valid, self._schema)

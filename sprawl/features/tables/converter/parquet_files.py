@@ -5,7 +5,7 @@ from __future__ import annotations
 import io
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, Protocol
 
 import pyarrow as pa
 from pyarrow import compute, parquet
@@ -28,26 +28,14 @@ class WrittenFile:
     content: bytes
 
 
-class CollectedRows:
-    """Takes the place of a `FileWriter`, and keeps the rows in memory as one Arrow table."""
+class RowSink(Protocol):
+    """Receives a converter's rows. `FileWriter` describes the methods."""
 
-    def __init__(self) -> None:
-        self._rows: list[pa.StructArray] = []
-        self.size = 0
-
-    def add(self, rows: pa.StructArray, schema: TableSchema) -> None:
-        self._rows.append(rows)
-        self.size += rows.nbytes
-
-    def held(self) -> Iterator[pa.StructArray]:
-        yield from self._rows
-
-    def rewrite(self, fit: Callable[[pa.StructArray], pa.StructArray], schema: TableSchema) -> None:
-        self._rows = list(map(fit, self._rows))
-
-    def finish(self, schema: TableSchema) -> pa.Table:
-        rows, self._rows, self.size = self._rows, [], 0
-        return _joined(rows, schema)
+    @property
+    def size(self) -> int: ...
+    def add(self, rows: pa.StructArray, schema: TableSchema) -> None: ...
+    def held(self) -> Iterator[pa.StructArray]: ...
+    def rewrite(self, fit: Callable[[pa.StructArray], pa.StructArray], schema: TableSchema) -> None: ...
 
 
 class FileWriter:
@@ -102,7 +90,7 @@ class FileWriter:
     def _write(self, schema: TableSchema) -> None:
         if not self._waiting:
             return
-        table = _joined(self._waiting, schema)
+        table = joined_rows(self._waiting, schema)
         self._waiting, self._waiting_bytes = [], 0
         if self._open is not None and self._open.schema != schema:
             self._close()
@@ -148,7 +136,7 @@ class _OpenFile:
         return WrittenFile(DataFile(self._rows, len(content), self._lower, self._upper), content)
 
 
-def _joined(rows: Sequence[pa.StructArray], schema: TableSchema) -> pa.Table:
+def joined_rows(rows: Sequence[pa.StructArray], schema: TableSchema) -> pa.Table:
     arrow = arrow_schema(schema)
     kind = pa.struct(list(arrow))
     return pa.Table.from_batches(
