@@ -96,6 +96,24 @@ def read_piece(column: Bytes, at: int, count: int) -> Piece:
     return Piece(begin, at + end, time, behind_time, offset, key_at, key, value_at, value, headers)
 
 
+def header_places(column: Bytes, piece: Piece) -> tuple[Column, Column, Column, Column]:
+    """Returns the starts and sizes of the names, and then of the values, of all headers of a piece in order."""
+    places = np.zeros((4, piece.headers.sum()), np.int64)
+    having = np.flatnonzero(piece.headers)
+    ends = piece.headers.cumsum()[having]
+    index = ends - piece.headers[having]
+    _, at = _varints(column, (piece.values + np.maximum(piece.value_sizes, 0))[having])
+    while len(index):
+        name_size, name = _varints(column, at)
+        value_size, value = _varints(column, name + name_size)
+        places[:, index] = name, name_size, value, value_size
+        has_more = index + 1 < ends
+        at = (value + np.maximum(value_size, 0))[has_more]
+        index = index[has_more] + 1
+        ends = ends[has_more]
+    return places[0], places[1], places[2], places[3]
+
+
 def column_of(content: Buffer) -> Bytes:
     column: Bytes = np.frombuffer(content, np.uint8)
     return column

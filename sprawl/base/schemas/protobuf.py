@@ -7,7 +7,7 @@ are text.
 from __future__ import annotations
 
 import base64
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from copy import deepcopy
 from functools import cached_property
 from typing import Any, Final
@@ -62,6 +62,29 @@ class ProtobufCodec:
             return GetMessageClass(kind).FromString(data)
         except DecodeError as problem:
             raise SchemaError(f"it is not a {kind.full_name}: {problem}") from None
+
+    def parser_like(self, first: Framed) -> tuple[Descriptor, Callable[[bytes], Message]] | None:
+        """Returns the message that a value's indexes name, and a quicker `parse` for the data of values framed alike.
+
+        Returns None for a nested message, whose indexes may be ambiguous. Raises `SchemaError`. The parser also raises
+        `DecodeError`, which includes data with other indexes.
+        """
+        source = AvroInput(first.data if first.header is None else first.header)
+        indexes = _read_indexes(source)
+        kind = self.messages.get(indexes)
+        if kind is None or len(indexes) > 1:
+            return None
+        prefix = first.data[: len(first.data) - source.left] if first.header is None else b""
+        from_string = GetMessageClass(kind).FromString
+
+        def parse(data: bytes) -> Message:
+            if not data.startswith(prefix):
+                raise DecodeError("it has other message indexes")
+            data = data[len(prefix) :]
+            self._sizes.check(kind, data)
+            return from_string(data)
+
+        return kind, parse
 
     @cached_property
     def _counted_by_protoc(self) -> dict[tuple[int, ...], Descriptor]:

@@ -124,7 +124,7 @@ def test_few_unusual_values_are_found_among_usual_ones(monkeypatch: pytest.Monke
     monkeypatch.setattr(ValueColumns, "_convert_each", recorded)
     first = columns.convert(RecordColumns(values=values), NEW_TABLE)
     again = columns.convert(RecordColumns(values=values), first.schema)
-    assert read[0] == 2000 and sum(read[1:]) < 500
+    assert read[0] == 2000 and read[1:] == [2]
     assert again.rows.equals(first.rows)
     assert again.plain == first.plain == {701: b"no JSON"}
     news = columns.convert(RecordColumns(values=[*values, b'{"a":1,"b":1}', b'{"a":1,"b":1.5}']), first.schema)

@@ -17,8 +17,8 @@ NO_FIELDS: Final = "{}"
 _EMPTY: Final = {NO_FIELDS, None}
 
 
-def from_rows(rows: Sequence[Any], kind: pa.StructType) -> pa.StructArray:
-    """Converts dicts to an array. UUID columns are built as bytes and then cast, because Arrow cannot build them."""
+def from_rows(rows: Sequence[Any], kind: pa.DataType) -> pa.Array:
+    """Converts cells to an array. UUID columns are built as bytes and then cast, because Arrow cannot build them."""
     return projected(pa.array(rows, _without_uuids(kind)), kind)
 
 

@@ -99,16 +99,28 @@ class AvroValues:
 
     def read(self, framed: Framed) -> tuple[dict[str, Any], str]:
         """Returns the value, and an empty message name. Raises `SchemaError`."""
-        if self._fastavro_schema is not None:
-            source = io.BytesIO(framed.data)
-            try:
-                record: Any = fastavro.schemaless_reader(source, self._fastavro_schema, None)
-                if source.tell() == len(framed.data):
-                    return record, ""
-            except (ValueError, OverflowError, EOFError, IndexError, TypeError, ArithmeticError):
-                pass  # Sprawl's codec decodes it, or reports the reason
-        value, _ = self._codec.decode(framed)
-        return (value if self._is_record else {WHOLE: value}), ""
+        value = self._read_quickly(framed.data)
+        if value is None:
+            value, _ = self._codec.decode(framed)
+        return self._finished(value if self._is_record else {WHOLE: value}), ""
+
+    def read_all(self, first: Framed, payloads: Sequence[bytes]) -> tuple[list[dict[str, Any] | None], str]:
+        """Like `read`, for values that are framed like the first. Those that need `read` are None."""
+        return [value and self._finished(value) for value in map(self._read_quickly, payloads)], ""
+
+    def _read_quickly(self, data: bytes) -> Any:
+        """Returns None if Sprawl's codec must decode the value, or report why it is invalid."""
+        if self._fastavro_schema is None:
+            return None
+        source = io.BytesIO(data)
+        try:
+            record = fastavro.schemaless_reader(source, self._fastavro_schema, None)
+        except (ValueError, OverflowError, EOFError, IndexError, TypeError, ArithmeticError):
+            return None
+        return record if source.tell() == len(data) else None
+
+    def _finished(self, value: dict[str, Any]) -> dict[str, Any]:
+        return value
 
     @staticmethod
     def resolve_scalars(writer: ValueType, reader: ValueType) -> Resolution | None:
@@ -142,11 +154,10 @@ class ConnectAvroValues(AvroValues):
         super().__init__(with_logical_types(text), list(map(with_logical_types, references)))
         self._has_variable_decimals = any(VARIABLE_DECIMAL in schema for schema in (text, *references))
 
-    def read(self, framed: Framed) -> tuple[dict[str, Any], str]:
-        value, message = super().read(framed)
+    def _finished(self, value: dict[str, Any]) -> dict[str, Any]:
         if self._has_variable_decimals:
-            value = {name: with_variable_decimals(part) for name, part in value.items()}
-        return value, message
+            return {name: with_variable_decimals(part) for name, part in value.items()}
+        return value
 
 
 def connect_column(kind: ConnectType) -> pa.DataType:

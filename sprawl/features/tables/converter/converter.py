@@ -587,8 +587,7 @@ def _with_field(kafka: pa.StructArray, name: str, values: pa.Array) -> pa.Struct
 def _headers(records: RecordColumns) -> pa.ListArray:
     kind = _KAFKA_TYPE.field("headers").type
     counts = np.zeros(len(records) + 1, np.int32)
-    for at, some in records.headers.items():
-        counts[at + 1] = len(some)
+    counts[1:][list(records.headers)] = list(map(len, records.headers.values()))
     all_headers = [header for at in sorted(records.headers) for header in records.headers[at]]
     names = [name if name.isascii() else _readable(name) for name, _ in all_headers]
     parts = [pa.array(names, pa.string()), pa.array([value for _, value in all_headers], pa.binary())]

@@ -102,7 +102,7 @@ def _typed_struct(columns: pa.StructType, shape: pa.StructType, places: Mapping[
         name = places.get(path + field.name if path else column_name(field.name))
         if name is not None:
             kind = columns.field(name).type
-            parts[field.name] = (name, _typed_column_fitter(kind, field.type, places, f"{path}{name}."))
+            parts[field.name] = (name, typed_column_fitter(kind, field.type, places, f"{path}{name}."))
     return _struct(parts)
 
 
@@ -127,7 +127,8 @@ def value_of_row(row: Any, shape: pa.DataType, places: Mapping[str, str], path: 
     return row
 
 
-def _typed_column_fitter(column: pa.DataType, shape: pa.DataType, places: Mapping[str, str], path: str) -> Fitter:
+def typed_column_fitter(column: pa.DataType, shape: pa.DataType, places: Mapping[str, str], path: str) -> Fitter:
+    """Returns the fitter for one field. `path` is its column's name in `places`, followed by a dot."""
     fit_value = _typed_value(column, shape, places, path)
 
     def fit(value: Any) -> tuple[Any, Any]:
@@ -142,8 +143,8 @@ def _typed_value(column: pa.DataType, shape: pa.DataType, places: Mapping[str, s
     if pa.types.is_struct(shape):
         return _typed_struct(column, shape, places, path)
     if pa.types.is_map(shape):
-        return _map(_typed_column_fitter(column.item_type, shape.item_type, places, f"{path}value."))
-    return _list(_typed_column_fitter(column.value_type, shape.value_type, places, f"{path}element."))
+        return _map(typed_column_fitter(column.item_type, shape.item_type, places, f"{path}value."))
+    return _list(typed_column_fitter(column.value_type, shape.value_type, places, f"{path}element."))
 
 
 def _column_fitter(column: pa.Field) -> Fitter:

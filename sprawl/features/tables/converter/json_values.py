@@ -8,11 +8,18 @@ individually.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, Final, TypeAlias
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from datetime import datetime
+from decimal import Decimal
+from functools import lru_cache
+from types import GenericAlias, NoneType
+from typing import Annotated, Any, Final, TypeAlias
 
+import msgspec
 import numpy as np
 import pyarrow as pa
+from numpy.typing import NDArray
 from pyarrow import compute
 from pyarrow import json as arrow_json
 
@@ -41,6 +48,9 @@ _UNKNOWN: Final = pa.null()
 _LONG_NUMBER: Final = 17
 """Characters of the shortest fraction that a double may round."""
 _FRACTION: Final = r"^-?[0-9]+\.[0-9]+([eE][+-]?[0-9]{1,3})?$"
+_NOWHERE: Final = np.zeros(0, np.int64)
+_UNSUPPORTED_IN_NAMES: Final = re.compile(r'[\\"\x00-\x1f]')
+"""msgspec has no fields with these characters, so their values count as irregular."""
 _DIGITS_TO_ZEROS: Final = bytes.maketrans(b"123456789.eE+-", b"0" * 14)
 
 
@@ -59,10 +69,7 @@ class JsonColumns:
         Each value becomes `{"v": value}`. A value that ends early, or contains two documents, therefore causes an error
         or a wrong row count.
         """
-        fields = [
-            column.with_name(source_name(column.name)) for column in arrow_schema(schema) if source_name(column.name)
-        ]
-        expected = _with_empty(pa.struct([_reader_field(column) for column in fields]), self._empty)
+        expected = self._expected(schema)
         if not len(expected):
             return None
         data = b"".join((b'{"v":', b'}\n{"v":'.join(values), b"}"))
@@ -73,12 +80,25 @@ class JsonColumns:
             data.decode()  # Arrow does not validate UTF-8
             block = arrow_json.ReadOptions(use_threads=False, block_size=len(data) + 1)
             rows = arrow_json.read_json(pa.BufferReader(data), block, options)["v"].combine_chunks()
-            if len(rows) != len(values) or not _is_exact(rows) or _has_rounded_fraction(data, expected):
+            if len(rows) != len(values) or not _is_exact(rows) or len(_rounded_fractions(data, expected)):
                 return None
             names = [column_name(column.name) for column in rows.type]
             return projected(pa.StructArray.from_arrays(rows.flatten(), names, mask=rows.is_null()), value_type(schema))
         except (pa.ArrowException, UnicodeDecodeError):
             return None
+
+    def irregular(self, values: Sequence[bytes], schema: TableSchema) -> set[int]:
+        """Returns the indexes of the values that `read` probably rejects. It checks the other values again."""
+        expected = self._expected(schema)
+        ends = np.cumsum([len(value) + 1 for value in values])
+        rounded = _rounded_fractions(b"\n".join([b"", *values, b""]), expected)
+        return {*_mismatches(values, _checker(expected)), *np.searchsorted(ends, rounded).tolist()}
+
+    def _expected(self, schema: TableSchema) -> pa.StructType:
+        fields = [
+            column.with_name(source_name(column.name)) for column in arrow_schema(schema) if source_name(column.name)
+        ]
+        return _with_empty(pa.struct([_reader_field(column) for column in fields]), self._empty)
 
     def learn(
         self, unusual: Iterable[dict[str, Any]], objects: Iterable[dict[str, Any]], schema: TableSchema
@@ -247,24 +267,58 @@ def _reader_type(kind: pa.DataType) -> pa.DataType:
     return pa.decimal256(76, kind.scale) if pa.types.is_decimal(kind) else kind
 
 
-def _has_rounded_fraction(data: bytes, kind: pa.DataType) -> bool:
-    """Returns True if JSON may have a fraction that lost digits in a column of doubles.
+def _mismatches(values: Sequence[bytes], checker: msgspec.json.Decoder[Any]) -> Iterator[int]:
+    for at, value in enumerate(values):
+        try:
+            checker.decode(value)
+        except (msgspec.DecodeError, UnicodeDecodeError):
+            yield at
+
+
+@lru_cache(16)
+def _checker(expected: pa.StructType) -> msgspec.json.Decoder[Any]:
+    """Returns a parser that accepts about the same objects as Arrow's reader, whose errors do not name their row."""
+    return msgspec.json.Decoder(_annotation(expected))
+
+
+def _annotation(kind: pa.DataType) -> Any:
+    if pa.types.is_struct(kind):
+        parts = {f"field{at}": part for at, part in enumerate(kind) if not _UNSUPPORTED_IN_NAMES.search(part.name)}
+        fields = [(name, _annotation(part.type) | None, None) for name, part in parts.items()]
+        names = {name: part.name for name, part in parts.items()}
+        return msgspec.defstruct("JsonObject", fields, rename=names, forbid_unknown_fields=True)
+    if pa.types.is_list(kind):
+        return GenericAlias(list, _annotation(kind.value_type) | None)
+    if pa.types.is_integer(kind):
+        limit = 1 << kind.bit_width - 1
+        return Annotated[int, msgspec.Meta(ge=-limit, le=limit - 1)]
+    if pa.types.is_floating(kind):
+        return Annotated[float, msgspec.Meta(gt=-EXACT_FLOAT, lt=EXACT_FLOAT)]
+    if pa.types.is_decimal(kind):
+        return Decimal
+    if pa.types.is_timestamp(kind):
+        return datetime
+    return {pa.null(): NoneType, pa.bool_(): bool}.get(kind, str)
+
+
+def _rounded_fractions(data: bytes, kind: pa.DataType) -> NDArray[np.int64]:
+    """Returns the positions of the fractions in JSON that may lose digits in a column of doubles.
 
     Most long fractions are printed doubles. Arrow finds those by printing them again.
     """
     if not any(pa.types.is_floating(leaf.type) for _, leaf in leaves(kind)):
-        return False
+        return _NOWHERE
     zeros = data.translate(_DIGITS_TO_ZEROS)
     if b"0" * _LONG_NUMBER not in zeros:
-        return False
+        return _NOWHERE
     in_number = np.frombuffer(zeros, np.uint8) == ord("0")
-    runs = (np.flatnonzero(in_number[1:] != in_number[:-1]) + 1).reshape(-1, 2)  # braces begin and end the data
-    bounds = runs[runs[:, 1] - runs[:, 0] >= _LONG_NUMBER].ravel()
+    edges = (np.flatnonzero(in_number[1:] != in_number[:-1]) + 1).reshape(-1, 2)  # no number begins or ends the data
+    bounds = edges[edges[:, 1] - edges[:, 0] >= _LONG_NUMBER].ravel()
     pieces = pa.LargeStringArray.from_buffers(len(bounds) - 1, pa.py_buffer(bounds), pa.py_buffer(data))
     texts = pieces.take(np.arange(0, len(pieces), 2)).cast(pa.string())
-    texts = texts.filter(compute.match_substring_regex(texts, _FRACTION))
-    printed = texts.cast(pa.float64()).cast(pa.string())
-    return any(map(double_rounds, texts.filter(compute.not_equal(texts, printed)).to_pylist()))
+    runs = pa.table({"at": bounds[::2], "text": texts}).filter(compute.match_substring_regex(texts, _FRACTION))
+    runs = runs.filter(compute.not_equal(runs["text"], runs["text"].cast(pa.float64()).cast(pa.string())))
+    return np.array([run["at"] for run in runs.to_pylist() if double_rounds(run["text"])], np.int64)
 
 
 def _is_exact(array: pa.Array) -> bool:

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from base64 import b64encode
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import UTC, date
 from typing import Any, Final
 
 import pyarrow as pa
 from google.protobuf import json_format, text_format
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
-from google.protobuf.message import Message
+from google.protobuf.message import DecodeError, Message
 
 from sprawl.base.schemas.decimal_bytes import show_decimal
 from sprawl.base.schemas.errors import SchemaError
@@ -48,6 +48,7 @@ _NUMBERS: Final = {
     FieldDescriptor.TYPE_STRING: pa.string(),
     FieldDescriptor.TYPE_BYTES: pa.binary(),
 }
+_UNREADABLE: Final = (ValueError, TypeError, OverflowError, json_format.Error, RecursionError)
 _WRAPPERS: Final = {
     f"google.protobuf.{name}Value"
     for name in ("Bool", "Int32", "Int64", "UInt32", "UInt64", "Float", "Double", "String", "Bytes")
@@ -102,8 +103,27 @@ class ProtobufValues:
         self._descriptors.setdefault(name, message.DESCRIPTOR)
         try:
             return self._message(message.DESCRIPTOR)[1](message), name
-        except (ValueError, TypeError, OverflowError, json_format.Error, RecursionError) as problem:
+        except _UNREADABLE as problem:
             raise SchemaError(f"it is not a {name}: {problem}") from None
+
+    def read_all(self, first: Framed, payloads: Sequence[bytes]) -> tuple[list[dict[str, Any] | None], str]:
+        """Like `read`, for values that are framed like the first. Those that need `read` are None.
+
+        Raises `SchemaError`.
+        """
+        parser = self._codec.parser_like(first)
+        if parser is None:
+            return [None] * len(payloads), ""
+        descriptor, parse = parser
+        _, read = self._message(descriptor)
+
+        def value_of(data: bytes) -> Any:
+            try:
+                return read(parse(data))
+            except (DecodeError, SchemaError, *_UNREADABLE):
+                return None
+
+        return list(map(value_of, payloads)), descriptor.full_name
 
     def _message(self, descriptor: Descriptor) -> tuple[ValueType, Reader]:
         if descriptor.full_name not in self._messages:
@@ -165,19 +185,23 @@ def _message(kind: Descriptor, around: tuple[str, ...], left: Iterator[int]) -> 
     if name in _JSON or name in around or next(left, None) is None:
         return ValueType(pa.string()), _as_json
     fields = []
-    readers = []
+    readers = []  # only for the fields whose attribute is not their value
     for field in kind.fields:
         field_type, reader = _field(field, (*around, name), left)
         if field_type is not None:
             default = None if field.has_presence else reader(field.default_value)
             fields.append(RecordField(field.name, field_type, default, number=field.number))
-            readers.append((field.name, field.has_presence, reader))
+            if field.has_presence or reader is not _unchanged:
+                readers.append((field.name, field.has_presence, reader))
+    names = [field.name for field in fields]
 
     def read(message: Message) -> dict[str, Any]:
-        return {
-            name: None if optional and not message.HasField(name) else reader(getattr(message, name))
-            for name, optional, reader in readers
-        }
+        value = {}
+        for name in names:
+            value[name] = getattr(message, name)
+        for name, optional, reader in readers:
+            value[name] = None if optional and not message.HasField(name) else reader(value[name])
+        return value
 
     return record_type(fields) if fields else None, read
 
@@ -190,7 +214,7 @@ def _field(field: FieldDescriptor, around: tuple[str, ...], left: Iterator[int])
         return kind and map_type(kind), lambda entries: {_key(name, key): reader(entries[name]) for name in entries}
     kind, reader = _singular_field(field, around, left)
     if field.is_repeated and kind is not None:
-        return list_type(kind), lambda items: list(map(reader, items))
+        return list_type(kind), lambda items: list(map(reader, items[:]))  # a slice is quicker than an iterator
     return kind, reader
 
 
@@ -203,7 +227,11 @@ def _singular_field(
         names = {number: symbol.name for number, symbol in field.enum_type.values_by_number.items()}
         kind = ValueType(pa.string(), details={"type": field.type, "symbols": names})
         return kind, lambda value: names.get(value, str(value))
-    return ValueType(_NUMBERS[field.type], details={"type": field.type}), lambda value: value
+    return ValueType(_NUMBERS[field.type], details={"type": field.type}), _unchanged
+
+
+def _unchanged(value: Any) -> Any:
+    return value
 
 
 def _key(name: Any, field: FieldDescriptor) -> str:

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field
+from itertools import pairwise
 from typing import Final
 
 from sprawl.broker.reading.batches import BatchPiece, StoredBatches, damaged
@@ -12,13 +13,12 @@ from sprawl.broker.reading.key_identities import KeyIdentities
 from sprawl.broker.reading.left_out import LeftOut
 from sprawl.broker.reading.similar_keys import SimilarKeys
 from sprawl_protocol.batches import BatchHeader, headers
-from sprawl_protocol.contents_in_columns import Column, UnusualError, column_of, read_piece
+from sprawl_protocol.contents_in_columns import Column, Piece, UnusualError, column_of, header_places, read_piece
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.primitives import Buffer
-from sprawl_protocol.records import read_record_headers
 from sprawl_protocol.transaction_markers import ReadCommitted
 
-RecordHeaders = list[tuple[str, bytes | None]]
+RecordHeaders = Sequence[tuple[str, bytes | None]]
 _CHUNK_RECORDS: Final = 10_000
 """Records that are converted together. More need more memory, and are no faster."""
 _CHUNK_BYTES: Final = 8 * 1024 * 1024
@@ -93,8 +93,17 @@ class RecordColumns:
             self.size * len(kept) // max(len(self), 1),
         )
 
+    def contents_at(self, indexes: Sequence[int]) -> RecordColumns:
+        """Returns some records, without their offsets and timestamps."""
+        return RecordColumns(
+            keys=[self.keys[at] for at in indexes] if self.keys else [],
+            values=[self.values[at] for at in indexes],
+            headers={place: self.headers[at] for place, at in enumerate(indexes) if at in self.headers},
+        )
+
     def extend(self, more: RecordColumns) -> None:
-        self.headers.update({len(self) + at: record_headers for at, record_headers in more.headers.items()})
+        first = len(self)
+        self.headers.update({first + at: record_headers for at, record_headers in more.headers.items()})
         self.offsets += more.offsets
         self.timestamps += more.timestamps
         self.keys += more.keys
@@ -184,13 +193,6 @@ def _all_columns(piece: BatchPiece) -> Iterator[RecordColumns]:
 def _read_piece(content: bytes, place: int, count: int, header: BatchHeader) -> tuple[int, RecordColumns]:
     """Returns where the piece ends, and its records. Raises `UnusualError`."""
     piece = read_piece(column_of(content), place, count)
-    headers: dict[int, RecordHeaders] = {}
-    with_headers = piece.headers.nonzero()[0]
-    if len(with_headers):
-        view, behind_values = memoryview(content), piece.values + piece.value_sizes.clip(0)
-        for at, begin in zip(with_headers.tolist(), behind_values[with_headers].tolist(), strict=True):
-            record_headers, _ = read_record_headers(view, begin, len(content))
-            headers[at] = [(name, _bytes(value)) for name, value in record_headers]
     timestamps = piece.times + header.base_timestamp
     if header.log_append_time:
         timestamps[:] = header.max_timestamp
@@ -199,9 +201,21 @@ def _read_piece(content: bytes, place: int, count: int, header: BatchHeader) -> 
         timestamps.tolist(),
         _slices(content, piece.keys, piece.key_sizes),
         _slices(content, piece.values, piece.value_sizes),
-        headers,
+        _headers(content, piece),
         size=piece.end - place,
     )
+
+
+def _headers(content: bytes, piece: Piece) -> dict[int, RecordHeaders]:
+    having = piece.headers.nonzero()[0]
+    if not len(having):
+        return {}
+    name_starts, name_sizes, value_starts, value_sizes = header_places(column_of(content), piece)
+    names = _slices(content, name_starts, name_sizes)
+    decoded = {name: (name or b"").decode(errors="surrogateescape") for name in set(names)}
+    pairs = tuple(zip(map(decoded.__getitem__, names), _slices(content, value_starts, value_sizes), strict=True))
+    bounds = pairwise([0, *piece.headers[having].cumsum().tolist()])
+    return dict(zip(having.tolist(), [pairs[begin:end] for begin, end in bounds], strict=True))
 
 
 def _slices(content: bytes, begins: Column, sizes: Column) -> list[bytes | None]:

@@ -6,7 +6,8 @@ records the reader version used for each schema, so that rows can be migrated to
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 from uuid import UUID
@@ -19,6 +20,7 @@ from sprawl.base.schemas.connect import ConnectEnvelope, ConnectType
 from sprawl.base.schemas.errors import NotFramed, SchemaError, UnknownSchema
 from sprawl.base.schemas.framing import Framed, RecordPart, SchemaId, unframe
 from sprawl.base.schemas.topic_subjects import SchemaRelation
+from sprawl.broker.reading.key_format import PREFIX_BYTES
 from sprawl.broker.reading.value_format import AFTER, ChangeEvent, event_of, is_envelope, row_of
 from sprawl.features.tables.conversion import KnownSchema
 from sprawl.features.tables.converter.avro_values import AvroValues, ConnectAvroValues, connect_column
@@ -43,8 +45,6 @@ from sprawl.features.tables.converter.schema import (
 )
 from sprawl.features.tables.table_columns import EMBEDDED, TableSchema, readers_of, with_readers
 
-_MAGIC_BYTES: Final = (b"\0", b"\1")
-"""First byte of values that name their schema."""
 _FIRST_MESSAGE: Final = b"\0"
 """Indexes of the first message of a Protobuf schema."""
 _LONG_CONTENT_BYTES: Final = 3
@@ -103,8 +103,7 @@ class SchemaValues:
 
     def missing(self, records: RecordColumns, schema: int | None = None) -> set[str]:
         """Returns the names of schemas that records have and this object lacks."""
-        framed = (framed_value(records, at, schema) for at in range(len(records)))
-        return set(map(str, {value.schema for value in framed if value is not None} - self._readers.keys()))
+        return set(map(str, {first.schema for first, _ in framed_groups(records, schema)} - self._readers.keys()))
 
     def may_be_number(self, framed: Framed) -> bool:
         """Returns True if a value may be a 64-bit number that only looks as if it began with a schema ID."""
@@ -117,11 +116,34 @@ class SchemaValues:
         if isinstance(reader, SchemaError):
             raise type(reader)(str(reader))
         value, message = reader.read(framed)
-        name = str(framed.schema)
-        view = self.view(f"{name}#{message}" if message else name, self._newest.get(name, name))
-        assert view is not None, "the schema has read the value"
+        view = self._newest_view(framed.schema, message)
         event = event_of(value, self._format, has_key=has_key)
         return view.resolution.forward(row_of(value, self._format)), view, event
+
+    def read_all(self, first: Framed, values: Mapping[int, bytes]) -> tuple[dict[int, Any], SchemaView | None]:
+        """Like `read`, for rows that are framed like the first, by their indexes. Omits those that need `read`."""
+        reader = self._readers[first.schema]
+        if not isinstance(reader, AvroValues | ProtobufValues):
+            return {}, None
+        prefix_bytes = len(next(iter(values.values()))) - len(first.data)
+        payloads = {at: value[prefix_bytes:] for at, value in values.items()}
+        if first.schema in self._foreign:
+            payloads = {at: data for at, data in payloads.items() if len(data) != _LONG_CONTENT_BYTES}
+        try:
+            decoded, message = reader.read_all(first, list(payloads.values()))
+        except SchemaError:
+            return {}, None
+        if not any(decoded):
+            return {}, None
+        view = self._newest_view(first.schema, message)
+        forward = view.resolution.forward
+        return {at: forward(value) for at, value in zip(payloads, decoded, strict=True) if value}, view
+
+    def _newest_view(self, schema: SchemaId, message: str) -> SchemaView:
+        name = str(schema)
+        view = self.view(f"{name}#{message}" if message else name, self._newest.get(name, name))
+        assert view is not None, "the schema has read a value"
+        return view
 
     def read_embedded(
         self, envelope: ConnectEnvelope, *, has_key: bool
@@ -190,6 +212,12 @@ class SchemaValues:
             self._extended[view] = schema
         return schema
 
+    def has_columns(self, schema: TableSchema, view: SchemaView) -> bool:
+        """Returns True if the schema needs no change for the view, and has a column for each of its fields."""
+        places = self.places(schema, view)
+        has_places = all(column_name(field.name) in places for field in view.shape)
+        return has_places and len(view.shape) > 0 and self.extend(schema, view) == schema
+
     def fit(self, value: dict[str, Any], view: SchemaView, schema: TableSchema) -> tuple[Any, Any]:
         """Returns the row, by columns, and what does not fit into it."""
         known = self._fitters.get(view)
@@ -242,12 +270,35 @@ def framed_value(records: RecordColumns, at: int, schema: int | None = None) -> 
     value = records.values[at]
     if schema is not None:
         return None if value is None else Framed(schema, value, _FIRST_MESSAGE)
-    if value is None or (at not in records.headers and value[:1] not in _MAGIC_BYTES):
+    if value is None or (at not in records.headers and value[:1] not in PREFIX_BYTES):
         return None
     try:
         return unframe(RecordPart.VALUE, value, records.headers.get(at, ()))
     except NotFramed:
         return None
+
+
+def framed_groups(records: RecordColumns, schema: int | None = None) -> Iterator[tuple[Framed, dict[int, bytes]]]:
+    """Groups the values that name the same schema in the same way, by their indexes. Unframes the first of each."""
+    header = RecordPart.VALUE.header
+    named = {at: text for at, some in records.headers.items() for name, text in some if name == header and text}
+    if (
+        schema is None
+        and not named
+        and PREFIX_BYTES.keys().isdisjoint([value[:1] for value in records.values if value])
+    ):
+        return
+    groups: defaultdict[Hashable, dict[int, bytes]] = defaultdict(dict)
+    for at, value in enumerate(records.values):
+        if value is None:
+            continue
+        if schema is not None or at in named:
+            groups[header, named.get(at)][at] = value
+        elif (length := PREFIX_BYTES.get(value[:1])) and len(value) >= length:
+            groups[value[:length]][at] = value
+    for values in groups.values():
+        if first := framed_value(records, next(iter(values)), schema):
+            yield first, values
 
 
 def _row_type(kind: ValueType, value_format: ValueFormat, *, is_json: bool) -> ValueType:

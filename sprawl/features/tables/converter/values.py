@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import json
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
+import numpy as np
 import pyarrow as pa
 
 from sprawl.base.config.formats import ValueFormat
@@ -16,7 +17,7 @@ from sprawl.base.schemas.errors import SchemaError, UnknownSchema
 from sprawl.base.schemas.exact_json import exact_number
 from sprawl.broker.reading.value_format import EVENT_FIELDS, ChangeEvent, RowOperation, event_of, row_of
 from sprawl.features.tables.conversion import TableMode
-from sprawl.features.tables.converter.arrays import from_rows
+from sprawl.features.tables.converter.arrays import from_rows, projected
 from sprawl.features.tables.converter.commonest_fields import with_commonest_fields
 from sprawl.features.tables.converter.field_kinds import FieldKinds
 from sprawl.features.tables.converter.fitting import NOTHING, as_text, content_of, fitter, has_content, paths_of
@@ -31,16 +32,15 @@ from sprawl.features.tables.converter.schema import (
     with_rest,
     without_columns,
 )
-from sprawl.features.tables.converter.schema_values import SchemaValues, SchemaView, framed_value
+from sprawl.features.tables.converter.schema_values import SchemaValues, SchemaView, framed_groups, framed_value
 from sprawl.features.tables.converter.time_units import TimeUnits
+from sprawl.features.tables.converter.typed_columns import typed_rows
 from sprawl.features.tables.table_columns import EMBEDDED, NO_KEY, REST, TableSchema, has_renewed
 
 FEW_VALUES: Final = 50
 """This many values are faster to parse one by one, because each Arrow call has 0.7 ms of overhead."""
 _RARE_FIELDS: Final = 10_000
 """Further fields that are counted within one call, before the rarest are forgotten."""
-_MIN_BISECTED_RECORDS: Final = 500
-"""Below this count, all values are parsed one by one if any of them is irregular."""
 _INFERRING_MODES: Final = (TableMode.AUTO, TableMode.UPSERT)
 
 
@@ -53,8 +53,6 @@ class ConvertedValues:
     """Values without columns, by index."""
     invalid: Mapping[int, str] = field(default_factory=dict)
     """Reasons by index."""
-    unusual: int = 0
-    """Number of values that cannot be read together with others."""
     rest: Mapping[str, int] = field(default_factory=dict)
     """Number of values that do not fit their columns, by field."""
     writers: Mapping[int, str] = field(default_factory=dict)
@@ -64,20 +62,29 @@ class ConvertedValues:
     events: Mapping[int, ChangeEvent] = field(default_factory=dict)
     """The change events of an upsert table, by index."""
 
-    def followed_by(self, other: ConvertedValues) -> ConvertedValues:
-        """Concatenates two results, which must have the same schema."""
-        before = len(self.rows)
-        return ConvertedValues(
-            self.schema,
-            pa.concat_arrays([self.rows, other.rows]),
-            {**self.plain, **{before + at: content for at, content in other.plain.items()}},
-            {**self.invalid, **{before + at: content for at, content in other.invalid.items()}},
-            self.unusual + other.unusual,
-            Counter(self.rest) + Counter(other.rest),
-            {**self.writers, **{before + at: name for at, name in other.writers.items()}},
-            [*self.documents, *other.documents],
-            {**self.events, **{before + at: event for at, event in other.events.items()}},
-        )
+
+Part = tuple[Sequence[int], ConvertedValues]
+"""The indexes of some records, and their values."""
+
+
+def _merged(parts: Sequence[Part], schema: TableSchema) -> ConvertedValues:
+    """Restores the order of the records, each of which is in one part."""
+    columns = value_type(schema)
+    rows = pa.concat_arrays([projected(part.rows, columns) for _, part in parts])
+
+    def by_record(field: Callable[[ConvertedValues], Mapping[int, Any]]) -> dict[int, Any]:
+        return {indexes[at]: value for indexes, part in parts for at, value in field(part).items()}
+
+    return ConvertedValues(
+        schema,
+        rows.take(np.argsort(np.concatenate([indexes for indexes, _ in parts]))),
+        by_record(lambda part: part.plain),
+        by_record(lambda part: part.invalid),
+        sum((Counter(part.rest) for _, part in parts), Counter()),
+        by_record(lambda part: part.writers),
+        [document for _, part in parts for document in part.documents],
+        by_record(lambda part: part.events),
+    )
 
 
 class ValueColumns:
@@ -105,8 +112,8 @@ class ValueColumns:
         self.schemas = SchemaValues(types, connect_types=connect_types or self._upserts, value_format=self._format)
         self._mode = mode
         self._json = JsonColumns(types)
-        self._should_bisect = False
-        """True if the last records had few unusual values, so that it pays to look for them."""
+        self._had_irregular_json = False
+        """True if the last records had irregular values, so that it pays to look for them first."""
 
     def learn(self, objects: Sequence[dict[str, Any]], schema: TableSchema) -> TableSchema:
         """Returns the schema with columns for all fields of JSON objects."""
@@ -125,12 +132,7 @@ class ValueColumns:
         return in_order_of(settled, schema) if has_room else schema
 
     def convert(self, records: RecordColumns, schema: TableSchema) -> ConvertedValues:
-        converted = self._convert_in_bulk(records, schema)
-        if converted is None and self._should_bisect:
-            converted = self._convert_by_bisection(records, schema)
-        if converted is None:
-            converted = self._convert_each(records, schema)
-        self._should_bisect = converted.unusual * _MIN_BISECTED_RECORDS <= len(records)
+        converted = self._convert_in_bulk(records, schema) or self._convert_each(records, schema)
         for document in converted.documents:
             if isinstance(document, dict):
                 self.kinds.add(document)
@@ -140,35 +142,70 @@ class ValueColumns:
         self.kinds.forget_rare_fields(converted.schema)
         return converted
 
-    def _convert_by_bisection(self, records: RecordColumns, schema: TableSchema) -> ConvertedValues | None:
-        """Reads unusual values one by one, and the others together. Returns None if the schema needs a new column,
-        because its type depends on all values."""
-        if len(records) < _MIN_BISECTED_RECORDS:
-            few = self._convert_each(records, schema)
-            return few if few.schema is schema else None
-        halves = []
-        for half in records.split(len(records) // 2):
-            converted = self._convert_in_bulk(half, schema) or self._convert_by_bisection(half, schema)
-            if converted is None:
-                return None
-            halves.append(converted)
-        return halves[0].followed_by(halves[1])
-
     def _convert_in_bulk(self, records: RecordColumns, schema: TableSchema) -> ConvertedValues | None:
-        """Parses all values in bulk, or returns None if any of them is irregular."""
-        values = records.values
+        """Reads regular values together, and only the others one by one.
+
+        Returns None if there are too few, or if the schema needs a new column, whose type depends on all values.
+        """
+        if len(records) <= FEW_VALUES:
+            return None
+        parts = list(self._typed_parts(records, schema)) or list(self._json_parts(records, schema))
+        if not parts:
+            return None
+        if len(parts[0][0]) == len(records):
+            return parts[0][1]
+        others = sorted(set(range(len(records))).difference(*(indexes for indexes, _ in parts)))
+        if not others:
+            return _merged(parts, schema)
+        irregular = self._convert_each(records.contents_at(others), schema)
+        if irregular.schema not in (schema, with_rest(schema)):
+            return None
+        return _merged([*parts, (others, irregular)], irregular.schema)
+
+    def _typed_parts(self, records: RecordColumns, schema: TableSchema) -> Iterator[Part]:
+        """Yields the values of each Avro or Protobuf schema that fit the present columns."""
+        if not self.has_registry or self._upserts:
+            return
+        for first, framed in framed_groups(records, self.schema):
+            decoded, view = self.schemas.read_all(first, framed) if len(framed) > FEW_VALUES else ({}, None)
+            if view is None or not self.schemas.has_columns(schema, view):
+                continue
+            values: Sequence[dict[str, Any]] = list(decoded.values())
+            if self._types:
+                values = TimeUnits(schema, self.kinds, only=self._types).with_times(values)
+            rows, unfit = typed_rows(values, view.resolution, self.schemas.places(schema, view), value_type(schema))
+            indexes = list(decoded)
+            if unfit:
+                rows = rows.filter([at not in unfit for at in range(len(rows))])
+                indexes = [index for at, index in enumerate(indexes) if at not in unfit]
+            if indexes:
+                yield indexes, ConvertedValues(schema, rows, writers=dict.fromkeys(range(len(rows)), view.writer))
+
+    def _json_parts(self, records: RecordColumns, schema: TableSchema) -> Iterator[Part]:
+        """Yields the regular JSON values, if there are enough."""
         names = {column["name"] for column in schema.columns}
         if self._upserts and ((names & EVENT_FIELDS and self._format is not ValueFormat.ROW) or None in records.keys):
+            return
+        if not self._reads_json or (self._reads_envelopes and {"schema", "payload"} <= names):
+            return
+        values = records.values
+        if not self._had_irregular_json and (converted := self._read_json(values, schema)):
+            yield range(len(values)), converted
+            return
+        irregular = self._json.irregular([b"{}" if value is None else value for value in values], schema)
+        self._had_irregular_json = bool(irregular)
+        regular = [at for at in range(len(values)) if at not in irregular]
+        if len(regular) > FEW_VALUES and (converted := self._read_json([values[at] for at in regular], schema)):
+            yield regular, converted
+
+    def _read_json(self, values: list[bytes | None], schema: TableSchema) -> ConvertedValues | None:
+        """Parses all values together, or returns None if any of them is irregular."""
+        tombstones = values.count(None)
+        texts = [b"null" if value is None else value for value in values] if tombstones else values
+        rows = self._json.read(texts, schema)  # type: ignore[arg-type]
+        if rows is None or (rows.null_count != tombstones and self._mode is not TableMode.JSON):
             return None
-        if self._reads_envelopes and {"schema", "payload"} <= names:
-            return None
-        if self._reads_json and len(values) > FEW_VALUES:
-            tombstones = values.count(None)
-            texts = [b"null" if value is None else value for value in values] if tombstones else values
-            rows = self._json.read(texts, schema)  # type: ignore[arg-type]
-            if rows is not None and (rows.null_count == tombstones or self._mode is TableMode.JSON):
-                return ConvertedValues(schema, rows, documents=[rows])
-        return None
+        return ConvertedValues(schema, rows, documents=[rows])
 
     def _convert_each(self, records: RecordColumns, schema: TableSchema) -> ConvertedValues:
         rows: list[dict[str, Any]] = [{} for _ in records.values]
@@ -210,14 +247,12 @@ class ValueColumns:
                 content = content_of(left)
                 counts.update(paths_of(content))
                 rows[at][REST] = as_text(content)
-        rests = sum(REST in row for row in rows)
-        if rests:
+        if any(REST in row for row in rows):
             schema = with_rest(schema)
-        unusual = rests + len(typed) + len(plain) + len(invalid) + len(events)
         writers = {at: view.writer for at, (_, view) in typed.items()}
         documents = [*objects.values(), *(fields for fields, view in typed.values() if view.is_json)]
         array = from_rows(rows, value_type(schema))
-        return ConvertedValues(schema, array, plain, invalid, unusual, counts, writers, documents, events)
+        return ConvertedValues(schema, array, plain, invalid, counts, writers, documents, events)
 
     def fit_typed(
         self, typed: Mapping[int, tuple[dict[str, Any], SchemaView]], schema: TableSchema
