@@ -16,9 +16,11 @@ from os import environ
 from shutil import get_terminal_size
 from typing import Final, TypeVar
 
+import msgspec
 from msgspec import UNSET, Struct, structs, to_builtins
 
 from sprawl.admin.standard_streams import replace_closed_streams
+from sprawl.base.schemas.exact_json import has_spelled_number, read_json, write_json
 
 R = TypeVar("R")
 Cells = Mapping[str, object]
@@ -176,11 +178,15 @@ def say(value: object) -> None:
 
 
 def print_json(value: object) -> None:
-    say(json.dumps(value, indent=2, ensure_ascii=False, default=to_builtins).translate(_IN_JSON))
+    if has_spelled_number(value):
+        text = msgspec.json.format(write_json(value, default=to_builtins), indent=2)
+    else:
+        text = json.dumps(value, indent=2, ensure_ascii=False, default=to_builtins)
+    say(text.translate(_IN_JSON))
 
 
 def print_yaml(value: object) -> None:
-    for line in _yaml(json.loads(json.dumps(value, default=to_builtins))):
+    for line in _yaml(read_json(write_json(value, default=to_builtins))):
         say(line.translate(_IN_JSON))
 
 
@@ -222,13 +228,13 @@ def _yaml(value: object) -> Iterator[str]:
                 yield f"{json.dumps(key, ensure_ascii=False)}:"
                 yield from (f"  {line}" for line in _yaml(inner))
             else:
-                yield f"{json.dumps(key, ensure_ascii=False)}: {json.dumps(inner, ensure_ascii=False)}"
+                yield f"{json.dumps(key, ensure_ascii=False)}: {write_json(inner)}"
     elif isinstance(value, list) and value:
         for item in value:
             for number, line in enumerate(_yaml(item)):
                 yield f"{'  ' if number else '- '}{line}"
     else:
-        yield json.dumps(value, ensure_ascii=False)
+        yield write_json(value)
 
 
 def _print_plainly(rows: Sequence[Cells]) -> bool:

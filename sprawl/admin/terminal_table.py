@@ -13,6 +13,8 @@ from rich.console import Console, JustifyMethod
 from rich.table import Table
 from rich.text import Text
 
+from sprawl.base.schemas.exact_json import SpelledNumber
+
 Row = Mapping[str, str | float | None]
 """Cells by the name of their column. Text must be free of control characters."""
 
@@ -76,7 +78,9 @@ class _Column:
 
     @classmethod
     def of(cls, name: str, values: Sequence[str | float | None]) -> _Column:
-        is_numeric = any(type(value) in (int, float) or _PERCENTAGE.fullmatch(str(value)) for value in values)
+        is_numeric = any(
+            type(value) in (int, float, SpelledNumber) or _PERCENTAGE.fullmatch(str(value)) for value in values
+        )
         is_empty = all(value in (None, "") for value in values)
         return cls(_title(name), [_cell(name, value) for value in values], is_numeric, is_empty)
 
@@ -121,7 +125,7 @@ def _cell(column: str, value: str | float | None) -> Text:
 
 def number_text(column: str, number: float) -> str:
     """Derives the unit from the column's name, which is a released JSON field. Negative numbers mean "unknown"."""
-    if number < 0:
+    if number < 0 or isinstance(number, SpelledNumber):
         return str(number)
     if column in _BYTE_RATE_COLUMNS:
         return f"{bytes_text(number)}/s"

@@ -37,6 +37,7 @@ from google.protobuf import descriptor_pool, message_factory
 from google.protobuf.descriptor_pb2 import FieldDescriptorProto, FileDescriptorProto
 
 from sprawl.admin.operations.errors import PARTIAL
+from sprawl.base.schemas.exact_json import read_json
 from tools.harness.sprawl_server import SprawlServer
 from tools.sql_answers.schema_evolution import FORMATS, EvolvingSchema, is_same
 
@@ -326,11 +327,11 @@ def rows_of(query: str, http: str, *options: str) -> list[list[Any]]:
     done = subprocess.run([*command, *options], capture_output=True, text=True)
     if done.returncode not in (0, PARTIAL):
         raise SystemExit(f"{done.stderr}\n{query}")
-    return [list(row.values()) for row in json.loads(done.stdout)]
+    return [list(row.values()) for row in read_json(done.stdout)]
 
 
 def same(ours: Any, theirs: Any) -> bool:
-    """Numbers with many digits are text in answers, and so are times."""
+    """Times are text in answers."""
     match theirs:
         case bool() | None | str():
             return bool(ours == theirs)

@@ -57,7 +57,7 @@ def write_json(
     `RecursionError`.
     """
     write = _encoder(separators, allow_nan, ensure_ascii, default)
-    return _spelled(value, separators, write) if _has_spelled_number(value) else write(value)
+    return _spelled(value, separators, write) if has_spelled_number(value) else write(value)
 
 
 @lru_cache(maxsize=16)
@@ -69,7 +69,7 @@ def _encoder(
     ).encode
 
 
-def _has_spelled_number(value: Any) -> bool:
+def has_spelled_number(value: Any) -> bool:
     containers: list[Iterable[Any]] = [(value,)]
     while containers:
         for item in containers.pop():

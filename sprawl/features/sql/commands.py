@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Sequence
 from typing import Annotated, Any, Final
 
@@ -16,6 +15,8 @@ from sprawl.admin.options import NodeTarget, Output, OutputOption, chosen, for_p
 from sprawl.admin.output import visible
 from sprawl.admin.session import ask
 from sprawl.base.contract.sql import SqlRequest, SqlResult, SqlTopic
+from sprawl.base.schemas.exact_json import SpelledNumber, write_json
+from sprawl.features.sql.exact_numbers import number_restorer
 
 _REQUEST_TIMEOUT_SECONDS: Final = 310.0
 """Longer than a node works on a query."""
@@ -65,12 +66,11 @@ def sql(
     is_partial = answer.more_rows or (omits_older and not records) or any(topic.partial for topic in answer.topics)
     label = ["partial"] if is_partial else ["sample"] if omits_older else []
     names = _distinct([*(column.name for column in answer.columns), *(_COVERAGE for _ in label)])
+    restorers = [number_restorer(column.type) for column in answer.columns]
+    exact_rows = ([restore(value) for restore, value in zip(restorers, row, strict=True)] for row in answer.rows)
     keeps_lists = chosen(output) in (Output.JSON, Output.YAML)
     show_rows(
-        [
-            {name: value if keeps_lists else _cell(value) for name, value in zip(names, row + label, strict=True)}
-            for row in answer.rows
-        ],
+        [dict(zip(names, [*(row if keeps_lists else map(_cell, row)), *label], strict=True)) for row in exact_rows],
         output,
     )
     for note in (note for note, has_warnings in notes if not has_warnings and for_people(output)):
@@ -99,4 +99,7 @@ def _distinct(names: Sequence[str]) -> list[str]:
 
 
 def _cell(value: Any) -> Any:
-    return json.dumps(value, ensure_ascii=False) if isinstance(value, (dict, list, bool)) else value
+    """Spells numbers out, because a table would otherwise derive a unit from a column name such as `total`."""
+    if value is None or isinstance(value, str):
+        return value
+    return write_json(value) if isinstance(value, (dict, list, bool)) else SpelledNumber(str(value))
