@@ -121,7 +121,7 @@ mutations: $(TOOLS) ## list random changes of safety-critical code that no test 
 	$(STEADY) $(BIN)/python -m tools.mutation $(ARGS)
 
 # Versions without a wheel for this Python are no choice: pip could not install them either, or would compile for minutes.
-COMPILED := aiohttp cramjam crc32c cryptography google-re2 librt lightgbm lz4 msgspec numpy pyyaml rocksdict uvloop zstandard
+COMPILED := aiohttp cramjam crc32c cryptography google-re2 librt lightgbm lz4 msgspec numpy pyyaml rocksdict uvloop yarl zstandard
 $(OLDEST): pyproject.toml | $(TOOLS)
 	@rm -rf $@
 	@$(BIN)/uv pip install --quiet --python $(BIN)/python $(INDEX) --resolution lowest-direct \

@@ -197,7 +197,7 @@ class HttpServer:
         )
         front = self._front(where, registry, needs_login=needs_login)
         tls = self._certificate().context if where.encrypted else None
-        self._registry_port = StatusServer(self._runtime.network, {}, front, tls)
+        self._registry_port = StatusServer(self._runtime, {}, front, tls)
         port = await self._registry_port.start(where.host, where.port)
         log.info("schema registry on %s://%s", "https" if where.encrypted else "http", address(where.host, port))
 

@@ -300,7 +300,7 @@ class _NodeProcess:
         tls, runtime, where = http_server.read_certificate(), self._runtime, self._config.http
         own = {**console_pages(runtime.files), **status}
         pages = with_prefix({**own, **http_server.stop_pages(self._ready)}, self._config.http_path_prefix)
-        server = StatusServer(runtime.network, pages, http_server.front, tls, is_long=http_server.is_long)
+        server = StatusServer(runtime, pages, http_server.front, tls, is_long=http_server.is_long)
         of_listeners = (self._config.for_listener(endpoint.name) for endpoint in self._config.endpoints)
         balancers = ProxyGate(proxy for listener in of_listeners for proxy in listener.sprawl_trusted_proxies)
         try:

@@ -521,5 +521,5 @@ async def serve_registry(services: Services, runtime: Runtime, host: str, port: 
         return ANONYMOUS
 
     registry = RegistryHttp(lambda: services.registry.service, anonymous, alone=True)
-    server = StatusServer(runtime.network, {}, HttpFront(registry, local=True))
+    server = StatusServer(runtime, {}, HttpFront(registry, local=True))
     return server, await server.start(host, port)

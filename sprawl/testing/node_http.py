@@ -27,7 +27,7 @@ class NodeHttp:
         )
         pages = {**console_pages(runtime.files), **status}
         pages.update(self._api.stop_pages(lambda: HealthStatus(node.ready, "not ready")))
-        self._server = StatusServer(runtime.network, pages, self._api.front, is_long=self._api.is_long)
+        self._server = StatusServer(runtime, pages, self._api.front, is_long=self._api.is_long)
 
     async def start(self) -> None:
         """Starts the HTTP API and its listener. Raises `ConfigError`, `OSError`."""

@@ -24,7 +24,7 @@ from sprawl.base.config.definitions import ConfigError
 from sprawl.base.config.loading import load, parse_pair
 from sprawl.base.reporting import logs
 from sprawl.base.reporting.http import StatusServer
-from sprawl.base.runtime.real.network import RealNetwork
+from sprawl.base.runtime.real import RealRuntime
 from sprawl.server.api.front import HttpFront
 from sprawl.server.options import USAGE, placeholders, read
 from sprawl.server.process import allow_open_files
@@ -80,7 +80,7 @@ def _remove_after_exit(directory: str) -> subprocess.Popen[bytes]:
 
 async def _serve(cluster: Cluster, must_end: Callable[[], bool]) -> None:
     token = secrets.token_hex(16)
-    server = StatusServer(RealNetwork(), {}, HttpFront(ControlRoutes(cluster, token), local=True))
+    server = StatusServer(RealRuntime(), {}, HttpFront(ControlRoutes(cluster, token), local=True))
     port = await server.start(HOST, 0)
     try:
         sys.stdout.write(json.dumps({"control_url": f"http://{HOST}:{port}/{token}", **described(cluster)}) + "\n")

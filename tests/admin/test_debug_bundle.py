@@ -96,7 +96,7 @@ async def test_a_bundle_of_a_node_has_everything_but_its_secrets(tmp_path: Path,
             pages = status_pages(live=ready, started=ready, ready=ready)
             metrics = MetricsHttp(api.world.node, BrokerConfig.of({}), lambda: None, AsyncMock())
             front = HttpFront(metrics, *api.service._services, local=True)
-            server = StatusServer(api.world.runtime.network, pages, front)
+            server = StatusServer(api.world.runtime, pages, front)
             await server.start("127.0.0.1", port.number)
             path = tmp_path / "9-bundle.zip"
             words = ["debug", "bundle", "-o", str(path), "-b", f"127.0.0.1:{api.world.node.addresses[0][2]}"]

@@ -46,7 +46,7 @@ async def test_a_node_with_opentelemetry_alone_takes_clients_metrics(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     runtime, collector = RealRuntime(), Collector()
-    receiving = StatusServer(runtime.network, {}, collector)
+    receiving = StatusServer(runtime, {}, collector)
     environment = {"OTEL_EXPORTER_OTLP_ENDPOINT": f"http://127.0.0.1:{await receiving.start('127.0.0.1', 0)}"}
     monkeypatch.setenv("OTEL_EXPORTER_OTLP_ENDPOINT", environment["OTEL_EXPORTER_OTLP_ENDPOINT"])
     config = BrokerConfig.of({"listeners": "PLAINTEXT://127.0.0.1:0", "log.dirs": str(tmp_path / "data")})

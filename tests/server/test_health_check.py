@@ -50,7 +50,7 @@ async def test_health_checks_and_clients_use_tls_where_the_node_does(tmp_path: P
     tls = Certificates(config, runtime).of_listener("http", config.http_asks_for_certificate)
     states = [HealthStatus(True), HealthStatus(False, "starting")]
     pages = status_pages(live=states.pop, started=states.pop, ready=states.pop)
-    server = StatusServer(runtime.network, pages, Echo(), tls.context)
+    server = StatusServer(runtime, pages, Echo(), tls.context)
     port = await server.start("127.0.0.1", 0)
     try:
         assert await asyncio.to_thread(ask_ready, "127.0.0.1", port, 10.0) == (False, "starting")

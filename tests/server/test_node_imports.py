@@ -13,6 +13,7 @@ from sprawl.server.features import INSTALLED_FEATURES
 
 OF_FEW_NODES = {
     "aiobotocore",
+    "aiohttp",
     "cryptography",
     "lightgbm",
     "numpy",

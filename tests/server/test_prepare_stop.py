@@ -22,7 +22,7 @@ def patient(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 async def prepare_stop(pages: Pages, *flags: str) -> tuple[int, str]:
-    server = StatusServer(RealRuntime().network, pages)
+    server = StatusServer(RealRuntime(), pages)
     port = await server.start("127.0.0.1", 0)
     try:
         done = await asyncio.to_thread(CliRunner().invoke, app, ["prepare-stop", f"--http=127.0.0.1:{port}", *flags])

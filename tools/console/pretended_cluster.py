@@ -48,7 +48,6 @@ from sprawl.base.reporting.http import HttpPage, HttpRequest, StatusServer
 from sprawl.base.reporting.node_load import costliest
 from sprawl.base.reporting.producer_traffic import ProducerCounts
 from sprawl.base.runtime.real import RealRuntime
-from sprawl.base.runtime.real.network import RealNetwork
 from sprawl.features.links.operations import summary, with_progress
 from sprawl.intelligence.hotspots import hotspot_texts
 from sprawl.intelligence.hotspots.hotspot_causes import explain
@@ -767,7 +766,7 @@ ACLS: Final = [
 def served(cluster: PretendedCluster) -> Iterator[str]:
     """Serves the console and this cluster in a thread. Yields the address."""
     loop = asyncio.new_event_loop()
-    server = StatusServer(RealNetwork(), console_pages(RealRuntime().files), cluster)
+    server = StatusServer(RealRuntime(), console_pages(RealRuntime().files), cluster)
     thread = threading.Thread(target=loop.run_forever, name="pretended cluster", daemon=True)
     thread.start()
     try:

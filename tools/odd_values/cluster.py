@@ -61,7 +61,7 @@ class ClusterUnderTest:
 
     async def start(self) -> None:
         self._link_source.start()
-        stub = StatusServer(self._connect.runtime.network, {}, _KafkaConnectStub())
+        stub = StatusServer(self._connect.runtime, {}, _KafkaConnectStub())
         await self._connect.run(stub.start(_CONNECT_HOST, _CONNECT_PORT))
         await self._start_brokers()
 
@@ -111,7 +111,7 @@ class ClusterUnderTest:
             return HealthStatus(node.ready, "not ready")
 
         pages = status_pages(live=health, started=health, ready=health)
-        server = StatusServer(runtime.network, pages, http.front)
+        server = StatusServer(runtime, pages, http.front)
         self._running[member] = node, http, server
         http.watch_start(lambda: "starting")
         await node.start()

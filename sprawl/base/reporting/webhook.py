@@ -18,8 +18,6 @@ from typing import Any, Final
 from urllib.parse import SplitResult, unquote, urlsplit
 from zlib import crc32
 
-import h11
-
 from sprawl.base.contract.alerts import Alert
 from sprawl.base.reporting.alerts import AlertState
 from sprawl.base.runtime import Runtime
@@ -74,7 +72,7 @@ class Webhook:
                     refusal,
                     "dropping it" if done else f"retrying in {_PAUSE:g} s",
                 )
-            except (OSError, TimeoutError, h11.ProtocolError, ValueError) as problem:
+            except (OSError, ValueError) as problem:
                 done = False
                 log.warning(
                     "alert webhook %s: request failed, retrying in %g s: %s",
@@ -138,14 +136,13 @@ def _time(ms: int) -> str:
 async def post(runtime: Runtime, url: SplitResult, body: bytes) -> None:
     """Posts one message to the webhook.
 
-    Raises `OSError`, `h11.ProtocolError`, `_RefusedError` for a non-retriable 4xx status, and `ValueError` for any
-    other status outside 2xx.
+    Raises `OSError`, `_RefusedError` for a non-retriable 4xx status, and `ValueError` for any other status outside 2xx.
     """
     headers = []
     if url.username is not None:
         login = f"{unquote(url.username)}:{unquote(url.password or '')}"
         headers.append(("Authorization", f"Basic {base64.b64encode(login.encode()).decode()}"))
-    answer = await http_request(runtime.network, "POST", url, body, max_bytes=0, headers=headers)
+    answer = await http_request(runtime, "POST", url, body, max_bytes=0, headers=headers)
     if 400 <= answer.status < 500 and answer.status not in _RETRIABLE:
         raise _RefusedError(f"HTTP status {answer.status}")
     if not 200 <= answer.status < 300:

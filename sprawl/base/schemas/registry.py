@@ -16,8 +16,6 @@ from typing import Any, Final, Protocol, TypeVar
 from urllib.parse import SplitResult, quote
 from uuid import UUID
 
-import h11
-
 from sprawl.base.runtime import Runtime
 from sprawl.base.runtime.http_get import HttpResult, http_request
 from sprawl.base.schemas.errors import RegistryError, UnknownSchema
@@ -87,7 +85,7 @@ class RegistryAddress(Protocol):
     async def get(self, target: str) -> HttpResult:
         """Sends a GET request.
 
-        `target` is a path and query of Confluent's REST API. Raises `OSError`, `h11.ProtocolError`, `ValueError`.
+        `target` is a path and query of Confluent's REST API. Raises `OSError`, `ValueError`.
         """
 
 
@@ -99,7 +97,7 @@ class RegistryUrl:
         self.name = url.geturl()
         self._url = url
         self._settings = settings
-        self._network = runtime.network
+        self._runtime = runtime
 
     async def get(self, target: str) -> HttpResult:
         """Sends a GET request.
@@ -123,7 +121,7 @@ class RegistryUrl:
         path, _, query = target.partition("?")
         url = self._url._replace(path=self._url.path.rstrip("/") + path, query=query)
         headers, tls = self._settings.headers, self._settings.tls
-        return await http_request(self._network, method, url, body, max_bytes=_MAX_BYTES, headers=headers, tls=tls)
+        return await http_request(self._runtime, method, url, body, max_bytes=_MAX_BYTES, headers=headers, tls=tls)
 
 
 def is_retriable(status: int) -> bool:
@@ -155,7 +153,7 @@ async def first_answer(
         try:
             async with asyncio.timeout(seconds):
                 return await ask(address)
-        except (OSError, TimeoutError, h11.ProtocolError, ValueError) as problem:
+        except (OSError, ValueError) as problem:
             problems.append(f"{address.name} {_reason(problem)}")
     raise RegistryError("; ".join(problems))
 
@@ -220,7 +218,7 @@ class SchemaRegistry:
             try:
                 async with asyncio.timeout(self._seconds / len(self._addresses)):
                     found = await address.get(path)
-            except (OSError, TimeoutError, h11.ProtocolError, ValueError) as problem:
+            except (OSError, ValueError) as problem:
                 problems.append(f"schema registry {address.name} {_reason(problem)}")
                 continue
             answer = self._read(found, f"schema registry {address.name}", what, kept, is_schema=_REFERENCES in path)

@@ -17,7 +17,6 @@ from dataclasses import dataclass
 from typing import Any, Final
 from urllib.parse import unquote, urlsplit
 
-import h11
 from joserfc import jwt
 from joserfc.errors import InvalidKeyIdError, JoseError
 from joserfc.jwk import Key, KeySet
@@ -258,7 +257,7 @@ class SigningKeys:
                 self._keys = keys_in(text)
                 self._text = text
             self._refresh.succeeded(self._runtime.clock.monotonic())
-        except (OSError, TimeoutError, h11.ProtocolError, ValueError) as problem:
+        except (OSError, ValueError) as problem:
             reason = str(problem) or type(problem).__name__
             log.warning(
                 "cannot read the signing keys for bearer tokens from %s, retrying: %s", self._url.geturl(), reason
@@ -268,7 +267,7 @@ class SigningKeys:
     async def _read(self) -> bytes:
         if self._url.scheme == "file":
             return self._runtime.files.read_bytes(unquote(self._url.path))
-        answer = await http_request(self._runtime.network, "GET", self._url, max_bytes=_MAX_KEYS_BYTES)
+        answer = await http_request(self._runtime, "GET", self._url, max_bytes=_MAX_KEYS_BYTES)
         if answer.status != 200:
             raise ValueError(f"unexpected HTTP status {answer.status}")
         return answer.body

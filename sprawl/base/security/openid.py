@@ -17,8 +17,6 @@ from dataclasses import dataclass, replace
 from typing import Any, Final
 from urllib.parse import quote, urlencode, urlsplit
 
-import h11
-
 from sprawl.base.config.access import BearerRules
 from sprawl.base.config.listeners import is_loopback
 from sprawl.base.config.openid import OpenIdRules
@@ -226,22 +224,18 @@ class OpenIdProvider:
         self, url: str, form: bytes | None = None, headers: list[tuple[str, str]] | None = None
     ) -> tuple[int, Mapping[str, Any]]:
         """Returns the status, and the JSON object of the response. Raises `ProviderUnavailable`."""
-        network, where = self._runtime.network, urlsplit(url)
         try:
             async with asyncio.timeout(_SECONDS):
-                if form is None:
-                    answer = await http_request(network, "GET", where, max_bytes=_MAX_BYTES, headers=headers or ())
-                else:
-                    answer = await http_request(
-                        network,
-                        "POST",
-                        where,
-                        form,
-                        max_bytes=_MAX_BYTES,
-                        headers=headers or (),
-                        content_type=_FORM,
-                    )
-        except (OSError, TimeoutError, h11.ProtocolError, ValueError) as problem:
+                answer = await http_request(
+                    self._runtime,
+                    "GET" if form is None else "POST",
+                    urlsplit(url),
+                    form or b"",
+                    max_bytes=_MAX_BYTES,
+                    headers=headers or (),
+                    content_type=_FORM,
+                )
+        except (OSError, ValueError) as problem:
             raise ProviderUnavailable(f"{url}: {str(problem) or type(problem).__name__}") from problem
         try:
             content = json.loads(answer.body)

@@ -10,8 +10,6 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, Self
 from urllib.parse import quote_plus, urlencode, urlsplit
 
-import h11
-
 from sprawl.base.config.jaas import jaas_options
 from sprawl.base.config.listeners import is_loopback
 from sprawl.base.runtime import Runtime
@@ -140,7 +138,7 @@ class LinkLogin:
         try:
             async with asyncio.timeout(_TOKEN_TIMEOUT_SECONDS):
                 answer = await http_request(
-                    self._runtime.network,
+                    self._runtime,
                     "POST",
                     urlsplit(grant.url),
                     urlencode(form).encode(),
@@ -148,7 +146,7 @@ class LinkLogin:
                     headers=[("Authorization", f"Basic {basic}")],
                     content_type="application/x-www-form-urlencoded",
                 )
-        except (OSError, TimeoutError, h11.ProtocolError, ValueError) as problem:
+        except (OSError, ValueError) as problem:
             raise SaslError(f"no token from {_URL}: {str(problem) or type(problem).__name__}") from None
         try:
             issued = json.loads(answer.body)

@@ -10,8 +10,6 @@ import json
 from collections.abc import Sequence
 from typing import Any
 
-import h11
-
 from sprawl.base.config.validation import SubjectStrategy
 from sprawl.base.schemas.compiled import CompiledSchemas, SchemaCodec
 from sprawl.base.schemas.errors import RegistryError, SchemaError, UnknownSchema
@@ -85,7 +83,7 @@ class SubjectLookup:
                 if answer.status == 404 or (is_optional and not is_retriable(answer.status)):
                     return None
                 reason = f"HTTP status {answer.status}"
-            except (OSError, TimeoutError, h11.ProtocolError, ValueError) as problem:
+            except (OSError, ValueError) as problem:
                 reason = str(problem) or "no response in time"
             problems.append(f"schema registry {address.name}: {reason}")
         raise RegistryError("; ".join(problems))

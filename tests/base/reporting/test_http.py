@@ -6,6 +6,7 @@ import asyncio
 import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from urllib.parse import urlsplit
 
 import pytest
 
@@ -21,7 +22,8 @@ from sprawl.base.reporting.http import (
     status_pages,
 )
 from sprawl.base.runtime import Network
-from sprawl.base.runtime.real.network import RealNetwork
+from sprawl.base.runtime.http_get import http_request
+from sprawl.base.runtime.real import RealRuntime
 from tools.simulated_runtime import Simulation
 
 
@@ -37,7 +39,7 @@ class Node:
 @asynccontextmanager
 async def served(node: Node) -> AsyncIterator[tuple[StatusServer, int]]:
     pages = status_pages(live=lambda: HealthStatus(True), started=node.ready, ready=node.ready)
-    server = StatusServer(RealNetwork(), pages)
+    server = StatusServer(RealRuntime(), pages)
     port = await server.start("127.0.0.1", 0)
     try:
         yield server, port
@@ -118,14 +120,14 @@ async def test_health_checkers_of_proxies_are_answered(asked: str) -> None:
     async with served(Node()) as (server, port):
         server.pages = {"/": lambda: HttpPage(200, "text/plain", b"start")}
         for ending in (" HTTP/1.0\r\n\r\n", " HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"):
-            assert (await talk(port, f"{asked}{ending}".encode())).startswith(b"HTTP/1.1 200")
+            assert (await talk(port, f"{asked}{ending}".encode())).split()[1] == b"200"
 
 
 async def test_options_tells_that_a_node_is_not_ready() -> None:
     node = Node()
     node.is_ready = False
     async with served(node) as (_, port):
-        assert (await talk(port, b"OPTIONS /readyz HTTP/1.0\r\n\r\n")).startswith(b"HTTP/1.1 503")
+        assert (await talk(port, b"OPTIONS /readyz HTTP/1.0\r\n\r\n")).startswith(b"HTTP/1.0 503")
 
 
 async def test_head_gets_no_body() -> None:
@@ -143,7 +145,8 @@ async def test_head_gets_no_body() -> None:
         (b"GET /livez HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\nx", b"200"),
         (b"GET /livez HTTP/1.1\r\n\r\n", b"400"),
         (b"\x00\x00\x00\x11\x00\x12\x00\x00 a kafka request\r\n\r\n", b"400"),
-        (b"GET /" + b"a" * 40_000 + b" HTTP/1.1\r\n", b"431"),
+        (b"GET /" + b"a" * 40_000 + b" HTTP/1.1\r\n", b"400"),
+        (b"GET /livez HTTP/1.1\r\nHost: x\r\n" + b"Cookie: %s\r\n" % (b"a" * 20_000) * 2 + b"\r\n", b"431"),
     ],
 )
 async def test_http_server_refuses_invalid_request_and_serves_next_one(sent: bytes, status: bytes) -> None:
@@ -237,7 +240,7 @@ async def test_pages_are_served_while_the_service_has_all_it_may_have() -> None:
             while echo.asked < MAX_ANSWERS:
                 await asyncio.sleep(0)
         assert (await talk(port, post(b"x"))).startswith(b"HTTP/1.1 503")
-        assert (await talk(port, b"HEAD /v1/echo HTTP/1.0\r\n\r\n")).startswith(b"HTTP/1.1 503")
+        assert (await talk(port, b"HEAD /v1/echo HTTP/1.0\r\n\r\n")).startswith(b"HTTP/1.0 503")
         assert await get(port, "/readyz") == (200, b"ok\n")
         echo.may_answer.set()
         for reader, writer in held:
@@ -269,7 +272,7 @@ class Client(asyncio.Protocol):
 
 def test_a_client_that_dawdles_is_cut_off() -> None:
     async def main() -> None:
-        server = StatusServer(node.runtime.network, {})
+        server = StatusServer(node.runtime, {})
         await server.start("0.0.0.0", 9644)
         transport, client = await node.runtime.network.connect(Client, "localhost", 9644)
         transport.write(b"GET /livez HT")
@@ -286,7 +289,7 @@ def test_a_client_that_dawdles_is_cut_off() -> None:
 def test_a_client_that_does_not_read_is_cut_off() -> None:
     async def main() -> None:
         server = StatusServer(
-            node.runtime.network,
+            node.runtime,
             {"/large": lambda: HttpPage(200, "text/plain", bytes(50_000_000))},
         )
         await server.start("0.0.0.0", 9644)
@@ -315,7 +318,7 @@ def test_a_slow_body_is_received_and_one_that_stops_is_refused() -> None:
         return client.answer
 
     async def main() -> None:
-        server = StatusServer(node.runtime.network, {}, Echo())
+        server = StatusServer(node.runtime, {}, Echo())
         await server.start("0.0.0.0", 9644)
         whole, part = await asyncio.gather(slow(node.runtime.network, b"12345"), slow(node.runtime.network, b"12"))
         assert whole.startswith(b"HTTP/1.1 200")
@@ -330,17 +333,17 @@ def test_a_slow_body_is_received_and_one_that_stops_is_refused() -> None:
 
 async def test_a_body_beyond_the_limit_is_refused() -> None:
     async with echoing() as (_, port):
-        answer = await talk(port, post(b"x" * (MAX_BODY_BYTES + 1)), end=False)
+        answer = await talk(port, post(b"x" * (MAX_BODY_BYTES + 1)))
         assert answer.startswith(b"HTTP/1.1 413")
         announced = post(b"", more=f"Expect: 100-continue\r\nContent-Length: {MAX_BODY_BYTES + 1}\r\n")
-        answer = await talk(port, announced.replace(b"Content-Length: 0\r\n", b""), end=False)
+        answer = await talk(port, announced.replace(b"Content-Length: 0\r\n", b""))
         assert answer.startswith(b"HTTP/1.1 413"), "before the body is sent"
 
 
 async def test_a_client_that_sends_on_reads_the_refusal() -> None:
     async with echoing() as (_, port):
         head = b"POST /v1/echo HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n800000\r\n"
-        assert (await talk(port, head + bytes(0x800000), end=False)).startswith(b"HTTP/1.1 413")
+        assert (await talk(port, head + bytes(0x800000))).startswith(b"HTTP/1.1 413")
 
 
 async def test_a_body_that_a_page_does_not_need_leaves_the_connection_open() -> None:
@@ -375,3 +378,107 @@ async def test_the_lines_of_one_header_are_one_list() -> None:
     async with echoing() as (echo, port):
         await talk(port, post(b"", more=lines), end=False)
         assert (echo.headers["x-forwarded-for"], echo.headers["cookie"]) == ("192.0.2.7, 198.51.100.1", "a=1; b=2")
+
+
+async def test_an_offer_of_http_2_is_ignored() -> None:
+    """Java's HTTP client makes this offer by default."""
+    offer = "Connection: Upgrade, HTTP2-Settings\r\nUpgrade: h2c\r\nHTTP2-Settings: AAEAAEAA\r\n"
+    async with echoing() as (_, port):
+        reader, writer = await asyncio.open_connection("127.0.0.1", port)
+        for body in (b"first", b"second"):
+            writer.write(post(body, close=False, more=offer))
+            assert body in await asyncio.wait_for(reader.readuntil(b"}"), 30)
+        writer.close()
+
+
+@pytest.mark.parametrize("pause", [0, 1])
+def test_invalid_chunks_are_an_error_of_the_client(pause: int, caplog: pytest.LogCaptureFixture) -> None:
+    async def main() -> None:
+        server = StatusServer(node.runtime, {}, Echo())
+        await server.start("0.0.0.0", 9644)
+        transport, client = await node.runtime.network.connect(Client, "localhost", 9644)
+        transport.write(b"POST /v1/echo HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n")
+        await asyncio.sleep(pause)
+        transport.write(b"no size\r\n")
+        await client.closed.wait()
+        assert client.answer.split()[1] in (b"400", b"408")
+        await server.stop()
+
+    with Simulation(1) as world:
+        node = world.node("localhost")
+        world.run(main(), on=node)
+    assert not caplog.records
+
+
+def test_an_ordinary_request_runs_to_its_end_and_keeps_its_slot_without_its_client() -> None:
+    async def send() -> tuple[asyncio.Transport, Client]:
+        transport, client = await node.runtime.network.connect(Client, "localhost", 9644)
+        transport.write(post(b"x"))
+        await asyncio.sleep(1)
+        return transport, client
+
+    async def main() -> None:
+        server = StatusServer(node.runtime, {}, echo := Echo())
+        await server.start("0.0.0.0", 9644)
+        echo.may_answer.clear()
+        for _ in range(MAX_ANSWERS):
+            (await send())[0].abort()
+        assert (await send())[1].answer.startswith(b"HTTP/1.1 503")
+        echo.may_answer.set()
+        assert (await send())[1].answer.startswith(b"HTTP/1.1 200")
+        assert not server.connections
+        await server.stop()
+
+    with Simulation(1) as world:
+        node = world.node("localhost")
+        world.run(main(), on=node)
+
+
+def test_the_real_time_does_not_change_a_simulated_exchange(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def main() -> None:
+        server = StatusServer(node.runtime, {}, Echo())
+        await server.start("0.0.0.0", 9644)
+        url = urlsplit("http://localhost:9644/v1/echo/a%2Fb?x=%2B")
+        answer = await http_request(node.runtime, "PUT", url, b"hello", max_bytes=1000)
+        assert json.loads(answer.body) == {"method": "PUT", "path": url.path, "query": url.query, "body": "hello"}
+        await server.stop()
+
+    digests = set()
+    for real_time in (1e9, 2e9):
+        monkeypatch.setattr("time.time", lambda now=real_time: now)
+        with Simulation(1) as world:
+            node = world.node("localhost")
+            world.run(main(), on=node)
+            digests.add(world.trace.digest())
+    assert len(digests) == 1
+
+
+@pytest.mark.parametrize(
+    ("response", "error"),
+    [
+        (b"", ConnectionError),
+        (b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nabc", ConnectionError),
+        (b"HTTP/1.1 200 OK\r\n\r\n" + bytes(101), ValueError),
+        (b"SSH-2.0\r\n\r\n", ValueError),
+    ],
+)
+def test_the_client_reports_a_broken_response_and_does_not_retry(response: bytes, error: type[Exception]) -> None:
+    connections = []
+
+    class Broken(asyncio.Protocol):
+        def connection_made(self, transport: asyncio.BaseTransport) -> None:
+            connections.append(transport)
+
+        def data_received(self, data: bytes) -> None:
+            connections[-1].write(response)
+            connections[-1].close()
+
+    async def main() -> None:
+        await node.runtime.network.listen(Broken, "0.0.0.0", 80)
+        with pytest.raises(error, match="response"):
+            await http_request(node.runtime, "DELETE", urlsplit("http://localhost/x"), max_bytes=100)
+
+    with Simulation(1) as world:
+        node = world.node("localhost")
+        world.run(main(), on=node)
+    assert len(connections) == 1

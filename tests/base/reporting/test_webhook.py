@@ -38,7 +38,7 @@ class Receiver:
 
 async def told(receiver: Receiver, count: int) -> list[dict[str, Any]]:
     runtime = RealRuntime()
-    server = StatusServer(runtime.network, {}, receiver)
+    server = StatusServer(runtime, {}, receiver)
     port = await server.start("127.0.0.1", 0)
     hook = Webhook(f"http://ann:p%40ss@127.0.0.1:{port}/alerts?key=1", "rack-1/1", runtime)
     running = asyncio.create_task(hook.run())

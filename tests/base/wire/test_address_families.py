@@ -7,6 +7,7 @@ from contextlib import closing
 import pytest
 
 from sprawl.base.reporting.http import HttpPage, StatusServer
+from sprawl.base.runtime.real import RealRuntime
 from sprawl.base.runtime.real.network import RealNetwork
 from sprawl.base.wire.proxy_protocol import V2_SIGNATURE, ProxyGate
 
@@ -39,7 +40,7 @@ async def page(host, port, header=b""):
 
 @pytest.mark.parametrize("everywhere", ["0.0.0.0", "::", ""])
 async def test_dual_stack_port_reports_ipv4_and_ipv6_client_addresses(everywhere):
-    server = StatusServer(RealNetwork(), {}, TellsTheClient())
+    server = StatusServer(RealRuntime(), {}, TellsTheClient())
     port = await server.start(everywhere, 0)
     for host in HOSTS if has_ipv6() else HOSTS[:1]:
         assert await page(host, port) == (200, host)
@@ -58,7 +59,7 @@ async def test_datagrams_are_exchanged_over_ipv4_and_ipv6():
 
 @pytest.mark.parametrize("header", [b"", V2_SIGNATURE + b"\x20\0\0\0", b"PROXY TCP4 192.0.2.7 192.0.2.9 1 2\r\n"])
 async def test_http_port_ignores_the_proxy_header_of_a_health_check(header):
-    server = StatusServer(RealNetwork(), {}, TellsTheClient())
+    server = StatusServer(RealRuntime(), {}, TellsTheClient())
     port = await server.start("127.0.0.1", 0, ProxyGate(["127.0.0.1"]).skip_header)
     assert await page("127.0.0.1", port, header) == (200, "127.0.0.1")
     await server.stop()

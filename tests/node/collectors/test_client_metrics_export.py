@@ -23,7 +23,7 @@ from tests.node.collectors.pushed_metrics import pushed
 
 async def test_pushed_metrics_are_forwarded_whole(monkeypatch: pytest.MonkeyPatch) -> None:
     runtime, receiver = RealRuntime(), Receiver()
-    server = StatusServer(runtime.network, {}, receiver)
+    server = StatusServer(runtime, {}, receiver)
     port = await server.start("127.0.0.1", 0)
     monkeypatch.setenv("OTEL_EXPORTER_OTLP_ENDPOINT", f"http://127.0.0.1:{port}")
     monkeypatch.setenv("OTEL_EXPORTER_OTLP_COMPRESSION", "none")

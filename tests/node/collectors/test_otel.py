@@ -50,7 +50,7 @@ async def exporting(
     registry: Registry, receiver: Receiver, monkeypatch: pytest.MonkeyPatch, **variables: str
 ) -> AsyncIterator[OtelExport]:
     runtime = RealRuntime()
-    server = StatusServer(runtime.network, {}, receiver)
+    server = StatusServer(runtime, {}, receiver)
     port = await server.start("127.0.0.1", 0)
     environment = {"OTEL_EXPORTER_OTLP_ENDPOINT": f"http://127.0.0.1:{port}", "OTEL_EXPORTER_OTLP_COMPRESSION": "none"}
     environment |= variables

@@ -127,7 +127,7 @@ async def test_the_http_side_answers_once_the_node_serves(tmp_path: Path) -> Non
     runtime = RealRuntime()
     node = BrokerNode(config, runtime, INSTALLED_FEATURES)
     side = HttpServer(node, config, runtime, LoopUse, {})
-    server = StatusServer(runtime.network, {}, side.front)
+    server = StatusServer(runtime, {}, side.front)
     port = await server.start("127.0.0.1", 0)
 
     async def get(path: str) -> bytes:

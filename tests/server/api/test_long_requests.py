@@ -60,7 +60,7 @@ async def serving(routes: Endless, tls: ssl.SSLContext | None = None) -> AsyncIt
         long = HttpOperation("GET", "/v1/long", "long", "", routes.long, long=LongRunning(slot=None), budget=budget)
         service.set_operations([long, HttpOperation("GET", "/v1/short", "short", "", routes.short)])
         front = HttpFront(service, local=False)
-        server = StatusServer(runtime.network, {}, front, tls, is_long=front.is_long)
+        server = StatusServer(runtime, {}, front, tls, is_long=front.is_long)
         try:
             async with asyncio.timeout(30):
                 yield await server.start("127.0.0.1", 0)

@@ -162,8 +162,8 @@ def test_long_requests(story: Story, monkeypatch: pytest.MonkeyPatch) -> None:
             "True",
             "one user has all slots",
         ),
-        ("base.reporting.http:_Connection._on_admitted", "_Stage.ADMITTED", "_Stage.ORDINARY", "no HTTP slot"),
-        ("base.reporting.http:_Connection._on_admitted", "self._transport.resume_reading()", "pass", "was missed"),
+        ("base.reporting.http_connections:_Connection._on_admitted", "ADMITTED", "ORDINARY", "no HTTP slot"),
+        ("base.reporting.http_connections:_Connection.eof_received", "return False", "return True", "was missed"),
         ("base.wire.peers:PeerConnections.drop_channel", "self._channels.pop(key).abort()", "pass", "keeps searching"),
     ],
 )
