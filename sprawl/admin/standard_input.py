@@ -1,12 +1,13 @@
 """Reads standard input as lines of UTF-8, and yields them as soon as they arrive.
 
-The input may be a pipe, a terminal or a file, in any encoding that `sprawl.base.config.text_files` supports. No thread
-blocks on it, so Ctrl-C ends a command immediately.
+The input may be a pipe, a terminal or a file. No thread blocks on it, so Ctrl-C ends a command immediately.
 """
 
 from __future__ import annotations
 
 import asyncio
+import codecs
+import json
 import os
 import sys
 from collections.abc import AsyncGenerator, Callable
@@ -14,7 +15,7 @@ from contextlib import aclosing
 from typing import Final
 
 from sprawl.base.config.named_files import was_read
-from sprawl.base.config.text_files import EncodingError, TextStream
+from sprawl.base.config.text_files import EncodingError
 
 _READ: Final = 64 * 1024
 _COMPRESSED: Final = {
@@ -32,28 +33,43 @@ async def input_lines(wanted: Callable[[], int] = lambda: _READ) -> AsyncGenerat
 
     `wanted` returns the number of lines that are still due. Raises `EncodingError`.
     """
-    stream = TextStream()
     begun: list[bytes] = []
     """A line whose end is still to come."""
-    beginning = b""
-    async with aclosing(_pieces(wanted)) as pieces:
-        async for piece in pieces:
-            if len(beginning) < _LONGEST_MARK:
-                beginning += piece[:_LONGEST_MARK]
-                _reject_compressed(beginning)
-            first, *others = stream.feed(piece).split(b"\n")
+    async with aclosing(_pieces(wanted)) as pieces, aclosing(_as_utf8(pieces)) as text:
+        async for piece in text:
+            first, *others = piece.split(b"\n")
             begun.append(first)
             if others:
                 yield [line.removesuffix(b"\r") for line in (b"".join(begun), *others[:-1])]
                 begun = others[-1:]
-    if rest := b"".join([*begun, stream.feed(b"", last=True)]):
+    if rest := b"".join(begun):
         yield [rest.removesuffix(b"\r")]
 
 
-def _reject_compressed(beginning: bytes) -> None:
+async def _as_utf8(pieces: AsyncGenerator[bytes, None]) -> AsyncGenerator[bytes, None]:
+    """Converts input that has a byte-order mark. All other input stays bytes. Raises `EncodingError`."""
+    beginning = b""
+    async for piece in pieces:
+        beginning += piece
+        if len(beginning) >= _LONGEST_MARK or b"\n" in beginning:
+            break
     for mark, program in _COMPRESSED.items():
         if beginning.startswith(mark):
             raise EncodingError(f"is compressed: pass it through `{program}` first")
+    encoding = json.detect_encoding(beginning)
+    if encoding not in ("utf-16", "utf-32"):  # the other results are UTF-8, or guesses without a mark
+        yield beginning.removeprefix(codecs.BOM_UTF8)
+        async for piece in pieces:
+            yield piece
+        return
+    decoder = codecs.getincrementaldecoder(encoding)()
+    try:
+        yield decoder.decode(beginning).encode()
+        async for piece in pieces:
+            yield decoder.decode(piece).encode()
+        yield decoder.decode(b"", True).encode()
+    except UnicodeError as problem:
+        raise EncodingError(f"starts as {encoding.upper()}, but is not valid in that encoding ({problem})") from None
 
 
 def first_line() -> str:

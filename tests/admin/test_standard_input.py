@@ -40,6 +40,17 @@ def test_a_compressed_file_is_refused_with_the_program_that_reads_it(monkeypatch
         first_line()
 
 
+def test_input_that_breaks_off_in_utf_16_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO("ab".encode("utf-16")[:-1])))
+    with pytest.raises(EncodingError, match="UTF-16"):
+        first_line()
+
+
+def test_input_without_a_mark_stays_bytes(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(b"a\0b\0\n")))
+    assert first_line() == "a\0b\0"
+
+
 def test_without_input_there_is_no_password(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO()))
     assert first_line() == ""

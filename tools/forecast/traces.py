@@ -11,6 +11,7 @@ from __future__ import annotations
 import csv
 import gzip
 import io
+import json
 import math
 import zlib
 from array import array
@@ -23,7 +24,6 @@ from typing import Final, cast
 
 import numpy as np
 
-from sprawl.base.config.text_files import encoding_at
 from sprawl.intelligence.forecast.grid import Array, Grid, Integers
 from tools.forecast.trace_form import FormError, TraceForm, form_of
 
@@ -125,7 +125,7 @@ def _until_broken(lines: Iterator[str]) -> Iterator[str]:
 
 def _lines(file: Path) -> Iterator[str]:
     with file.open("rb") as raw, _unpacked(raw, file) as plain:
-        encoding = encoding_at(plain.peek(4))
+        encoding = json.detect_encoding(plain.peek(4))
         with io.TextIOWrapper(plain, encoding, errors="surrogateescape") as text:
             yield from (line.replace("\0", "") for line in text)
 
