@@ -238,10 +238,7 @@ def _decompress_into(work: Callable[[Any, Any], int], codec: Codec, data: Buffer
         if room >= limit:
             raise _too_large(codec, data, limit)
         room = min(limit, _GROWTH * room)
-    try:
-        size = decompressed_size(codec.name.lower(), data, limit)
-    except ImportError:  # sprawl-testing installs without these libraries
-        size = limit
+    size = decompressed_size(codec.name.lower(), data, limit)
     if size > limit:
         raise _too_large(codec, data, limit)
     output = _in_room(work, codec, data, max(size, 1))

@@ -134,7 +134,6 @@ class TopLevelGroup(CommandGroup):
 
     def main(self, *args: Any, **settings: Any) -> Any:
         replace_closed_streams()
-        shell_completion.answer_request(self)
         return super().main(*args, **settings)
 
     def make_context(self, *args: Any, **settings: Any) -> click.Context:

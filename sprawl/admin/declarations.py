@@ -19,11 +19,13 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from pathlib import Path
 from types import NoneType, UnionType
-from typing import Annotated, Any, TypeVar, Union, get_args, get_origin
+from typing import Annotated, Any, Final, TypeVar, Union, get_args, get_origin
 
 import click
 
 CommandFunction = TypeVar("CommandFunction", bound=Callable[..., None])
+_PLAIN_WORD: Final = re.compile(r"[\w.][\w@%+=:./-]*")
+"""Names that are safe to complete. Clients choose them, and Click's scripts do not quote them."""
 Completer = Callable[[click.Context, str], list[str]]
 """Returns the values that start with the word that the shell is completing."""
 
@@ -108,7 +110,9 @@ def _parameter(declared: inspect.Parameter) -> click.Parameter:
     if is_list:
         settings["callback"] = lambda _context, _parameter, values: list(values or ()) or None
     if complete := description.complete:
-        settings["shell_complete"] = lambda context, _parameter, incomplete: complete(context, incomplete)
+        settings["shell_complete"] = lambda context, _parameter, incomplete: [
+            name for name in complete(context, incomplete) if _PLAIN_WORD.fullmatch(name)
+        ]
 
     if not isinstance(description, Option):
         click_type = _click_type(value_type, description.min, None, case_sensitive=True)

@@ -6,14 +6,14 @@ topic.name}`.
 
 from __future__ import annotations
 
+import csv
 import enum
 import io
 import json
 import re
 import sys
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from os import environ
-from shutil import get_terminal_size
 from typing import Final, TypeVar
 
 import msgspec
@@ -162,7 +162,7 @@ CONTROL_ESCAPES: Final = {
 }
 """Characters that move the cursor, change colors or reverse the text direction, with their escapes."""
 _IN_JSON: Final = {code: f"\\u{code:04x}" for code in range(0x7F, 0xA0)}
-"""Control characters that JSON allows in strings. Terminals obey them, and YAML forbids them."""
+"""Control characters that JSON allows in strings. Terminals obey them."""
 
 
 def visible(value: object) -> str:
@@ -186,8 +186,9 @@ def print_json(value: object) -> None:
 
 
 def print_yaml(value: object) -> None:
-    for line in _yaml(read_json(write_json(value, default=to_builtins))):
-        say(line.translate(_IN_JSON))
+    from sprawl.admin.operations.declared.yaml_values import yaml_of  # imports PyYAML
+
+    say(yaml_of(read_json(write_json(value, default=to_builtins))).removesuffix("\n"))
 
 
 def print_csv(rows: Sequence[Cells]) -> None:
@@ -197,12 +198,14 @@ def print_csv(rows: Sequence[Cells]) -> None:
     """
     if not rows:
         return
-    lines = (",".join(map(_csv_cell, cells)) or '""' for cells in (rows[0], *(row.values() for row in rows)))
-    sys.stdout.write("".join(f"{line}\n" for line in lines))
+    for cells in (rows[0], *(row.values() for row in rows)):
+        line = io.StringIO()
+        csv.writer(line).writerow(map(_csv_cell, cells))  # it quotes only the line breaks of its own terminator
+        sys.stdout.write(line.getvalue().removesuffix("\r\n") + "\n")
 
 
 def _csv_cell(cell: object) -> str:
-    """Quotes a cell, also for a carriage return, which starts a row. European spreadsheets also split at semicolons."""
+    """Guards formulas, also after a semicolon, at which European spreadsheets split cells."""
     text = " ".join(map(str, cell)) if isinstance(cell, _LISTS) else "" if cell is None else str(cell)
     last_call = max(map(text.rfind, "(|!"))
 
@@ -210,47 +213,13 @@ def _csv_cell(cell: object) -> str:
         is_formula = start[1] == "=" or start.end() <= last_call  # names such as @acme/billing are not formulas
         return f"'{start[0]}" if is_formula else start[0]
 
-    text = _FORMULA_START.sub(guarded, text)
-    return '"' + text.replace('"', '""') + '"' if any(sign in text for sign in ',"\r\n') else text
+    return _FORMULA_START.sub(guarded, text)
 
 
 def print_names(rows: Sequence[Cells]) -> None:
     """Prints the first value of each row, which identifies it."""
     for row in rows:
         say(next(iter(row.values())))
-
-
-def _yaml(value: object) -> Iterator[str]:
-    """Formats block-style YAML, with scalars in JSON syntax, which is valid YAML."""
-    if isinstance(value, Mapping) and value:
-        for key, inner in value.items():
-            if isinstance(inner, (Mapping, list)) and inner:
-                yield f"{json.dumps(key, ensure_ascii=False)}:"
-                yield from (f"  {line}" for line in _yaml(inner))
-            else:
-                yield f"{json.dumps(key, ensure_ascii=False)}: {write_json(inner)}"
-    elif isinstance(value, list) and value:
-        for item in value:
-            for number, line in enumerate(_yaml(item)):
-                yield f"{'  ' if number else '- '}{line}"
-    else:
-        yield write_json(value)
-
-
-def _print_plainly(rows: Sequence[Cells]) -> bool:
-    """Prints a table that needs no rich: ASCII that fits the terminal. Returns False for all others."""
-    cells = [[name.upper() for name in rows[0]]]
-    cells += [[visible(value) for value in row.values()] for row in rows]
-    if not all(cell.isascii() and cell.isprintable() for line in cells for cell in line):
-        return False
-    widths = [max(map(len, column)) for column in zip(*cells, strict=True)]
-    if sum(widths) + len(_GAP) * (len(widths) - 1) > get_terminal_size().columns:
-        return False
-    head, *lines = (_GAP.join(map(str.ljust, line, widths)) for line in cells)
-    say(f"\x1b[1m{head}\x1b[0m" if sys.stdout.isatty() and shows_styles() else head)
-    for line in lines:
-        say(line)
-    return True
 
 
 def _escaped(value: object) -> str | float | None:
@@ -267,20 +236,21 @@ def print_table(rows: Sequence[Cells], *, wide: bool = False) -> None:
 
         print_terminal_table([{title: _escaped(value) for title, value in row.items()} for row in rows])
         return
-    if _print_plainly(rows):
-        return
-    from rich.console import Console  # a heavy library, which most commands do not need
-    from rich.table import Table
-    from rich.text import Text
+    cells = [[name.upper() for name in rows[0]], *([visible(value) for value in row.values()] for row in rows)]
+    widths = [max(map(_width, column)) for column in zip(*cells, strict=True)]
+    head, *lines = (
+        _GAP.join(cell + " " * (width - _width(cell)) for cell, width in zip(line, widths, strict=True))
+        for line in cells
+    )
+    say("\n".join([f"\x1b[1m{head}\x1b[0m" if sys.stdout.isatty() and shows_styles() else head, *lines]))
 
-    console = Console()
-    table = Table(box=None, pad_edge=False, header_style="bold")
-    for name in rows[0]:
-        table.add_column(name.upper(), overflow="fold", no_wrap=True)
-    for row in rows:
-        table.add_row(*(Text(visible(value)) for value in row.values()))
-    needed = console.measure(table, options=console.options.update(width=10_000)).maximum
-    Console(width=max(80, needed)).print(table)
+
+def _width(text: str) -> int:
+    if text.isascii():
+        return len(text)
+    from rich.cells import cell_len  # most tables do not need rich
+
+    return cell_len(text)
 
 
 def shows_styles() -> bool:

@@ -44,7 +44,7 @@ def test_status_imports_no_heavy_library() -> None:
 
 @pytest.mark.long
 def test_help_and_completion_import_no_commands() -> None:
-    asked = {"_SPRAWL_ADMIN_COMPLETE": "complete_bash", "COMP_WORDS": "sprawl-admin topic ", "COMP_CWORD": "2"}
+    asked = {"_SPRAWL_ADMIN_COMPLETE": "bash_complete", "COMP_WORDS": "sprawl-admin topic ", "COMP_CWORD": "2"}
     for found in (
         imported("sprawl.admin.cli", "sprawl-admin", "--help"),
         imported("sprawl.admin.cli", "sprawl-admin", **asked),

@@ -195,7 +195,7 @@ def test_tables_for_people_and_json_for_programs(answers: dict[str, Any]) -> Non
     assert admin("topic", "list", "-o", "table").stdout.split() == ["TOPIC", "PARTITIONS", "words", "4"]
     assert json.loads(admin("topic", "list", "-o", "json").stdout) == answers["answer"]
     assert json.loads(admin("topic", "list").stdout) == answers["answer"], "nobody looks: a program reads"
-    assert admin("topic", "list", "-o", "yaml").stdout == '- "topic": "words"\n  "partitions": 4\n'
+    assert admin("topic", "list", "-o", "yaml").stdout == "- topic: words\n  partitions: 4\n"
     assert admin("topic", "list", "-o", "csv").stdout == "topic,partitions\nwords,4\n"
     assert admin("topic", "list", "-o", "name").stdout == "words\n"
     partition = DescribedPartition(id=0, leader=1, epoch=0, replicas=(1, 2), in_sync=(1,), start=0, end=0)

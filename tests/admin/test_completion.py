@@ -29,15 +29,15 @@ def test_names_of_the_running_cluster_are_completed(monkeypatch: pytest.MonkeyPa
         assert len(completion.brokers(CONTEXT, "")) == 1
         assert completion.groups(CONTEXT, "nobody") == []
         asked = {
-            "_SPRAWL_ADMIN_COMPLETE": "complete_bash",
+            "_SPRAWL_ADMIN_COMPLETE": "bash_complete",
             "COMP_WORDS": "sprawl-admin topic trim peo",
             "COMP_CWORD": "3",
         }
         done = CliRunner().invoke(cli.app, [], env=asked, prog_name="sprawl-admin")
-        assert done.stdout.split() == ["people"]
+        assert done.stdout.split() == ["plain,people"]
         asked |= {"COMP_WORDS": "sprawl-admin config describe topic orders-", "COMP_CWORD": "4"}
         done = CliRunner().invoke(cli.app, [], env=asked, prog_name="sprawl-admin")
-        assert done.stdout.split() == ["orders-copy"], "names of the kind in front"
+        assert done.stdout.split() == ["plain,orders-copy"], "names of the kind in front"
 
 
 def test_a_cluster_that_does_not_answer_completes_to_nothing(

@@ -1,9 +1,8 @@
-"""Completion scripts install once, work in a real shell, and keep the protocol of earlier releases."""
+"""Completion scripts install once and work in a real shell."""
 
 from __future__ import annotations
 
 import os
-import shlex
 import subprocess
 import sys
 
@@ -15,21 +14,15 @@ from sprawl.admin import cli, completion
 from sprawl.server import commands
 
 
-def complete(shell, line, **variables):
-    variables |= {"_SPRAWL_ADMIN_COMPLETE": f"complete_{shell}", "_TYPER_COMPLETE_ARGS": line}
-    result = CliRunner().invoke(cli.app, [], env=variables, catch_exceptions=False)
-    return result.exit_code, result.stdout
+def complete(line):
+    variables = {"_SPRAWL_ADMIN_COMPLETE": "bash_complete", "COMP_WORDS": line, "COMP_CWORD": str(line.count(" "))}
+    result = CliRunner().invoke(cli.app, [], env=variables, prog_name="sprawl-admin", catch_exceptions=False)
+    return [candidate.removeprefix("plain,") for candidate in result.stdout.splitlines() if candidate]
 
 
-def test_scripts_of_earlier_releases_get_the_answers_that_they_expect():
-    line = "sprawl-admin topic cre"
-    assert complete("bash", "", COMP_WORDS=line, COMP_CWORD="2") == (0, "create\n")
-    assert complete("bash", "", COMP_WORDS="sprawl-admin topic list --output = ya", COMP_CWORD="5") == (0, "yaml\n")
-    assert complete("fish", line, _TYPER_COMPLETE_FISH_ACTION="get-args") == (0, "create\tCreate a topic.\n")
-    assert complete("fish", line, _TYPER_COMPLETE_FISH_ACTION="is-args") == (0, "")
-    assert complete("fish", f"{line}x", _TYPER_COMPLETE_FISH_ACTION="is-args") == (1, "")
-    assert complete("powershell", line, _TYPER_COMPLETE_WORD_TO_COMPLETE="cre") == (0, "create:::Create a topic.\n")
-    assert complete("zsh", "sprawl-admin --command-config ") == (0, "_files\n")
+def test_commands_and_choices_are_completed():
+    assert complete("sprawl-admin topic cre") == ["create"]
+    assert complete("sprawl-admin topic list --output = ya") == ["yaml"]
 
 
 @pytest.mark.parametrize(
@@ -41,19 +34,20 @@ def test_scripts_of_earlier_releases_get_the_answers_that_they_expect():
 )
 def test_an_address_that_bash_has_split_selects_the_cluster(line, monkeypatch):
     monkeypatch.setattr(completion, "_names", lambda work, incomplete: [completion.typed_address()])
-    assert complete("bash", "", COMP_WORDS=line, COMP_CWORD=str(len(line.split()) - 1)) == (0, "127.0.0.1:9192\n")
+    assert complete(line) == ["127.0.0.1:9192"]
 
 
 def test_a_line_that_would_be_rejected_completes_without_an_error(monkeypatch):
     monkeypatch.setattr(completion, "_names", lambda work, incomplete: [])  # a broker may run on the default port
-    assert complete("fish", "sprawl-admin topic alter orders --config a=b '") == (1, "")
-    assert complete("fish", "sprawl-admin topic create a -p 1 -p 2 --rep")[1].startswith("--replicas\t")
+    assert complete("sprawl-admin topic alter orders --config a=b '") == []
+    assert complete("sprawl-admin topic create a -p 1 -p 2 --rep")[0] == "--replicas"
 
 
-def test_names_from_clients_stay_text_when_zsh_evaluates_them(monkeypatch):
-    monkeypatch.setattr(completion, "_names", lambda work, incomplete: ["it's $(date):1", "two\nlines"])
-    _, answer = complete("zsh", "sprawl-admin group describe ")
-    assert shlex.split(answer.partition("=(")[2].rpartition("); ")[0]) == ["it's $(date)\\:1"]
+def test_names_with_shell_syntax_or_control_characters_are_omitted(monkeypatch):
+    plain = ["billing.v2-eu_1", "größe", "acme/billing:1"]
+    others = ["$(date)", "a;b", "a b", "it's", "*", "`id`", "~", "a,b", "two\nlines", "a\n", "a\x1b[2J", "a\u202eb"]
+    monkeypatch.setattr(completion, "_names", lambda work, incomplete: [*others, *plain])
+    assert complete("sprawl-admin group describe ") == plain
 
 
 @pytest.mark.parametrize(
@@ -77,7 +71,7 @@ def test_installing_twice_changes_the_startup_file_once(shell, script, startup_f
 @pytest.mark.needs("bash")
 def test_bash_completes_with_the_script():
     script = """
-    eval "$(_SPRAWL_ADMIN_COMPLETE=source_bash sprawl-admin)"
+    eval "$(_SPRAWL_ADMIN_COMPLETE=bash_source sprawl-admin)"
     COMP_WORDS=(sprawl-admin topic list -o j) COMP_CWORD=4
     _sprawl_admin_completion sprawl-admin
     echo "${COMPREPLY[@]}"

@@ -277,8 +277,8 @@ def test_names_are_completed_from_the_typed_cluster(
     monkeypatch.setenv("SPRAWL_BOOTSTRAP", refused_address)
     for option in (f"-b {cluster.bootstrap_servers}", "--profile here"):
         words = f"sprawl-admin topic describe {option} "
-        asked = {"_SPRAWL_ADMIN_COMPLETE": "complete_bash", "COMP_WORDS": words, "COMP_CWORD": "5"}
-        assert CliRunner().invoke(cli.app, [], env=asked, prog_name="sprawl-admin").stdout.split() == ["orders"]
+        asked = {"_SPRAWL_ADMIN_COMPLETE": "bash_complete", "COMP_WORDS": words, "COMP_CWORD": "5"}
+        assert CliRunner().invoke(cli.app, [], env=asked, prog_name="sprawl-admin").stdout == "plain,orders\n"
 
 
 def test_the_output_format_and_the_timeout_may_precede_the_command(cluster):

@@ -29,7 +29,6 @@ def test_a_loop_with_a_tenth_of_a_core(later, busy):
 
 
 def test_a_blocked_loop_is_busy_and_a_waiting_one_is_not():
-    pytest.importorskip("uvloop")
 
     async def measure():
         clock = LoopClock()

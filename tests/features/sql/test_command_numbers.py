@@ -41,7 +41,7 @@ def test_json_has_numbers(capsys: pytest.CaptureFixture[str]) -> None:
 
 
 def test_yaml_and_csv_have_numbers(capsys: pytest.CaptureFixture[str]) -> None:
-    assert f'- "id": {ID}\n  "price": {PRICE}\n' in printed(Output.YAML, capsys)
+    assert f"- id: {ID}\n  price: {PRICE}\n" in printed(Output.YAML, capsys)
     assert printed(Output.CSV, capsys).splitlines()[1].startswith(f"{ID},{PRICE},55637,{ID},")
 
 

@@ -15,6 +15,7 @@ import yaml
 from sprawl.admin.operations.declared.state import DeclaredKind, DeclaringFiles, Settings
 from sprawl.admin.operations.errors import USAGE, ClusterRefusedError
 from sprawl.base.config.text_files import EncodingError, decode_text
+from sprawl.base.schemas.exact_json import SpelledNumber
 from sprawl_protocol.text import InvalidFieldError, check_text
 
 T = TypeVar("T")
@@ -24,6 +25,8 @@ _ADVICE: Final = {"\t": "indent with spaces", "\xa0": "replace the no-break spac
 _CURLY_QUOTES: Final = tuple("\u201c\u201d\u201e\u2018\u2019\u201a\xab\xbb")
 _SPELLED_NUMBER: Final = re.compile(r"-?\d+(_\d+)+|-?\d+(\.\d+)?e\+[01]?\d")
 """People write 86_400_000, and Helm writes 8.64e+07."""
+_ANY_NUMBER: Final = re.compile(r"[-+]?[\d_.]+[eE][-+]?\d+|0o\d+|0\d+|-?\d+(_\d+)+")
+"""Numbers of YAML 1.2, which PyYAML does not quote."""
 
 
 def documents(file: str, content: bytes) -> list[YamlValue]:
@@ -51,11 +54,16 @@ class _QuotingDumper(yaml.SafeDumper):  # type: ignore[misc, unused-ignore]
 
 
 def _quoted_if_needed(dumper: yaml.SafeDumper, text: str) -> yaml.Node:
-    is_misread = text.startswith(_CURLY_QUOTES) or _SPELLED_NUMBER.fullmatch(text) or not text.isprintable()
+    is_misread = text.startswith(_CURLY_QUOTES) or _ANY_NUMBER.fullmatch(text) or not text.isprintable()
     return dumper.represent_scalar("tag:yaml.org,2002:str", text, style='"' if is_misread else None)
 
 
 yaml.add_representer(str, _quoted_if_needed, Dumper=_QuotingDumper)
+yaml.add_representer(
+    SpelledNumber,
+    lambda dumper, number: dumper.represent_scalar("tag:yaml.org,2002:float", number.text),
+    Dumper=_QuotingDumper,
+)
 
 
 def yaml_of(content: object) -> str:

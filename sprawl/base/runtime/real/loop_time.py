@@ -66,11 +66,9 @@ class LoopClock:
 
 
 def _count_polling(loop: asyncio.AbstractEventLoop) -> Callable[[], int] | None:
-    """Enables libuv's idle time metric. Returns a function that reads it in nanoseconds, or None without uvloop."""
-    try:
-        import uvloop.loop
-    except ImportError:
-        return None
+    """Enables libuv's idle time metric. Returns a function that reads it in nanoseconds, or None on another loop."""
+    import uvloop.loop
+
     if not isinstance(loop, uvloop.Loop):
         return None
 

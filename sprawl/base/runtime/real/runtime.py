@@ -136,10 +136,7 @@ def run(main: Coroutine[Any, Any, T]) -> T:
 
 
 def loop_factory() -> Callable[[], asyncio.AbstractEventLoop]:
-    """Returns the factory of uvloop's event loop, or of asyncio's own where uvloop does not exist."""
-    try:
-        import uvloop
-    except ImportError:
-        return asyncio.new_event_loop
+    import uvloop  # not every user of the runtime needs an event loop
+
     factory: Callable[[], asyncio.AbstractEventLoop] = uvloop.new_event_loop
     return factory
