@@ -25,11 +25,11 @@ from sprawl.base.contract.restore import (
 )
 from sprawl.base.contract.stores import StoreDescription
 from sprawl.base.contract.tiers import Trouble
+from sprawl.base.contract.units import timestamp_text
 from sprawl.base.objects.errors import Corrupt
 from sprawl.base.objects.marker import marker_etag
 from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime import Runtime
-from sprawl.base.runtime.durations import timestamp_text
 from sprawl.broker.registry.state import highest_schema_id
 from sprawl.broker.tiers.backup.backup import BackedTopic, ClusterBody, FutureBackup
 from sprawl.broker.tiers.backup.backup_pages import Progress, list_backed

@@ -7,7 +7,6 @@ setting.
 from __future__ import annotations
 
 import asyncio
-import base64
 import http.client
 import ipaddress
 import json
@@ -23,7 +22,8 @@ from sprawl.admin.operations.configs import setting_of
 from sprawl.admin.operations.errors import CONFLICT, DENIED, NOT_FOUND, REFUSED, UNREACHABLE, USAGE, ClusterRefusedError
 from sprawl.admin.target import Target
 from sprawl.base.config import listeners
-from sprawl.base.config.listeners import is_loopback
+from sprawl.base.config.listeners import is_loopback, split_address
+from sprawl.base.runtime.http_get import basic_authorization
 from sprawl_protocol.errors import ErrorCode
 
 if TYPE_CHECKING:
@@ -34,7 +34,6 @@ A = TypeVar("A")
 _LISTENER: Final = "sprawl.http.listener"
 _NO_SUCH_PATH: Final = "no such path;"
 """Tells an unknown operation from an unknown topic or group, which has the same status."""
-_LAST_PORT: Final = 65_535
 _EXITS: Final = {401: DENIED, 403: DENIED, 404: NOT_FOUND, 409: CONFLICT, 503: UNREACHABLE, 504: UNREACHABLE}
 _CHUNK: Final = 64 * 1024
 
@@ -109,20 +108,19 @@ def login_headers(where: Target, host: str, *, encrypted: bool) -> dict[str, str
         raise ClusterRefusedError(
             f"{host}: password authentication requires https://, but the broker serves HTTP without TLS", DENIED
         )
-    pair = f"{where.credentials.username}:{where.credentials.password}"
-    return {"Authorization": f"Basic {base64.b64encode(pair.encode()).decode()}"}
+    return {"Authorization": basic_authorization(where.credentials.username, where.credentials.password)}
 
 
 def connection_to(where: Target, address: str, timeout: float) -> http.client.HTTPConnection:
     """Creates an HTTP or HTTPS connection for an address. Raises `ClusterRefusedError`."""
-    scheme, _, place = address.rpartition("://")
-    host, _, port = place.rstrip("/").rpartition(":")
-    if scheme not in ("", "http", "https") or not host or not port.isdecimal() or int(port) > _LAST_PORT:
+    scheme = address.rpartition("://")[0]
+    host, port = split_address(address)
+    if scheme not in ("", "http", "https") or not host or port is None:
         raise ClusterRefusedError(f"{address}: expected an HTTP address as host:port or https://host:port.", USAGE)
     if scheme != "https":
-        return http.client.HTTPConnection(host.strip("[]"), int(port), timeout=timeout)
+        return http.client.HTTPConnection(host, port, timeout=timeout)
     context = where.tls or ssl.create_default_context()
-    return http.client.HTTPSConnection(host.strip("[]"), int(port), timeout=timeout, context=context)
+    return http.client.HTTPSConnection(host, port, timeout=timeout, context=context)
 
 
 async def address_at(session: Session, broker: int) -> str | None:
@@ -143,7 +141,7 @@ async def address_at(session: Session, broker: int) -> str | None:
     if not address:
         return None
     broker_host, _ = await session.address(broker)
-    http_host = address.rpartition("://")[2].rpartition(":")[0].strip("[]")
+    http_host = split_address(address)[0]
     if is_loopback(http_host) and not await asyncio.to_thread(_is_this_machine, broker_host):
         return None  # the password would go to whatever has that port here
     return _reachable(address, await session.host_of(broker))
@@ -164,13 +162,13 @@ def _is_this_machine(host: str) -> bool:
 
 def _reachable(address: str, broker: str) -> str:
     """Returns a broker's HTTP address, with its client address in place of a wildcard."""
-    scheme, separator, place = address.rpartition("://")
-    host, _, port = place.rpartition(":")
+    scheme, separator, _ = address.rpartition("://")
+    host, port = split_address(address)
     try:
-        everywhere = not host or ipaddress.ip_address(host.strip("[]")).is_unspecified
+        everywhere = not host or ipaddress.ip_address(host).is_unspecified
     except ValueError:
         everywhere = False
-    return f"{scheme}{separator}{listeners.address(broker, int(port))}" if everywhere else address
+    return f"{scheme}{separator}{listeners.address(broker, port)}" if everywhere and port is not None else address
 
 
 def read_page(

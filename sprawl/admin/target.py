@@ -19,7 +19,6 @@ VARIABLE: Final = "SPRAWL_BOOTSTRAP"
 PROFILE_VARIABLE: Final = "SPRAWL_PROFILE"
 HTTP_VARIABLE: Final = "SPRAWL_HTTP"
 HERE: Final = "127.0.0.1:9092"
-_MAXIMUM: Final = 65535
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,10 +44,12 @@ def bootstrap_servers(typed: str | None, of_settings: str | None, *, settings_ty
 
 def bootstrap_address(text: str) -> tuple[str, int]:
     """Parses HOST:PORT with an optional listener prefix, as Java clients do. Raises `ValueError`."""
-    host, _, port = text.strip().rpartition("://")[2].rstrip("/").rpartition(":")
-    if not host or not (port.isascii() and port.isdecimal()) or int(port) > _MAXIMUM:
+    from sprawl.base.config.listeners import split_address  # `--help` does not need the settings
+
+    host, port = split_address(text)
+    if not host or port is None:
         raise ValueError(f"{text}: expected a bootstrap address as host:port, such as 127.0.0.1:9092.")
-    return host.strip("[]"), int(port)
+    return host, port
 
 
 def profiles_path() -> str:

@@ -13,6 +13,7 @@ from rich.console import Console, JustifyMethod
 from rich.table import Table
 from rich.text import Text
 
+from sprawl.base.contract.units import byte_rate_text, size_text
 from sprawl.base.schemas.exact_json import SpelledNumber
 
 Row = Mapping[str, str | float | None]
@@ -128,20 +129,11 @@ def number_text(column: str, number: float) -> str:
     if number < 0 or isinstance(number, SpelledNumber):
         return str(number)
     if column in _BYTE_RATE_COLUMNS:
-        return f"{bytes_text(number)}/s"
+        return byte_rate_text(number)
     if column in _BYTE_COLUMNS or column.endswith("_bytes"):
-        return bytes_text(number)
+        return size_text(number)
     if column.endswith((" ms", " p99")):
         return f"{number:,.1f} ms"
     if column in _COUNT_COLUMNS or column.endswith("/s"):
         return f"{number:,}"
     return str(number)
-
-
-def bytes_text(count: float) -> str:
-    """Returns a size in decimal units, such as `512 B` or `1.2 GB`."""
-    for unit in ("B", "KB", "MB", "GB", "TB"):
-        if count < 999.95 or unit == "TB":
-            break
-        count /= 1000
-    return f"{count:.0f} B" if unit == "B" else f"{count:,.1f} {unit}"

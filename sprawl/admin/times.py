@@ -4,15 +4,14 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Sequence
-from datetime import UTC, datetime
+from datetime import datetime
 from typing import Final
 
 from sprawl.base.contract.deliveries import DeliveryCount
 from sprawl.base.contract.groups import Rebalance, RebalanceMember, RebalanceOutcome
+from sprawl.base.contract.units import moment, timestamp_text
+from sprawl.base.runtime.durations import duration_text
 
-_LAST_MS: Final = 253_402_128_000_000
-"""30 December 9999, the last day that `datetime` supports in all time zones. Records exceed it if their producer counts
-microseconds."""
 _MINUTE: Final = 60
 _HOUR: Final = 3600
 _DAY: Final = 86_400
@@ -35,29 +34,12 @@ def typed_seconds(text: str) -> int:
     return sum(int(number) * unit for number, unit in zip(parts.groups("0"), (_DAY, _HOUR, _MINUTE, 1), strict=True))
 
 
-def moment(ms: int) -> datetime:
-    """Returns a time in UTC, capped at the latest that `datetime` supports."""
-    return datetime.fromtimestamp(min(ms, _LAST_MS) / 1000, UTC)
-
-
 def utc(ms: int | None) -> str:
-    return "-" if ms is None or ms < 0 else moment(ms).isoformat(timespec="seconds")
+    return "-" if ms is None or ms < 0 else timestamp_text(ms)
 
 
 def local(ms: int) -> str:
     return moment(ms).astimezone().strftime("%m-%d %H:%M:%S")
-
-
-def lasted(ms: float) -> str:
-    """Formats a duration: `350 ms`, `4.2 s`, `12 min`, `5 h`, `9 d`."""
-    seconds = ms / 1000
-    if seconds < 1:
-        return f"{ms:.0f} ms"
-    if seconds < _MINUTE:
-        return f"{seconds:.1f} s"
-    if seconds < _HOUR:
-        return f"{seconds / _MINUTE:.0f} min"
-    return f"{seconds / _HOUR:.0f} h" if seconds < 2 * _DAY else f"{seconds / _DAY:.0f} d"
 
 
 MINUTES: Final = 60
@@ -92,7 +74,7 @@ def summary(rebalances: Sequence[Rebalance], now_ms: int) -> str:
         return "none recorded"
     last = rebalances[-1]
     recent = sum(rebalance.began_ms >= now_ms - MINUTES * 60_000 for rebalance in rebalances)
-    took = "" if last.took_ms is None else f", {lasted(last.took_ms)}"
+    took = "" if last.took_ms is None else f", {duration_text(last.took_ms / 1000)}"
     what = "in progress since" if last.outcome is RebalanceOutcome.UNDER_WAY else "last"
     return f"{recent} in the last hour; {what} {local(last.began_ms)}{took}: {change(last)}"
 
@@ -108,4 +90,4 @@ def counts_text(deliveries: Iterable[DeliveryCount]) -> str:
 
 def age_text(lock_seconds: float | None) -> str | None:
     """Returns the age of a lock, or None if no record is locked."""
-    return None if lock_seconds is None else lasted(round(lock_seconds * 1000))
+    return None if lock_seconds is None else duration_text(lock_seconds)

@@ -25,6 +25,7 @@ from sprawl.admin.operations.topics.topics import create_topic, trim
 from sprawl.admin.session import Session
 from sprawl.base.client.topic_client import Leader, TopicClient, fetch_of
 from sprawl.base.config.topics import TopicConfig
+from sprawl.base.contract.diagnosis import counted
 from sprawl.base.contract.local_commands import ImportedPartition
 from sprawl.base.contract.topics import NewTopic
 from sprawl.broker.groups.records import TOPIC, OffsetRecord, decode
@@ -143,7 +144,7 @@ async def _checked(
         last = max(source.index for source in sources)
         count = last + 1 if request.count is None else request.count
         if count <= last:
-            told = f"partition {last} needs a topic with more than {count} partitions"
+            told = f"partition {last} needs a topic with more than {counted(count, 'partition')}"
             raise ClusterRefusedError(told, CONFLICT) from None
         settings = _KEEPING_ALL | request.settings
         for source in sources:
@@ -152,7 +153,7 @@ async def _checked(
     missing = [source.index for source in sources if (topic, source.index) not in leaders]
     if missing:
         raise ClusterRefusedError(
-            f"{topic} has {len(leaders)} partitions, so partition {missing[0]} does not exist", CONFLICT
+            f"{topic} has {counted(len(leaders), 'partition')}, so partition {missing[0]} does not exist", CONFLICT
         )
     ends = [
         (source, await session.with_retries(partial(_begun, session, topic, source, request))) for source in sources

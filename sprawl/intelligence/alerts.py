@@ -39,7 +39,10 @@ def partition_hot(feature: IntelligenceFeature) -> Conditions:
     for (topic, index), share in feature.hottest_partitions().items():
         if share > _HOT_PARTITION_CORE:
             cause = f"{topic}-{index} alone needs {share:.0%} of its leader's capacity, now or within 30 minutes"
-            step = f"spread its records over {partitions_needed(share)} partitions, after checking for a hot key"
+            step = (
+                f"spread its records over {counted(partitions_needed(share), 'partition')}, "
+                "after checking for a hot key"
+            )
             yield ActiveCondition(Subject.partition(topic, index), share, cause, step, "sprawl-admin hotspots")
 
 

@@ -21,6 +21,7 @@ from sprawl.admin.plan_output import print_dry_run, print_plan
 from sprawl.admin.session import ask
 from sprawl.admin.times import utc
 from sprawl.base.contract.balancer import BalancerState, MadeMoves, MoveRow, NewPlan, PinOrder, PlanApproval
+from sprawl.base.contract.diagnosis import counted
 from sprawl.base.contract.hotspot_labels import forecast_source_text
 
 app = CommandSet()
@@ -48,7 +49,9 @@ def balancer_status(where: NodeTarget, output: OutputOption = None) -> None:
         "forecast": forecast_source_text(state.foreseen_by),
         **({"no moves": state.held} if state.held else {}),
         "peak load": None if state.worst is None else f"{state.worst:.0%}",
-        "plan": f"{plan.id}, {len(plan.moves)} moves. Approve with: sprawl-admin balancer apply" if plan else None,
+        "plan": f"{plan.id}, {counted(len(plan.moves), 'move')}. Approve with: sprawl-admin balancer apply"
+        if plan
+        else None,
         "size": f"{size.nodes} brokers, {size.advised} recommended: {size.reason}" if size else None,
         "pinned": ", ".join(state.pinned) or None,
     }

@@ -12,11 +12,11 @@ from contextlib import AsyncExitStack, closing, suppress
 
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.config.identity import SECRET_FILE, secrets_in
+from sprawl.base.contract.units import timestamp_text
 from sprawl.base.objects.errors import StoreError
 from sprawl.base.objects.opening import OpenStore, open_store_here
 from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime import Runtime
-from sprawl.base.runtime.durations import timestamp_text
 from sprawl.base.runtime.real import RealRuntime, run
 from sprawl.base.security.cluster_secrets import ClusterSecrets
 from sprawl.base.wire.client import ClientError

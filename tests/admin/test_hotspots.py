@@ -35,7 +35,7 @@ def admin(*words: str) -> str:
 def test_wording_of_a_hotspot_with_its_chart_and_record(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(hotspots, "ask", lambda *_, **__: ANSWER)
     lines = [" ".join(line.split()) for line in admin("hotspots", "-b", "127.0.0.1:1", "-o", "table").splitlines()]
-    assert lines[2] == "orders.placed-1 now 4.0 MB/s - tenant-42 90% shop-7 96% writes -"
+    assert lines[2] == "orders.placed-1 now 4 MB/s - tenant-42 90% shop-7 96% writes -"
     assert "forecast: like yesterday at this time, according to LightGBM (trained on this cluster)" in lines
     assert "producers: shop-7 (User:shop at 10.0.4.7) 96%" in lines
     assert "predicted |▂▃▆▇▇▆" in lines

@@ -94,9 +94,9 @@ def test_a_waiting_record_has_its_reason_in_words() -> None:
     waits = {"topic": "orders", "partition": 0, "offset": 9, "key": "a", "deliveries": 1, "behind": 7}
     free = {"member": None, "held_seconds": None, "pause_seconds": None, "written": 0, "reason": "key"}
     for given, reason in (
-        ({"member": "m1", "held_seconds": 3.0}, "waits for offset 7: acquired by consumer m1 for 3.0 s"),
-        ({"pause_seconds": 2.0}, "waits for offset 7: backs off for 2.0 s"),
+        ({"member": "m1", "held_seconds": 3.0}, "waits for offset 7: acquired by consumer m1 for 3 s"),
+        ({"pause_seconds": 2.0}, "waits for offset 7: backs off for 2 s"),
         ({}, "waits for offset 7: not acquired by any consumer"),
-        ({"behind": None, "pause_seconds": 2.0}, "backs off for 2.0 s after 1 delivery"),
+        ({"behind": None, "pause_seconds": 2.0}, "backs off for 2 s after 1 delivery"),
     ):
         assert waiting_cells(convert({**waits, **free, **given}, WaitingRecord))["reason"] == reason

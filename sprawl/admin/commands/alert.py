@@ -18,7 +18,7 @@ from sprawl.admin.output import Cells, Output, all_cells, chosen, flat_rows
 from sprawl.admin.plan_output import print_dry_run
 from sprawl.admin.session import Session, run
 from sprawl.admin.target import Target
-from sprawl.admin.times import lasted, utc
+from sprawl.admin.times import utc
 from sprawl.base.contract.alerts import Alert, ListedSilence, merge_identical
 from sprawl.base.runtime.durations import duration_text
 
@@ -62,7 +62,7 @@ def _table_cells(alert: Alert) -> Cells:
         "name": alert.kind,
         "subject": alert.subject,
         "node": alert.node,
-        "for": lasted(int(alert.for_seconds * 1000)),
+        "for": duration_text(alert.for_seconds),
         "silenced_until": utc(alert.silenced_until),
         "text": alert.text,
     }

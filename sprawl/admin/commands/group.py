@@ -50,7 +50,7 @@ from sprawl.admin.output import Cells, Output, all_cells, say, show, visible
 from sprawl.admin.plan_output import print_dry_run, print_plan
 from sprawl.admin.session import ask, run
 from sprawl.admin.target import Target
-from sprawl.admin.times import age_text, change, counts_text, lasted, typed_ms, typed_seconds, utc
+from sprawl.admin.times import age_text, change, counts_text, typed_ms, typed_seconds, utc
 from sprawl.base.contract.cures import CureKind, CureOptions, CurePlan, SkippedOffsets
 from sprawl.base.contract.deliveries import PartitionDeliveries, WaitingRecord
 from sprawl.base.contract.groups import (
@@ -64,6 +64,7 @@ from sprawl.base.contract.groups import (
 )
 from sprawl.base.contract.partitions import NamedPartition
 from sprawl.base.contract.pauses import LONGEST_PAUSE_SECONDS, PauseOptions, PauseStatus
+from sprawl.base.runtime.durations import duration_text
 
 if TYPE_CHECKING:
     from sprawl.admin.session import Session
@@ -337,7 +338,7 @@ def _rebalance_cells(rebalance: Rebalance) -> Cells:
     return {
         "id": rebalance.generation,
         "began": utc(rebalance.began_ms),
-        "took": None if rebalance.took_ms is None else lasted(rebalance.took_ms),
+        "took": None if rebalance.took_ms is None else duration_text(rebalance.took_ms / 1000),
         "outcome": rebalance.outcome,
         "members": rebalance.members,
         "change": change(rebalance),

@@ -33,7 +33,7 @@ from sprawl.base.contract.buckets import BucketChange, BucketOrder, BucketStatus
 from sprawl.base.contract.diagnosis import some_names
 from sprawl.base.contract.tiers import BucketSummary, TierFinding, TrashReason, Trouble
 from sprawl.base.contract.topics import TopicTiers
-from sprawl.base.runtime.durations import timestamp_text
+from sprawl.base.contract.units import timestamp_text
 
 if TYPE_CHECKING:
     from sprawl.admin.session import Session

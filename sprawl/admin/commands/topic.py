@@ -55,10 +55,10 @@ from sprawl.admin.output import Cells
 from sprawl.admin.plan_output import print_dry_run, print_plan, warn_of_unread
 from sprawl.admin.session import Session, ask, run
 from sprawl.admin.target import Target
-from sprawl.admin.times import lasted, utc
+from sprawl.admin.times import utc
 from sprawl.base.config.formats import KEY_FORMAT, VALUE_FORMAT
 from sprawl.base.contract.deleted_topics import DELETED_TOPICS, KeptTopic, UndeletedTopic, UndeleteOptions
-from sprawl.base.contract.diagnosis import some_names
+from sprawl.base.contract.diagnosis import counted, some_names
 from sprawl.base.contract.formats import TopicFormats
 from sprawl.base.contract.topics import (
     WANTED_REPLICAS,
@@ -68,6 +68,7 @@ from sprawl.base.contract.topics import (
     NewTopic,
     TopicDescription,
 )
+from sprawl.base.runtime.durations import duration_text
 
 MORE: Final = ("record", "key", "letters", "kafka_import")
 Topic = Annotated[str, Argument(complete=completion.topics)]
@@ -102,7 +103,7 @@ def _kept_columns(topic: KeptTopic) -> Cells:
         "name": topic.name,
         "id": topic.id,
         "deleted": utc(topic.deleted),
-        "left": lasted(topic.left_ms),
+        "left": duration_text(topic.left_ms / 1000),
         "disk_bytes": topic.disk_bytes,
         "tier_bytes": topic.tier_bytes,
         "problem": topic.problem or "-",
@@ -294,17 +295,20 @@ def topic_alter(
         else:
             run(where, partial(warn_of_unread, question=lambda readers: readers.before_more_partitions(name)))
             run(where, lambda session: add_partitions(session, name, partitions, only_check=False))
-        click.echo(f"{name} {'would have' if dry_run else 'has'} {partitions} partitions")
+        click.echo(f"{name} {'would have' if dry_run else 'has'} {counted(partitions, 'partition')}")
         return
     assert replicas is not None, "one of both is given"
     moves = run(where, lambda session: set_replicas(session, name, replicas, execute=not dry_run))
     moving = len(moves)
     if dry_run:
         print_plan(reassignment_plan(moves))
-        click.echo(f"{moving} partitions of {name} would get {replicas} replicas")
+        click.echo(f"{counted(moving, 'partition')} of {name} would get {counted(replicas, 'replica')}")
     else:
         progress = "; `sprawl-admin partition moves` shows the progress" if moving else ""
-        click.echo(f"{moving} partitions of {name} are getting {replicas} replicas{progress}")
+        click.echo(
+            f"{counted(moving, 'partition')} of {name} {'is' if moving == 1 else 'are'} getting "
+            f"{counted(replicas, 'replica')}{progress}"
+        )
 
 
 @app.command("grow")
@@ -325,7 +329,7 @@ def topic_grow(
     topics = ask(where, "POST", "/v1/topic-growth", order, answer=list[GrowingTopic])
     show_rows(topics, output)
     if not topics:
-        click.echo(f"all topics already have at least {replicas} replicas", err=True)
+        click.echo(f"all topics already have at least {counted(replicas, 'replica')}", err=True)
     elif yes:
         click.echo(
             "adding replicas on hosts that have none; `sprawl-admin partition moves` shows the progress", err=True

@@ -13,7 +13,7 @@ from sprawl.admin.operations.errors import USAGE
 from sprawl.admin.options import LOCAL, Bootstrap, Http, Timeout, target
 from sprawl.admin.schema_settings import RegistryOption, registry_for
 from sprawl.admin.which_cluster import cluster_name
-from sprawl.base.config.listeners import is_loopback
+from sprawl.base.config.listeners import is_loopback, split_address
 from sprawl.base.runtime import collector
 from sprawl.extras import install_advice
 
@@ -68,8 +68,8 @@ def tui(
 
 def _serve(address: str) -> None:
     """Serves the TUI on loopback only, because the page has no authentication."""
-    host, _, port = address.rpartition(":")
-    if not port.isdecimal() or not is_loopback(host.strip("[]")):
+    host, port = split_address(address)
+    if port is None or not is_loopback(host):
         fail(
             f"{address}: use a loopback address, such as 127.0.0.1:8000, because the page has no authentication.",
             USAGE,
@@ -80,4 +80,4 @@ def _serve(address: str) -> None:
         fail(f"serving the TUI to browsers requires an optional dependency: {install_advice('web')}", USAGE)
     words = iter(sys.argv)
     own = [word for word in words if not (word == _WEB and next(words, "")) and not word.startswith(f"{_WEB}=")]
-    Server(shlex.join(own), host=host.strip("[]"), port=int(port), title="sprawl-admin").serve()
+    Server(shlex.join(own), host=host, port=port, title="sprawl-admin").serve()

@@ -22,6 +22,7 @@ from sprawl.base.config.share_groups import (
     MAX_RELEASE_BACKOFF,
     RELEASE_BACKOFF_MODE,
 )
+from sprawl.base.contract.diagnosis import counted
 from sprawl.base.contract.job_queues import JobQueue, NewQueue, PurgedQueue
 from sprawl.base.contract.topics import NewTopic
 from sprawl_protocol.errors import ErrorCode
@@ -55,7 +56,7 @@ async def create_queue(cluster: ClusterQueries, queue: NewQueue) -> JobQueue:
     changes = {key: value for key, value in wanted.items() if own.get(key) != value}
     partitions = len(await leaders_of(cluster, [name], all_there=False)) or max(queue.partitions, 1)
     if queue.partitions not in (-1, partitions):
-        raise ClusterRefusedError(f"topic {name} already exists with {partitions} partitions", CONFLICT)
+        raise ClusterRefusedError(f"topic {name} already exists with {counted(partitions, 'partition')}", CONFLICT)
 
     letters = NewTopic(wanted[DEAD_LETTER_QUEUE], 1, queue.replicas, _LETTER_SETTINGS)
     jobs = NewTopic(name, partitions, queue.replicas)

@@ -11,6 +11,8 @@ from typing import Final, NamedTuple
 
 from sprawl.admin.output import visible
 from sprawl.base.contract.diagnosis import Level
+from sprawl.base.contract.units import byte_rate_text, scaled, size_text
+from sprawl.base.runtime.durations import duration_text
 
 UNKNOWN: Final = "–"
 BLOCKS: Final = "▁▂▃▄▅▆▇█"
@@ -62,22 +64,7 @@ def marked(level: Level, text: str) -> Styled:
 
 def compact(value: float) -> str:
     """Returns at most three significant digits: `7.5`, `950`, `12k`, `3.4M`."""
-    return "".join(_scaled(value, ("", "k", "M", "G", "T")))
-
-
-def size_text(size: float | None) -> str:
-    return UNKNOWN if size is None else " ".join(_scaled(size, ("B", "KB", "MB", "GB", "TB", "PB")))
-
-
-def byte_rate_text(per_second: float) -> str:
-    return f"{size_text(per_second)}/s"
-
-
-def seconds_text(seconds: float) -> str:
-    for unit, name in ((86_400, "d"), (3600, "h"), (60, "min")):
-        if seconds >= 2 * unit:
-            return f"{seconds / unit:.0f} {name}"
-    return "<1 s" if seconds < 1 else f"{seconds:.0f} s"
+    return "".join(scaled(value, ("", "k", "M", "G", "T")))
 
 
 def size_cell(size: float | None) -> Cell:
@@ -89,14 +76,7 @@ def byte_rate_cell(rate: float | None) -> Cell:
 
 
 def seconds_cell(seconds: float | None) -> Cell:
-    return None if seconds is None else Styled(seconds_text(seconds), order=seconds)
-
-
-def _scaled(value: float, units: Sequence[str]) -> tuple[str, str]:
-    step = 0
-    while value >= 999.5 and step < len(units) - 1:
-        value, step = value / 1000, step + 1
-    return f"{value:.{1 if value < 99.95 else 0}f}".removesuffix(".0"), units[step]
+    return None if seconds is None else Styled(duration_text(seconds), order=seconds)
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,9 +11,10 @@ from textual.strip import Strip
 from textual.widget import Widget
 
 from sprawl.admin.output import visible
-from sprawl.admin.tui.cells import BLOCKS, Styled, Tone, resampled, seconds_text, trimmed
+from sprawl.admin.tui.cells import BLOCKS, Styled, Tone, resampled, trimmed
 from sprawl.admin.tui.palette import Palette, fitted
 from sprawl.admin.tui.view import Plot
+from sprawl.base.runtime.durations import duration_text
 
 MIN_CHART_HEIGHT: Final = 5
 _LABEL_WIDTH: Final = 9
@@ -88,11 +89,11 @@ def chart_lines(plot: Plot, width: int, height: int) -> list[list[Styled]]:
             line.append(Styled(blocks(measured, row), plot.tone))
             line += [Styled("┊", Tone.FAINT), Styled(blocks(predicted, row), Tone.ACCENT)] if ahead else []
         lines.append(line)
-    start = f"-{seconds_text(len(past) * plot.step)} " if past else ""
+    start = f"-{duration_text(len(past) * plot.step)} " if past else ""
     axis = [Styled("0".rjust(_LABEL_WIDTH), Tone.FAINT), Styled("└", Tone.TRACK)]
     axis += _axis(start, visible(plot.title), " now", columns - ahead)
     if ahead:
-        axis += _axis("", " forecast", f" +{seconds_text(len(plot.forecast) * plot.step)}", ahead)
+        axis += _axis("", " forecast", f" +{duration_text(len(plot.forecast) * plot.step)}", ahead)
     return [fitted(line, width) for line in (*lines, axis)][:height]
 
 

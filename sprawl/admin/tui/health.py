@@ -11,12 +11,13 @@ from typing import Final
 from sprawl.admin.operations.errors import USAGE
 from sprawl.admin.operations.layout import Placed
 from sprawl.admin.operations.topics.partitions import state_of
-from sprawl.admin.tui.cells import Styled, Tone, marked, seconds_text
+from sprawl.admin.tui.cells import Styled, Tone, marked
 from sprawl.admin.tui.survey import BACKUP, BrokerLiveness
 from sprawl.admin.tui.view import ClusterAccess
 from sprawl.base.contract.alerts import Alert
 from sprawl.base.contract.diagnosis import Level, brokers_named, counted, some_names
 from sprawl.base.contract.loads import ClusterBackup
+from sprawl.base.runtime.durations import duration_text
 
 _STATES: Final = {Level.CRITICAL: "Critical", Level.WARNING: "Warning", Level.UNKNOWN: "Unknown", Level.OK: "Healthy"}
 
@@ -81,11 +82,11 @@ def backup_state(backup: ClusterBackup) -> tuple[Level, str]:
     if backup.problems:
         return Level.CRITICAL, "backup at risk"
     if backup.overdue:
-        age = "" if backup.age_seconds is None else f" ({seconds_text(backup.age_seconds)} old)"
+        age = "" if backup.age_seconds is None else f" ({duration_text(backup.age_seconds)} old)"
         return Level.WARNING, f"backup overdue{age}"
     if backup.age_seconds is None:
         return Level.UNKNOWN, "backup age unknown"
-    age = seconds_text(backup.age_seconds)
+    age = duration_text(backup.age_seconds)
     if excluded := len(backup.topics_without_backup):
         return Level.ADVICE, f"backup {age} old, excludes {counted(excluded, 'topic')}"
     return Level.OK, f"backup current ({age} old)"

@@ -16,7 +16,7 @@ from textual.widgets import Static
 
 from sprawl.admin.operations.errors import DENIED, USAGE
 from sprawl.admin.output import visible
-from sprawl.admin.tui.cells import Styled, Tone, marked, seconds_text
+from sprawl.admin.tui.cells import Styled, Tone, marked
 from sprawl.admin.tui.chart import MIN_CHART_HEIGHT, AreaCharts
 from sprawl.admin.tui.layout import PaneNeeds
 from sprawl.admin.tui.listing import Listing
@@ -25,6 +25,7 @@ from sprawl.admin.tui.palette import Palette
 from sprawl.admin.tui.table import Table
 from sprawl.admin.tui.view import Note, View, ViewContent
 from sprawl.base.contract.diagnosis import Level
+from sprawl.base.runtime.durations import duration_text
 
 STALE_SECONDS: Final = 6.0
 """Data counts as stale once its refresh is late by this long."""
@@ -79,7 +80,7 @@ class LiveView:
             reason = "permission denied" if self.exit_code == DENIED else "unavailable"
             return Styled(f"? {reason}" if self.problem else "", Tone.FAINT)
         if self.is_stale:
-            return marked(Level.UNKNOWN, f"stale: {seconds_text(monotonic() - self.content.created)} old")
+            return marked(Level.UNKNOWN, f"stale: {duration_text(monotonic() - self.content.created)} old")
         return self.content.summary
 
     def needs(self, width: int) -> PaneNeeds:

@@ -27,7 +27,7 @@ from textual.widgets import Input, Static, Tab, Tabs
 from sprawl.admin.operations.errors import DENIED, ClusterRefusedError
 from sprawl.admin.output import visible
 from sprawl.admin.tui import changes
-from sprawl.admin.tui.cells import Styled, Tone, marked, seconds_text
+from sprawl.admin.tui.cells import Styled, Tone, marked
 from sprawl.admin.tui.command_line import CommandLine
 from sprawl.admin.tui.dialogs import KeysDialog, Question
 from sprawl.admin.tui.health import ClusterHealth, fetch_health
@@ -39,6 +39,7 @@ from sprawl.admin.tui.pane import STALE_SECONDS, LiveView, Pane
 from sprawl.admin.tui.survey import DENIED_SECONDS
 from sprawl.admin.tui.view import Change, Form, Jump, TextView, View, ViewContent
 from sprawl.base.contract.diagnosis import Level
+from sprawl.base.runtime.durations import duration_text
 from sprawl.base.schemas.record_filter import FilterError
 
 if TYPE_CHECKING:
@@ -397,7 +398,7 @@ class FrameScreen(Screen[None]):
             state = marked(Level.CRITICAL, "Unreachable" if self._has_health_failed else "Not responding")
             facts, alerts = (
                 [Styled(fact.text, Tone.FAINT) for fact in facts],
-                Styled(f"{seconds_text(age)} old", Tone.WARNING),
+                Styled(f"{duration_text(age)} old", Tone.WARNING),
             )
         else:
             state = health.state

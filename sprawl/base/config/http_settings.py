@@ -11,6 +11,7 @@ from typing import Final
 from urllib.parse import quote, unquote
 
 from sprawl.base.config.definitions import INT, LIST, PASSWORD, STRING, Allowed, at_least, parses, setting
+from sprawl.base.contract.units import timestamp_text
 
 _PREFIX: Final = re.compile(r"(?!/(?:v1|console|iceberg|subjects|schemas|config)(?:/|$))(?:/\w[\w.~-]*)*/?", re.ASCII)
 PATH_PREFIX: Final = Allowed(
@@ -115,7 +116,7 @@ class AlertSilence:
     until_ms: int
 
     def __str__(self) -> str:
-        until = datetime.fromtimestamp(self.until_ms // 1000, UTC).isoformat().replace("+00:00", "Z")
+        until = timestamp_text(self.until_ms).replace("+00:00", "Z")
         return f"{self.name}{'/' if self.subject else ''}{quote(self.subject, safe='')}@{until}"
 
     @classmethod

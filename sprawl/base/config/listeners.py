@@ -79,6 +79,15 @@ def address(host: str, port: int) -> str:
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
+def split_address(text: str) -> tuple[str, int | None]:
+    """Splits `[scheme://]host[:port][/]`. The host loses its brackets, and the port is None unless it is valid."""
+    place = text.strip().rpartition("://")[2].rstrip("/")
+    host, _, port = place.rpartition(":")
+    if ":" in place and re.fullmatch("[0-9]{1,5}", port) and int(port) <= 65_535:
+        return host.strip("[]"), int(port)
+    return place.strip("[]"), None
+
+
 def host_to_bind(host: str) -> str:
     """Returns the empty host for `0.0.0.0` and `::`, because each serves both IPv4 and IPv6, as in Kafka."""
     return "" if host in _ANYWHERE else host

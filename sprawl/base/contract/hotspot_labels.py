@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from sprawl.base.contract.hotspots import Hotspot, HotspotReason, HotspotSource, LoadMeasure
+from sprawl.base.contract.units import byte_rate_text
 
 SOURCES: Final = {
     HotspotSource.SHIPPED: "LightGBM (shipped model)",
@@ -41,11 +42,7 @@ def clock_text(time_ms: int) -> str:
 def rate_text(per_second: float, measure: LoadMeasure) -> str:
     if measure is LoadMeasure.BATCHES:
         return f"{per_second:,.0f} batches/s"
-    return bytes_text(per_second)
-
-
-def bytes_text(per_second: float) -> str:
-    return f"{per_second / 1e6:,.1f} MB/s" if per_second >= 1e6 else f"{per_second / 1e3:.0f} KB/s"
+    return byte_rate_text(per_second)
 
 
 def forecast_source_text(source: str | None) -> str:

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from datetime import UTC, datetime
 from enum import StrEnum
 from typing import Annotated, Final
 
 from msgspec import Struct
 
 from sprawl.base.contract.diagnosis import brokers_named, some_names
+from sprawl.base.contract.units import moment
 
 NETWORK_ROUTE: Final = "/v1/network"
 
@@ -103,7 +103,7 @@ def _problem(links: Sequence[NetworkLink], host: str | None, demoted: Sequence[i
         headline, where = f"Network of host {host} {condition}", f"the network of host {host}"
 
     directions = some_names([f"{link.source} to {link.target}" for link in links], 4)
-    since = datetime.fromtimestamp(min(link.since for link in links) / 1000, UTC)
+    since = moment(min(link.since for link in links))
     cause = (
         f"the brokers are running, but requests from broker {directions} {symptom}, since {since:%Y-%m-%d %H:%M} UTC"
     )

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from datetime import UTC, datetime
 from typing import Annotated, Final
 
 from msgspec import Struct
@@ -10,6 +9,7 @@ from msgspec import Struct
 from sprawl.base.contract.calls import NodeCall
 from sprawl.base.contract.fields import INT32, INT64, OnlyPlan, Spec
 from sprawl.base.contract.groups import OneGroup, RebalanceMember
+from sprawl.base.contract.units import moment
 
 LONGEST_PAUSE_SECONDS: Final = 365 * 86_400
 
@@ -29,7 +29,7 @@ class GroupPause(Struct, frozen=True):
     until: Annotated[int | None, "Time at which the group resumes automatically. Null for an indefinite pause."]
 
     def __str__(self) -> str:
-        end = "a resume" if self.until is None else f"{datetime.fromtimestamp(self.until // 1000, UTC):%F %T} UTC"
+        end = "a resume" if self.until is None else f"{moment(self.until):%F %T} UTC"
         return f"paused by {self.user} until {end}" + (self.reason and f" ({self.reason})")
 
 

@@ -9,11 +9,11 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, replace
-from datetime import UTC, datetime
 from typing import Annotated, Final
 
 import msgspec
 
+from sprawl.base.contract.units import moment
 from sprawl.base.objects.errors import Corrupt, NotFound, PreconditionFailed, StoreUnavailable, Unsupported
 from sprawl.base.objects.store import ObjectStore
 
@@ -49,7 +49,7 @@ async def require_expired(store: ObjectStore) -> None:
     """Records that soft delete is off, and raises `Unsupported` while objects can remain. Raises `StoreError`."""
     history = await _update(store, lambda history: history.disabled(store.clock.wall_ms()))
     if store.clock.wall_ms() < history.retained_until_ms:
-        until = datetime.fromtimestamp(history.retained_until_ms / 1000, UTC)
+        until = moment(history.retained_until_ms)
         raise Unsupported(
             f"soft delete is off in {store.url}, but objects that were soft-deleted earlier cannot be listed, and may "
             f"remain recoverable until {until:%Y-%m-%d %H:%M:%S} UTC",

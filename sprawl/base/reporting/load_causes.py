@@ -11,8 +11,8 @@ from math import ceil
 from typing import Final
 
 from sprawl.base.contract.diagnosis import Diagnosis, Level, Subject, counted
-from sprawl.base.contract.hotspot_labels import bytes_text
 from sprawl.base.contract.loads import ClientShare, LoadAttribution, LoadCause, LoadCauseKind, LoadLimit, NodeLoad
+from sprawl.base.contract.units import byte_rate_text
 from sprawl.base.reporting.load_attribution import TrafficPeriod
 from sprawl.base.reporting.node_load import DISK_LIMITED, RELIEVED, is_overloaded
 from sprawl.base.reporting.producer_traffic import BATCH_BYTES, REQUEST_BYTES
@@ -126,17 +126,17 @@ def _quotas(clients: Sequence[ClientShare], surplus: float) -> Iterator[LoadCaus
         rate, name = client.bytes_per_second, f"Client {client.client_id!r} at {client.host}"
         if client.writes:
             kind, key, quota = LoadCauseKind.HEAVY_PRODUCER, "producer_byte_rate", (1 - cut) * rate
-            cause = f"{name} writes {bytes_text(rate)}"
+            cause = f"{name} writes {byte_rate_text(rate)}"
         else:
             catch_up = client.catch_up_bytes_per_second
             kind, key, quota = LoadCauseKind.CATCH_UP_READER, "consumer_byte_rate", rate - cut * catch_up
-            cause = f"{name} reads {bytes_text(rate)}, of which {bytes_text(catch_up)} is backlog"
+            cause = f"{name} reads {byte_rate_text(rate)}, of which {byte_rate_text(catch_up)} is backlog"
         value = max(int(float(f"{quota:.2g}")), 1)
         yield LoadCause(
             kind=kind,
             share=round(client.share, 2),
             cause=f"{cause} ({client.share:.0%} of the load)",
-            step=f"limit client {client.client_id!r} to {bytes_text(value)}",
+            step=f"limit client {client.client_id!r} to {byte_rate_text(value)}",
             command=_quota_command(client, f"{key}={value}"),
             value=value,
             client_ids=(client.client_id,),

@@ -7,21 +7,20 @@ kept and retried. A message that it rejects is dropped after a few attempts.
 from __future__ import annotations
 
 import asyncio
-import base64
 import json
 import logging
 from asyncio.tasks import sleep
 from collections import deque
 from collections.abc import Sequence
-from datetime import UTC, datetime
 from typing import Any, Final
 from urllib.parse import SplitResult, unquote, urlsplit
 from zlib import crc32
 
 from sprawl.base.contract.alerts import Alert
+from sprawl.base.contract.units import time_text
 from sprawl.base.reporting.alerts import AlertState
 from sprawl.base.runtime import Runtime
-from sprawl.base.runtime.http_get import http_request
+from sprawl.base.runtime.http_get import basic_authorization, http_request
 
 log = logging.getLogger("sprawl.observability.webhook")
 
@@ -110,8 +109,8 @@ def message(changes: Sequence[AlertState], node: str, now: float, now_ms: int) -
                 "status": "firing" if change.firing else "resolved",
                 "labels": named,
                 "annotations": {"summary": change.text(now)},
-                "startsAt": _time(now_ms - int((now - change.since) * 1000)),
-                "endsAt": "0001-01-01T00:00:00Z" if change.firing else _time(now_ms),
+                "startsAt": time_text(now_ms - int((now - change.since) * 1000)),
+                "endsAt": "0001-01-01T00:00:00Z" if change.firing else time_text(now_ms),
                 "generatorURL": "",
                 "fingerprint": f"{crc32(repr(named).encode()):016x}",
             }
@@ -129,10 +128,6 @@ def _labels(alert: Alert, node: str) -> dict[str, str]:
     }
 
 
-def _time(ms: int) -> str:
-    return datetime.fromtimestamp(ms / 1000, UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
-
-
 async def post(runtime: Runtime, url: SplitResult, body: bytes) -> None:
     """Posts one message to the webhook.
 
@@ -140,8 +135,7 @@ async def post(runtime: Runtime, url: SplitResult, body: bytes) -> None:
     """
     headers = []
     if url.username is not None:
-        login = f"{unquote(url.username)}:{unquote(url.password or '')}"
-        headers.append(("Authorization", f"Basic {base64.b64encode(login.encode()).decode()}"))
+        headers.append(("Authorization", basic_authorization(unquote(url.username), unquote(url.password or ""))))
     answer = await http_request(runtime, "POST", url, body, max_bytes=0, headers=headers)
     if 400 <= answer.status < 500 and answer.status not in _RETRIABLE:
         raise _RefusedError(f"HTTP status {answer.status}")

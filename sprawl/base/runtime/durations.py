@@ -1,21 +1,14 @@
-"""Formats durations and timestamps for alerts and errors. The console's `duration` uses the same units."""
+"""Formats durations. The console's `duration` uses the same units."""
 
 from __future__ import annotations
 
-from datetime import UTC, datetime
-
 
 def duration_text(seconds: float) -> str:
-    """Formats a duration, such as `45 s` or `9 days`, in the largest unit that gives a value of at least 2."""
+    """Formats a duration, such as `350 ms`, `45 s` or `9 days`."""
     for unit, name in ((86_400, "days"), (3600, "hours"), (60, "minutes")):
         if seconds >= 2 * unit:
             return f"{seconds / unit:,.0f} {name}"
-    return f"{seconds:.0f} s"
-
-
-def timestamp_text(time_ms: int) -> str:
-    """Returns a time such as `2026-01-31T08:00:00+00:00`."""
-    return datetime.fromtimestamp(time_ms // 1000, UTC).isoformat()
+    return f"{seconds * 1000:.0f} ms" if 0 < seconds < 0.9995 else f"{seconds:.0f} s"
 
 
 def exact_duration_text(ms: int) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ssl
+from base64 import b64encode
 from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final
@@ -20,6 +21,11 @@ USER_AGENT: Final = f"sprawl/{__version__}"
 class HttpResult:
     status: int
     body: bytes
+
+
+def basic_authorization(user: str, password: str) -> str:
+    """Returns the value of the Authorization header for Basic authentication."""
+    return f"Basic {b64encode(f'{user}:{password}'.encode()).decode()}"
 
 
 async def http_request(

@@ -6,13 +6,13 @@ librdkafka's (`ssl.ca.location`).
 
 from __future__ import annotations
 
-import base64
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 from urllib.parse import SplitResult, unquote, urlsplit
 
 from sprawl.base.config.librdkafka_settings import java_settings
+from sprawl.base.runtime.http_get import basic_authorization
 from sprawl.base.schemas.errors import SchemaError
 
 if TYPE_CHECKING:
@@ -83,7 +83,7 @@ def _login(own: Mapping[str, str], of_url: str | None) -> dict[str, str]:
         return {}
     if ":" not in user:
         raise SchemaError("basic.auth.user.info must be USER:PASSWORD")
-    return {"Authorization": f"Basic {base64.b64encode(user.encode()).decode()}"}
+    return {"Authorization": basic_authorization(*user.split(":", 1))}
 
 
 def _one_line(name: str, secret: str) -> str:

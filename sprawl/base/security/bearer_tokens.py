@@ -25,6 +25,7 @@ from joserfc.jws import JWSRegistry
 from sprawl.base.config.access import BearerRules
 from sprawl.base.runtime import Runtime
 from sprawl.base.runtime.http_get import http_request
+from sprawl.base.runtime.pauses import backoff_delay
 from sprawl.base.security.access import GROUP_PREFIX, UNKNOWN_GROUPS, Principal
 from sprawl.base.security.logins import AuthenticatedClient, LoginRefused, SaslReply
 from sprawl_protocol.text import InvalidFieldError, check_text
@@ -183,7 +184,7 @@ class KeyRefresh:
         self._refresh = refresh
         self._first = backoff
         self._longest = max(longest_backoff, backoff)
-        self._pause = backoff
+        self._failures = 0
         self._fetched_at = -math.inf
         self._next_at = -math.inf
 
@@ -195,8 +196,8 @@ class KeyRefresh:
 
         `has_news` is False if the keys are the same as before, or if the fetch failed.
         """
-        self._pause = self._first if has_news else min(self._pause * 2, self._longest)
-        self._next_at = now + self._pause
+        self._failures = 0 if has_news else self._failures + 1
+        self._next_at = now + backoff_delay(self._failures, self._first, self._longest)
 
     def succeeded(self, now: float) -> None:
         self._fetched_at = now

@@ -9,7 +9,6 @@ all its claims.
 from __future__ import annotations
 
 import asyncio
-import base64
 import json
 import logging
 from collections.abc import Mapping
@@ -21,7 +20,7 @@ from sprawl.base.config.access import BearerRules
 from sprawl.base.config.listeners import is_loopback
 from sprawl.base.config.openid import OpenIdRules
 from sprawl.base.runtime import Runtime
-from sprawl.base.runtime.http_get import http_request
+from sprawl.base.runtime.http_get import basic_authorization, http_request
 from sprawl.base.security.access import UNKNOWN_GROUPS, Principal
 from sprawl.base.security.bearer_tokens import (
     BearerTokens,
@@ -167,8 +166,8 @@ class OpenIdProvider:
         }
         headers = []
         if rules.client_secret and endpoints.secret_in_header:  # Okta rejects a client id in both places
-            login = f"{quote(rules.client_id, safe='')}:{quote(rules.client_secret, safe='')}"
-            headers.append(("Authorization", f"Basic {base64.b64encode(login.encode()).decode()}"))
+            login = basic_authorization(quote(rules.client_id, safe=""), quote(rules.client_secret, safe=""))
+            headers.append(("Authorization", login))
         else:
             form["client_id"] = rules.client_id
             if rules.client_secret:

@@ -9,12 +9,13 @@ from __future__ import annotations
 import logging
 from asyncio.tasks import sleep
 from collections.abc import Callable, Iterator, Mapping
-from datetime import UTC, datetime
+from datetime import datetime
 from functools import partial
 from typing import Final
 
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.config.definitions import ConfigError
+from sprawl.base.contract.units import moment
 from sprawl.base.reporting.logs import LogLimiter
 from sprawl.base.runtime import Runtime
 from sprawl.base.security.certificate_chains import end_of
@@ -130,7 +131,7 @@ class Certificates:
         return True
 
     def _now(self) -> datetime:
-        return datetime.fromtimestamp(self._runtime.clock.wall_ms() / 1000, UTC)
+        return moment(self._runtime.clock.wall_ms())
 
     def faults(self) -> Iterator[str]:
         for name, left in self.seconds_left().items():

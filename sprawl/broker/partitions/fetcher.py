@@ -18,6 +18,7 @@ from functools import partial
 from math import inf
 from typing import Final
 
+from sprawl.base.contract.diagnosis import counted
 from sprawl.base.runtime import Clock
 from sprawl.base.runtime.tasks import cancel_all, restarting
 from sprawl.base.wire.client import ClientError
@@ -146,9 +147,9 @@ class ReplicaFetcher:
                 )
             except ClientError as problem:
                 log.debug(
-                    "broker %d, the leader of %d partitions, does not respond, retrying: %s",
+                    "broker %d, the leader of %s, does not respond, retrying: %s",
                     self._leader,
-                    len(self),
+                    counted(len(self), "partition"),
                     problem,
                 )
                 response = None

@@ -16,6 +16,7 @@ from functools import partial
 from typing import Final
 from uuid import UUID
 
+from sprawl.base.contract.diagnosis import counted
 from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.runtime.pauses import wait_for_event
 from sprawl.base.wire.client import ClientError
@@ -245,5 +246,5 @@ class IsrKeeper:
             if error in _NOT_APPLIED_ERRORS:  # the image that allows them may have arrived during the request
                 asyncio.get_running_loop().call_later(JOIN_SECONDS, self._schedule_checks, replicas)
         if changed:
-            others = f"; {len(changed) - 1} other partitions have changed too" if len(changed) > 1 else ""
+            others = f"; also changed: {counted(len(changed) - 1, 'other partition')}" if len(changed) > 1 else ""
             log.info("%s: in-sync replicas are %s%s", *changed[0], others)

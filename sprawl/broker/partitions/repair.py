@@ -28,7 +28,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from sprawl.base.contract.replica_loss import ReplicaLoss
-from sprawl.base.runtime.pauses import wait_for_event
+from sprawl.base.runtime.pauses import backoff_delay, wait_for_event
 from sprawl.base.runtime.tasks import for_each_concurrently
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.partitions.copy_collector import CopyCollector
@@ -295,12 +295,12 @@ class Repair:
 
 async def _repeat(work: Callable[[], Awaitable[bool]], due: asyncio.Event, first_pause: float = _RETRY_SECONDS) -> None:
     """Runs `work` whenever it is due, and again after growing pauses while it returns False."""
-    pause = first_pause
+    failures = 0
     while True:
         due.clear()
         is_done = await work()
-        was_due = await wait_for_event(due, None if is_done else pause)
-        pause = first_pause if was_due else min(2 * pause, _RETRY_SECONDS)
+        was_due = await wait_for_event(due, None if is_done else backoff_delay(failures, first_pause, _RETRY_SECONDS))
+        failures = 0 if was_due else failures + 1
 
 
 def _needs_repair(partition: Partition) -> bool:

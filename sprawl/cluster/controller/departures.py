@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from sprawl.base.contract.diagnosis import counted
 from sprawl.cluster.controller.brokers import RAMP, RAMP_STEP_PERCENT, WEIGHT, broker_setting_record, weight_of
 from sprawl.cluster.controller.stops import ReplicaCensus, hosts_of
 from sprawl.cluster.metadata.image import MetadataImage
@@ -41,7 +42,7 @@ def begin(image: MetadataImage, broker: int, census: ReplicaCensus, voters: int)
     eligible_brokers = sum(weight_of(image, other) > 0 for other in staying)
     if eligible_brokers < (replication_factor := max(census.max_replication_factor[member] for member in host)):
         reason = (
-            f"a topic has {replication_factor} replicas, but only {eligible_brokers} brokers would remain: "
+            f"a topic has {counted(replication_factor, 'replica')}, but only {eligible_brokers} brokers would remain: "
             "add brokers, or lower its replication factor"
         )
         raise ApiError(ErrorCode.POLICY_VIOLATION, reason)

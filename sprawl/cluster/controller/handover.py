@@ -19,6 +19,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Set
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 
+from sprawl.base.contract.diagnosis import counted
 from sprawl.base.contract.nodes import HANDOVER_SECONDS
 from sprawl.base.wire.client import ClientError
 from sprawl.cluster.controller.cluster_control import Heartbeats
@@ -100,9 +101,9 @@ class Handovers:
                 return await self._step_down(broker, partitions)
         except (ApiError, ClientError, TimeoutError) as problem:
             log.info(
-                "broker %d could not gracefully transfer the leadership of %d partitions: %s",
+                "broker %d could not gracefully transfer the leadership of %s: %s",
                 broker,
-                len(partitions),
+                counted(len(partitions), "partition"),
                 str(problem) or repr(problem),
             )
 

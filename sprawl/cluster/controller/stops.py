@@ -14,7 +14,7 @@ from collections.abc import Callable, Generator, Iterable, Mapping, Set
 from enum import IntEnum
 from typing import Final, NamedTuple
 
-from sprawl.base.contract.diagnosis import some_names
+from sprawl.base.contract.diagnosis import counted, some_names
 from sprawl.cluster.controller.brokers import RAMP, weight_of
 from sprawl.cluster.controller.leadership import RulesOf, all_partitions
 from sprawl.cluster.controller.voter_changes import next_voters
@@ -182,9 +182,14 @@ class StopSafety:
         """Returns why a stop must wait. It omits harm that waiting cannot prevent, which `unavoidable_harm` reports."""
         host = self._census.hosts[broker]
         if count := self._census.only_copies[host]:
-            return f"this host has the only copy of {_partitions(count)}, until the data is replicated to other hosts"
+            return (
+                f"this host has the only copy of {counted(count, 'partition')}, "
+                "until the data is replicated to other hosts"
+            )
         if count := self._census.at_risk[host]:
-            return f"{_partitions(count)} would become unavailable, because other replicas are offline or lagging"
+            return (
+                f"{counted(count, 'partition')} would become unavailable, because other replicas are offline or lagging"
+            )
         if self._majority_depends_on(host):
             return "the quorum would lose its majority, because other voters are offline or still joining"
         return None
@@ -192,7 +197,9 @@ class StopSafety:
     def unavoidable_harm(self, broker: int) -> str:
         host, effects = self._census.hosts[broker], []
         if count := self._census.lacking_redundancy[host]:
-            effects.append(f"{_partitions(count)} will become unavailable, because other hosts have too few replicas")
+            effects.append(
+                f"{counted(count, 'partition')} will become unavailable, because other hosts have too few replicas"
+            )
         if not keeps_majority(self._voters, host):
             effects.append("the voters on other hosts are not a majority")
         return "; ".join(effects)
@@ -237,21 +244,18 @@ class StopSafety:
     def _backlog(self, host: frozenset[int]) -> str | None:
         """Returns the work that the host must finish before other hosts may stop."""
         if count := self._census.catching_up[host]:
-            return f"replicas are catching up in {_partitions(count)}; other hosts must keep running"
+            return f"replicas are catching up in {counted(count, 'partition')}; other hosts must keep running"
         count = self._census.only_copies.total() - self._census.only_copies[host]
         if count and sum(min(other) > min(host) for other in self._running) < _HOSTS_TO_BLOCK_EVICTIONS:
             return (
-                f"another host has the only copy of {_partitions(count)}, and must keep running while replicas are "
+                f"another host has the only copy of {counted(count, 'partition')}, "
+                "and must keep running while replicas are "
                 "added"
             )
         lacks_vote = host & (self._voters - self._voting) or (self._voters_will_change and not host & self._voting)
         if lacks_vote and any(map(self._majority_depends_on, set(self._census.hosts.values()) - {host})):
             return "joining the metadata quorum; other hosts must keep running"
         return None
-
-
-def _partitions(count: int) -> str:
-    return f"{count} partition{'s' * (count != 1)}"
 
 
 def _last_copies(image: MetadataImage, host: Set[int], leaving: Set[int]) -> list[str]:

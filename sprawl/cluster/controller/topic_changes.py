@@ -14,6 +14,7 @@ from uuid import UUID
 
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.config.topics import TopicConfig
+from sprawl.base.contract.diagnosis import counted
 from sprawl.base.contract.topics import WANTED_REPLICAS
 from sprawl.cluster.controller.demotion import demoted_brokers, without_slow
 from sprawl.cluster.controller.topic_rules import delays, diskless, tiered
@@ -279,7 +280,7 @@ def _check_limits(context: DecisionContext, added: int) -> None:
     if added > remaining:
         raise ApiError(
             ErrorCode.POLICY_VIOLATION,
-            f"{added} more partitions would exceed the cluster's limit of {_MAX_PARTITIONS}; "
+            f"{counted(added, 'more partition')} would exceed the cluster's limit of {_MAX_PARTITIONS}; "
             f"only {remaining} can be added.",
         )
 

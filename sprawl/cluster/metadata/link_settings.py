@@ -25,13 +25,13 @@ from sprawl.base.config.definitions import (
     setting,
 )
 from sprawl.base.config.delays import PROGRESS_GROUP
+from sprawl.base.config.listeners import split_address
+from sprawl.base.contract.units import moment
 from sprawl.base.wire.sasl import AWS_MSK_IAM, MECHANISMS, OAUTHBEARER
 from sprawl.cluster.metadata.image import INTERNAL_TOPICS, METADATA_TOPIC, ConfigKind, MetadataImage, StoredSettings
 from sprawl_protocol.errors import ApiError, ErrorCode
-from sprawl_protocol.text import whole_number
 
 _NAME: Final = re.compile(r"[a-zA-Z0-9._-]{1,100}", re.ASCII)
-_MAX_PORT: Final = 65_535
 _INTERNAL_GROUP_PREFIXES: Final = ("sprawl-table-", PROGRESS_GROUP)
 """Groups that track the progress of one cluster's own work."""
 FORWARD: Final = "forward"
@@ -281,7 +281,7 @@ def with_normalized_case(settings: Mapping[str, Any]) -> dict[str, Any]:
 
 def with_start_time(settings: Mapping[str, Any], now_ms: int) -> dict[str, Any]:
     """Replaces `start=latest` with the present time, so that later topics are copied whole."""
-    now = datetime.fromtimestamp(now_ms / 1000, UTC).isoformat(timespec="milliseconds")
+    now = moment(now_ms).isoformat(timespec="milliseconds")
     return {name: now if (name, value) == ("start", "latest") else value for name, value in settings.items()}
 
 
@@ -292,11 +292,10 @@ def check_link_name(name: str) -> None:
 
 
 def _parse_address(text: str) -> tuple[str, int]:
-    host, _, digits = text.rpartition("://")[2].rstrip("/").rpartition(":")
-    port = whole_number(digits)
-    if not host or port is None or port > _MAX_PORT:
+    host, port = split_address(text)
+    if not host or port is None:
         raise _invalid(f"bootstrap.servers: {text!r} is not an address: use HOST:PORT, such as kafka-1:9092")
-    return host.strip("[]"), port
+    return host, port
 
 
 def _any_of(name: str, patterns: tuple[str, ...]) -> re.Pattern[str]:

@@ -18,6 +18,7 @@ from typing import Final, Protocol, TypeVar
 from sprawl.base.client.topic_client import Leader, TopicClient, check
 from sprawl.base.config.delays import PROGRESS_GROUP
 from sprawl.base.runtime.cooperative import InThread
+from sprawl.base.runtime.pauses import backoff_delay
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.internal_topics.common_topic import NodeChannel, TopicDependencies
 from sprawl.cluster.metadata.image import TopicImage
@@ -182,15 +183,15 @@ class CopyProducer:
         Brokers deduplicate requests that they have already executed.
         """
         deadline = self._clock.monotonic() + _RETRY_SECONDS
-        pause = _BUSY_SECONDS
+        failures = 0
         while True:
             try:
                 return await request()
             except (ApiError, ClientError) as problem:
                 if not _is_retriable(problem) or self._clock.monotonic() >= deadline:
                     raise
-            await sleep(pause)
-            pause = min(2 * pause, _MAX_BACKOFF_SECONDS)
+            await sleep(backoff_delay(failures, _BUSY_SECONDS, _MAX_BACKOFF_SECONDS))
+            failures += 1
 
     async def _end(self, *, commit: bool = True) -> None:
         """Sends EndTxn, and adopts the new producer ID and epoch. Raises `ApiError`, `ClientError`."""

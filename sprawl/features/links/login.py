@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-from base64 import b64encode
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, Self
@@ -13,7 +12,7 @@ from urllib.parse import quote_plus, urlencode, urlsplit
 from sprawl.base.config.jaas import jaas_options
 from sprawl.base.config.listeners import is_loopback
 from sprawl.base.runtime import Runtime
-from sprawl.base.runtime.http_get import http_request
+from sprawl.base.runtime.http_get import basic_authorization, http_request
 from sprawl.base.security.key_stores import client_context
 from sprawl.base.wire.client import KafkaClient
 from sprawl.base.wire.sasl import AWS_MSK_IAM, OAUTHBEARER, Credentials, SaslError, credentials_in, prove
@@ -134,7 +133,7 @@ class LinkLogin:
     async def _get_token(self, grant: TokenGrant) -> None:
         """Requests a token with the client credentials grant. Raises `SaslError`."""
         form = {"grant_type": "client_credentials", **({"scope": grant.scope} if grant.scope else {})}
-        basic = b64encode(f"{quote_plus(grant.client)}:{quote_plus(grant.secret)}".encode()).decode()
+        basic = basic_authorization(quote_plus(grant.client), quote_plus(grant.secret))
         try:
             async with asyncio.timeout(_TOKEN_TIMEOUT_SECONDS):
                 answer = await http_request(
@@ -143,7 +142,7 @@ class LinkLogin:
                     urlsplit(grant.url),
                     urlencode(form).encode(),
                     max_bytes=_MAX_BYTES,
-                    headers=[("Authorization", f"Basic {basic}")],
+                    headers=[("Authorization", basic)],
                     content_type="application/x-www-form-urlencoded",
                 )
         except (OSError, ValueError) as problem:

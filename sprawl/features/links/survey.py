@@ -15,8 +15,9 @@ from sprawl.base.client.topic_client import EARLIEST, LATEST, BrokerRequests, Le
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.config.delays import DELIVER_TO
 from sprawl.base.config.listeners import is_loopback
-from sprawl.base.contract.diagnosis import some_names
+from sprawl.base.contract.diagnosis import counted, some_names
 from sprawl.base.contract.links import LinkPlan, PlannedMirror
+from sprawl.base.contract.units import size_text
 from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.runtime.durations import duration_text
 from sprawl.base.security.access import Operation
@@ -202,21 +203,22 @@ def missing_permissions(topic: MetadataResponseTopic, settings: LinkSettings) ->
 
 
 def summary(count: int, size: int | None, settings: LinkSettings) -> str:
-    topics = f"{count:,} topic{'s' * (count != 1)}"
+    topics = counted(count, "topic")
     if size is None:
         return f"{topics} of unknown size: the source reports sizes only to users with DESCRIBE on the cluster"
     if settings.start_ms is not None:
-        return f"{topics} totaling {_bytes(size)}; only records from {settings.start} onward are copied"
+        return f"{topics} totaling {size_text(size)}; only records from {settings.start} onward are copied"
     rate = settings.bytes_per_second if settings.bytes_per_second > 0 else _ASSUMED_RATE
     lasts = duration_text(max(size / rate, 1))
-    return f"{topics} totaling {_bytes(size)}: the copy takes about {lasts} at {_bytes(rate)}/s"
+    return f"{topics} totaling {size_text(size)}: the copy takes about {lasts} at {size_text(rate)}/s"
 
 
 def why_no_room(needed: int | None, room: int | None, settings: LinkSettings) -> str | None:
     if needed is None or room is None or needed <= room or settings.start_ms is not None:
         return None
     return (
-        f"the topics have {_bytes(needed)}, but this cluster's disks have room for only {_bytes(room)}, so nothing is "
+        f"the topics have {size_text(needed)}, but this cluster's disks have room for only "
+        f"{size_text(room)}, so nothing is "
         "copied: select fewer topics (--set topics.include=PATTERN), skip old records (--set start=latest), or store "
         "the topics in a bucket (log.diskless.enable=true)"
     )
@@ -284,11 +286,3 @@ async def _free_capacity(context: DecisionContext, nodes: BrokerRequests) -> int
         free += [directory.usable_bytes for directory in answer.results if directory.usable_bytes >= 0]
     replicas = min(max(default_replicas(context.image, context.broker), 1), len(active))
     return min(free) * len(active) // replicas if free else None
-
-
-def _bytes(size: float) -> str:
-    for unit in ("B", "kB", "MB", "GB"):
-        if size < 999.5:
-            return f"{size:.3g} {unit}"
-        size /= 1000
-    return f"{size:,.1f} TB"

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from datetime import UTC, datetime
 from typing import Final
 
 from sprawl.base.config.tables import SNAPSHOT_ADVICE
+from sprawl.base.contract.diagnosis import counted
+from sprawl.base.contract.units import moment
 from sprawl.features.sql.messages import RowFacts
 
 _NAMED_FIELDS: Final = 5
@@ -96,19 +97,19 @@ class QueriedTopic:
 
     def _describe_coverage(self) -> str:
         if self.table_rows is not None:
-            extent = f"{_count_of(self.table_rows, 'row')} of its table and {_count_of(self.records, 'newer record')}"
+            extent = f"{counted(self.table_rows, 'row')} of its table and {counted(self.records, 'newer record')}"
         elif self.left_out or self.stopped_at_limit:
-            extent = f"the newest {_count_of(self.records, 'record')}"
+            extent = f"the newest {counted(self.records, 'record')}"
         elif self.missing_partitions or (self.unread_table and self.has_deleted_records) or self.held_back:
-            extent = f"only {_count_of(self.records, 'record')}"
+            extent = f"only {counted(self.records, 'record')}"
         else:
-            extent = f"all {_count_of(self.records, 'record')}"
+            extent = f"all {counted(self.records, 'record')}"
         if self.is_sample:
             extent = f"a sample of {extent}"
         if self.is_by_key:
             extent += " with the key"
         if self.since_ms is not None:
-            extent += f" since {datetime.fromtimestamp(self.since_ms / 1000, UTC):%Y-%m-%d %H:%M:%S} UTC"
+            extent += f" since {moment(self.since_ms):%Y-%m-%d %H:%M:%S} UTC"
         return f"{extent}, which fill the LIMIT" if self.stopped_at_limit else extent
 
     def _omissions(self) -> Iterator[str]:
@@ -119,12 +120,12 @@ class QueriedTopic:
             yield f"partitions {partitions} are missing, because their leaders do not respond"
         if self.left_out and not self.is_sample:
             yield (
-                f"up to {_count_of(self.left_out, 'older record')} cannot be read, because {self.limit}: add a "
+                f"up to {counted(self.left_out, 'older record')} cannot be read, because {self.limit}: add a "
                 "condition on kafka.timestamp, or request a sample with --records (`records` over HTTP)"
             )
         if self.missed_changes:
             yield (
-                f"up to {_count_of(self.missed_changes, 'change')} left the topic before reaching its table: "
+                f"up to {counted(self.missed_changes, 'change')} left the topic before reaching its table: "
                 f"{SNAPSHOT_ADVICE}"
             )
         if self.skipped_records and self.is_upsert:
@@ -132,7 +133,7 @@ class QueriedTopic:
         if self.unread_table and self.has_deleted_records:
             yield f"rows that exist only in its table are omitted, because {self.unread_table}"
         if rows.invalid:
-            yield f"skipped as unreadable: {_count_of(rows.invalid, 'record')}"
+            yield f"skipped as unreadable: {counted(rows.invalid, 'record')}"
         if self.may_be_outdated:
             yield (
                 "latest() shows an older value for a key whose newest record is unreadable: `topic get` finds the "
@@ -159,17 +160,17 @@ class QueriedTopic:
 
     def _describe_skipped_records(self) -> str:
         return (
-            f"up to {_count_of(self.skipped_records, 'record')} left the topic before it got its table, so keys "
+            f"up to {counted(self.skipped_records, 'record')} left the topic before it got its table, so keys "
             "without a later change are missing"
         )
 
     def _unread_records(self) -> Iterator[str]:
         if self.is_sample:
-            yield f"{_count_of(self.left_out, 'older one')} {'was' if self.left_out == 1 else 'were'} left out"
+            yield f"{counted(self.left_out, 'older one')} {'was' if self.left_out == 1 else 'were'} left out"
         if self.skipped_records and not self.is_upsert:
             yield self._describe_skipped_records()
         if self.held_back:
-            yield f"up to {_count_of(self.held_back, 'newer record')} after an open transaction cannot be read yet"
+            yield f"up to {counted(self.held_back, 'newer record')} after an open transaction cannot be read yet"
         if self.has_key_schema:
             yield (
                 "keys with a schema are stored as encoded bytes, which never equal a string: use `topic get` to find "
@@ -186,11 +187,11 @@ class QueriedTopic:
         rows = self.rows
         if rows.without_fields:
             yield (
-                f"all columns are NULL for {_count_of(rows.without_fields, 'record')} with neither a JSON object nor a "
+                f"all columns are NULL for {counted(rows.without_fields, 'record')} with neither a JSON object nor a "
                 "known schema (see kafka.value)"
             )
         if rows.without_key:
-            yield f"latest() keeps all {_count_of(rows.without_key, 'record')} without a key"
+            yield f"latest() keeps all {counted(rows.without_key, 'record')} without a key"
         if rows.has_hidden_fields:
             yield "masked fields are hidden"
         if rows.has_unresolved_versions:
@@ -213,10 +214,4 @@ class QueriedTopic:
 def _by_field(counts: Mapping[str, int]) -> str:
     names = sorted(counts, key=counts.__getitem__, reverse=True)
     named = ", ".join(f"{name} ({counts[name]:,})" for name in names[:_NAMED_FIELDS])
-    return (
-        named if len(names) <= _NAMED_FIELDS else f"{named} and {_count_of(len(names) - _NAMED_FIELDS, 'more field')}"
-    )
-
-
-def _count_of(number: int, what: str) -> str:
-    return f"{number:,} {what}{'' if number == 1 else 's'}"
+    return named if len(names) <= _NAMED_FIELDS else f"{named} and {counted(len(names) - _NAMED_FIELDS, 'more field')}"

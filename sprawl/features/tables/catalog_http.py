@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import base64
 import json
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
@@ -14,6 +13,7 @@ from sprawl.admin.http.problems import Problem
 from sprawl.base.config.tables import can_write_tables
 from sprawl.base.objects.errors import StoreError
 from sprawl.base.reporting.http import HttpPage, HttpRequest
+from sprawl.base.runtime.http_get import basic_authorization
 from sprawl.base.security.access import Operation, Principal, Requester, topic
 from sprawl.broker.registry.subject_access import RegistryCaller
 from sprawl.broker.routing.old_rights import OLD_RIGHTS
@@ -100,8 +100,8 @@ class TablesHttp:
         """
         asked = dict(parse_qsl(request.body.decode(errors="replace")))
         if "client_secret" in asked:
-            pair = base64.b64encode(f"{asked.get('client_id', '')}:{asked['client_secret']}".encode()).decode()
-            request = replace(request, headers={**request.headers, "authorization": f"Basic {pair}"})
+            login = basic_authorization(asked.get("client_id", ""), asked["client_secret"])
+            request = replace(request, headers={**request.headers, "authorization": login})
         try:
             found = {"access_token": await self._token(request), "token_type": "bearer"}
         except Problem as problem:

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from sprawl.base.contract.diagnosis import Level
+from sprawl.base.contract.diagnosis import Level, counted
 from sprawl.base.contract.hotspots import HotClient, HotKey, Hotspot, HotspotCause, LoadMeasure, PartitionSample
 from sprawl.base.contract.loads import LoadCause, LoadCauseKind
 from sprawl.base.reporting.consumer_traffic import catch_up_bytes
@@ -102,7 +102,7 @@ def _skew_causes(
             kind=LoadCauseKind.UNEVEN_PARTITIONER,
             share=None if share is None else round(max(share - share / hotspot.topic_share / partitions, 0.0), 2),
             cause=f"Partition {hotspot.name} has {hotspot.topic_share:.0%} of its topic's traffic, but no dominant key",
-            step=f"make the producers' partitioner use all {partitions} partitions evenly",
+            step=f"make the producers' partitioner use all {counted(partitions, 'partition')} evenly",
             value=partitions,
         )
     elif (share or 0.0) > 0.5 and any(cause.kind is LoadCauseKind.OVERSIZED_PARTITION for cause in leader_causes):
@@ -120,8 +120,11 @@ def _skew_causes(
 def _more_partitions(topic: str, count: int, *, is_compacted: bool) -> tuple[str, str | None]:
     """Returns a step and its command. A compacted topic must not grow, because deleted keys could return."""
     if is_compacted:
-        return f"copy the compacted topic {topic} to a new topic with {count} partitions", None
-    return f"increase {topic} to {count} partitions", f"sprawl-admin topic alter {topic} --partitions {count}"
+        return f"copy the compacted topic {topic} to a new topic with {counted(count, 'partition')}", None
+    return (
+        f"increase {topic} to {counted(count, 'partition')}",
+        f"sprawl-admin topic alter {topic} --partitions {count}",
+    )
 
 
 def _default_advice(hotspot: Hotspot, sample: PartitionSample) -> str:

@@ -16,6 +16,7 @@ from typing import Final
 
 import numpy as np
 
+from sprawl.base.contract.diagnosis import counted
 from sprawl.intelligence.balancer.cluster import NOBODY, ClusterArrays
 from sprawl.intelligence.balancer.moves import Goal
 from sprawl.intelligence.balancer.projection import BrokerSums, ForecastQuantiles, NodeResource
@@ -219,7 +220,7 @@ def _reason(demand: Demand, rules: ScalingRules, current: int, required: int, bo
     if current > demand.nodes:
         if current <= demand.replicas:
             down = f", and {_brokers_are(demand.down)} offline" if demand.down else ""
-            return f"partitions have {demand.replicas} replicas{down}"
+            return f"partitions have {counted(demand.replicas, 'replica')}{down}"
         if current <= rules.minimum:
             return f"sprawl.autoscale.nodes.min is {rules.minimum}"
         return f"{current} brokers were needed recently"

@@ -17,6 +17,7 @@ from asyncio.tasks import sleep
 from collections.abc import Coroutine, Mapping
 from typing import Any, Final
 
+from sprawl.base.contract.diagnosis import counted
 from sprawl.base.contract.nodes import UNREACHABLE_BROKERS, UnreachableBrokers
 from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.access import Requester
@@ -104,9 +105,9 @@ class NetworkFeature(NodeFeature):
         isolation.serves_nothing = not serves_some
         if doubted and not isolation.doubted:
             log.warning(
-                "the broker cannot reach the controller or all in-sync replicas of %d partitions, so it redirects "
+                "the broker cannot reach the controller or all in-sync replicas of %s, so it redirects "
                 "their clients to other brokers: start the brokers that are offline, or repair the network",
-                len(doubted),
+                counted(len(doubted), "partition"),
             )
         elif isolation.doubted and not doubted:
             log.info("the broker has current leader information for all its partitions again")

@@ -13,6 +13,7 @@ from typing import Final, Protocol, runtime_checkable
 from urllib.parse import unquote
 
 from sprawl.admin.http.problems import Problem
+from sprawl.base.config.listeners import split_address
 from sprawl.base.reporting.http import HttpPage, HttpRequest
 from sprawl.server.api.proxies import Proxies
 from sprawl_protocol.text import is_unicode
@@ -138,4 +139,4 @@ def _why_misdirected(name: str) -> str:
 
 
 def _name_in(host: str) -> str:
-    return (host.rpartition(":")[0] if host.rpartition(":")[2].isdigit() else host).strip("[]").lower()
+    return split_address(host)[0].lower()

@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 from urllib.parse import urlsplit
 
-from sprawl.base.config.listeners import is_loopback
+from sprawl.base.config.listeners import is_loopback, split_address
 from sprawl.base.reporting.http import HttpRequest
 from sprawl.base.security.acl import matches_host
 
@@ -77,6 +77,6 @@ def _address_in(hop: str) -> str | None:
     """Parses an address, to which some proxies add the port. Returns None for text such as `unknown`."""
     has_port = hop.count(":") == 1 or "]:" in hop
     try:
-        return str(ipaddress.ip_address((hop.rpartition(":")[0] if has_port else hop).strip("[]")))
+        return str(ipaddress.ip_address(split_address(hop)[0] if has_port else hop.strip("[]")))
     except ValueError:
         return None

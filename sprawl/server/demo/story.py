@@ -21,9 +21,11 @@ from sprawl.admin.operations.topics.topics import create_topic
 from sprawl.admin.output import visible
 from sprawl.admin.session import Session
 from sprawl.base.contract.balancer import BalancerState, ClusterForecast, MadeMoves, MoveRow, PlanApproval
+from sprawl.base.contract.diagnosis import counted
 from sprawl.base.contract.gossip import GossipFinding
 from sprawl.base.contract.hotspots import ClusterHotspots, Hotspot
 from sprawl.base.contract.topics import NewTopic
+from sprawl.base.contract.units import byte_rate_text, size_text
 from sprawl.base.runtime.tasks import cancel_all
 from sprawl.intelligence.load.report import MINUTE_MS
 from sprawl.server.demo import invented_past
@@ -52,7 +54,7 @@ SETTINGS: Final = {
     "sprawl.weight.ramp.step.ms": "3000",
     "sprawl.forecast.note": (
         f"demo: {invented_past.DAYS} days of history are invented, and forecasts assume "
-        f"a network of only {NETWORK_BYTES // 1000} KB/s per broker"
+        f"a network of only {byte_rate_text(NETWORK_BYTES)} per broker"
     ),
 }
 """These make a cluster do in minutes, and with little traffic, what otherwise takes hours."""
@@ -222,7 +224,7 @@ class DemoStory:
         lines = [f"{'topic':8}{'memory':>10}{'disk':>10}{'bucket':>10}"]
         for topic in await topic_tiers(self._session):
             sizes = (topic.memory_bytes, topic.disk_bytes, topic.bucket_bytes)
-            cells = ("unknown" if size is None else f"{size / 1000:,.0f} KB" for size in sizes)
+            cells = ("unknown" if size is None else size_text(size) for size in sizes)
             lines.append(f"{topic.name:8}" + "".join(f"{cell:>10}" for cell in cells))
         self._narrator.show(lines)
 
@@ -267,7 +269,7 @@ class DemoStory:
             return (await self._session.http("POST", "/v1/balancer/approve", approval, answer=MadeMoves)).moves
 
         self._say(
-            f"The balancer assumes a network of only {NETWORK_BYTES // 1000} KB/s per broker, so it acts although "
+            f"The balancer assumes a network of only {byte_rate_text(NETWORK_BYTES)} per broker, so it acts although "
             "the load gauges stay low. Network utilization: "
             f"{_network(await self._balancer())}. The demo approves the plan; by default, leader moves are automatic."
         )
@@ -316,7 +318,10 @@ class DemoStory:
         led = Counter(partition.leader for partition in await self._until("complete replicas", self._settled))
         victim = max(range(2, NEWCOMER), key=led.__getitem__)
         await self._nodes.kill(victim)
-        self._say(f"kill -9 of broker {victim}, the leader of {led[victim]} partitions, while the shop is producing.")
+        self._say(
+            f"kill -9 of broker {victim}, the leader of {counted(led[victim], 'partition')}, "
+            "while the shop is producing."
+        )
 
         async def led_by_others() -> list[Placed]:
             placed = await layout(self._session, *TOPICS)

@@ -14,10 +14,10 @@ from typing import Final
 import msgspec
 
 from sprawl.base.contract.stamps import DirectoryPast, DirectoryStamp, ShownPast
+from sprawl.base.contract.units import timestamp_text
 from sprawl.base.reporting.repairs import FileRepairs
 from sprawl.base.runtime import Runtime, SmallState
 from sprawl.base.runtime.checksums import checksummed, read_if_readable, verified
-from sprawl.base.runtime.durations import timestamp_text
 from sprawl.base.runtime.tasks import shielded
 
 log = logging.getLogger("sprawl.storage.directory_stamps")

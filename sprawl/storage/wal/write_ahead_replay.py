@@ -21,6 +21,7 @@ from uuid import UUID
 
 from crc32c import crc32c
 
+from sprawl.base.contract.diagnosis import counted
 from sprawl.base.runtime import Buffer, File, Runtime
 from sprawl.base.runtime.interface import is_damage
 from sprawl.base.runtime.tasks import for_each_concurrently
@@ -88,7 +89,7 @@ class Replay:
             if contents.unreadable is not None or log_id(directory.topic_id, directory.partition) in log_ids
         }
 
-        log_.info("replaying the write-ahead log into %d partitions", len(self._pending))
+        log_.info("replaying the write-ahead log into %s", counted(len(self._pending), "partition"))
         await for_each_concurrently(list(self._pending), self._try_to_finish, _MAX_CONCURRENCY)
 
     async def _read(self) -> WalSegmentContents:

@@ -6,11 +6,12 @@ import pytest
 from rich.cells import cell_len
 from textual.geometry import Size
 
-from sprawl.admin.tui.cells import GaugeBar, Styled, TierBar, TrendLine, byte_rate_text
+from sprawl.admin.tui.cells import GaugeBar, Styled, TierBar, TrendLine
 from sprawl.admin.tui.chart import chart_lines
 from sprawl.admin.tui.layout import PaneNeeds, dashboard, list_page
 from sprawl.admin.tui.palette import fitted
 from sprawl.admin.tui.view import Plot
+from sprawl.base.contract.units import byte_rate_text
 
 
 def text(spans: list[Styled]) -> str:

@@ -51,7 +51,7 @@ async def test_a_group_shows_its_last_member_its_next_record_and_its_cure(monkey
     view = groups.GroupOffsetsView("billing")
     content = await view.fetch(access)
     (row,) = content.rows
-    assert "2 min ago" in row.cells
+    assert "2 minutes ago" in row.cells
     assert any(note.text.startswith("app@10.0.0.1 stopped sending heartbeats") for note in content.notes)
     assert "--from 7" in view.open(row).command
 

@@ -80,13 +80,13 @@ async def test_deliveries_and_dead_letters_are_shown(settings: list[dict[str, An
         seconds_cell(2.5),
         None,
         "2 x 1, 1 x 3",
-        "4.0 s",
+        "4 s",
         "2 members",
     )
     assert [note.text for note in found.notes] == [
         "Stable, 2 members, coordinator 1",
-        "5 records, 2.5 s",
-        "3 records are acquired, the oldest for 4.0 s; unacknowledged: 2 x 1, 1 x 3",
+        "5 records, 2 s",
+        "3 records are acquired, the oldest for 4 s; unacknowledged: 2 x 1, 1 x 3",
         "dlq.mails",
     ]
     (turn,) = view.jumps()

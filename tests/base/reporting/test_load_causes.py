@@ -186,7 +186,7 @@ def test_wording_of_an_overload() -> None:
         "Broker 2 is at 153% load, limited by CPU (100% busy). Client 'bulk load' at 10.0.0.5 writes 330.0 MB/s "
         "(100% of the load). Load by source: topic uploads 100% (fix: add 1 broker)."
     )
-    assert diagnosis.step == "limit client 'bulk load' to 210.0 MB/s"
+    assert diagnosis.step == "limit client 'bulk load' to 210 MB/s"
     command = "sprawl-admin quota alter --user=app '--client=bulk load' --set producer_byte_rate=210000000"
     assert diagnosis.command == command
-    assert remedy([NodeLoad(full=0.3), load]) == f"limit client 'bulk load' to 210.0 MB/s: `{command}`"
+    assert remedy([NodeLoad(full=0.3), load]) == f"limit client 'bulk load' to 210 MB/s: `{command}`"

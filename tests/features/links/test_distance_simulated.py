@@ -163,7 +163,7 @@ def test_a_partition_that_is_added_after_the_promotion_goes_back_once_the_source
         await both.change("promote")
         await carry_out(both.at_copy, grow)
         await both.send(await both.connect(), 0, partition=1)
-        with raises_code(ErrorCode.POLICY_VIOLATION, "partition 1", "1 partitions of orders"):
+        with raises_code(ErrorCode.POLICY_VIOLATION, "partition 1", "1 partition of orders"):
             await both.change("return")
         assert both.service.missing_records() == {LINK: 1}
         await carry_out(both.at_source, grow)

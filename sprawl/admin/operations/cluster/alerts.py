@@ -12,7 +12,7 @@ from typing import Final
 
 from msgspec import UNSET, UnsetType
 
-from sprawl.admin.operations.cluster.events import read_events, time_text
+from sprawl.admin.operations.cluster.events import read_events
 from sprawl.admin.operations.cluster_queries import ClusterQueries
 from sprawl.admin.operations.configs import alter_settings, setting_of
 from sprawl.admin.operations.errors import NOT_FOUND, USAGE, ClusterRefusedError
@@ -21,6 +21,7 @@ from sprawl.base.config.http_settings import AlertSilence, silenced_until
 from sprawl.base.contract.alerts import Alert, PastAlert
 from sprawl.base.contract.diagnosis import Level
 from sprawl.base.contract.fields import with_fields
+from sprawl.base.contract.units import time_text
 from sprawl.base.runtime.durations import duration_text
 from sprawl.node.alerts.catalog import all_rules
 from sprawl.server.features import INSTALLED_FEATURES

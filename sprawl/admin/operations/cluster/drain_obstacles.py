@@ -14,6 +14,7 @@ from sprawl.admin.operations.disks import Disk, disks_of
 from sprawl.admin.operations.layout import Placed
 from sprawl.admin.operations.listings import WEIGHT, registered_brokers
 from sprawl.admin.operations.topics.partitions import moves
+from sprawl.base.contract.diagnosis import counted
 from sprawl.broker.healing.disk_room import SPARE, NodeDisk, ReplicaCopy, without_room
 
 _MB: Final = 1_000_000
@@ -57,7 +58,8 @@ def obstacle(
             )
         elif not free:
             reason = (
-                f"{name} has {len(partition.replicas)} replicas, and no other active broker can take one: add a broker"
+                f"{name} has {counted(len(partition.replicas), 'replica')}, "
+                "and no other active broker can take one: add a broker"
             )
         else:
             wanted = [ReplicaCopy(partition.topic, partition.partition, node) for node in free]

@@ -10,7 +10,6 @@ import json
 from asyncio.tasks import sleep
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
-from datetime import UTC, datetime
 from typing import Final, NamedTuple
 
 import msgspec
@@ -21,6 +20,7 @@ from sprawl.admin.operations.errors import DENIED, NOT_FOUND, USAGE, ClusterRefu
 from sprawl.admin.operations.offsets import Partition
 from sprawl.admin.operations.records.record_reading import Reader, StartPosition, begins
 from sprawl.base.contract.events import ClusterEvent, ListedEvent
+from sprawl.base.contract.units import time_text
 from sprawl.base.objects.errors import MALFORMED_JSON
 from sprawl.broker.reading.budget import LARGEST_RECORD
 
@@ -104,8 +104,3 @@ def parsed_event(value: bytes) -> EventRecord | None:
     except (*MALFORMED_JSON, OSError, msgspec.ValidationError):
         return None
     return EventRecord(event, whole)
-
-
-def time_text(ms: int) -> str:
-    when = datetime.fromtimestamp(ms / 1000, UTC)
-    return when.isoformat(timespec="milliseconds").replace("+00:00", "Z")

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from sprawl.admin.operations.cluster.events import time_text
 from sprawl.base.contract.diagnosis import Level, brokers_named
 from sprawl.base.contract.hotspot_labels import REASONS, SOURCES, clock_text, has_subsided, is_hot_now, rate_text
 from sprawl.base.contract.hotspots import ClusterHotspots, CourseOfPartition, HotClient, HotKey, Hotspot, HotspotRecord
+from sprawl.base.contract.units import time_text
 
 HOTSPOTS_ROUTE: Final = "/v1/hotspots"
 _BLOCKS: Final = "▁▂▃▄▅▆▇█"

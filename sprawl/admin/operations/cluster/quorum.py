@@ -7,7 +7,7 @@ from typing import Final
 
 from sprawl.admin.operations.cluster_queries import ClusterQueries
 from sprawl.admin.operations.errors import UNREACHABLE, ClusterRefusedError, must_succeed
-from sprawl.base.config.listeners import address
+from sprawl.base.config.listeners import address, split_address
 from sprawl.base.contract.brokers import QuorumMember, QuorumOverview
 from sprawl_protocol.identifiers import text_of, uuid_of
 from sprawl_protocol.messages import (
@@ -92,13 +92,13 @@ async def describe_quorum(cluster: ClusterQueries) -> QuorumOverview:
 
 async def add_voter(cluster: ClusterQueries, node: int) -> None:
     replica = await _replica(cluster, node)
-    host, _, port = (replica.address or "").rpartition(":")
+    host, port = split_address(replica.address or "")
     request = AddRaftVoterRequest(
         cluster_id=None,
         timeout_ms=cluster.timeout_ms,
         voter_id=node,
         voter_directory_id=uuid_of(replica.directory),
-        listeners=[Listener(name="PEER", host=host.strip("[]"), port=int(port or 0))],
+        listeners=[Listener(name="PEER", host=host, port=port or 0)],
     )
     answer = await cluster.ask(request, AddRaftVoterResponse)
     must_succeed(f"broker {node}", answer)

@@ -32,7 +32,7 @@ from sprawl.admin.operations.topics.retention_changes import DELETING_SETTINGS, 
 from sprawl.admin.operations.topics.topics import add_partitions, create_topic, delete_topics, plan_delete, undo_notes
 from sprawl.base.config.delays import DELIVER_TO
 from sprawl.base.contract.cures import UnreadWarning
-from sprawl.base.contract.diagnosis import some_names
+from sprawl.base.contract.diagnosis import counted, some_names
 from sprawl.base.contract.topics import DeclaredChange, NewTopic
 from sprawl.cluster.metadata.own_settings import PROTECTION, OwnTopicSettings
 
@@ -155,8 +155,9 @@ class FilePlan:
             case PartitionsStep(present=present, wanted=wanted):
                 if wanted < present:
                     reason = (
-                        f"{name} has {present} partitions, and the partition count cannot be reduced: declare "
-                        f"{present} partitions in the file"
+                        f"{name} has {counted(present, 'partition')}, and the partition count cannot be reduced: "
+                        "declare "
+                        f"{counted(present, 'partition')} in the file"
                     )
                     raise ClusterRefusedError(reason, CONFLICT)
                 await add_partitions(cluster, name, wanted, only_check=only_check)

@@ -19,6 +19,7 @@ from sprawl.base.contract.diagnosis import (
     Subject,
     SubjectType,
     brokers_named,
+    counted,
     some_names,
 )
 from sprawl.broker.internal_topics.replication import OWN_REPLICAS
@@ -139,7 +140,8 @@ def _topic_settings(facts: Facts) -> Iterator[Finding]:
         grows = topic in internal and width < OWN_REPLICAS
         if minimum >= width > 1:
             cause = (
-                f"min.insync.replicas={minimum} with {width} replicas: when one broker is down, producers with "
+                f"min.insync.replicas={minimum} with {counted(width, 'replica')}: when one broker is down, "
+                "producers with "
                 "acks=all fail"
             )
             command = f"sprawl-admin config alter topic {topic} --set min.insync.replicas={width - 1}"

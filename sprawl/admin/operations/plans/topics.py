@@ -76,7 +76,8 @@ def undeletion_plan(topic: UndeletedTopic) -> ActionPlan:
 async def partitions_plan(cluster: ClusterQueries, topic: str, count: int) -> ActionPlan:
     await add_partitions(cluster, topic, count, only_check=True)
     effects = [
-        f"{len(await leaders_of(cluster, [topic]))} → {count} partitions. Partitions cannot be removed later.",
+        f"{len(await leaders_of(cluster, [topic]))} → {counted(count, 'partition')}. "
+        "Partitions cannot be removed later.",
         "Many keys will map to a different partition, and their existing records do not move.",
     ]
     unread = await topic_readers(cluster).before_more_partitions(topic)

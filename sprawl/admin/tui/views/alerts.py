@@ -15,7 +15,7 @@ from sprawl.admin.operations.doctor.summary import summarize
 from sprawl.admin.operations.plans.fixed import silence_plan
 from sprawl.admin.session import Session
 from sprawl.admin.times import local
-from sprawl.admin.tui.cells import Tone, marked, seconds_cell, seconds_text
+from sprawl.admin.tui.cells import Tone, marked, seconds_cell
 from sprawl.admin.tui.health import alert_summary
 from sprawl.admin.tui.listing import Row, header
 from sprawl.admin.tui.view import Change, ClusterAccess, Jump, Note, Plan, TextView, View, ViewContent
@@ -23,6 +23,7 @@ from sprawl.admin.tui.views.listed import ListedView
 from sprawl.base.contract.alerts import Alert, merge_identical
 from sprawl.base.contract.diagnosis import Diagnosis, DoctorCheck, Finding, Incident, Level, brokers_named
 from sprawl.base.contract.events import subject_text
+from sprawl.base.runtime.durations import duration_text
 
 ALERTS: Final = "/v1/alerts"
 _LIMIT: Final = 500
@@ -41,7 +42,7 @@ def diagnosis_notes(diagnosis: Diagnosis) -> list[Note]:
 
 
 def alert_view(alert: Alert) -> View:
-    firing = f"{alert.kind} on {brokers_named(alert.brokers)}, for {seconds_text(alert.for_seconds)}"
+    firing = f"{alert.kind} on {brokers_named(alert.brokers)}, for {duration_text(alert.for_seconds)}"
     silence = f", silenced until {local(alert.silenced_until)}" if alert.silenced_until else ""
     notes = [*diagnosis_notes(alert), Note("Alert", firing + silence), Note("See", alert.docs, Tone.FAINT)]
     return TextView("alert", notes, "alert list")

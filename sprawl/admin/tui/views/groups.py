@@ -34,17 +34,7 @@ from sprawl.admin.operations.groups.pausing import (
 from sprawl.admin.operations.groups.seeking import Aim, seek_to, targets
 from sprawl.admin.operations.plans.groups import fix_plan, group_deletion_plan, pause_plan, reset_plan, resume_plan
 from sprawl.admin.session import Session
-from sprawl.admin.times import (
-    MINUTES,
-    age_text,
-    change,
-    counts_text,
-    lasted,
-    local,
-    stood_still,
-    summary,
-    typed_seconds,
-)
+from sprawl.admin.times import MINUTES, age_text, change, counts_text, local, stood_still, summary, typed_seconds
 from sprawl.admin.tui.cells import (
     Cell,
     Styled,
@@ -67,6 +57,7 @@ from sprawl.base.contract.groups import LagPoint, LagRow, PlannedOffset, Rebalan
 from sprawl.base.contract.pauses import PauseOptions
 from sprawl.base.contract.verdicts import GroupMemberChange, MemberChangeKind, Verdict, VerdictKind
 from sprawl.base.runtime.cooperative import cooperatively
+from sprawl.base.runtime.durations import duration_text
 
 _VERDICTS_SHOWN: Final = 2
 _VERDICT_LABELS: Final = {
@@ -232,7 +223,7 @@ class GroupOffsetsView(View):
         silent = sum(position.lag is None for position in progress.positions.values())
         missing = f", not counting {counted(silent, 'unavailable partition')}" if silent else ""
         lag = f"{counted(records, 'record')}{missing}" + (
-            f", {lasted(max(known) * 1000)}" if known else ", delay unknown" * bool(records)
+            f", {duration_text(max(known))}" if known else ", delay unknown" * bool(records)
         )
         members = counted(len(progress.group.members), "member")
         notes = [
@@ -371,7 +362,9 @@ def _rows(
         seconds, commit = None, None
         if lag := measured.get(key):
             seconds = seconds_cell(lag.lag_seconds)
-            commit = None if lag.committed_at is None else f"{lasted(max(now_ms - lag.committed_at, 0))} ago"
+            commit = (
+                None if lag.committed_at is None else f"{duration_text(max(now_ms - lag.committed_at, 0) / 1000)} ago"
+            )
         offsets = (position.offset, position.end, position.lag)
         yield Row(key, (topic, str(index), *offsets, seconds, commit, counts, lock, _readers(readers[topic, index])))
 
@@ -422,8 +415,8 @@ class RebalancesView(View):
     async def fetch(self, access: ClusterAccess) -> ViewContent:
         rebalances = await rebalances_of(access, self._group)
         pauses = stood_still(rebalances, access.session.now_ms())
-        plot = Plot("time spent rebalancing", pauses, MINUTES * 60 / len(pauses), lasted)
-        total = Styled(f"{lasted(sum(pauses))} in the last {MINUTES} min")
+        plot = Plot("time spent rebalancing", pauses, MINUTES * 60 / len(pauses), lambda ms: duration_text(ms / 1000))
+        total = Styled(f"{duration_text(sum(pauses) / 1000)} in the last {MINUTES} min")
         return ViewContent(tuple(map(_row, rebalances)), plots=(plot,), summary=total)
 
     def open(self, row: Row) -> View:
@@ -435,7 +428,7 @@ async def rebalances_of(access: ClusterAccess, group: str) -> list[Rebalance]:
 
 
 def _row(rebalance: Rebalance) -> Row:
-    took = None if rebalance.took_ms is None else lasted(rebalance.took_ms)
+    took = None if rebalance.took_ms is None else duration_text(rebalance.took_ms / 1000)
     known = (str(rebalance.generation), local(rebalance.began_ms), took, rebalance.outcome, rebalance.members)
     return Row(
         str(rebalance.generation), (*known, change(rebalance), rebalance.reason or None), _TONES[rebalance.outcome]

@@ -10,7 +10,6 @@ from sprawl.admin.operations.offsets import Partition
 from sprawl.admin.operations.records.record_lines import Content, RecordLine, one_line
 from sprawl.admin.operations.records.record_reading import Reader
 from sprawl.admin.operations.records.record_writing import Writer
-from sprawl.admin.times import moment
 from sprawl.admin.tui.cells import (
     UNKNOWN,
     Styled,
@@ -23,6 +22,7 @@ from sprawl.admin.tui.view import Change, ClusterAccess, Jump, Note, Plan, View,
 from sprawl.admin.tui.views.export import export_key
 from sprawl.admin.tui.views.produce import writable_partitions
 from sprawl.base.contract.plans import ActionPlan
+from sprawl.base.contract.units import moment
 from sprawl.base.schemas.framing import RecordPart
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.primitives import Buffer

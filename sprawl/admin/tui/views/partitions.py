@@ -16,15 +16,8 @@ from sprawl.admin.operations.plans.topics import (
     reassignment_plan,
 )
 from sprawl.admin.operations.topics.partitions import describe_partition, elect, move, plan_move
-from sprawl.admin.times import lasted, local
-from sprawl.admin.tui.cells import (
-    Styled,
-    Tone,
-    marked,
-    size_cell,
-    size_text,
-    text_of,
-)
+from sprawl.admin.times import local
+from sprawl.admin.tui.cells import Styled, Tone, marked, size_cell, text_of
 from sprawl.admin.tui.health import partition_state
 from sprawl.admin.tui.listing import Row, header
 from sprawl.admin.tui.view import Change, ClusterAccess, Jump, Note, Plan, View, ViewContent, selected
@@ -34,6 +27,8 @@ from sprawl.base.contract.diagnosis import Level, counted
 from sprawl.base.contract.gossip import PartitionRanking
 from sprawl.base.contract.partitions import StoredReplica
 from sprawl.base.contract.topics import LocatedSegment, Tier
+from sprawl.base.contract.units import size_text
+from sprawl.base.runtime.durations import duration_text
 
 STATES: Final = {
     "offline": marked(Level.CRITICAL, "offline"),
@@ -253,6 +248,6 @@ def _total(segments: list[LocatedSegment], tier: Tier) -> str:
 def _row(segment: LocatedSegment, now: int) -> Row:
     newest = segment.newest
     where = _TIERS[segment.tier] + (" (active)" if segment.active else "")
-    age = (None, None) if newest is None else (local(newest), lasted(max(0, now - newest)))
+    age = (None, None) if newest is None else (local(newest), duration_text(max(0, now - newest) / 1000))
     tone = Tone.FAINT if segment.tier is Tier.CLOUD else Tone.PLAIN
     return Row(str(segment.id), (segment.id, segment.end_offset, size_cell(segment.bytes), *age, where), tone)

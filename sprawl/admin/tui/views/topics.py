@@ -32,6 +32,7 @@ from sprawl.admin.tui.view import Change, ClusterAccess, Form, FormEntry, Jump, 
 from sprawl.admin.tui.views.messages import MessagesView
 from sprawl.admin.tui.views.partitions import STATES, PartitionsView
 from sprawl.admin.tui.views.produce import assignments, new_record
+from sprawl.base.contract.diagnosis import counted
 from sprawl.base.contract.topics import NewTopic
 
 _NEW_TOPIC: Final = (
@@ -146,7 +147,7 @@ async def _add_partitions(access: ClusterAccess, row: Row, answer: str) -> Plan:
         await partitions_plan(access.session, row.key, count),
         f"topic alter {row.key} --partitions {count}",
         lambda access: add_partitions(access.session, row.key, count, only_check=False),
-        f"{row.key} now has {count} partitions.",
+        f"{row.key} now has {counted(count, 'partition')}.",
     )
 
 

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from urllib.parse import quote
 
-from sprawl.admin.tui.cells import Samples, Styled, Tone, byte_rate_text, trimmed
+from sprawl.admin.tui.cells import Samples, Styled, Tone, trimmed
 from sprawl.admin.tui.survey import TRAFFIC
 from sprawl.admin.tui.view import ClusterAccess, Plot
 from sprawl.base.contract.loads import ClusterTraffic
+from sprawl.base.contract.units import byte_rate_text
 
 
 async def topic_traffic(access: ClusterAccess, topic: str) -> ClusterTraffic | None:

@@ -18,6 +18,7 @@ import logging
 from math import inf
 from typing import ClassVar, Final
 
+from sprawl.base.contract.diagnosis import counted
 from sprawl.broker.groups.classic.rebalance import (
     CAN_REBALANCE,
     Assigned,
@@ -483,7 +484,7 @@ class ClassicGroup:
         """
         if self.state in CAN_REBALANCE and len(self._roster):
             if len(self._roster) > self._limits.max_size:
-                reason = f"{len(self._roster)} members, but group.max.size is {self._limits.max_size}"
+                reason = f"{counted(len(self._roster), 'member')}, but group.max.size is {self._limits.max_size}"
                 self._rebalance.begin(reason, now)
             elif self.stored is not None and self.stored.leader is None:
                 self._rebalance.begin("the last member with group.protocol=consumer left", now)

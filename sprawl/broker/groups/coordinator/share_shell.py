@@ -20,6 +20,7 @@ from typing import Final, Protocol
 from uuid import UUID
 from weakref import WeakValueDictionary
 
+from sprawl.base.contract.diagnosis import counted
 from sprawl.base.runtime import Runtime
 from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.broker.coordinators.writer import CoordinatorWriter
@@ -222,7 +223,9 @@ class ShareGroupShell(HeartbeatGroups[ShareGroup]):
         """Records the loss, so that a failover cannot hide it, and then recreates the states. Raises `ApiError`."""
         await self._submit(group_id, lambda draft: draft.mark_lost(lost, self._now(), self._image()))
         log.warning(
-            "share group %s: the state of %d partitions was lost; they restart at the log start", group_id, len(lost)
+            "share group %s: the state of %s was lost; they restart at the log start",
+            group_id,
+            counted(len(lost), "partition"),
         )
         errors = await self._states.initialize(group_id, _NO_STATE_EPOCH, dict.fromkeys(lost, _LOG_START))
         for error in errors.values():
@@ -283,7 +286,7 @@ class ShareGroupShell(HeartbeatGroups[ShareGroup]):
 
 def _log_failures(group_id: str, failed: Mapping[TopicIdPartition, ApiError]) -> None:
     reason = next(iter(failed.values())).message
-    log.warning("share group %s: %d partitions not initialized: %s", group_id, len(failed), reason)
+    log.warning("share group %s: %s not initialized: %s", group_id, counted(len(failed), "partition"), reason)
 
 
 def _is_missing(summary: StateSummary | ApiError) -> bool:

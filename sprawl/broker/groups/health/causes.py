@@ -191,7 +191,10 @@ class TopicCase:
             )
         unanswered = self.facts.unanswered.get(self.topic)
         if unanswered and verdict.level is not Level.WARNING:
-            cause = f"has an unknown lag in {unanswered} partitions of {self.topic}: their leaders do not respond"
+            cause = (
+                f"has an unknown lag in {counted(unanswered, 'partition')} of {self.topic}: "
+                "their leaders do not respond"
+            )
             return self.build_verdict(
                 VerdictKind.UNKNOWN, Level.UNKNOWN, cause, "check the brokers", "sprawl-admin cluster doctor"
             )
@@ -640,7 +643,7 @@ class TopicCase:
         keys, parts = None if part.lag.unread is None else part.lag.unread.keys, max(parts, 2)
         if keys is not None and keys.key is not None and keys.share >= _HOT_KEY_SHARE:
             cause = f"has a hot key in {self._name(part)}, with {keys.share * share:.0%} of the topic's records"
-            step = f"split the key in the producers, so that it spreads over at least {parts} partitions"
+            step = f"split the key in the producers, so that it spreads over at least {counted(parts, 'partition')}"
             if is_only_cause:
                 step += ". More consumers or partitions alone will not help"
             self._key = keys.key
@@ -648,7 +651,7 @@ class TopicCase:
         if len(self.partitions) == 1:
             return None
         cause = f"has a hot partition, {self._name(part)}, with {share:.0%} of the topic's records"
-        step = f"make the producers spread its records over at least {parts} partitions, "
+        step = f"make the producers spread its records over at least {counted(parts, 'partition')}, "
         step += "because only one consumer can read a partition"
         return VerdictCause(VerdictKind.HOT_PARTITION, cause, step)
 
@@ -673,7 +676,9 @@ class TopicCase:
         """Diagnoses a shortage of consumers. `pace` is the rate of one busy member."""
         members, count = len(self.members), len(self.partitions)
         needed = self._consumers_needed(rates, pace)
-        cause = f"has only {counted(members, 'consumer')}" + ("" if self.facts.is_share else f" for {count} partitions")
+        cause = f"has only {counted(members, 'consumer')}" + (
+            "" if self.facts.is_share else f" for {counted(count, 'partition')}"
+        )
         step = f"scale to {needed} consumers"
         if needed <= members:
             step = "check whether the consumers share a bottleneck, such as a database, before you add more"

@@ -14,6 +14,7 @@ from statistics import median
 from typing import Final, NamedTuple
 
 from sprawl.base.contract.client_facts import HTTP_CLIENT_ID
+from sprawl.base.contract.diagnosis import counted
 from sprawl.base.contract.fields import with_fields
 from sprawl.base.contract.verdicts import Verdict, VerdictKind
 from sprawl.broker.groups.health.causes import TopicCase
@@ -185,7 +186,7 @@ def _left_old_records(part: PartitionProgress) -> bool:
 def _commit_samples(facts: GroupFacts, cases: Sequence[TopicCase]) -> Iterator[tuple[str, _CommitSample]]:
     parts = {(case.topic, part.lag.partition): part for case in cases for part in case.partitions}
     if facts.is_share:
-        yield f"{len(facts.members)} members", _sample(list(parts.values()))
+        yield counted(len(facts.members), "member"), _sample(list(parts.values()))
         return
     for member in facts.members:
         keys = [(topic, index) for topic, indexes in member.assigned.items() for index in indexes]

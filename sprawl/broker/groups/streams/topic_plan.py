@@ -12,6 +12,7 @@ from dataclasses import dataclass, field, replace
 from enum import IntEnum
 from typing import Final
 
+from sprawl.base.contract.diagnosis import counted
 from sprawl.broker.groups.classic.rebalance import named
 from sprawl.broker.groups.streams.topology import InternalTopic, StreamsTopology, invalid_topology
 from sprawl.cluster.metadata.image import MetadataImage
@@ -65,7 +66,8 @@ def check_topology(topology: StreamsTopology) -> None:
         for changelog in subtopology.changelogs:
             if changelog.partitions:
                 raise invalid_topology(
-                    f"changelog {changelog.name!r} specifies {changelog.partitions} partitions, but only the broker "
+                    f"changelog {changelog.name!r} specifies {counted(changelog.partitions, 'partition')}, "
+                    "but only the broker "
                     "may set that number"
                 )
     _repartition_counts(topology, lambda _: 1)
@@ -117,7 +119,8 @@ def _resolve_counts(
     for name, topic in required.items():
         if existing.get(name, topic.partitions) != topic.partitions:
             raise _PartitioningError(
-                f"Existing topic {name} has {existing[name]} partitions, but the application needs {topic.partitions}."
+                f"Existing topic {name} has {counted(existing[name], 'partition')}, "
+                f"but the application needs {topic.partitions}."
             )
     return tasks, required
 

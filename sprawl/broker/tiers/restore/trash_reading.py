@@ -10,11 +10,11 @@ from uuid import UUID
 
 from sprawl.base.contract.fields import with_fields
 from sprawl.base.contract.tiers import TrashedRecords
+from sprawl.base.contract.units import timestamp_text
 from sprawl.base.objects.store import ObjectStore
 from sprawl.base.objects.streaming import stream
 from sprawl.base.runtime import Buffer
 from sprawl.base.runtime.cooperative import without_thread
-from sprawl.base.runtime.durations import timestamp_text
 from sprawl.broker.tiers.backup.backup_reading import owner_of
 from sprawl.broker.tiers.bucket.trash import TrashMarker, read_trash_markers, trashed_names
 from sprawl.broker.tiers.catalog.segments import LOG

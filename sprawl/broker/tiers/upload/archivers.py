@@ -10,6 +10,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
+from sprawl.base.contract.diagnosis import counted
 from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.runtime.tasks import cancel_all, for_each_concurrently
 from sprawl.broker.partitions.partition import Partition
@@ -98,8 +99,8 @@ class Archivers:
         ]
         if incomplete:
             log.warning(
-                "stopping while the bucket lacks records of %d partitions, such as %s",
-                len(incomplete),
+                "stopping while the bucket lacks records of %s, such as %s",
+                counted(len(incomplete), "partition"),
                 incomplete[0],
             )
         await _run_shutdown_step(_STOP_RECORD_SECONDS, stored, Archiver.announce)

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from sprawl.base.client.topic_client import BrokerRequests, Place
+from sprawl.base.contract.diagnosis import counted
 from sprawl.base.contract.link_findings import (
     FindingKind,
     LinkAspect,
@@ -129,7 +130,7 @@ class RecordProof:
                 )
             ]
         if left := len(_unfinished(optional, reading)):
-            text = f"the quick check timed out before reading the last batches of {left:,} partitions"
+            text = f"the quick check timed out before reading the last batches of {counted(left, 'partition')}"
             findings.append(
                 LinkFinding.of(FindingKind.NOTE, "records", text, "to compare them, run `link verify` without --quick")
             )

@@ -9,7 +9,7 @@ from typing import Final
 
 from sprawl.base.client.topic_client import error_code
 from sprawl.base.config.delays import DELIVER_TO
-from sprawl.base.contract.diagnosis import some_names
+from sprawl.base.contract.diagnosis import counted, some_names
 from sprawl.base.contract.link_calls import WrittenBackPartition
 from sprawl.base.contract.link_findings import FindingKind, LinkAspect, LinkFinding, MoveStep, unchecked
 from sprawl.cluster.controller.topic_changes import DecisionContext
@@ -141,7 +141,7 @@ class TopicComparison:
             self.settings.observe_topic(topic, described)
         there = len(topic.partitions)
         here = len(self._image.topics[name].partitions)
-        counts = f"has {there} partitions at the source, and {here} here"
+        counts = f"has {counted(there, 'partition')} at the source, and {here} here"
         if there > here and is_mirror:
             yield _finding(FindingKind.TOPIC_PENDING, name, counts, "wait ten seconds")
         elif there > here:

@@ -14,6 +14,7 @@ from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from typing import Final
 
 from sprawl.base.client.topic_client import LATEST, Leader, error_code, fetch_of, offsets_of
+from sprawl.base.contract.diagnosis import counted
 from sprawl.base.contract.link_calls import LeftBehind
 from sprawl.base.runtime import Clock
 from sprawl.base.runtime.pauses import wait_for_event
@@ -209,7 +210,9 @@ class BackWriter:
         elif topic.topic_id != written.partition.topic_id:
             self._stop(written, "the topic was deleted and created again in the former source")
         elif index >= len(topic.partitions):
-            written.problem = f"the former source has only {len(topic.partitions)} partitions of {name}: add more there"
+            written.problem = (
+                f"the former source has only {counted(len(topic.partitions), 'partition')} of {name}: add more there"
+            )
             written.lag.mark_written(0)
         else:
             written.broker = next((part.leader_id for part in topic.partitions if part.partition_index == index), -1)
