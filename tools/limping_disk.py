@@ -9,6 +9,7 @@ With all disks slow, nothing moved. No record failed, or was lost, duplicated or
 
 from __future__ import annotations
 
+import argparse
 import json
 import math
 import statistics
@@ -18,10 +19,9 @@ import time
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
-from typing import Annotated, Final
+from typing import Final
 
-import typer
-
+from tools.arguments import program_parser, run_program
 from tools.harness.cluster import REPLICATED, RealCluster, RealNode
 from tools.harness.load import VerifiedLoad
 
@@ -127,7 +127,13 @@ def _new_cluster(directory: Path, library: Path) -> Iterator[LimpingCluster]:
         cluster.kill()
 
 
-def main(logs: Annotated[Path | None, typer.Option(help="Keep data and logs in this new directory.")] = None) -> None:
+def command_line() -> argparse.ArgumentParser:
+    parser = program_parser("tools.limping_disk", __doc__)
+    parser.add_argument("--logs", type=Path, help="Keep data and logs in this new directory.")
+    return parser
+
+
+def main(*, logs: Path | None) -> None:
     with ExitStack() as ending:
         directory = (logs or Path(ending.enter_context(tempfile.TemporaryDirectory()))).resolve()
         directory.mkdir(exist_ok=logs is None)
@@ -145,8 +151,8 @@ def main(logs: Annotated[Path | None, typer.Option(help="Keep data and logs in t
         f"With all disks slow, {'no leader moved' if is_still else 'a leader or replica moved'}. "
         "No record was lost, duplicated or reordered."
     )
-    raise typer.Exit(0 if max(outages) <= _LIMIT and is_still else 1)
+    raise SystemExit(0 if max(outages) <= _LIMIT and is_still else 1)
 
 
 if __name__ == "__main__":
-    typer.run(main)
+    run_program(main, command_line())

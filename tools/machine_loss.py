@@ -10,18 +10,19 @@ was lost, duplicated or reordered.
 
 from __future__ import annotations
 
+import argparse
 import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Annotated, Final
+from typing import Final
 
-import typer
 from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient
 
+from tools.arguments import bounded, program_parser, run_program
 from tools.harness.cluster import REPLICATED, RealCluster, RealNode
 from tools.harness.load import QUICK_FAILOVER, VerifiedLoad
 from tools.harness.waiting import until
@@ -152,11 +153,15 @@ def run_trial(cluster: RealCluster, *, racks: bool, count: int) -> tuple[str, li
     return summary, problems
 
 
-def main(
-    racks: Annotated[bool, typer.Option("--racks", help="Nine single nodes in three racks.")] = False,
-    count: Annotated[int, typer.Option(help="Hosts or racks that fail and restart.", min=1, max=3)] = 3,
-    logs: Annotated[Path | None, typer.Option(help="Keep data and logs in this new directory.")] = None,
-) -> None:
+def command_line() -> argparse.ArgumentParser:
+    parser = program_parser("tools.machine_loss", __doc__)
+    parser.add_argument("--racks", action="store_true", help="Nine single nodes in three racks.")
+    parser.add_argument("--count", type=bounded(int, 1, 3), default=3, help="Hosts or racks that fail and restart.")
+    parser.add_argument("--logs", type=Path, help="Keep data and logs in this new directory.")
+    return parser
+
+
+def main(*, racks: bool, count: int, logs: Path | None) -> None:
     with ExitStack() as stack:
         directory = logs or Path(stack.enter_context(tempfile.TemporaryDirectory()))
         directory.mkdir(exist_ok=logs is None)
@@ -164,8 +169,8 @@ def main(
         stack.callback(cluster.kill)
         summary, problems = run_trial(cluster, racks=racks, count=count)
     print(*problems, summary, sep="\n")
-    raise typer.Exit(1 if problems else 0)
+    raise SystemExit(1 if problems else 0)
 
 
 if __name__ == "__main__":
-    typer.run(main)
+    run_program(main, command_line())

@@ -6,6 +6,7 @@ missed.
 
 from __future__ import annotations
 
+import argparse
 import sys
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
@@ -13,10 +14,9 @@ from dataclasses import dataclass
 from enum import StrEnum
 from math import ceil
 from time import perf_counter
-from typing import Annotated, Final
+from typing import Final
 from uuid import UUID
 
-import typer
 from rich.console import Console
 from rich.progress import MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn
 from rich.table import Table
@@ -24,6 +24,7 @@ from rich.table import Table
 from sprawl.cluster.dht.dht import Candidate, Load, ReplicaMove, propose, rebalance
 from sprawl.cluster.dht.placements import floor_share, shares_for
 from sprawl.cluster.dht.ring import SLOTS, ring_of
+from tools.arguments import bounded, program_parser, run_program
 
 NODES: Final = (3, 5, 10, 30, 100, 1000)
 PARTITIONS: Final = (100, 10_000, 100_000, 1_000_000)
@@ -224,16 +225,44 @@ def _ring_table(count: int, weights: Weights) -> Table:
     return table
 
 
+def command_line() -> argparse.ArgumentParser:
+    parser = program_parser("tools.placement", __doc__, epilog=_EXAMPLES)
+    parser.add_argument("--nodes", action="append", type=int, help="Numbers of nodes; may be given several times.")
+    parser.add_argument(
+        "--max-partitions", type=bounded(int, 1), default=PARTITIONS[-1], help="Leave out the sizes above this."
+    )
+    parser.add_argument(
+        "--replication",
+        dest="factor",
+        metavar="REPLICATION",
+        type=bounded(int, 1),
+        default=3,
+        help="Replicas of each partition.",
+    )
+    parser.add_argument(
+        "--weights",
+        type=Weights,
+        choices=list(Weights),
+        default=Weights.ALIKE,
+        help="Weights of nodes: all alike, or 1, 2, 0.5, 1 in turn.",
+    )
+    parser.add_argument(
+        "--topic-partitions", type=bounded(int, 0), default=0, help="Partitions of a topic; 0 is one topic for all."
+    )
+    parser.add_argument("--quick", action="store_true", help=f"Only up to {QUICK:,} partitions.")
+    parser.add_argument("--ring", action="store_true", help="Show each node's part of the ring instead.")
+    return parser
+
+
 def main(
-    nodes: Annotated[list[int] | None, typer.Option(help="Numbers of nodes; may be given several times.")] = None,
-    max_partitions: Annotated[int, typer.Option(help="Leave out the sizes above this.", min=1)] = PARTITIONS[-1],
-    factor: Annotated[int, typer.Option("--replication", help="Replicas of each partition.", min=1)] = 3,
-    weights: Annotated[Weights, typer.Option(help="Weights of nodes: all alike, or 1, 2, 0.5, 1 in turn.")] = (
-        Weights.ALIKE
-    ),
-    topic_partitions: Annotated[int, typer.Option(help="Partitions of a topic; 0 is one topic for all.", min=0)] = 0,
-    quick: Annotated[bool, typer.Option("--quick", help=f"Only up to {QUICK:,} partitions.")] = False,
-    ring: Annotated[bool, typer.Option("--ring", help="Show each node's part of the ring instead.")] = False,
+    *,
+    nodes: list[int] | None,
+    max_partitions: int,
+    factor: int,
+    weights: Weights,
+    topic_partitions: int,
+    quick: bool,
+    ring: bool,
 ) -> None:
     """Place partitions on clusters of many sizes, let a node join and one leave, and show how even and how cheap."""
     console = Console(width=None if sys.stdout.isatty() else 180)
@@ -256,10 +285,8 @@ def main(
     missed = sum(not one.met for one in outcomes)
     console.print(_table(outcomes, f"Placement, {factor} replicas, weights {weights.value}"))
     console.print("[red]Targets missed: " + str(missed) if missed else "[green]All targets met.")
-    raise typer.Exit(1 if missed else 0)
+    raise SystemExit(1 if missed else 0)
 
 
 if __name__ == "__main__":
-    command = typer.Typer(add_completion=False, rich_markup_mode="rich")
-    command.command(epilog=_EXAMPLES)(main)
-    command(prog_name="python -m tools.placement")
+    run_program(main, command_line())

@@ -8,20 +8,21 @@ are not compared, what is in them is. Exit code 1 if anything differs.
 
 from __future__ import annotations
 
+import argparse
 import json
 import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Annotated, Any, Final
+from typing import Any, Final
 from uuid import UUID
 
-import typer
 from rich.console import Console
 from rich.table import Table
 
 from sprawl_protocol.message import OWN_TAGS, Field, FieldType, Struct, Versions
 from sprawl_protocol.messages import catalog
+from tools.arguments import existing_directory, program_parser, run_program
 
 _COMMENT: Final = re.compile(r'"(?:\\.|[^"\\])*"|//[^\n]*')
 _SPOKEN: Final = ("request", "response", "header")
@@ -52,9 +53,13 @@ class KafkaSchema:
     """Common structs by name."""
 
 
-def main(
-    directory: Annotated[Path, typer.Argument(metavar="DIR", exists=True, file_okay=False, help="Kafka's schemas")],
-) -> None:
+def command_line() -> argparse.ArgumentParser:
+    parser = program_parser("tools.schemas", __doc__)
+    parser.add_argument("directory", type=existing_directory, metavar="DIR", help="Kafka's schemas")
+    return parser
+
+
+def main(*, directory: Path) -> None:
     schemas = read(directory)
     console = Console(width=None if Console().is_terminal else 160)
     found = list(differences(declared(), schemas))
@@ -62,7 +67,7 @@ def main(
         console.print(as_table(found))
     compared = sum(name in schemas for name in declared())
     console.print(f"{compared} messages compared with {len(schemas)} schemas: {len(found)} differences")
-    raise typer.Exit(1 if found else 0)
+    raise SystemExit(1 if found else 0)
 
 
 def read(directory: Path) -> dict[str, KafkaSchema]:
@@ -267,4 +272,4 @@ def _tagged(field: Field) -> bool:
 
 
 if __name__ == "__main__":
-    typer.run(main)
+    run_program(main, command_line())

@@ -5,26 +5,29 @@ It serves the trials that `make evidence` cannot run. The result is the exit cod
 
 from __future__ import annotations
 
+import argparse
 import sys
 from pathlib import Path
-from typing import Annotated
 
-import typer
-
+from tools.arguments import program_parser, run_program
 from tools.evidence.catalog import EvidenceTrial
 from tools.evidence.results import RESULTS, store_result
 from tools.evidence.running import run_trial
 
 
-def main(
-    name: Annotated[str, typer.Argument(help="Name of the row.")],
-    command: Annotated[list[str], typer.Argument(help="`python` means the Python that runs this tool.")],
-    results: Annotated[Path, typer.Option(help="File with the results of all trials.")] = RESULTS,
-) -> None:
+def command_line() -> argparse.ArgumentParser:
+    parser = program_parser("tools.trial", __doc__)
+    parser.add_argument("name", help="Name of the row.")
+    parser.add_argument("command", nargs="+", help="`python` means the Python that runs this tool.")
+    parser.add_argument("--results", type=Path, default=RESULTS, help="File with the results of all trials.")
+    return parser
+
+
+def main(*, name: str, command: list[str], results: Path) -> None:
     result = run_trial(EvidenceTrial(name), command, Path(__file__).parents[1], sys.stdout)
     store_result(name, result, results)
-    raise typer.Exit(0 if result.passed else 1)
+    raise SystemExit(0 if result.passed else 1)
 
 
 if __name__ == "__main__":
-    typer.run(main)
+    run_program(main, command_line())

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import psutil
 import pytest
-import typer
 
+from tools.arguments import UsageError
 from tools.evidence import __main__ as evidence
 from tools.evidence.catalog import CATALOG, TRIALS, EvidenceTopic, EvidenceTrial
 from tools.evidence.inputs import TrialInputs
@@ -147,7 +147,7 @@ def test_words_select_rows_and_sections():
     assert evidence.select([]) == list(TRIALS)
     assert [trial.name for trial in evidence.select(["LOSS OF"])] == ["Loss of a host", "Loss of a rack"]
     assert evidence.select(["durability"]) == list(CATALOG[EvidenceTopic.DURABILITY])
-    with pytest.raises(typer.BadParameter, match="typo"):
+    with pytest.raises(UsageError, match="typo"):
         evidence.select(["durability", "typo"])
 
 

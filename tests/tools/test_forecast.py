@@ -11,15 +11,15 @@ from pathlib import Path
 
 import numpy as np
 import pytest
-from typer.testing import CliRunner
 
 from sprawl.intelligence.balancer.policy import PolicySettings
 from sprawl.intelligence.forecast.baselines import BaselineKind
 from sprawl.intelligence.forecast.grid import Array, Grid
 from sprawl.intelligence.forecast.judge import ForecastSource as Followed
 from sprawl.intelligence.forecast.learning import TrainingTrace
+from tools.arguments import run_program
 from tools.forecast import hotspots, rolling, scores, synthetic, traces
-from tools.forecast.__main__ import app
+from tools.forecast.__main__ import command_line, main
 from tools.forecast.groups import groups, thinned
 from tools.forecast.replay import NOW, ReplaySource, ReplayTraffic, cluster_for, run, traffic
 from tools.forecast.rolling import Effort, roll
@@ -274,7 +274,7 @@ def test_a_partition_without_a_forecast_is_expected_to_go_on_as_it_is() -> None:
 
 
 @pytest.mark.long
-def test_odd_traces_are_judged_as_far_as_they_can_be(tmp_path: Path) -> None:
+def test_odd_traces_are_judged_as_far_as_they_can_be(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     gappy = wave(3 * 288, 1)
     gappy[100:200] = gappy[500:640] = np.nan
     write(
@@ -287,9 +287,8 @@ def test_odd_traces_are_judged_as_far_as_they_can_be(tmp_path: Path) -> None:
     write(tmp_path / "hourly.csv", rows("a", wave(400, 4, 24), 3600))
     write(tmp_path / "constant.csv", rows("a", np.full(900, 5.0)))
     write(tmp_path / "short.csv", rows("a", wave(20)))
-    found = CliRunner().invoke(app, ["--traces", str(tmp_path), "--json", "--quick"])
-    assert found.exit_code == 0, found.output
-    said = json.loads(found.stdout)
+    run_program(main, command_line(), ["--traces", str(tmp_path), "--json", "--quick"])
+    said = json.loads(capsys.readouterr().out)
     assert set(said["mase_ratio_to_best_baseline"]) == {"5m", "15m", "30m"}
     assert all(0.2 < ratio < 2 for ratio in said["mase_ratio_to_best_baseline"].values())
     assert "overload_minutes_ratio_to_reactive" in said["replay"]
@@ -299,13 +298,14 @@ def test_odd_traces_are_judged_as_far_as_they_can_be(tmp_path: Path) -> None:
         assert part in notes
 
 
-def test_a_directory_with_nothing_to_judge_says_so(tmp_path: Path) -> None:
+def test_a_directory_with_nothing_to_judge_says_so(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     write(tmp_path / "short.csv", rows("a", wave(20)))
-    said = json.loads(CliRunner().invoke(app, ["--traces", str(tmp_path), "--json"]).stdout)
+    with pytest.raises(SystemExit, match="1"):
+        run_program(main, command_line(), ["--traces", str(tmp_path), "--json"])
+    said = json.loads(capsys.readouterr().out)
     assert said["mase_ratio_to_best_baseline"] == {"5m": None, "15m": None, "30m": None}
     assert said["replay"] == {"overload_minutes_ratio_to_reactive": None}
     assert "shorter than 200 steps" in said["notes"][0]
-    found = CliRunner().invoke(app, ["--traces", str(tmp_path)])
-    assert found.exit_code == 1
-    assert "shorter than 200 steps" in found.stderr
-    assert "Traceback" not in found.output
+    with pytest.raises(SystemExit, match="1"):
+        run_program(main, command_line(), ["--traces", str(tmp_path)])
+    assert "shorter than 200 steps" in capsys.readouterr().err

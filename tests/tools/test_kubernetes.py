@@ -6,9 +6,9 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-import typer
 
-from tools.kubernetes.__main__ import UNFIT_MACHINE, main
+from tools.arguments import run_program
+from tools.kubernetes.__main__ import UNFIT_MACHINE, command_line, main
 from tools.kubernetes.kubelet import expand
 from tools.kubernetes.network import ServiceRoutes
 from tools.kubernetes.workload import WorkloadResult
@@ -18,9 +18,9 @@ def test_missing_programs_are_named_with_their_packages(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
-    with pytest.raises(typer.Exit) as end:
-        main()
-    assert end.value.exit_code == UNFIT_MACHINE
+    with pytest.raises(SystemExit) as end:
+        run_program(main, command_line(), [])
+    assert end.value.code == UNFIT_MACHINE
     assert "kube-apiserver is not on the PATH: install conda-forge's kubernetes-server" in capsys.readouterr().out
 
 

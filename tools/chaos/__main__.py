@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import argparse
 import json
 import random
 import shutil
@@ -10,11 +11,11 @@ import sys
 import tempfile
 from pathlib import Path
 from types import FrameType
-from typing import Annotated, Final
+from typing import Final
 
-import typer
 from rich.console import Console
 
+from tools.arguments import UsageError, bounded, program_parser, run_program
 from tools.chaos import isolation, store
 from tools.chaos.clients import java_missing
 from tools.chaos.course import REPLICAS, ChaosPlan, Run
@@ -25,32 +26,62 @@ from tools.chaos.screen import Screen
 _KINDS: Final = ", ".join(kind.value for kind in ChaosKind)
 
 
+def command_line() -> argparse.ArgumentParser:
+    parser = program_parser("tools.chaos", __doc__)
+    parser.add_argument("--nodes", type=bounded(int, 3, 5), default=3, help="Number of nodes.")
+    parser.add_argument("--minutes", type=bounded(float, 0.1), default=5.0, help="Minutes with faults.")
+    parser.add_argument("--seed", type=int, help="Chooses the faults. Default: a random one.")
+    parser.add_argument("--kinds", help=f"Kinds of faults, with commas: {_KINDS}.")
+    parser.add_argument("--json", dest="as_json", action="store_true", help="Print the result as JSON.")
+    parser.add_argument("--directory", type=Path, help="Directory for all files; must not exist yet.")
+    parser.add_argument("--keep", action="store_true", help="Keep the directory after a successful run.")
+    parser.add_argument("--no-java", action="store_true", help="librdkafka only.")
+    parser.add_argument("--loopback", action="store_true", help="No namespaces: relays on the loopback device.")
+    parser.add_argument("--rate", type=bounded(float, 1.0), default=40.0, help="Records per second of each producer.")
+    parser.add_argument(
+        "--pause",
+        type=bounded(float, 0.1),
+        default=8.0,
+        help="Largest number of seconds between two faults of a track.",
+    )
+    parser.add_argument(
+        "--round",
+        dest="round_seconds",
+        metavar="ROUND",
+        type=float,
+        default=60.0,
+        help="Seconds with faults between two checks.",
+    )
+    parser.add_argument(
+        "--tier", action="store_true", help="Upload closed segments to a MinIO server, with faults there too."
+    )
+    parser.add_argument("--set", dest="setting", metavar="SET", action="append", help="A node's setting, KEY=VALUE.")
+    return parser
+
+
 def main(
-    nodes: Annotated[int, typer.Option(help="Number of nodes.", min=3, max=5)] = 3,
-    minutes: Annotated[float, typer.Option(help="Minutes with faults.", min=0.1)] = 5.0,
-    seed: Annotated[int | None, typer.Option(help="Chooses the faults. Default: a random one.")] = None,
-    kinds: Annotated[str | None, typer.Option(help=f"Kinds of faults, with commas: {_KINDS}.")] = None,
-    as_json: Annotated[bool, typer.Option("--json", help="Print the result as JSON.")] = False,
-    directory: Annotated[Path | None, typer.Option(help="Directory for all files; must not exist yet.")] = None,
-    keep: Annotated[bool, typer.Option("--keep", help="Keep the directory after a successful run.")] = False,
-    no_java: Annotated[bool, typer.Option("--no-java", help="librdkafka only.")] = False,
-    loopback: Annotated[bool, typer.Option("--loopback", help="No namespaces: relays on the loopback device.")] = False,
-    rate: Annotated[float, typer.Option(help="Records per second of each producer.", min=1.0)] = 40.0,
-    pause: Annotated[
-        float, typer.Option(help="Largest number of seconds between two faults of a track.", min=0.1)
-    ] = 8.0,
-    round_seconds: Annotated[float, typer.Option("--round", help="Seconds with faults between two checks.")] = 60.0,
-    tier: Annotated[
-        bool, typer.Option("--tier", help="Upload closed segments to a MinIO server, with faults there too.")
-    ] = False,
-    setting: Annotated[list[str] | None, typer.Option("--set", help="A node's setting, KEY=VALUE.")] = None,
+    *,
+    nodes: int,
+    minutes: float,
+    seed: int | None,
+    kinds: str | None,
+    as_json: bool,
+    directory: Path | None,
+    keep: bool,
+    no_java: bool,
+    loopback: bool,
+    rate: float,
+    pause: float,
+    round_seconds: float,
+    tier: bool,
+    setting: list[str] | None,
 ) -> None:
     console = Console(stderr=as_json)
     isolated = isolation.inside()
     if not isolated and not loopback:
         obstacle = isolation.obstacle()
         if not obstacle:
-            raise typer.Exit(isolation.run_in_namespaces("tools.chaos", sys.argv[1:]))
+            raise SystemExit(isolation.run_in_namespaces("tools.chaos", sys.argv[1:]))
         console.print(
             f"left out: full disks, and relays on the loopback device are the network, for {obstacle}", highlight=False
         )
@@ -60,9 +91,9 @@ def main(
     if nodes <= REPLICAS and kinds is None:
         possible.remove(ChaosKind.DRAIN)  # no node can be spared, so the cluster refuses
     if not possible:
-        raise typer.BadParameter("none of these faults is possible here", param_hint="--kinds")
+        raise UsageError("--kinds: none of these faults is possible here")
     if tier and (why := store.obstacle()):
-        raise typer.BadParameter(f"there is no object store here: {why}", param_hint="--tier")
+        raise UsageError(f"--tier: there is no object store here: {why}")
     lacking = "--no-java" if no_java else java_missing()
     if lacking:
         console.print(f"left out: the Java clients, for {lacking}", highlight=False)
@@ -97,7 +128,7 @@ def main(
         print(json.dumps(summary(plan, outcome)))
     if not outcome.problems and not keep and directory is None:
         shutil.rmtree(where.parent, ignore_errors=True)
-    raise typer.Exit(1 if outcome.problems else 0)
+    raise SystemExit(1 if outcome.problems else 0)
 
 
 def _interrupt(number: int, frame: FrameType | None) -> None:
@@ -108,6 +139,4 @@ def _interrupt(number: int, frame: FrameType | None) -> None:
 
 
 if __name__ == "__main__":
-    app = typer.Typer(add_completion=False, pretty_exceptions_enable=False)
-    app.command()(main)
-    app()
+    run_program(main, command_line())

@@ -7,6 +7,7 @@ first 30 s, if the doctor misses the fault, if a healthy host is demoted, or if 
 
 from __future__ import annotations
 
+import argparse
 import asyncio
 import json
 import random
@@ -20,9 +21,8 @@ from contextlib import closing
 from dataclasses import dataclass, field
 from itertools import chain
 from pathlib import Path
-from typing import Annotated, Final
+from typing import Final
 
-import typer
 from confluent_kafka.admin import AdminClient
 from confluent_kafka.cimpl import NewTopic
 
@@ -30,6 +30,7 @@ from sprawl.admin.operations.cluster.quorum import quorum_request
 from sprawl.base.runtime.real.runtime import RealRuntime
 from sprawl.base.runtime.tasks import cancel_all
 from sprawl_protocol.messages import MetadataRequest, MetadataResponse
+from tools.arguments import UsageError, bounded, program_parser, run_program
 from tools.bench.kafka_dist import KafkaDist, KafkaServer, obtain
 from tools.chaos import isolation
 from tools.chaos.links import CLEAR, LinkConditions, between, towards
@@ -332,21 +333,27 @@ FAULTS: Final = {
 }
 
 
+def command_line() -> argparse.ArgumentParser:
+    parser = program_parser("tools.chaos.lasting", __doc__)
+    parser.add_argument("--fault", action="append", help=f"May be repeated: {', '.join(FAULTS)}.")
+    parser.add_argument("--hosts", type=bounded(int, 3, 9), default=5, help="Number of hosts.")
+    parser.add_argument("--brokers-per-host", type=bounded(int, 1, 3), default=1)
+    parser.add_argument("--kafka", action="store_true", help="Measure Apache Kafka instead.")
+    parser.add_argument("--seed", type=int, default=1, help="Chooses the faulty hosts and the lost packets.")
+    parser.add_argument("--directory", type=Path, help="Keep logs and data in this directory.")
+    return parser
+
+
 def main(
-    fault: Annotated[list[str] | None, typer.Option(help=f"May be repeated: {', '.join(FAULTS)}.")] = None,
-    hosts: Annotated[int, typer.Option(help="Number of hosts.", min=3, max=9)] = 5,
-    brokers_per_host: Annotated[int, typer.Option(min=1, max=3)] = 1,
-    kafka: Annotated[bool, typer.Option("--kafka", help="Measure Apache Kafka instead.")] = False,
-    seed: Annotated[int, typer.Option(help="Chooses the faulty hosts and the lost packets.")] = 1,
-    directory: Annotated[Path | None, typer.Option(help="Keep logs and data in this directory.")] = None,
+    *, fault: list[str] | None, hosts: int, brokers_per_host: int, kafka: bool, seed: int, directory: Path | None
 ) -> None:
     if unknown := set(fault or ()) - FAULTS.keys():
-        raise typer.BadParameter(f"{min(unknown)} is not one of {', '.join(FAULTS)}")
+        raise UsageError(f"{min(unknown)} is not one of {', '.join(FAULTS)}")
     dist = obtain() if kafka else None
     if not isolation.inside():
         if obstacle := isolation.obstacle():
-            raise typer.BadParameter(f"this trial cannot run here: {obstacle}")
-        raise typer.Exit(isolation.run_in_namespaces("tools.chaos.lasting", sys.argv[1:]))
+            raise UsageError(f"this trial cannot run here: {obstacle}")
+        raise SystemExit(isolation.run_in_namespaces("tools.chaos.lasting", sys.argv[1:]))
 
     layout = [
         range(first, first + brokers_per_host) for first in range(1, hosts * brokers_per_host + 1, brokers_per_host)
@@ -359,17 +366,17 @@ def main(
             for name in fault or FAULTS:
                 trial = LastingFault(root / name, layout, network, dist)
                 outcomes[name] = asyncio.run(trial.run(FAULTS[name], random.Random(f"{name} {seed}")))
-                typer.echo(f"{name}: {outcomes[name]}")
+                print(f"{name}: {outcomes[name]}")
 
     failed = [name for name, outcome in outcomes.items() if outcome.problems]
     longest = max(outcome.last_stall_ends for outcome in outcomes.values())
-    typer.echo(
+    print(
         f"{len(outcomes) - len(failed)} of {len(outcomes)} network faults that lasted for {_FAULT_SECONDS:g} s "
         f"passed on {hosts * brokers_per_host} brokers. The last stall ended {longest:.0f} s after its fault began."
         + (f" Failed: {', '.join(failed)}." if failed else "")
     )
-    raise typer.Exit(bool(failed))
+    raise SystemExit(bool(failed))
 
 
 if __name__ == "__main__":
-    typer.run(main)
+    run_program(main, command_line())

@@ -6,6 +6,7 @@ of the rounds cut the power again during the recovery. `power_load.py` has the c
 
 from __future__ import annotations
 
+import argparse
 import os
 import random
 import re
@@ -20,11 +21,10 @@ from collections.abc import Callable, Sequence
 from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Annotated, Final
+from typing import Final
 from uuid import uuid4
 
-import typer
-
+from tools.arguments import UsageError, bounded, program_parser, run_program
 from tools.chaos import isolation, small_wal
 from tools.chaos.cluster import ChaosCluster
 from tools.chaos.network import Direct
@@ -209,19 +209,28 @@ def _obstacle(file_system: str) -> str:
     return f"there is no {missing[0]} here" if missing else isolation.obstacle()
 
 
-def main(
-    nodes: Annotated[int, typer.Option(help="Number of nodes, and of replicas.", min=1, max=5)] = 3,
-    cuts: Annotated[int, typer.Option(help="Power cuts. Each struck node counts.", min=1)] = 20,
-    file_system: Annotated[str, typer.Option(help=" or ".join(FILE_SYSTEMS))] = "ext4",
-    seed: Annotated[int, typer.Option(help="Chooses records, moments and lost sectors.")] = 0,
-    wal_pressure: Annotated[bool, typer.Option(help="Makes producers wait for WAL rotations.")] = False,
-) -> None:
+def command_line() -> argparse.ArgumentParser:
+    parser = program_parser("tools.chaos.power", __doc__)
+    parser.add_argument("--nodes", type=bounded(int, 1, 5), default=3, help="Number of nodes, and of replicas.")
+    parser.add_argument("--cuts", type=bounded(int, 1), default=20, help="Power cuts. Each struck node counts.")
+    parser.add_argument("--file-system", default="ext4", help=" or ".join(FILE_SYSTEMS))
+    parser.add_argument("--seed", type=int, default=0, help="Chooses records, moments and lost sectors.")
+    parser.add_argument(
+        "--wal-pressure",
+        action=argparse.BooleanOptionalAction,
+        default=False,
+        help="Makes producers wait for WAL rotations.",
+    )
+    return parser
+
+
+def main(*, nodes: int, cuts: int, file_system: str, seed: int, wal_pressure: bool) -> None:
     if file_system not in FILE_SYSTEMS:
-        raise typer.BadParameter(f"use {' or '.join(FILE_SYSTEMS)}", param_hint="--file-system")
+        raise UsageError(f"--file-system: use {' or '.join(FILE_SYSTEMS)}")
     if not isolation.inside():
         if obstacle := _obstacle(file_system):
-            raise typer.BadParameter(f"power cuts are not possible: {obstacle}")
-        raise typer.Exit(isolation.run_in_namespaces("tools.chaos.power", sys.argv[1:]))
+            raise UsageError(f"power cuts are not possible: {obstacle}")
+        raise SystemExit(isolation.run_in_namespaces("tools.chaos.power", sys.argv[1:]))
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
     subprocess.run(["mount", "--make-rshared", "/"], check=True)  # so that an unmount reaches the nodes' namespaces
     directory = Path(tempfile.mkdtemp(prefix="sprawl-power-"))
@@ -231,7 +240,7 @@ def main(
         print(f"- {problem}")
     if problems:
         print(f"violated: logs and disks are in {directory}")
-        raise typer.Exit(1)
+        raise SystemExit(1)
     print(", ".join(f"{count:,} {name}" for name, count in counts.items()))
     print(
         f"All {counts['records']:,} acknowledged records and {counts['commits']:,} commits survived "
@@ -271,4 +280,4 @@ def _run(
 
 
 if __name__ == "__main__":
-    typer.run(main)
+    run_program(main, command_line())

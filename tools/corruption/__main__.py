@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
+import argparse
 import json
 import os
 import sys
 from contextlib import closing
 from pathlib import Path
-from typing import Annotated
 
-import typer
-
+from tools.arguments import UsageError, program_parser, run_program
 from tools.corruption.bucket import LONE_SEGMENT
 from tools.corruption.cases import DamageCase, DamageMoment, DamageRound
 from tools.corruption.matrix import BrokerKind, MatrixJob, RealMatrix, plan, real_only_cases, reduced, simulated_cases
@@ -21,23 +20,45 @@ from tools.corruption.trial import RoundResult
 from tools.simulate.workers import results
 
 
+def command_line() -> argparse.ArgumentParser:
+    parser = program_parser("tools.corruption", __doc__)
+    parser.add_argument(
+        "--seed", type=int, default=1, help="Determines the simulated cluster, the rounds and the damaged bytes."
+    )
+    parser.add_argument("--only", default="", help="Run only the cases whose name has this prefix.")
+    parser.add_argument("--case", action="append", help="Run only this case, as a failure prints it. Repeatable.")
+    parser.add_argument(
+        "--brokers", type=BrokerKind, choices=list(BrokerKind), help="Run only the cases on this kind of brokers."
+    )
+    parser.add_argument(
+        "--moment", type=DamageMoment, choices=list(DamageMoment), help="Run only the cases of this moment."
+    )
+    parser.add_argument(
+        "--remedies", action=argparse.BooleanOptionalAction, help="Run only the cases that test the advice, or none."
+    )
+    parser.add_argument("--variants", type=int, default=2, help="Multiplies the number of cases that test the advice.")
+    parser.add_argument("--exhaustive", action="store_true", help="Damage every file at every moment.")
+    parser.add_argument("--sample", type=int, help="Run only this number of rounds and remedies.")
+    parser.add_argument("--jobs", type=int, default=1, help="Number of parallel processes.")
+    parser.add_argument("--logs", type=Path, help="Keep the brokers' logs in this directory.")
+    parser.add_argument("--json", dest="as_json", action="store_true", help="Print one object for each case.")
+    return parser
+
+
 def main(
-    seed: Annotated[int, typer.Option(help="Determines the simulated cluster, the rounds and the damaged bytes.")] = 1,
-    only: Annotated[str, typer.Option(help="Run only the cases whose name has this prefix.")] = "",
-    case: Annotated[
-        list[str] | None, typer.Option(help="Run only this case, as a failure prints it. Repeatable.")
-    ] = None,
-    brokers: Annotated[BrokerKind | None, typer.Option(help="Run only the cases on this kind of brokers.")] = None,
-    moment: Annotated[DamageMoment | None, typer.Option(help="Run only the cases of this moment.")] = None,
-    remedies: Annotated[
-        bool | None, typer.Option("--remedies/--no-remedies", help="Run only the cases that test the advice, or none.")
-    ] = None,
-    variants: Annotated[int, typer.Option(help="Multiplies the number of cases that test the advice.")] = 2,
-    exhaustive: Annotated[bool, typer.Option("--exhaustive", help="Damage every file at every moment.")] = False,
-    sample: Annotated[int | None, typer.Option(help="Run only this number of rounds and remedies.")] = None,
-    jobs: Annotated[int, typer.Option(help="Number of parallel processes.")] = 1,
-    logs: Annotated[Path | None, typer.Option(help="Keep the brokers' logs in this directory.")] = None,
-    as_json: Annotated[bool, typer.Option("--json", help="Print one object for each case.")] = False,
+    *,
+    seed: int,
+    only: str,
+    case: list[str] | None,
+    brokers: BrokerKind | None,
+    moment: DamageMoment | None,
+    remedies: bool | None,
+    variants: int,
+    exhaustive: bool,
+    sample: int | None,
+    jobs: int,
+    logs: Path | None,
+    as_json: bool,
 ) -> None:
     """Damage each kind of file on one of three brokers. Then damage several brokers, and follow the doctor's advice."""
     moments = [moment] if moment else list(DamageMoment)
@@ -62,7 +83,7 @@ def main(
                     controls = [] if only else list(map(DamageRound, moments))
                     rounds_by_kind[kind] = controls + rounds[:sample]
     if not rounds_by_kind and not selected_remedies:
-        raise typer.BadParameter(f"no case begins with {only!r}", param_hint="--only")
+        raise UsageError(f"--only: no case begins with {only!r}")
 
     work = [
         MatrixJob(kind, rounds[job::jobs], seed, logs).run
@@ -86,7 +107,7 @@ def main(
             print(f"One of three brokers had damage in {cases_text}. {failures} failed.")
         if remedy_outcomes:
             print(_remedy_summary(remedy_outcomes))
-    raise typer.Exit(int(failures > 0 or any(result.failures for result in remedy_outcomes)))
+    raise SystemExit(int(failures > 0 or any(result.failures for result in remedy_outcomes)))
 
 
 def _discover(seed: int, brokers: BrokerKind | None) -> dict[BrokerKind, list[DamageCase]]:
@@ -138,4 +159,4 @@ def _remedy_summary(outcomes: list[RemedyResult]) -> str:
 if __name__ == "__main__":
     if "PYTHONHASHSEED" not in os.environ:  # the order of sets changes a simulated run, which must be repeatable
         os.execve(sys.executable, sys.orig_argv, os.environ | {"PYTHONHASHSEED": "0"})
-    typer.run(main)
+    run_program(main, command_line())

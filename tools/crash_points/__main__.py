@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+import argparse
 import logging
 from collections import Counter
-from typing import Annotated, Final
+from typing import Final
 
-import typer
-
+from tools.arguments import UsageError, bounded, program_parser, run_program
 from tools.crash_points.operations import OPERATIONS
 from tools.crash_points.sweep import CrashKind, sweep
 
@@ -15,14 +15,20 @@ _EXAMPLES: Final = 3
 """Failures that are printed for each operation and seed."""
 
 
-def main(
-    operations: Annotated[list[str] | None, typer.Argument(help=f"Default: all of {', '.join(OPERATIONS)}.")] = None,
-    seeds: Annotated[int, typer.Option(help="Number of variants of settings and records.", min=1)] = 3,
-    first: Annotated[int, typer.Option(help="The first seed.", min=0)] = 0,
-    again: Annotated[bool, typer.Option(help="Crash at each step of each recovery, too.")] = True,
-) -> None:
+def command_line() -> argparse.ArgumentParser:
+    parser = program_parser("tools.crash_points", __doc__)
+    parser.add_argument("operations", nargs="*", help=f"Default: all of {', '.join(OPERATIONS)}.")
+    parser.add_argument("--seeds", type=bounded(int, 1), default=3, help="Number of variants of settings and records.")
+    parser.add_argument("--first", type=bounded(int, 0), default=0, help="The first seed.")
+    parser.add_argument(
+        "--again", action=argparse.BooleanOptionalAction, default=True, help="Crash at each step of each recovery, too."
+    )
+    return parser
+
+
+def main(*, operations: list[str], seeds: int, first: int, again: bool) -> None:
     if unknown := set(operations or ()) - OPERATIONS.keys():
-        raise typer.BadParameter(f"no such operation: {', '.join(sorted(unknown))}")
+        raise UsageError(f"no such operation: {', '.join(sorted(unknown))}")
     logging.disable(logging.CRITICAL)
     total: Counter[str] = Counter()
     for operation in operations or OPERATIONS:
@@ -37,7 +43,7 @@ def main(
         print(f"{operation}: {_summary(counts)}", flush=True)
         total += counts
     print(_summary(total))
-    raise typer.Exit(1 if total["failed"] else 0)
+    raise SystemExit(1 if total["failed"] else 0)
 
 
 def _summary(counts: Counter[str]) -> str:
@@ -48,4 +54,4 @@ def _summary(counts: Counter[str]) -> str:
 
 
 if __name__ == "__main__":
-    typer.run(main)
+    run_program(main, command_line())

@@ -6,16 +6,16 @@ result, because repeating a trial with new seeds until it passes would hide bugs
 
 from __future__ import annotations
 
+import argparse
 import random
 import re
 import shlex
 import signal
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Annotated, Final
+from typing import Final
 
-import typer
-
+from tools.arguments import UsageError, program_parser, run_program
 from tools.evidence.catalog import CATALOG, EvidenceTrial
 from tools.evidence.inputs import TrialInputs
 from tools.evidence.page import page
@@ -87,15 +87,19 @@ def select(words: Sequence[str]) -> list[EvidenceTrial]:
     labels = {trial: f"{topic.name} {trial.name}".lower() for topic, trials in CATALOG.items() for trial in trials}
     for word in words:
         if not any(word.lower() in label for label in labels.values()):
-            raise typer.BadParameter(f"no row or section contains {word!r}; --list shows the rows")
+            raise UsageError(f"no row or section contains {word!r}; --list shows the rows")
     return [trial for trial, label in labels.items() if not words or any(word.lower() in label for word in words)]
 
 
-def main(
-    words: Annotated[list[str] | None, typer.Argument(help="Parts of row or section names. Default: all rows.")] = None,
-    only_list: Annotated[bool, typer.Option("--list", help="Show each row's state and duration.")] = False,
-    again: Annotated[bool, typer.Option("--again", help="Also run the rows whose results are current.")] = False,
-) -> None:
+def command_line() -> argparse.ArgumentParser:
+    parser = program_parser("tools.evidence", __doc__)
+    parser.add_argument("words", nargs="*", help="Parts of row or section names. Default: all rows.")
+    parser.add_argument("--list", dest="only_list", action="store_true", help="Show each row's state and duration.")
+    parser.add_argument("--again", action="store_true", help="Also run the rows whose results are current.")
+    return parser
+
+
+def main(*, words: list[str], only_list: bool, again: bool) -> None:
     evidence = EvidenceRun(_TOP, RESULTS)
     trials = select(words or ())
     if only_list:
@@ -103,8 +107,8 @@ def main(
         return
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.default_int_handler)  # so that the running trial is stopped too
-    raise typer.Exit(0 if evidence.run(trials, again=again) else 1)
+    raise SystemExit(0 if evidence.run(trials, again=again) else 1)
 
 
 if __name__ == "__main__":
-    typer.run(main)
+    run_program(main, command_line())

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
+import argparse
 import random
 import shutil
 import tempfile
-from enum import Enum
+from enum import StrEnum
 from pathlib import Path
-from typing import Annotated, Final
+from typing import Final
 
-import typer
-
+from tools.arguments import UsageError, bounded, program_parser, run_program
 from tools.chaos.faults import OF_DISKLESS, OF_STORE, ChaosKind
 from tools.exactly_once.coins import Coins
 from tools.exactly_once.copier import Copier
@@ -22,7 +22,7 @@ from tools.sharing.keyed_workload import KeyedSharing
 from tools.sharing.workload import Sharing
 
 
-class WorkloadName(Enum):
+class WorkloadName(StrEnum):
     COINS = "coins"
     COPIER = "copier"
     SHARING = "sharing"
@@ -45,25 +45,39 @@ _WORKLOADS: Final[dict[WorkloadName, type[ExactlyOnceWorkload]]] = {
 }
 
 
+def command_line() -> argparse.ArgumentParser:
+    parser = program_parser("tools.exactly_once", __doc__)
+    parser.add_argument("workload", type=WorkloadName, choices=list(WorkloadName), help="The applications.")
+    parser.add_argument("--minutes", type=bounded(float, 0.1), default=5.0, help="Minutes with faults.")
+    parser.add_argument("--seed", type=int, help="Chooses the faults. Default: a random one.")
+    parser.add_argument("--kinds", help="Faults, with commas between. Default: all that are possible.")
+    parser.add_argument(
+        "--pause", type=bounded(float, 0.1), default=20.0, help="Seconds between two faults of nodes, at most."
+    )
+    parser.add_argument("--keep", action="store_true", help="Keep all logs even if all was well.")
+    parser.add_argument(
+        "--diskless", action="store_true", help="Keep the records in MinIO only, with faults there too."
+    )
+    parser.add_argument("--set", dest="setting", metavar="SET", action="append", help="A node's setting, KEY=VALUE.")
+    return parser
+
+
 def main(
-    workload: Annotated[WorkloadName, typer.Argument(help="The applications.")],
-    minutes: Annotated[float, typer.Option(help="Minutes with faults.", min=0.1)] = 5.0,
-    seed: Annotated[int | None, typer.Option(help="Chooses the faults. Default: a random one.")] = None,
-    kinds: Annotated[
-        str | None, typer.Option(help="Faults, with commas between. Default: all that are possible.")
-    ] = None,
-    pause: Annotated[float, typer.Option(help="Seconds between two faults of nodes, at most.", min=0.1)] = 20.0,
-    keep: Annotated[bool, typer.Option("--keep", help="Keep all logs even if all was well.")] = False,
-    diskless: Annotated[
-        bool, typer.Option("--diskless", help="Keep the records in MinIO only, with faults there too.")
-    ] = False,
-    setting: Annotated[list[str] | None, typer.Option("--set", help="A node's setting, KEY=VALUE.")] = None,
+    *,
+    workload: WorkloadName,
+    minutes: float,
+    seed: int | None,
+    kinds: str | None,
+    pause: float,
+    keep: bool,
+    diskless: bool,
+    setting: list[str] | None,
 ) -> None:
     possible = _POSSIBLE | (_DISKLESS if diskless else frozenset())
     known = ", ".join(sorted(each.value for each in possible))
     chosen = tuple(ChaosKind(each.strip()) for each in (known if kinds is None else kinds).split(","))
     if not possible.issuperset(chosen):
-        raise typer.BadParameter(f"only {known} are possible; tools.chaos has the others", param_hint="--kinds")
+        raise UsageError(f"--kinds: only {known} are possible; tools.chaos has the others")
     directory = Path(tempfile.mkdtemp(prefix="sprawl-exactly-once-"))
     plan = ExactlyOncePlan(
         directory=directory / "run",
@@ -74,23 +88,21 @@ def main(
         settings=dict(each.split("=", 1) for each in setting or []),
         diskless=diskless,
     )
-    typer.echo(f"{workload.value}, seed {plan.seed}, in {plan.directory}")
-    outcome = run(plan, _WORKLOADS[workload], typer.echo)
+    print(f"{workload.value}, seed {plan.seed}, in {plan.directory}")
+    outcome = run(plan, _WORKLOADS[workload], print)
     for counts in (outcome.faults, outcome.applications):
-        typer.echo(", ".join(f"{name}: {count}" for name, count in counts.items()))
+        print(", ".join(f"{name}: {count}" for name, count in counts.items()))
     for problem in outcome.problems:
-        typer.echo(f"wrong: {problem}")
+        print(f"wrong: {problem}")
     figures = ", ".join(f"{name}: {count:,}" for name, count in outcome.figures.items())
-    typer.echo(
+    print(
         f"The applications ran through {outcome.faults.total()} faults of brokers and {outcome.applications.total()} "
         f"of their own ({figures}). The check found {len(outcome.problems)} problems."
     )
     if not outcome.problems and not keep:
         shutil.rmtree(directory, ignore_errors=True)
-    raise typer.Exit(1 if outcome.problems else 0)
+    raise SystemExit(1 if outcome.problems else 0)
 
 
 if __name__ == "__main__":
-    app = typer.Typer(add_completion=False, pretty_exceptions_enable=False)
-    app.command()(main)
-    app()
+    run_program(main, command_line())

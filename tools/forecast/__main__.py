@@ -6,14 +6,15 @@ Without arguments it uses generated families of load (`synthetic`). With `--trac
 
 from __future__ import annotations
 
+import argparse
 import json
+import sys
 from pathlib import Path
-from typing import Annotated
 
-import typer
 from rich.console import Console
 from rich.progress import BarColumn, Progress, TextColumn, TimeElapsedColumn
 
+from tools.arguments import bounded, existing_directory, program_parser, run_program
 from tools.forecast import report as reports
 from tools.forecast import speed, synthetic, traces
 from tools.forecast.evaluation import FULLY, QUICKLY, ForecastReport, evaluate
@@ -28,37 +29,47 @@ _EXAMPLE = """
 Example: python -m tools.forecast --traces /data/traces --json > forecast.json
 """
 
-app = typer.Typer(add_completion=False, rich_markup_mode=None, pretty_exceptions_enable=False)
+
+def command_line() -> argparse.ArgumentParser:
+    parser = program_parser("tools.forecast", __doc__, epilog=_EXAMPLE)
+    parser.add_argument(
+        "--traces",
+        dest="directory",
+        metavar="TRACES",
+        type=existing_directory,
+        help="A directory of *.csv or *.csv.gz: series,timestamp,count.",
+    )
+    parser.add_argument("--synthetic", dest="with_synthetic", action="store_true", help="Include generated traffic.")
+    parser.add_argument("--json", dest="as_json", action="store_true", help="Print only JSON.")
+    parser.add_argument("--quick", action="store_true", help="Use less data, to finish within a minute.")
+    parser.add_argument("--seed", type=int, default=1, help="Seed for random choices.")
+    parser.add_argument(
+        "--full",
+        type=bounded(float, 0.1, 1.0),
+        default=FULL,
+        help="Share of its capacity that the modelled cluster uses at its busiest.",
+    )
+    parser.add_argument(
+        "--speed", dest="how_fast", action="store_true", help="Only how long one forecast of 2,000 partitions takes."
+    )
+    parser.add_argument("--charts", type=existing_directory, help="Draw the figures as SVG into this directory.")
+    return parser
 
 
-@app.command(epilog=_EXAMPLE, help=__doc__.split("\n\n")[0] + "\n\n" + __doc__.split("\n\n")[1])
 def main(
-    directory: Annotated[
-        Path | None,
-        typer.Option(
-            "--traces", exists=True, file_okay=False, help="A directory of *.csv or *.csv.gz: series,timestamp,count."
-        ),
-    ] = None,
-    with_synthetic: Annotated[bool, typer.Option("--synthetic", help="Include generated traffic.")] = False,
-    as_json: Annotated[bool, typer.Option("--json", help="Print only JSON.")] = False,
-    quick: Annotated[bool, typer.Option("--quick", help="Use less data, to finish within a minute.")] = False,
-    seed: Annotated[int, typer.Option(help="Seed for random choices.")] = 1,
-    full: Annotated[
-        float,
-        typer.Option(min=0.1, max=1.0, help="Share of its capacity that the modelled cluster uses at its busiest."),
-    ] = FULL,
-    how_fast: Annotated[
-        bool, typer.Option("--speed", help="Only how long one forecast of 2,000 partitions takes.")
-    ] = False,
-    charts: Annotated[
-        Path | None, typer.Option(exists=True, file_okay=False, help="Draw the figures as SVG into this directory.")
-    ] = None,
+    *,
+    directory: Path | None,
+    with_synthetic: bool,
+    as_json: bool,
+    quick: bool,
+    seed: int,
+    full: float,
+    how_fast: bool,
+    charts: Path | None,
 ) -> None:
     if how_fast:
         measured = speed.measure()
-        typer.echo(
-            f"{measured.partitions} partitions: {measured.cpu:.0f} ms of CPU, {measured.wall:.0f} ms by the clock"
-        )
+        print(f"{measured.partitions} partitions: {measured.cpu:.0f} ms of CPU, {measured.wall:.0f} ms by the clock")
         return
     families: list[TraceFamily] = []
     notes: tuple[str, ...] = ()
@@ -67,11 +78,11 @@ def main(
         families, notes = list(found.families), found.notes
         if not families and not with_synthetic:
             for note in notes:
-                typer.echo(f"note: {note}", err=True)
-            typer.echo(f"Nothing in {directory} can be judged.", err=True)
+                print(f"note: {note}", file=sys.stderr)
+            print(f"Nothing in {directory} can be judged.", file=sys.stderr)
             if as_json:
-                typer.echo(json.dumps(reports.as_json(ForecastReport((), (), notes)), indent=2))
-            raise typer.Exit(1)
+                print(json.dumps(reports.as_json(ForecastReport((), (), notes)), indent=2))
+            raise SystemExit(1)
     if directory is None or with_synthetic:
         families += synthetic.make(seed, _QUICK_SERIES if quick else _SERIES, _QUICK_DAYS if quick else _DAYS)
     columns = (TextColumn("{task.description:<60.60}"), BarColumn(), TimeElapsedColumn())
@@ -83,13 +94,13 @@ def main(
 
         report = evaluate(families, QUICKLY if quick else FULLY, seed, full, notes=notes, tell=tell)
     if as_json:
-        typer.echo(json.dumps(reports.as_json(report), indent=2))
+        print(json.dumps(reports.as_json(report), indent=2))
     else:
         reports.show(report, Console(width=max(_WIDTH, Console().width)))
     if charts is not None:
         for path in reports.draw(report, charts):
-            typer.echo(f"drawn: {path}", err=True)
+            print(f"drawn: {path}", file=sys.stderr)
 
 
 if __name__ == "__main__":
-    app(prog_name="python -m tools.forecast")
+    run_program(main, command_line())

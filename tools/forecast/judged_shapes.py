@@ -7,19 +7,20 @@ shape. For real traces, a cluster is a day of a family's series, from the last d
 
 from __future__ import annotations
 
+import argparse
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Annotated, Final
+from typing import Final
 
 import numpy as np
-import typer
 
 from sprawl.base.contract.hotspots import HotspotRecord
 from sprawl.intelligence.forecast import hotspots, shipped
 from sprawl.intelligence.forecast.grid import Array, forward_filled
 from sprawl.intelligence.forecast.online import OnlineForecaster
 from sprawl.intelligence.forecast.shipped import GRID
+from tools.arguments import existing_directory, program_parser, run_program
 from tools.forecast import traces
 
 _PARTITIONS: Final = 10
@@ -105,21 +106,25 @@ def score(traffic: Array, past: int, scored: int) -> ShapeScore:
     return ShapeScore(ledger.record, float(np.array(held)[..., :scored].mean()), float(ratios[:, :scored].mean()))
 
 
-def main(
-    directory: Annotated[Path | None, typer.Argument(exists=True, help="Traces of nine days or more.")] = None,
-    clusters: int = 20,
-    seed: int = 1,
-) -> None:
+def command_line() -> argparse.ArgumentParser:
+    parser = program_parser("tools.forecast.judged_shapes", __doc__)
+    parser.add_argument("directory", nargs="?", type=existing_directory, help="Traces of nine days or more.")
+    parser.add_argument("--clusters", type=int, default=20)
+    parser.add_argument("--seed", type=int, default=1)
+    return parser
+
+
+def main(*, directory: Path | None, clusters: int, seed: int) -> None:
     """Print the table of the manual."""
     scores = {name: of_shape(name, clusters, seed) for name in SHAPES}
     for family in () if directory is None else traces.read(directory).families:
         if family.grid == GRID:
             scores[f"real: `{family.name}`"] = of_family(family)
-    typer.echo("| traffic | foreseen | missed | false | bound held | error |\n|---|---|---|---|---|---|")
+    print("| traffic | foreseen | missed | false | bound held | error |\n|---|---|---|---|---|---|")
     for name, row in scores.items():
         counts = f"{row.record.foreseen} | {row.record.missed} | {row.record.false}"
-        typer.echo(f"| {name} | {counts} | {row.held:.0%} | {row.error:.2f} |")
+        print(f"| {name} | {counts} | {row.held:.0%} | {row.error:.2f} |")
 
 
 if __name__ == "__main__":
-    typer.run(main)
+    run_program(main, command_line())

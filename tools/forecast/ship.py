@@ -7,19 +7,20 @@ traffic of many sources. Generated shapes add what these traces lack (`taught_sh
 
 from __future__ import annotations
 
+import argparse
 import gzip
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Annotated, Final
+from typing import Final
 
 import numpy as np
-import typer
 from numpy.lib.stride_tricks import sliding_window_view
 
 from sprawl.intelligence.forecast import shipped, trees
 from sprawl.intelligence.forecast.grid import AHEAD_MINUTES, Array, Integers, forward_filled
 from sprawl.intelligence.forecast.online import OnlineForecaster
 from sprawl.intelligence.forecast.shipped import GRID, WINDOW, ShapeFeatures
+from tools.arguments import UsageError, existing_directory, program_parser, run_program
 from tools.forecast import traces
 from tools.forecast.taught_shapes import TaughtShapes
 from tools.forecast.traces import TraceFamily
@@ -40,9 +41,6 @@ _HELD_BACK: Final = 6 * GRID.day
 _AHEAD: Final = max(GRID.horizons)
 _MEASURED_AGES: Final = (2, GRID.hour, WINDOW)
 _MEASURED_ROWS: Final = 200
-
-app = typer.Typer(add_completion=False, rich_markup_mode=None, pretty_exceptions_enable=False)
-Directory = Annotated[Path, typer.Argument(exists=True, file_okay=False, help="Traces: series,timestamp,count.")]
 
 
 def learn(families: Sequence[TraceFamily], rows_a_series: int = _ROWS_A_SERIES, rounds: int = _ROUNDS) -> trees.Trees:
@@ -97,19 +95,17 @@ def _rows(windows: Array, ages: Integers, rng: np.random.Generator, *, is_real: 
     return trees.TreeRows(features.table[kept], target[kept], weight[kept] * mean_weight / weight.mean())
 
 
-@app.command()
-def train(directory: Directory) -> None:
+def train(directory: Path) -> None:
     """Train the model on cloud.csv.gz and tweets.csv.gz, and write it into the source tree."""
     families = [family for family in traces.read(directory).families if family.name in LICENSED]
     if len(families) != len(LICENSED):
-        raise typer.BadParameter(f"{directory} needs the traces {' and '.join(LICENSED)}, in steps of five minutes")
+        raise UsageError(f"{directory} needs the traces {' and '.join(LICENSED)}, in steps of five minutes")
     path = Path(shipped.__file__).with_name(shipped.FILE)
     path.write_bytes(gzip.compress(learn(families).to_text().encode(), mtime=0))
-    typer.echo(f"{path}: {path.stat().st_size} bytes")
+    print(f"{path}: {path.stat().st_size} bytes")
 
 
-@app.command()
-def measure(directory: Directory) -> None:
+def measure(directory: Path) -> None:
     """Compare a young cluster with the model to one without it, on the traces that the model has not learned from."""
     rng = np.random.default_rng(_SEED)
     series = [
@@ -120,7 +116,7 @@ def measure(directory: Directory) -> None:
     ]
     windows = np.vstack([_windows(values, _MEASURED_ROWS, rng) for values in series])
     came = windows[:, WINDOW - 1 + np.array(GRID.horizons)].T
-    typer.echo(f"{len(series)} series; horizons of {AHEAD_MINUTES} minutes")
+    print(f"{len(series)} series; horizons of {AHEAD_MINUTES} minutes")
     for age in _MEASURED_AGES:
         errors, covered = [], []
         for model in (shipped.load(), None):
@@ -129,11 +125,21 @@ def measure(directory: Directory) -> None:
             forecast = online.step(windows[:, WINDOW - 1], 0.0, None)
             errors.append(np.abs(forecast.median - came).reshape(len(came), len(series), -1).mean(axis=2))
             covered.append(np.mean(came <= np.maximum(forecast.upper, forecast.median)))
-        typer.echo(
+        print(
             f"{age * GRID.step_seconds // 60} minutes of history: {np.mean(errors[0] / errors[1], axis=1).round(2)} "
             f"of the baselines' error; {covered[0]:.0%} below the upper quantile, {covered[1]:.0%} without the model"
         )
 
 
+def command_line() -> argparse.ArgumentParser:
+    parser = program_parser("tools.forecast.ship", __doc__)
+    commands = parser.add_subparsers(required=True, metavar="COMMAND")
+    for command in (train, measure):
+        options = commands.add_parser(command.__name__, help=command.__doc__)
+        options.add_argument("directory", type=existing_directory, help="Traces: series,timestamp,count.")
+        options.set_defaults(command=command)
+    return parser
+
+
 if __name__ == "__main__":
-    app(prog_name="python -m tools.forecast.ship")
+    run_program(lambda command, directory: command(directory), command_line())

@@ -11,27 +11,34 @@ code is 1 if there are findings; their inputs are then in `tools/fuzz/corpus`. L
 
 from __future__ import annotations
 
+import argparse
 import importlib.util
 import logging
 import subprocess
 import sys
 import warnings
-from typing import Annotated
 
-import typer
-
+from tools.arguments import UsageError, bounded, program_parser, run_program
 from tools.fuzz.corpus import keep
 from tools.fuzz.ledger import FuzzEntry, FuzzLedger, present_commit, seconds_of
 from tools.fuzz.runs import NOTED_SECONDS, FuzzReport, fuzz
 
 
-def main(
-    name: Annotated[str, typer.Argument(metavar="TARGET", help="A parser.")] = "",
-    seconds: Annotated[float, typer.Option(help="CPU time.", min=0)] = 60.0,
-    up_to: Annotated[float, typer.Option(help="CPU minutes in the ledger at which to end.", min=0)] = 0.0,
-    seed: Annotated[int, typer.Option(help="All random choices follow from it; 0 takes a new one.", min=0)] = 0,
-    plain: Annotated[bool, typer.Option("--plain", help="Do not use atheris.")] = False,
-) -> None:
+def command_line() -> argparse.ArgumentParser:
+    parser = program_parser("tools.fuzz", __doc__)
+    parser.add_argument("name", nargs="?", default="", metavar="TARGET", help="A parser.")
+    parser.add_argument("--seconds", type=bounded(float, 0), default=60.0, help="CPU time.")
+    parser.add_argument(
+        "--up-to", type=bounded(float, 0), default=0.0, help="CPU minutes in the ledger at which to end."
+    )
+    parser.add_argument(
+        "--seed", type=bounded(int, 0), default=0, help="All random choices follow from it; 0 takes a new one."
+    )
+    parser.add_argument("--plain", action="store_true", help="Do not use atheris.")
+    return parser
+
+
+def main(*, name: str, seconds: float, up_to: float, seed: int, plain: bool) -> None:
     """Feed parsers with changed inputs, and keep those that they fail on."""
     logging.disable(logging.CRITICAL)
     warnings.simplefilter("ignore")
@@ -43,11 +50,11 @@ def main(
     ledger = FuzzLedger()
     if not name:
         if up_to:
-            raise typer.Exit(_fuzz_each(list(TARGETS), up_to, plain=plain))
+            raise SystemExit(_fuzz_each(list(TARGETS), up_to, plain=plain))
         _show(ledger, list(TARGETS))
         return
     if name not in TARGETS:
-        raise typer.BadParameter(f"{name!r} is not one of {', '.join(TARGETS)}")
+        raise UsageError(f"{name!r} is not one of {', '.join(TARGETS)}")
     before = ledger.of(name)
     if up_to:
         seconds = 60 * up_to - seconds_of(before)
@@ -60,7 +67,7 @@ def main(
         run.observe(report)
         seconds -= report.seconds
         seed += 1
-    raise typer.Exit(run.end())
+    raise SystemExit(run.end())
 
 
 class _FuzzRun:
@@ -104,4 +111,4 @@ def _show(ledger: FuzzLedger, names: list[str]) -> None:
 
 
 if __name__ == "__main__":
-    typer.run(main)
+    run_program(main, command_line())

@@ -1,5 +1,4 @@
-import typer
+from tools.arguments import run_program
+from tools.gossip_scale.measurements import command_line, main
 
-from tools.gossip_scale.measurements import main
-
-typer.run(main)
+run_program(main, command_line())

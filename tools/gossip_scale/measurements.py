@@ -6,6 +6,7 @@ process without sockets. The same seed gives the same figures. `--charts docs` d
 
 from __future__ import annotations
 
+import argparse
 import random
 from collections import Counter
 from collections.abc import Callable, Sequence
@@ -13,10 +14,9 @@ from dataclasses import dataclass, replace
 from math import ceil
 from pathlib import Path
 from statistics import mean, median
-from typing import Annotated, Final
+from typing import Final
 from uuid import UUID
 
-import typer
 from rich.console import Console
 from rich.progress import BarColumn, Progress, TextColumn, TimeElapsedColumn
 from rich.table import Table
@@ -25,6 +25,7 @@ from sprawl.cluster.gossip.digest import MAX_PARTITIONS, Digest, HotPartition, e
 from sprawl.cluster.gossip.lifeguard import SwimSettings
 from sprawl.cluster.gossip.members import MemberChange
 from sprawl.node.membership import DIGEST_SECONDS, SETTINGS
+from tools.arguments import bounded, program_parser
 from tools.bench.chart import line_chart
 from tools.gossip_scale.world import GossipWorld
 
@@ -343,13 +344,19 @@ def _spread(times: Sequence[float]) -> str:
     return f"{median(times):.2f} / {max(times):.2f}"
 
 
-def main(
-    nodes: Annotated[int, typer.Option(help="The largest cluster.", min=3)] = 1000,
-    seed: int = 1,
-    crashes: Annotated[int, typer.Option(help="Nodes killed in clusters of each size.", min=1)] = 10,
-    hard: Annotated[bool, typer.Option("--hard", help="Lose a fifth of all packets, too: twice as long.")] = False,
-    charts_in: Annotated[Path | None, typer.Option("--charts", help="Draw the figures there, as SVG.")] = None,
-) -> None:
+def command_line() -> argparse.ArgumentParser:
+    parser = program_parser("tools.gossip_scale", __doc__)
+    parser.add_argument("--nodes", type=bounded(int, 3), default=1000, help="The largest cluster.")
+    parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("--crashes", type=bounded(int, 1), default=10, help="Nodes killed in clusters of each size.")
+    parser.add_argument("--hard", action="store_true", help="Lose a fifth of all packets, too: twice as long.")
+    parser.add_argument(
+        "--charts", dest="charts_in", metavar="CHARTS", type=Path, help="Draw the figures there, as SVG."
+    )
+    return parser
+
+
+def main(*, nodes: int, seed: int, crashes: int, hard: bool, charts_in: Path | None) -> None:
     console = Console(width=110)
     sizes = [*(size for size in SIZES if size < nodes), nodes]
     losses = [*LOSSES, HARD_LOSS] if hard else LOSSES

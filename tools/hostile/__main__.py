@@ -8,18 +8,19 @@ Exit code 1 if a limit is exceeded.
 
 from __future__ import annotations
 
+import argparse
 import tempfile
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Annotated, Final
+from typing import Final
 
 import psutil
-import typer
 from rich.console import Console
 from rich.table import Table
 
+from tools.arguments import program_parser, run_program
 from tools.harness.ports import leased_port
 from tools.harness.sprawl_server import SprawlServer
 from tools.hostile import requests
@@ -32,15 +33,31 @@ _WARM_SECONDS: Final = 1.0
 _USERS: Final = " ".join(f'user_{name}="{password}"' for name, password in requests.PASSWORDS.items())
 
 
+def command_line() -> argparse.ArgumentParser:
+    parser = program_parser("tools.hostile", __doc__)
+    parser.add_argument("--slow", type=int, default=500, help="Slow connections. Each takes an open file.")
+    parser.add_argument("--flood", type=int, default=20, help="Clients that connect again and again without a login.")
+    parser.add_argument("--bombs", type=int, default=2, help="Clients that send batches which become 1 GiB.")
+    parser.add_argument("--prefixes", type=int, default=20, help="Clients that announce requests of 1 GiB.")
+    parser.add_argument("--set", dest="settings", metavar="SET", action="append", help="NAME=VALUE for the broker.")
+    parser.add_argument("--seconds", type=float, default=5.0, help="Time of each measurement.")
+    parser.add_argument(
+        "--latency-ratio", type=float, default=2.0, help="Limit of the honest client's p99, as a ratio."
+    )
+    parser.add_argument("--memory-percent", type=float, default=10.0, help="Limit of the additional memory.")
+    return parser
+
+
 def main(
-    slow: Annotated[int, typer.Option(help="Slow connections. Each takes an open file.")] = 500,
-    flood: Annotated[int, typer.Option(help="Clients that connect again and again without a login.")] = 20,
-    bombs: Annotated[int, typer.Option(help="Clients that send batches which become 1 GiB.")] = 2,
-    prefixes: Annotated[int, typer.Option(help="Clients that announce requests of 1 GiB.")] = 20,
-    settings: Annotated[list[str] | None, typer.Option("--set", help="NAME=VALUE for the broker.")] = None,
-    seconds: Annotated[float, typer.Option(help="Time of each measurement.")] = 5.0,
-    latency_ratio: Annotated[float, typer.Option(help="Limit of the honest client's p99, as a ratio.")] = 2.0,
-    memory_percent: Annotated[float, typer.Option(help="Limit of the additional memory.")] = 10.0,
+    *,
+    slow: int,
+    flood: int,
+    bombs: int,
+    prefixes: int,
+    settings: list[str] | None,
+    seconds: float,
+    latency_ratio: float,
+    memory_percent: float,
 ) -> None:
     """Start two brokers on 127.0.0.1, attack one of them, and compare what an honest client gets."""
     clients = {
@@ -67,7 +84,7 @@ def main(
             table.add_row(idle, *_shown(quiet), "")
             table.add_row(f"{count:,} {attack.value}", *_shown(attacked), "; ".join(exceeded) or "no", end_section=True)
     Console().print(table)
-    raise typer.Exit(int(failed))
+    raise SystemExit(int(failed))
 
 
 @contextmanager
@@ -134,4 +151,4 @@ def _shown(measure: Measure) -> list[str]:
 
 
 if __name__ == "__main__":
-    typer.run(main)
+    run_program(main, command_line())

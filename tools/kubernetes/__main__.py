@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
+import argparse
 import os
 import shutil
 import sys
 import tempfile
 from pathlib import Path
-from typing import Annotated, Final
+from typing import Final
 
-import typer
-
+from tools.arguments import UsageError, bounded, program_parser, run_program
 from tools.harness.earlier_version import NoHistoryError
 from tools.kubernetes.host import RigError, missing_requirements, run_isolated
 from tools.kubernetes.rig import KubernetesRig
@@ -19,26 +19,35 @@ from tools.kubernetes.trials import TRIALS
 UNFIT_MACHINE: Final = 3
 
 
-def main(
-    trial: Annotated[str, typer.Argument(help=f"One of: {', '.join(TRIALS)}.")] = "short",
-    nodes_per_pod: Annotated[int, typer.Option(min=1)] = 1,
-    keep: Annotated[bool, typer.Option(help="Keep logs and volumes after a success, too.")] = False,
-    isolated_in: Annotated[Path | None, typer.Option(hidden=True)] = None,
-) -> None:
+def command_line() -> argparse.ArgumentParser:
+    parser = program_parser("tools.kubernetes", __doc__)
+    parser.add_argument("trial", nargs="?", default="short", help=f"One of: {', '.join(TRIALS)}.")
+    parser.add_argument("--nodes-per-pod", type=bounded(int, 1), default=1)
+    parser.add_argument(
+        "--keep",
+        action=argparse.BooleanOptionalAction,
+        default=False,
+        help="Keep logs and volumes after a success, too.",
+    )
+    parser.add_argument("--isolated-in", type=Path, help=argparse.SUPPRESS)
+    return parser
+
+
+def main(*, trial: str, nodes_per_pod: int, keep: bool, isolated_in: Path | None) -> None:
     """Run the Helm chart against Kubernetes' API server and controllers, while a producer writes."""
     if trial not in TRIALS:
-        raise typer.BadParameter(f"the trials are {', '.join(TRIALS)}")
+        raise UsageError(f"the trials are {', '.join(TRIALS)}")
     if isolated_in is not None and os.getpid() == 1:
-        raise typer.Exit(_run(trial, nodes_per_pod, isolated_in))
+        raise SystemExit(_run(trial, nodes_per_pod, isolated_in))
     if missing := missing_requirements():
         print("The rig cannot run here:", *missing, sep="\n- ")
-        raise typer.Exit(UNFIT_MACHINE)
+        raise SystemExit(UNFIT_MACHINE)
     directory = tempfile.mkdtemp(prefix=f"sprawl-kubernetes-{trial}-")
     print(f"Logs and volumes are in {directory}, and stay after a failure.", flush=True)
     code = run_isolated(["-m", "tools.kubernetes", *sys.argv[1:], f"--isolated-in={directory}"])
     if not code and not keep:
         shutil.rmtree(directory)
-    raise typer.Exit(code)
+    raise SystemExit(code)
 
 
 def _run(trial: str, nodes_per_pod: int, directory: Path) -> int:
@@ -53,4 +62,4 @@ def _run(trial: str, nodes_per_pod: int, directory: Path) -> int:
 
 
 if __name__ == "__main__":
-    typer.run(main)
+    run_program(main, command_line())

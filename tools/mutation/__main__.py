@@ -6,14 +6,15 @@ survivor with `--only`. Brokers in other processes are not mutated.
 
 from __future__ import annotations
 
+import argparse
 import importlib
 import random
 import sys
-from typing import Annotated, Final
+from typing import Final
 
 import pytest
-import typer
 
+from tools.arguments import bounded, program_parser, run_program
 from tools.mutation.runner import MutationRunner
 from tools.mutation.sample import draw
 from tools.mutation.switches import MutationSwitches
@@ -21,13 +22,19 @@ from tools.mutation.switches import MutationSwitches
 _TESTS: Final = ["tests/storage", "tests/cluster", "tests/base/security", "tests/broker", "tests/scenarios"]
 
 
-def main(
-    tests: Annotated[list[str] | None, typer.Argument(help="Run these tests instead of those of the core.")] = None,
-    seed: Annotated[int | None, typer.Option(help="Repeat the sample of an earlier run on the same source.")] = None,
-    count: Annotated[int, typer.Option(min=1, help="Number of mutations.")] = 120,
-    only: Annotated[list[int] | None, typer.Option(help="Try only this mutation. May be repeated.")] = None,
-    long: Annotated[bool, typer.Option(help="Include the tests that are marked `long`.")] = True,
-) -> None:
+def command_line() -> argparse.ArgumentParser:
+    parser = program_parser("tools.mutation", __doc__)
+    parser.add_argument("tests", nargs="*", help="Run these tests instead of those of the core.")
+    parser.add_argument("--seed", type=int, help="Repeat the sample of an earlier run on the same source.")
+    parser.add_argument("--count", type=bounded(int, 1), default=120, help="Number of mutations.")
+    parser.add_argument("--only", action="append", type=int, help="Try only this mutation. May be repeated.")
+    parser.add_argument(
+        "--long", action=argparse.BooleanOptionalAction, default=True, help="Include the tests that are marked `long`."
+    )
+    return parser
+
+
+def main(*, tests: list[str], seed: int | None, count: int, only: list[int] | None, long: bool) -> None:
     seed = random.randrange(1_000_000) if seed is None else seed
     mutations = {number: mutation for number, mutation in enumerate(draw(seed, count)) if not only or number in only}
     print(f"seed {seed}", flush=True)
@@ -41,15 +48,15 @@ def main(
     markers = "not needs and not release" + ("" if long else " and not long")
     options = ["-qq", "--tb=no", "--assert=plain", "--timeout=0", "-o", "console_output_style=classic", "-m", markers]
     if exit_code := pytest.main([*options, *(tests or _TESTS)], plugins=[runner]):
-        raise typer.Exit(exit_code)
+        raise SystemExit(exit_code)
 
     for test in runner.failing_controls:
         print(f"fails without a mutation: {test}")
     for number in sorted(runner.survivors):
         print(f"survived {number}: {mutations[number]}")
     print(f"The tests detected {len(mutations) - len(runner.survivors)} of {len(mutations)} random mutations.")
-    raise typer.Exit(bool(runner.failing_controls))
+    raise SystemExit(bool(runner.failing_controls))
 
 
 if __name__ == "__main__":
-    typer.run(main)
+    run_program(main, command_line())

@@ -6,6 +6,7 @@ plants bugs instead, and prints the seed that catches each.
 
 from __future__ import annotations
 
+import argparse
 import json
 import logging
 import os
@@ -15,10 +16,9 @@ from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import Annotated, Any
+from typing import Any
 
-import typer
-
+from tools.arguments import UsageError, bounded, program_parser, run_program
 from tools.simulate.catching import caught_by
 from tools.simulate.flow.mechanisms import MECHANISMS
 from tools.simulate.mutants import MUTANTS
@@ -32,25 +32,51 @@ from tools.simulate.world import WorldPlan
 from tools.simulated_runtime import Simulation
 
 
+def command_line() -> argparse.ArgumentParser:
+    parser = program_parser("tools.simulate", __doc__)
+    parser.add_argument(
+        "--seeds", type=bounded(int, 1), default=30, help="Number of worlds, or the most for each planted bug."
+    )
+    parser.add_argument("--first", type=bounded(int, 0), default=0, help="The first seed.")
+    parser.add_argument("--seed", type=int, help="Run this seed only.")
+    parser.add_argument("--story", action="append", help=f"May be repeated: {', '.join(STORIES)}.")
+    parser.add_argument("--workload", action="append", help=f"May be repeated: all, none, {', '.join(WORKLOADS)}.")
+    parser.add_argument(
+        "--seconds", type=bounded(float, 1.0), default=60.0, help="Average virtual seconds with faults."
+    )
+    parser.add_argument(
+        "--set",
+        dest="choice",
+        metavar="SET",
+        action="append",
+        help="NAME=VALUE replaces a choice of the seed, such as pace=calm.",
+    )
+    parser.add_argument("--jobs", type=bounded(int, 1), default=1, help="Processes.")
+    parser.add_argument("--verbose", action="store_true", help="Print the logs of the nodes.")
+    parser.add_argument(
+        "--shrink", dest="shrinks", action="store_true", help="Find the fewest faults of each failing world."
+    )
+    parser.add_argument("--mutants", action="store_true", help="Plant bugs, and check that worlds catch them.")
+    parser.add_argument(
+        "--within", action="append", help="With --mutants: a bug's name, or its package; may be repeated."
+    )
+    return parser
+
+
 def main(
-    seeds: Annotated[int, typer.Option(help="Number of worlds, or the most for each planted bug.", min=1)] = 30,
-    first: Annotated[int, typer.Option(help="The first seed.", min=0)] = 0,
-    seed: Annotated[int | None, typer.Option(help="Run this seed only.")] = None,
-    story: Annotated[list[str] | None, typer.Option(help=f"May be repeated: {', '.join(STORIES)}.")] = None,
-    workload: Annotated[
-        list[str] | None, typer.Option(help=f"May be repeated: all, none, {', '.join(WORKLOADS)}.")
-    ] = None,
-    seconds: Annotated[float, typer.Option(help="Average virtual seconds with faults.", min=1.0)] = 60.0,
-    choice: Annotated[
-        list[str] | None, typer.Option("--set", help="NAME=VALUE replaces a choice of the seed, such as pace=calm.")
-    ] = None,
-    jobs: Annotated[int, typer.Option(help="Processes.", min=1)] = 1,
-    verbose: Annotated[bool, typer.Option("--verbose", help="Print the logs of the nodes.")] = False,
-    shrinks: Annotated[bool, typer.Option("--shrink", help="Find the fewest faults of each failing world.")] = False,
-    mutants: Annotated[bool, typer.Option("--mutants", help="Plant bugs, and check that worlds catch them.")] = False,
-    within: Annotated[
-        list[str] | None, typer.Option(help="With --mutants: a bug's name, or its package; may be repeated.")
-    ] = None,
+    *,
+    seeds: int,
+    first: int,
+    seed: int | None,
+    story: list[str] | None,
+    workload: list[str] | None,
+    seconds: float,
+    choice: list[str] | None,
+    jobs: int,
+    verbose: bool,
+    shrinks: bool,
+    mutants: bool,
+    within: list[str] | None,
 ) -> None:
     logging.basicConfig(level=logging.INFO, format="%(levelname)s %(name)s %(message)s")
     if not verbose:
@@ -60,7 +86,7 @@ def main(
     if mutants:
         wanted = tuple(within or [""])
         bugs = [bug for bug in MUTANTS if bug.story in stories and (bug.where.startswith(wanted) or bug.name in wanted)]
-        raise typer.Exit(_plant(bugs, numbers, jobs))
+        raise SystemExit(_plant(bugs, numbers, jobs))
     workloads = None
     if workload:
         _validated_names(workload, ["all", "none", *WORKLOADS])
@@ -72,16 +98,16 @@ def main(
     for outcome in results([partial(simulate, plan) for plan in plans], jobs):
         outcomes.append(outcome)
         plan = outcome.plan
-        typer.echo(f"seed {plan.seed}, {plan.story}, {outcome.cpu_seconds:.1f} s: {outcome.problem or 'well'}")
+        print(f"seed {plan.seed}, {plan.story}, {outcome.cpu_seconds:.1f} s: {outcome.problem or 'well'}")
         if outcome.problems:
-            typer.echo(f"  {command_of(_with_fewest_faults(outcome) if shrinks else plan)}")
-    typer.echo("\n".join(report(outcomes, stories)))
-    raise typer.Exit(int(any(outcome.problems for outcome in outcomes)))
+            print(f"  {command_of(_with_fewest_faults(outcome) if shrinks else plan)}")
+    print("\n".join(report(outcomes, stories)))
+    raise SystemExit(int(any(outcome.problems for outcome in outcomes)))
 
 
 def _validated_names(names: list[str], known: Collection[str]) -> list[str]:
     if unknown := [name for name in names if name not in known]:
-        raise typer.BadParameter(f"{unknown[0]} is not one of {', '.join(known)}")
+        raise UsageError(f"{unknown[0]} is not one of {', '.join(known)}")
     return names
 
 
@@ -146,13 +172,13 @@ def _with_fewest_faults(failed: WorldOutcome) -> WorldPlan:
 
 def _plant(mutants: Sequence[Mutant], seeds: range, jobs: int) -> int:
     if not mutants:
-        raise typer.BadParameter("no planted bug fits --story and --within")
+        raise UsageError("no planted bug fits --story and --within")
     caught = 0
     for verdict in results([partial(caught_by, mutant, seeds) for mutant in mutants], jobs):
         caught += verdict.seed is not None
         by = "NOT CAUGHT" if verdict.seed is None else f"seed {verdict.seed}"
-        typer.echo(f"{verdict.mutant}, {verdict.cpu_seconds:.1f} s: {by}: {verdict.problem[:200]}")
-    typer.echo(f"The simulator detected {caught} of {len(mutants)} planted bugs, with up to {len(seeds)} seeds each.")
+        print(f"{verdict.mutant}, {verdict.cpu_seconds:.1f} s: {by}: {verdict.problem[:200]}")
+    print(f"The simulator detected {caught} of {len(mutants)} planted bugs, with up to {len(seeds)} seeds each.")
     return int(caught < len(mutants))
 
 
@@ -160,4 +186,4 @@ if __name__ == "__main__":
     if "PYTHONHASHSEED" not in os.environ:  # a run also depends on the iteration order of sets
         os.environ["PYTHONHASHSEED"] = "0"
         os.execv(sys.executable, [sys.executable, "-m", "tools.simulate", *sys.argv[1:]])
-    typer.run(main)
+    run_program(main, command_line())

@@ -6,16 +6,16 @@ gets. An in-memory topic replaces the cluster, so that a world takes a fraction 
 
 from __future__ import annotations
 
+import argparse
 import asyncio
 import io
 import json
 import logging
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import Annotated, Any, Final, TypeVar, cast
+from typing import Any, Final, TypeVar, cast
 from uuid import UUID
 
-import typer
 from pyarrow import parquet
 
 from sprawl.base.client.topic_client import Leader
@@ -54,6 +54,7 @@ from sprawl_protocol.messages.offsets import OffsetCommitResponseTopic
 from sprawl_protocol.messages.parts import PartitionErrorCode
 from sprawl_protocol.records import Record, build_batch
 from sprawl_protocol.transaction_markers import TransactionMarker, build_marker
+from tools.arguments import bounded, program_parser, run_program
 from tools.simulate.objects import Bucket, Faulty, InMemory, StoreFaults
 from tools.simulated_runtime import Simulation
 
@@ -393,19 +394,23 @@ def run_world(seed: int) -> list[str]:
         return world.run(_world(node.runtime), on=node)
 
 
-def main(
-    worlds: Annotated[int, typer.Option(help="Number of worlds.", min=1)] = 300,
-    first: Annotated[int, typer.Option(help="The first seed.", min=0)] = 0,
-) -> None:
+def command_line() -> argparse.ArgumentParser:
+    parser = program_parser("tools.simulate.tables", __doc__)
+    parser.add_argument("--worlds", type=bounded(int, 1), default=300, help="Number of worlds.")
+    parser.add_argument("--first", type=bounded(int, 0), default=0, help="The first seed.")
+    return parser
+
+
+def main(*, worlds: int, first: int) -> None:
     logging.disable(logging.CRITICAL)
     failed = 0
     for seed in range(first, first + worlds):
         if problems := run_world(seed):
             failed += 1
-            typer.echo(f"seed {seed}: {len(problems)} differences: {'; '.join(problems[:5])}")
-    typer.echo(f"{worlds} worlds, {failed} with differences")
-    raise typer.Exit(1 if failed else 0)
+            print(f"seed {seed}: {len(problems)} differences: {'; '.join(problems[:5])}")
+    print(f"{worlds} worlds, {failed} with differences")
+    raise SystemExit(1 if failed else 0)
 
 
 if __name__ == "__main__":
-    typer.run(main)
+    run_program(main, command_line())

@@ -11,6 +11,7 @@ Each recovery is compared with what the logs have acknowledged. W1 to W8 are the
 
 from __future__ import annotations
 
+import argparse
 import asyncio
 import logging
 from collections import Counter
@@ -19,11 +20,9 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from enum import Enum, auto
 from random import Random
-from typing import Annotated, Final
+from typing import Final
 from unittest.mock import patch
 from uuid import UUID
-
-import typer
 
 from sprawl.base.config.topics import Durability, TopicConfig
 from sprawl.storage.log import flusher, writing
@@ -34,6 +33,7 @@ from sprawl.storage.wal.write_ahead_replay import WAL_DIRECTORY
 from sprawl_protocol.batches import empty_batch
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.records import Record, build_batch, headers, read_header, records_of
+from tools.arguments import bounded, program_parser, run_program
 from tools.simulate.planting import Mutant, planted
 from tools.simulated_runtime import NodeDownError, SimulatedNode, Simulation
 
@@ -483,11 +483,15 @@ def first_catch(mutant: Mutant, seeds: range) -> tuple[int, str] | None:
         return next(((seed, problem) for seed in seeds if (problem := problem_of(seed, **mutant.world))), None)
 
 
-def main(
-    seeds: Annotated[int, typer.Option(help="Number of worlds.", min=1)] = 10,
-    first: Annotated[int, typer.Option(help="The first seed.", min=0)] = 0,
-    mutants: Annotated[bool, typer.Option("--mutants", help="Plant bugs, and check that they are caught.")] = False,
-) -> None:
+def command_line() -> argparse.ArgumentParser:
+    parser = program_parser("tools.simulate.write_ahead", __doc__)
+    parser.add_argument("--seeds", type=bounded(int, 1), default=10, help="Number of worlds.")
+    parser.add_argument("--first", type=bounded(int, 0), default=0, help="The first seed.")
+    parser.add_argument("--mutants", action="store_true", help="Plant bugs, and check that they are caught.")
+    return parser
+
+
+def main(*, seeds: int, first: int, mutants: bool) -> None:
     logging.disable(logging.CRITICAL)
     failures = 0
     if mutants:
@@ -497,7 +501,7 @@ def main(
             print(f"{mutant.name}: " + ("NOT CAUGHT" if catch is None else f"seed {catch[0]}: {catch[1]}"))
         caught = len(MUTANTS) - failures
         print(f"The simulator detected {caught} of {len(MUTANTS)} planted bugs, with up to {seeds} seeds each.")
-        raise typer.Exit(1 if failures else 0)
+        raise SystemExit(1 if failures else 0)
     counts: Counter[str] = Counter()
     for seed in range(first, first + seeds):
         try:
@@ -506,8 +510,8 @@ def main(
             failures += 1
             print(f"seed {seed}: {problem}")
     print(f"{seeds} worlds, {failures} failed:", ", ".join(f"{count} {name}" for name, count in sorted(counts.items())))
-    raise typer.Exit(1 if failures else 0)
+    raise SystemExit(1 if failures else 0)
 
 
 if __name__ == "__main__":
-    typer.run(main)
+    run_program(main, command_line())

@@ -1,5 +1,4 @@
-import typer
+from tools.arguments import run_program
+from tools.sql_answers.comparison import command_line, main
 
-from tools.sql_answers.comparison import main
-
-typer.run(main)
+run_program(main, command_line())

@@ -8,6 +8,7 @@ newest version. With `--tables`, the topics are Iceberg tables, too.
 
 from __future__ import annotations
 
+import argparse
 import json
 import random
 import subprocess
@@ -21,10 +22,9 @@ from itertools import product
 from math import isclose
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Annotated, Any, Final
+from typing import Any, Final
 from uuid import UUID
 
-import typer
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 from confluent_kafka.cimpl import NewTopic
@@ -38,6 +38,7 @@ from google.protobuf.descriptor_pb2 import FieldDescriptorProto, FileDescriptorP
 
 from sprawl.admin.operations.errors import PARTIAL
 from sprawl.base.schemas.exact_json import read_json
+from tools.arguments import program_parser
 from tools.harness.sprawl_server import SprawlServer
 from tools.sql_answers.schema_evolution import FORMATS, EvolvingSchema, is_same
 
@@ -394,12 +395,18 @@ class ComparedNode:
         self._admin.create_topics([NewTopic(topic, partitions, config=self._settings)])[topic].result()
 
 
-def main(
-    records: Annotated[int, typer.Option(help="Records of each kind")] = 100_000,
-    seeds: Annotated[int, typer.Option(help="Generated histories of a schema in each format")] = 20,
-    tables: Annotated[bool, typer.Option(help="The topics are tables, too")] = False,
-    only: Annotated[str, typer.Option(help="Only kinds with this text in their name")] = "",
-) -> None:
+def command_line() -> argparse.ArgumentParser:
+    parser = program_parser("tools.sql_answers", __doc__)
+    parser.add_argument("--records", type=int, default=100000, help="Records of each kind")
+    parser.add_argument("--seeds", type=int, default=20, help="Generated histories of a schema in each format")
+    parser.add_argument(
+        "--tables", action=argparse.BooleanOptionalAction, default=False, help="The topics are tables, too"
+    )
+    parser.add_argument("--only", default="", help="Only kinds with this text in their name")
+    return parser
+
+
+def main(*, records: int, seeds: int, tables: bool, only: str) -> None:
     with TemporaryDirectory() as directory, SprawlServer(Path(directory)) as server:
         node = ComparedNode(server.bootstrap, f"127.0.0.1:{server.http_port}", tables=tables)
         checks = {kind.name: partial(node.differences, kind, records) for kind in kinds()}

@@ -10,6 +10,7 @@ Exit code 0: each cause was named within five minutes of the start, and no healt
 
 from __future__ import annotations
 
+import argparse
 import sys
 import tempfile
 import threading
@@ -18,12 +19,12 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
 from itertools import count
 from pathlib import Path
-from typing import Annotated, Any, Final
+from typing import Any, Final
 
-import typer
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 
+from tools.arguments import program_parser, run_program
 from tools.bench.kafka_dist import obtain
 from tools.exactly_once.applications import Application, compiled, java_command
 from tools.harness.cluster import REPLICATED, RealCluster
@@ -116,10 +117,14 @@ def _coordinator(admin: AdminClient) -> int:
     return admin.list_topics("__consumer_offsets", timeout=30).topics["__consumer_offsets"].partitions[0].leader
 
 
-def main(
-    client: Annotated[list[str] | None, typer.Option(help=f"Default: {', '.join(_CLIENTS)}.")] = None,
-    logs: Annotated[Path | None, typer.Option(help="Keep data and logs in this new directory.")] = None,
-) -> None:
+def command_line() -> argparse.ArgumentParser:
+    parser = program_parser("tools.troubles", __doc__)
+    parser.add_argument("--client", action="append", help=f"Default: {', '.join(_CLIENTS)}.")
+    parser.add_argument("--logs", type=Path, help="Keep data and logs in this new directory.")
+    return parser
+
+
+def main(*, client: list[str] | None, logs: Path | None) -> None:
     clients = client or _CLIENTS
     expected = {(f"{role}-{name}", kind) for name in clients for role, kinds in _CAUSES.items() for kind in kinds}
     expected |= _SHARE_CAUSES if "java" in clients else set()
@@ -168,8 +173,8 @@ def main(
         f"{len(expected) - len(missing)} of {len(expected)} client problems were diagnosed within {latest:.0f} s, with "
         f"{len(false_alarms)} false alarms. The clients were {', '.join(clients)}."
     )
-    raise typer.Exit(1 if missing or false_alarms else 0)
+    raise SystemExit(1 if missing or false_alarms else 0)
 
 
 if __name__ == "__main__":
-    typer.run(main)
+    run_program(main, command_line())
