@@ -17,8 +17,9 @@ from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.config.definitions import ConfigError
 from sprawl.base.config.listeners import HTTP, HttpAddress, address
 from sprawl.base.contract.nodes import StopAnswer, StopVerdict
-from sprawl.base.reporting.http import HttpPage, HttpRequest, Pages, Probe, StatusServer
+from sprawl.base.reporting.http import HttpPage, HttpRequest, Pages, Probe
 from sprawl.base.reporting.node_load import LoopUse
+from sprawl.base.reporting.status_server import StatusServer
 from sprawl.base.runtime import Runtime
 from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.runtime.late_imports import import_in_thread

@@ -51,7 +51,7 @@ from sprawl.storage.files.reserve import DiskReserve
 from sprawl_protocol.errors import ApiError
 
 if TYPE_CHECKING:
-    from sprawl.base.reporting.http import StatusServer
+    from sprawl.base.reporting.status_server import StatusServer
     from sprawl.server.http_server import HttpServer
 
 log = logging.getLogger("sprawl.server.process")
@@ -289,7 +289,8 @@ class _NodeProcess:
         """Serves the status pages, from before the recovery until after the stop. Raises `ConfigError`, `OSError`."""
         if self._config.http is None:
             return None
-        from sprawl.base.reporting.http import StatusServer, status_pages
+        from sprawl.base.reporting.http import status_pages
+        from sprawl.base.reporting.status_server import StatusServer
         from sprawl.server.console.pages import PATH, console_pages, with_prefix
 
         status = status_pages(

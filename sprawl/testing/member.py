@@ -41,7 +41,8 @@ from sprawl_protocol.errors import ApiError
 from sprawl_protocol.identifiers import uuid_of
 
 if TYPE_CHECKING:
-    from sprawl.base.reporting.http import HttpRequest, StatusServer
+    from sprawl.base.reporting.http import HttpRequest
+    from sprawl.base.reporting.status_server import StatusServer
 
 log = logging.getLogger("sprawl.testing.member")
 R = TypeVar("R")
@@ -513,7 +514,7 @@ async def serve_registry(services: Services, runtime: Runtime, host: str, port: 
 
     Returns the server and its port. `port` 0: any free one. Raises `OSError`.
     """
-    from sprawl.base.reporting.http import StatusServer
+    from sprawl.base.reporting.status_server import StatusServer
     from sprawl.server.api.front import HttpFront  # most tests need none
     from sprawl.server.registry_http import RegistryHttp
 

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from sprawl.base.config.broker import BrokerConfig
-from sprawl.base.reporting.http import StatusServer, status_pages
+from sprawl.base.reporting.http import status_pages
 from sprawl.base.reporting.node_load import LoopUse
 from sprawl.base.reporting.service_manager import HealthStatus
+from sprawl.base.reporting.status_server import StatusServer
 from sprawl.base.runtime import Runtime
 from sprawl.node.node import BrokerNode
 from sprawl.server.console.pages import console_pages

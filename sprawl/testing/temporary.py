@@ -23,7 +23,7 @@ from typing import Final
 from sprawl.base.config.definitions import ConfigError
 from sprawl.base.config.loading import load, parse_pair
 from sprawl.base.reporting import logs
-from sprawl.base.reporting.http import StatusServer
+from sprawl.base.reporting.status_server import StatusServer
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.server.api.front import HttpFront
 from sprawl.server.options import USAGE, placeholders, read

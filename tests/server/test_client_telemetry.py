@@ -9,8 +9,9 @@ import pytest
 from opentelemetry.proto.collector.metrics.v1.metrics_service_pb2 import ExportMetricsServiceRequest
 
 from sprawl.base.config.broker import BrokerConfig
-from sprawl.base.reporting.http import HttpPage, HttpRequest, StatusServer
+from sprawl.base.reporting.http import HttpPage, HttpRequest
 from sprawl.base.reporting.node_load import LoopUse
+from sprawl.base.reporting.status_server import StatusServer
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.base.wire.client import KafkaClient
 from sprawl.node.node import BrokerNode

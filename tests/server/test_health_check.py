@@ -15,7 +15,8 @@ from sprawl.admin.client_settings import client_settings
 from sprawl.admin.operations.errors import ClusterRefusedError
 from sprawl.admin.session import Target
 from sprawl.base.config.broker import BrokerConfig
-from sprawl.base.reporting.http import HealthStatus, HttpPage, HttpRequest, StatusServer, status_pages
+from sprawl.base.reporting.http import HealthStatus, HttpPage, HttpRequest, status_pages
+from sprawl.base.reporting.status_server import StatusServer
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.base.wire.certificates import Certificates
 from sprawl.base.wire.sasl import Credentials

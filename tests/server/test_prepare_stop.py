@@ -9,7 +9,8 @@ import pytest
 from click.testing import CliRunner
 
 from sprawl.base.contract.nodes import LEAVE_FILE
-from sprawl.base.reporting.http import HttpPage, Pages, StatusServer
+from sprawl.base.reporting.http import HttpPage, Pages
+from sprawl.base.reporting.status_server import StatusServer
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.server import health_check
 from sprawl.server.commands import app

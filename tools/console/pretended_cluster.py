@@ -44,9 +44,10 @@ from sprawl.base.contract.link_findings import FindingKind, LinkFinding
 from sprawl.base.contract.loads import ClusterBackup, NodeLoad
 from sprawl.base.contract.topics import TopicSummary
 from sprawl.base.contract.verdicts import Verdict, VerdictKind
-from sprawl.base.reporting.http import HttpPage, HttpRequest, StatusServer
+from sprawl.base.reporting.http import HttpPage, HttpRequest
 from sprawl.base.reporting.node_load import costliest
 from sprawl.base.reporting.producer_traffic import ProducerCounts
+from sprawl.base.reporting.status_server import StatusServer
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.features.links.operations import summary, with_progress
 from sprawl.intelligence.hotspots import hotspot_texts

@@ -6,9 +6,10 @@ import asyncio
 from typing import Final
 
 from sprawl.base.config.broker import BrokerConfig
-from sprawl.base.reporting.http import HttpPage, HttpRequest, StatusServer, status_pages
+from sprawl.base.reporting.http import HttpPage, HttpRequest, status_pages
 from sprawl.base.reporting.node_load import LoopUse
 from sprawl.base.reporting.service_manager import HealthStatus
+from sprawl.base.reporting.status_server import StatusServer
 from sprawl.server.features import INSTALLED_FEATURES
 from sprawl.server.http_server import HttpServer
 from tools.simulate.cluster import OpenNode, SimulatedCluster, SimulatedMember

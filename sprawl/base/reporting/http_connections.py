@@ -14,7 +14,7 @@ from dataclasses import replace
 from email.utils import formatdate
 from enum import Enum, auto
 from string import punctuation
-from typing import Any, Final, cast
+from typing import TYPE_CHECKING, Any, Final, cast
 from urllib.parse import quote
 
 from aiohttp import HttpVersion11, web
@@ -29,10 +29,12 @@ from sprawl.base.reporting.http import (
     HttpPage,
     HttpRequest,
     Service,
-    StatusServer,
     text_page,
 )
 from sprawl.base.runtime import Clock
+
+if TYPE_CHECKING:
+    from sprawl.base.reporting.status_server import StatusServer
 
 log = logging.getLogger(__name__)
 

@@ -18,9 +18,9 @@ from sprawl.base.reporting.http import (
     HealthStatus,
     HttpPage,
     HttpRequest,
-    StatusServer,
     status_pages,
 )
+from sprawl.base.reporting.status_server import StatusServer
 from sprawl.base.runtime import Network
 from sprawl.base.runtime.http_get import http_request
 from sprawl.base.runtime.real import RealRuntime

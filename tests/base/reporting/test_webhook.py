@@ -11,7 +11,8 @@ import pytest
 
 from sprawl.base.reporting import webhook
 from sprawl.base.reporting.alerts import AlertState
-from sprawl.base.reporting.http import HttpPage, HttpRequest, StatusServer
+from sprawl.base.reporting.http import HttpPage, HttpRequest
+from sprawl.base.reporting.status_server import StatusServer
 from sprawl.base.reporting.webhook import Webhook
 from sprawl.base.runtime.real import RealRuntime
 from tests.node.alerts.staged import alert_of

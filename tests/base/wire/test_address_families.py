@@ -6,7 +6,8 @@ from contextlib import closing
 
 import pytest
 
-from sprawl.base.reporting.http import HttpPage, StatusServer
+from sprawl.base.reporting.http import HttpPage
+from sprawl.base.reporting.status_server import StatusServer
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.base.runtime.real.network import RealNetwork
 from sprawl.base.wire.proxy_protocol import V2_SIGNATURE, ProxyGate

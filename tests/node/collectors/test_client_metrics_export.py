@@ -10,8 +10,8 @@ import pytest
 from opentelemetry.proto.collector.metrics.v1.metrics_service_pb2 import ExportMetricsServiceRequest
 from opentelemetry.proto.metrics.v1.metrics_pb2 import AggregationTemporality
 
-from sprawl.base.reporting.http import StatusServer
 from sprawl.base.reporting.metrics import Registry
+from sprawl.base.reporting.status_server import StatusServer
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.node.collectors import client_metrics_export
 from sprawl.node.collectors.client_metrics import count_left_out

@@ -10,8 +10,9 @@ import pytest
 from opentelemetry.proto.collector.metrics.v1.metrics_service_pb2 import ExportMetricsServiceRequest
 from opentelemetry.proto.metrics.v1.metrics_pb2 import AggregationTemporality, Metric
 
-from sprawl.base.reporting.http import HttpRequest, StatusServer
+from sprawl.base.reporting.http import HttpRequest
 from sprawl.base.reporting.metrics import Registry
+from sprawl.base.reporting.status_server import StatusServer
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.node.collectors.otel import OtelExport, attributes, interval, protocol, wanted
 from tests.node.collectors.otel_receiver import Receiver

@@ -16,8 +16,9 @@ from sprawl.admin.operations.groups.seeking import seek
 from sprawl.admin.session import Session, Target
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.config.definitions import ConfigError
-from sprawl.base.reporting.http import HttpRequest, StatusServer
+from sprawl.base.reporting.http import HttpRequest
 from sprawl.base.reporting.node_load import LoopUse
+from sprawl.base.reporting.status_server import StatusServer
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.base.wire.client import ClientError
 from sprawl.node.node import BrokerNode

@@ -15,7 +15,8 @@ import pytest
 
 from sprawl.admin.http.declarations import ApiCall, HttpOperation, LongRunning
 from sprawl.base.contract.stored_keys import MAX_SEARCHED_KEYS, KeyInFiles, StoredKeyQuery, StoredValues
-from sprawl.base.reporting.http import MAX_ANSWERS, HttpRequest, StatusServer
+from sprawl.base.reporting.http import MAX_ANSWERS, HttpRequest
+from sprawl.base.reporting.status_server import StatusServer
 from sprawl.base.runtime.real.runtime import RealRuntime
 from sprawl.base.security.access import ANONYMOUS, Principal
 from sprawl.broker.quotas.long_requests import LongRequestBudget
