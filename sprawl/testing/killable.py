@@ -17,7 +17,7 @@ import threading
 import time
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final, Protocol, TypeVar, runtime_checkable
 from weakref import WeakSet
 
 from sprawl.base.runtime import Datagram, KeyValueStore, ListeningSocket, SmallState
@@ -108,6 +108,13 @@ class KillableRuntime(RealRuntime):
             unlock()
 
 
+@runtime_checkable
+class _Abortable(Protocol):
+    """An incoming connection of Kafka's protocol or of HTTP."""
+
+    def abort(self) -> None: ...
+
+
 class KillableNetwork(RealNetwork):
     """A network that can close all connections of its node."""
 
@@ -117,7 +124,7 @@ class KillableNetwork(RealNetwork):
         super().__init__()
         self._life = life
         self._is_behind_cut = is_behind_cut
-        self._incoming: WeakSet[Connection] = WeakSet()
+        self._incoming: WeakSet[_Abortable] = WeakSet()
         self._outgoing: dict[asyncio.Transport, int] = {}
         """Connections, with the port at their other end."""
         self._listeners: list[ListeningSocket] = []
@@ -135,7 +142,7 @@ class KillableNetwork(RealNetwork):
     ) -> ListeningSocket:
         def recorded(make: ProtocolFactory = factory) -> asyncio.BaseProtocol:
             protocol = make()
-            if isinstance(protocol, Connection):
+            if isinstance(protocol, _Abortable):
                 self._incoming.add(protocol)
             return protocol
 
@@ -173,7 +180,7 @@ class KillableNetwork(RealNetwork):
 
     def clients(self) -> list[Connection]:
         """Returns the incoming connections, without those of other nodes."""
-        return [connection for connection in self._incoming if connection.principal.kind != "Node"]
+        return [each for each in self._incoming if isinstance(each, Connection) and each.principal.kind != "Node"]
 
     def cut_all(self) -> None:
         for listener in self._listeners:
