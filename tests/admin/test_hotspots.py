@@ -46,7 +46,7 @@ def test_wording_of_a_hotspot_with_its_chart_and_record(monkeypatch: pytest.Monk
 def test_hotspot_whose_traffic_has_ended_states_both_periods() -> None:
     rise = LoadRise(at=300_000, chance=None, reason=None, usual=26e3, peak=26e3)
     ended = structs.replace(ANSWER.hotspots[1], rise=rise, traffic=0.0, topic_share=None)
-    periods = "26 KB/s in+out in the five minutes from 00:05 UTC, and 0 KB/s in the last reported minute"
+    periods = "26 KB/s in+out in the five minutes from 00:05 UTC, and 0 B/s in the last reported minute"
     assert f"was hot: {periods}" in hotspot_line(ended, 0)
     assert hotspot_cells(ended)["hot"] == "recently"
     ongoing = structs.replace(ended, traffic=26e3)

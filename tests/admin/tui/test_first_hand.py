@@ -55,7 +55,7 @@ async def test_the_timeline_shows_when_and_for_how_long() -> None:
     assert answer.asked == ["/v1/groups/a%2Fb/rebalances"]
     assert [row.cells[2:5] for row in found.rows] == [("3 s", "done", 12), (None, "under way", 12)]
     assert sum(found.plots[0].values) == 3000 + MINUTE
-    assert found.summary.text.startswith("1 min")
+    assert found.summary.text.startswith("63 s")
 
 
 async def test_segments_say_where_they_are_and_how_old() -> None:
@@ -67,7 +67,7 @@ async def test_segments_say_where_they_are_and_how_old() -> None:
     found = await SegmentsView.of("orders 3").fetch(cast("ClusterAccess", Answer(*parts)))
     assert [row.cells[4:] for row in found.rows] == [
         ("3 days", "bucket"),
-        ("2 hours", "disk and bucket"),
+        ("90 minutes", "disk and bucket"),
         (None, "disk (active)"),
     ]
     assert [note.text for note in found.notes] == ["2 segments, 50 B", "2 segments, 150 B"]

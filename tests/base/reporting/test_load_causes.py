@@ -183,7 +183,7 @@ def test_wording_of_an_overload() -> None:
     load = ModeledBroker([Writer("bulk load", "uploads", 330 * MB, MB, [1] * 6)], brokers=1).load()
     diagnosis = load_diagnosis(2, load)
     assert diagnosis.evidence == (
-        "Broker 2 is at 153% load, limited by CPU (100% busy). Client 'bulk load' at 10.0.0.5 writes 330.0 MB/s "
+        "Broker 2 is at 153% load, limited by CPU (100% busy). Client 'bulk load' at 10.0.0.5 writes 330 MB/s "
         "(100% of the load). Load by source: topic uploads 100% (fix: add 1 broker)."
     )
     assert diagnosis.step == "limit client 'bulk load' to 210 MB/s"
