@@ -163,7 +163,7 @@ compat-rest: $(TOOLS)
 kubernetes: $(TOOLS) ## drain and resize the Helm chart's pods under a producer (needs root; reports missing programs)
 	$(BIN)/python -m tools.kubernetes $(ARGS)
 
-evidence: $(TOOLS) ## run the long trials whose results in docs/evidence.md are outdated; ARGS=--list shows them
+evidence: $(TOOLS) ## run the long trials of docs/evidence.md that are due for this release; ARGS=--list shows them
 	$(STEADY) $(BIN)/python -m tools.evidence $(ARGS)
 
 bench: $(TOOLS) ## measure the README's comparison with Apache Kafka; up to 90 minutes (needs Java, Maven and Go)

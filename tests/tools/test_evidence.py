@@ -1,9 +1,9 @@
-"""`make evidence` runs exactly the trials whose results are outdated, and survives trials that fail or hang."""
+"""`make evidence` runs exactly the trials that are due, and survives trials that fail or hang."""
 
 import json
 import shlex
 import subprocess
-from pathlib import Path
+from importlib.util import find_spec
 
 import psutil
 import pytest
@@ -11,14 +11,12 @@ import pytest
 from tools.arguments import UsageError
 from tools.evidence import __main__ as evidence
 from tools.evidence.catalog import CATALOG, TRIALS, EvidenceTopic, EvidenceTrial
-from tools.evidence.inputs import TrialInputs
 from tools.evidence.results import stored_results
 from tools.evidence.running import run_trial
 from tools.harness.waiting import until
 
 pytestmark = pytest.mark.needs("git")
 
-TOP = Path(__file__).parents[2]
 PROGRAM = """import sys
 {imports}
 with open("build/runs", "a") as runs:
@@ -69,31 +67,15 @@ def test_results_are_stored_with_their_seed_and_appear_on_the_page(checkout):
     assert checkout.run(again=True)["first"] != seeds["first"]
 
 
-@pytest.mark.parametrize(
-    ("changed", "outdated"),
-    [
-        ("docs/tour.md", set()),
-        ("tools/unrelated.py", set()),
-        ("tools/shared.py", {"first"}),
-        ("tools/second/Client.java", {"second"}),
-        ("sprawl/broker.py", {"first", "second"}),
-        ("sprawl/new.py", {"first", "second"}),
-    ],
-)
-def test_only_trials_whose_inputs_have_changed_run_again(checkout, changed, outdated):
+def test_a_row_is_due_once_per_release(checkout, monkeypatch):
     checkout.run()
-    checkout.write(changed, "# changed")
-    assert ("outdated" in checkout.evidence.describe(FIRST)) == ("first" in outdated)
-    assert checkout.run().keys() == outdated
-    assert stored_results(checkout.results)["First"].commit.endswith("-dirty") == ("first" in outdated)
-
-
-def test_page_of_the_manual_that_the_product_links_outdates_nothing(checkout):
-    checkout.write("docs/operations.md", "advice")
-    (checkout.top / "sprawl/operations.md").symlink_to("../docs/operations.md")
-    checkout.run()
-    checkout.write("docs/operations.md", "better advice")
+    checkout.write("sprawl/broker.py", "# changed")
     assert checkout.run() == {}
+
+    monkeypatch.setattr(evidence, "__version__", "99.0.0")
+    assert "passed, due" in checkout.evidence.describe(FIRST)
+    assert checkout.run().keys() == {"first", "second"}
+    assert stored_results(checkout.results)["First"].commit.endswith("-dirty")
 
 
 def test_run_resumes_with_the_trial_that_was_interrupted(checkout, monkeypatch):
@@ -151,12 +133,9 @@ def test_words_select_rows_and_sections():
         evidence.select(["durability", "typo"])
 
 
-@pytest.mark.needs("history")
-def test_each_trial_of_the_catalog_depends_on_its_own_program():
-    for trial in TRIALS:
-        if trial.command.startswith("python"):
-            path = shlex.split(trial.command)[2].replace(".", "/")
-            assert {f"{path}.py", f"{path}/__main__.py"} & TrialInputs(TOP, trial.command).files, trial.name
+def test_the_program_of_each_trial_exists():
+    modules = [shlex.split(trial.command)[2] for trial in TRIALS if trial.command.startswith("python")]
+    assert modules and [module for module in modules if find_spec(module) is None] == []
 
 
 def test_summaries_of_chaos_and_release_tests_count_their_output():

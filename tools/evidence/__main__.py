@@ -1,7 +1,8 @@
-"""`make evidence`: runs each trial that this host can run and whose result is outdated, one after another.
+"""`make evidence`: runs each trial that this host can run and that has no result for this release, one after another.
 
 Each result is stored as soon as it is known, so a second run resumes after an interruption. A failure also counts as a
-result, because repeating a trial with new seeds until it passes would hide bugs.
+result, because repeating a trial with new seeds until it passes would hide bugs. After a fix, repeat the rows
+that exercise the changed code with `--again`.
 """
 
 from __future__ import annotations
@@ -15,9 +16,9 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
+from sprawl import __version__
 from tools.arguments import UsageError, program_parser, run_program
 from tools.evidence.catalog import CATALOG, EvidenceTrial
-from tools.evidence.inputs import TrialInputs
 from tools.evidence.page import page
 from tools.evidence.results import RESULTS, TrialResult, store_result, stored_results
 from tools.evidence.running import run_trial
@@ -40,9 +41,7 @@ class EvidenceRun:
         if result is None:
             state = "never run"
         else:
-            state = ("passed" if result.passed else "FAILED") + (
-                "" if self._is_current(trial, result) else ", outdated"
-            )
+            state = ("passed" if result.passed else "FAILED") + ("" if _is_current(result) else ", due")
 
         if result is not None and result.seconds is not None:
             duration = f"{result.seconds / 60:.0f} min"
@@ -51,19 +50,16 @@ class EvidenceRun:
         return f"{trial.name:<44}  {state:<16}  {duration:>13}  {_obstacle(trial) or ''}".rstrip()
 
     def run(self, trials: Sequence[EvidenceTrial], *, again: bool = False) -> bool:
-        """Returns False if a trial has a failed result for the current code."""
+        """Returns False if a trial has a failed result for this release."""
         for trial in trials:
             result = stored_results(self._results).get(trial.name)
-            if not _obstacle(trial) and (again or result is None or not self._is_current(trial, result)):
+            if not _obstacle(trial) and (again or result is None or not _is_current(result)):
                 self._run_and_store(trial)
             print(self.describe(trial), flush=True)
 
         results = stored_results(self._results)
         failed = [trial for trial in trials if trial.name in results and not results[trial.name].passed]
-        return not any(self._is_current(trial, results[trial.name]) for trial in failed)
-
-    def _is_current(self, trial: EvidenceTrial, result: TrialResult) -> bool:
-        return result.fingerprint == TrialInputs(self._top, trial.command).fingerprint()
+        return not any(_is_current(results[trial.name]) for trial in failed)
 
     def _run_and_store(self, trial: EvidenceTrial) -> None:
         command = trial.command.replace("{seed}", str(random.SystemRandom().choice(_SEEDS)))
@@ -74,6 +70,10 @@ class EvidenceRun:
             result = run_trial(trial, shlex.split(command), self._top, output, _LIMIT_FACTOR * 60 * trial.minutes)
         store_result(trial.name, result, self._results)
         (self._top / "docs/evidence.md").write_text(page(self._results))
+
+
+def _is_current(result: TrialResult) -> bool:
+    return result.release == __version__
 
 
 def _obstacle(trial: EvidenceTrial) -> str | None:
@@ -95,7 +95,7 @@ def command_line() -> argparse.ArgumentParser:
     parser = program_parser("tools.evidence", __doc__)
     parser.add_argument("words", nargs="*", help="Parts of row or section names. Default: all rows.")
     parser.add_argument("--list", dest="only_list", action="store_true", help="Show each row's state and duration.")
-    parser.add_argument("--again", action="store_true", help="Also run the rows whose results are current.")
+    parser.add_argument("--again", action="store_true", help="Also run the rows that have a result for this release.")
     return parser
 
 

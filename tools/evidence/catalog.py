@@ -38,7 +38,7 @@ def _pytest_summary(lines: Sequence[str]) -> str:
     )
     return (
         f"{passed:,} tests passed, {failed:,} failed, and {skipped:,} were skipped, in a shuffled order. They include "
-        "a rolling upgrade under load from each earlier release, and leader moves with eight client libraries."
+        "a rolling upgrade under load from the previous release, and leader moves with eight client libraries."
     )
 
 
@@ -115,7 +115,7 @@ CATALOG: Final = {
         EvidenceTrial("franz-go 1.22's tests"),
     ),
     EvidenceTopic.LOAD: (
-        _tool("Latency of an unrelated client during bursts", "bench.bursts", 15, "compiler", "history"),
+        _tool("Latency of an unrelated client during bursts", "bench.bursts", 8, "compiler"),
         _tool("50,000 empty groups", "bench.leftovers groups", 4, "compiler", is_compiled=True),
         _tool("Restart with 2,000 consumers", "fleet restart", 5, "compiler", is_compiled=True),
     ),

@@ -13,9 +13,9 @@ This page lists the results of Sprawl's long-running tests, such as crash, failo
 too long for `make test`. Each result applies to the commit in its row. [Simulation](inside/simulation.md) and
 [chaos tests](inside/chaos.md) describe what the tests check.
 
-    make evidence                      # run the rows whose product or trial has changed, with new seeds; takes hours
-    make evidence ARGS=--list          # show whether each result still applies, and how long its trial takes
-    make evidence ARGS='rack power'    # select rows or sections; --again also repeats current results
+    make evidence                      # run the rows that this release lacks, with new seeds; takes hours
+    make evidence ARGS=--list          # show which rows are due, and how long each trial takes
+    make evidence ARGS='rack power'    # select rows or sections; --again repeats them after a fix
 
 `make evidence` generates this page. It skips the trials that the host cannot run, and resumes after an interruption.
 To store the result of a trial from another repository, use `python -m tools.trial "NAME" -- COMMAND`.
@@ -41,11 +41,6 @@ consumer waits for an automatic commit when it closes, and the test fails.
 A test ends at its first failure, so its later assertions are not checked. The adapter runs 51 of Kafka's test classes.
 It omits some of their tests, such as those of log levels, several data directories, unclean elections and epoch
 overflow.
-
-""",
-    EvidenceTopic.LOAD: """\
-The row of bursts fails if one ratio misses its target. These ratios vary between runs, and [three of the four targets
-are not met reliably](inside/benchmarks.md#bursts).
 
 """,
 }

@@ -16,9 +16,9 @@ class TrialResult(msgspec.Struct, frozen=True, omit_defaults=True):
     commit: str
     day: str
     command: str
+    release: str
+    """The version of the checkout. A row is due once for each."""
     seconds: int | None = None
-    fingerprint: str | None = None
-    """Identifies the code of the product and of the trial that ran. Older results have none."""
 
 
 def stored_results(path: Path = RESULTS) -> dict[str, TrialResult]:

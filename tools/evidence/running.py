@@ -12,13 +12,14 @@ import time
 from collections.abc import Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from typing import Final, TextIO
 
 import psutil
 
+from sprawl import __version__
 from tools.evidence.catalog import EvidenceTrial
-from tools.evidence.inputs import TrialInputs
 from tools.evidence.results import TrialResult
 from tools.harness.server import family
 
@@ -29,9 +30,7 @@ def run_trial(
     trial: EvidenceTrial, command: Sequence[str], top: Path, output: TextIO, limit_seconds: float | None = None
 ) -> TrialResult:
     """Copies the trial's standard output to `output`. An interruption stops the trial, and is raised again."""
-    inputs = TrialInputs(top, trial.command)
-    commit = inputs.commit()
-    fingerprint = inputs.fingerprint()
+    commit = _commit(top)
     program = sys.executable if command[0] == "python" else command[0]
     environment = _environment(trial, top)
 
@@ -60,7 +59,14 @@ def run_trial(
 
     summary = f"The trial was stopped after {limit_seconds:,.0f} s." if code is None else _summary(trial, lines, code)
     seconds = round(time.monotonic() - began)
-    return TrialResult(code == 0, summary, commit, f"{datetime.now(UTC):%F}", shlex.join(command), seconds, fingerprint)
+    return TrialResult(code == 0, summary, commit, f"{datetime.now(UTC):%F}", shlex.join(command), __version__, seconds)
+
+
+def _commit(top: Path) -> str:
+    """Returns the current commit, with `-dirty` if anything but results and the manual differs from it."""
+    git = partial(subprocess.check_output, cwd=top, text=True)
+    is_dirty = git(["git", "status", "--porcelain", "--", ".", ":!docs", ":!tools/evidence/results.json"])
+    return git(["git", "rev-parse", "--short", "HEAD"]).strip() + "-dirty" * bool(is_dirty)
 
 
 def _environment(trial: EvidenceTrial, top: Path) -> dict[str, str]:

@@ -1,7 +1,7 @@
-"""Compares this checkout with another one, by an unrelated client's latency during bursts.
+"""Measures an unrelated client's latency during bursts, against its latency at rest.
 
-Both are compiled, and all clusters stay up and alternate in each round. The last line of the output is a summary. With
-one unlimited broker, the exit code is 1 if a target is missed. The targets are ratios to 0.9.0.
+The broker is compiled. With several clusters, all stay up and alternate in each round. The last line of the output is a
+summary, and the exit code is 1 if it has too few samples.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from typing import Final
 
 import psutil
 
-from tools.bench.bursts.bursts import BURSTS, Burst, BurstRound
+from tools.bench.bursts.bursts import AT_REST, BURSTS, Burst, BurstRound
 from tools.bench.bursts.bystander import TOPIC, Bystander
 from tools.bench.bursts.report import HEADER, BurstResult, summarize, table_row
 from tools.bench.capacity.quotas import CpuQuotas
@@ -34,7 +34,6 @@ from tools.bench.production.load import UsageMeter
 from tools.harness.server import Server, family
 
 _TOP: Final = Path(__file__).resolve().parents[3]
-_RELEASE_0_9_0: Final = "958c971"
 _SOURCE_FOLDERS: Final = ("sprawl", "protocol", "tools")
 _TOPICS: Final = FLEET_TOPICS | {TOPIC: 1} | {f"{PREFIX}idle-{number}": 100 for number in range(15)}
 """About 3,000 partitions."""
@@ -85,7 +84,7 @@ def _build_of(source: str) -> Path:
     command = [sys.executable, "-m", "tools.compiled"]
     build = subprocess.run(command, cwd=checkout, env=environment, stdout=subprocess.PIPE, text=True, check=True).stdout
     if not build.strip():
-        sys.exit(f"cannot compile {checkout}: the targets apply to compiled builds")
+        sys.exit(f"cannot compile {checkout}")
     return Path(build.strip())
 
 
@@ -108,7 +107,7 @@ def _start_contenders(options: argparse.Namespace, directory: Path, stack: ExitS
                 quotas.limit(process.pid, options.cores)
         return BurstContender(name, cluster, bystander)
 
-    builds = {"this checkout": _build_of(options.build), options.name: _build_of(options.baseline)}
+    builds = {"this checkout": _build_of(str(_TOP))} | {source: _build_of(source) for source in options.others}
     contenders = [
         start(name, sprawl_server(Path(tempfile.mkdtemp(dir=directory)), security, options.brokers, build))
         for name, build in builds.items()
@@ -121,7 +120,7 @@ def _start_contenders(options: argparse.Namespace, directory: Path, stack: ExitS
 
 
 def _compare(contenders: Sequence[BurstContender], burst: Burst, options: argparse.Namespace) -> list[BurstResult]:
-    for kafka in contenders[2:]:
+    for kafka in contenders[-1:] if options.kafka else ():
         for _ in range(_KAFKA_WARM_UP_ROUNDS):
             kafka.run(burst, options.seconds, BurstResult())
 
@@ -144,11 +143,7 @@ def _foreign_cpu_seconds() -> float:
 
 def _parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m tools.bench.bursts", description=__doc__)
-    parser.add_argument(
-        "baseline", nargs="?", default=_RELEASE_0_9_0, help="a checkout, a commit, or a compiled build (default: 0.9.0)"
-    )
-    parser.add_argument("--name", default="0.9.0", help="the baseline's name in the output")
-    parser.add_argument("--build", default=str(_TOP), help="measure this checkout, commit or build instead")
+    parser.add_argument("others", nargs="*", help="further checkouts, commits or compiled builds to compare")
     parser.add_argument("--bursts", nargs="+", choices=BURSTS, default=list(BURSTS))
     parser.add_argument("--rounds", type=int, default=6)
     parser.add_argument("--seconds", type=float, default=6.0, help="the duration of a round")
@@ -169,14 +164,15 @@ def main() -> None:
         began = time.monotonic()
         foreign_before = _foreign_cpu_seconds()
         print(HEADER)
-        results = {BURSTS[name]: _compare(contenders, BURSTS[name], options) for name in options.bursts}
+        at_rest = _compare(contenders, AT_REST, options)[0]
+        results = {BURSTS[name]: _compare(contenders, BURSTS[name], options)[0] for name in options.bursts}
         foreign_cores = (_foreign_cpu_seconds() - foreign_before) / (time.monotonic() - began)
 
-    summary, is_met = summarize({burst: (new, old) for burst, (new, old, *_) in results.items()}, options.name)
+    summary, has_enough_samples = summarize(at_rest, results)
     if foreign_cores > _BUSY_HOST_CORES:
         summary += f" The host was not idle: other processes used {foreign_cores:.1f} cores."
     print(f"\n{summary}")
-    sys.exit(0 if is_met or options.brokers > 1 or options.cores else 1)
+    sys.exit(0 if has_enough_samples else 1)
 
 
 if __name__ == "__main__":

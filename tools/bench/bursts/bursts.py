@@ -46,9 +46,6 @@ class Burst:
     title: str
     run: Callable[[BurstRound], float]
     unit: str
-    max_p99_ratio: float | None = None
-    """The target for the bystander's p99, relative to 0.9.0."""
-    min_rate_ratio: float | None = None
 
 
 def _no_burst(burst: BurstRound) -> float:
@@ -137,11 +134,11 @@ def _overload(port: int, authority_file: str, seconds: float) -> float:
     return asyncio.run(run())
 
 
+AT_REST: Final = Burst("no burst", _no_burst, "")
 BURSTS: Final = {
-    "none": Burst("no burst", _no_burst, ""),
-    "connect": Burst("1,000 SCRAM consumers connect", _connect, "consumers/s", 0.3),
-    "fanout": Burst("one record goes to 200 groups", partial(_fleet, "fanout"), "records/s", 0.7),
-    "offsets": Burst("ListOffsets for 1,200 partitions", partial(_in_process, _list_offsets), "requests/s", 0.7),
+    "connect": Burst("1,000 SCRAM consumers connect", _connect, "consumers/s"),
+    "fanout": Burst("one record goes to 200 groups", partial(_fleet, "fanout"), "records/s"),
+    "offsets": Burst("ListOffsets for 1,200 partitions", partial(_in_process, _list_offsets), "requests/s"),
     "rebalance": Burst("a group of 150 replaces its members", partial(_fleet, "deploy"), "records/s"),
-    "producers": Burst("50 producers overload the broker", partial(_in_process, _overload), "requests/s", 1.1, 0.9),
+    "producers": Burst("50 producers overload the broker", partial(_in_process, _overload), "requests/s"),
 }

@@ -1,4 +1,4 @@
-"""An application that produces and consumes 20 records/s, and sends 20 heartbeats/s, on connections of its own."""
+"""An application that produces and consumes 100 records/s, and sends 100 heartbeats/s, on its own connections."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from tools.bench.raw_client import RawClient, encoded, require_success
 
 TOPIC: Final = f"{PREFIX}bystander"
 _GROUP: Final = f"{PREFIX}bystander"
-_MEAN_INTERVAL_SECONDS: Final = 0.05
+_MEAN_INTERVAL_SECONDS: Final = 0.01
 _TIMEOUT_SECONDS: Final = 120.0
 
 

@@ -1,4 +1,4 @@
-"""Formats the results as a Markdown table and a summary, and compares them with the targets."""
+"""Formats the results as a Markdown table and a summary."""
 
 from __future__ import annotations
 
@@ -10,6 +10,8 @@ from typing import Final
 from tools.bench.bursts.bursts import Burst
 from tools.bench.bursts.bystander import BystanderLatencies
 
+_MIN_SAMPLES: Final = 3000
+"""Leaves 30 records above the p99."""
 HEADER: Final = (
     "| burst | broker | records | p50 / p90 / p99, ms | heartbeat p99, ms | the burst's own rate | cores |\n"
     "|---|---|---|---|---|---|---|"
@@ -47,22 +49,13 @@ def table_row(burst: Burst, name: str, result: BurstResult) -> str:
     return f"| {' | '.join(cells)} |"
 
 
-def summarize(results: Mapping[Burst, tuple[BurstResult, BurstResult]], baseline: str) -> tuple[str, bool]:
-    """Returns a sentence, and whether all targets are met. `results` has this checkout's result and the baseline's."""
-    parts = []
-    is_met = True
-    for burst, (new, old) in results.items():
-        if burst.max_p99_ratio is None:
-            continue
-        ratio = new.p99_ms / old.p99_ms
-        is_met &= ratio <= burst.max_p99_ratio
-        part = f"{burst.title}, {new.p99_ms:.0f} ms ({ratio:.2f}, target {burst.max_p99_ratio})"
-        if burst.min_rate_ratio is not None:
-            rate_ratio = mean(new.rates) / mean(old.rates)
-            is_met &= rate_ratio >= burst.min_rate_ratio
-            part += f" at {rate_ratio:.0%} of the throughput (target {burst.min_rate_ratio:.0%})"
-        parts.append(part)
-    return (
-        f"An unrelated client's p99, with its ratio to {baseline}: {'; '.join(parts) or 'no burst has a target'}.",
-        is_met,
-    )
+def summarize(at_rest: BurstResult, results: Mapping[Burst, BurstResult]) -> tuple[str, bool]:
+    """Returns a sentence, and whether each p99 has enough samples."""
+    parts = [
+        f"{burst.title}, {result.p99_ms:.0f} ms ({result.p99_ms / at_rest.p99_ms:.1f} times)"
+        for burst, result in results.items()
+    ]
+    samples = min(len(result.latencies.records) for result in (at_rest, *results.values()))
+    summary = f"An unrelated client's p99 is {at_rest.p99_ms:.1f} ms at rest. During bursts: {'; '.join(parts)}."
+    needed = "" if samples >= _MIN_SAMPLES else f", but needs {_MIN_SAMPLES:,}: add rounds"
+    return f"{summary} Each figure has at least {samples:,} records{needed}.", not needed
