@@ -103,6 +103,15 @@ def test_drifting_json(monkeypatch: pytest.MonkeyPatch) -> None:
     assert_same_rows(values, [], monkeypatch)
 
 
+def test_json_with_its_schema_id_in_a_header_keeps_its_schema() -> None:
+    headers = {at: [("__value_schema_id", b"\0\0\0\0\1")] for at in range(0, COUNT, 2)}
+    records = RecordColumns(values=[b'{"n": 1}'] * COUNT, headers=headers)
+    columns = ValueColumns(TableMode.AUTO, has_registry=True)
+    columns.schemas.know(KnownSchema("1", "JSON", '{"properties": {"n": {"type": "integer"}}}'))
+    first = columns.convert(records, NEW_TABLE)
+    assert columns.convert(records, first.schema).writers == first.writers == dict.fromkeys(headers, "1")
+
+
 def test_headers_of_large_batches() -> None:
     headers = [[("a", b"%d" % at * at), ("\udcff", None), ("", b"")][: at % 4] for at in range(100)]
     batch = build_batch([Record(at, 0, None, None if at % 3 else b"v", some) for at, some in enumerate(headers)])

@@ -15,6 +15,7 @@ from sprawl.base.config.formats import ValueFormat
 from sprawl.base.schemas.connect import SCHEMALESS, read_envelope
 from sprawl.base.schemas.errors import SchemaError, UnknownSchema
 from sprawl.base.schemas.exact_json import exact_number
+from sprawl.base.schemas.framing import Framed
 from sprawl.broker.reading.value_format import EVENT_FIELDS, ChangeEvent, RowOperation, event_of, row_of
 from sprawl.features.tables.conversion import TableMode
 from sprawl.features.tables.converter.arrays import from_rows, projected
@@ -149,7 +150,9 @@ class ValueColumns:
         """
         if len(records) <= FEW_VALUES:
             return None
-        parts = list(self._typed_parts(records, schema)) or list(self._json_parts(records, schema))
+        groups = list(framed_groups(records, self.schema)) if self.has_registry else []
+        framed = {at for _, values in groups for at in values}
+        parts = [*self._typed_parts(groups, schema), *self._json_parts(records, framed, schema)]
         if not parts:
             return None
         if len(parts[0][0]) == len(records):
@@ -162,11 +165,11 @@ class ValueColumns:
             return None
         return _merged([*parts, (others, irregular)], irregular.schema)
 
-    def _typed_parts(self, records: RecordColumns, schema: TableSchema) -> Iterator[Part]:
+    def _typed_parts(self, groups: Sequence[tuple[Framed, Mapping[int, bytes]]], schema: TableSchema) -> Iterator[Part]:
         """Yields the values of each Avro or Protobuf schema that fit the present columns."""
-        if not self.has_registry or self._upserts:
+        if self._upserts:
             return
-        for first, framed in framed_groups(records, self.schema):
+        for first, framed in groups:
             decoded, view = self.schemas.read_all(first, framed) if len(framed) > FEW_VALUES else ({}, None)
             if view is None or not self.schemas.has_columns(schema, view):
                 continue
@@ -181,20 +184,22 @@ class ValueColumns:
             if indexes:
                 yield indexes, ConvertedValues(schema, rows, writers=dict.fromkeys(range(len(rows)), view.writer))
 
-    def _json_parts(self, records: RecordColumns, schema: TableSchema) -> Iterator[Part]:
-        """Yields the regular JSON values, if there are enough."""
+    def _json_parts(self, records: RecordColumns, framed: set[int], schema: TableSchema) -> Iterator[Part]:
+        """Yields the regular JSON values, if there are enough. Those that are `framed` need their schema."""
         names = {column["name"] for column in schema.columns}
         if self._upserts and ((names & EVENT_FIELDS and self._format is not ValueFormat.ROW) or None in records.keys):
             return
         if not self._reads_json or (self._reads_envelopes and {"schema", "payload"} <= names):
             return
         values = records.values
-        if not self._had_irregular_json and (converted := self._read_json(values, schema)):
+        if len(values) - len(framed) <= FEW_VALUES:
+            return
+        if not framed and not self._had_irregular_json and (converted := self._read_json(values, schema)):
             yield range(len(values)), converted
             return
         irregular = self._json.irregular([b"{}" if value is None else value for value in values], schema)
         self._had_irregular_json = bool(irregular)
-        regular = [at for at in range(len(values)) if at not in irregular]
+        regular = [at for at in range(len(values)) if at not in irregular and at not in framed]
         if len(regular) > FEW_VALUES and (converted := self._read_json([values[at] for at in regular], schema)):
             yield regular, converted
 
