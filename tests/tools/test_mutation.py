@@ -37,7 +37,7 @@ import os, pathlib, sys
 from tools.mutation import __main__ as tool, sample
 os.chdir(sys.argv[1])
 tool.draw = lambda *_: list(sample.mutations_of(pathlib.Path("limits.py")))
-tool.main([sys.argv[1], "--disable-plugin-autoload", "-p", "timeout"])
+tool.run_program(tool.main, tool.command_line(), ["--", sys.argv[1], "--disable-plugin-autoload", "-p", "timeout"])
 """
 
 
