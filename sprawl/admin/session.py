@@ -44,6 +44,7 @@ from sprawl.base.contract.secret_rotation import SecretRotation
 from sprawl.base.contract.traffic_drops import TrafficDrop
 from sprawl.base.contract.verdicts import Verdict
 from sprawl.base.runtime import Runtime
+from sprawl.base.runtime.pauses import backoff_delay
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.base.wire.client import (
     ClientError,
@@ -110,7 +111,7 @@ class _TunnelFailure(NamedTuple):
     """Delays the next tunnel to an offline broker, because each attempt opens a connection to a healthy one."""
 
     reason: str
-    backoff: float
+    repeats: int
     retry_at: float
 
 
@@ -511,8 +512,9 @@ class Session:
                 if await open_tunnel(client, broker, self._cluster_id) is None and not is_own:
                     raise NotConnectedError("that broker does not forward requests")
             except ClientError as problem:
-                backoff = _MIN_BACKOFF if failure is None else min(1.5 * failure.backoff, _MAX_BACKOFF)
-                self._failed_tunnels[broker, address] = _TunnelFailure(str(problem), backoff, now + backoff)
+                repeats = 0 if failure is None else failure.repeats + 1
+                retry_at = now + backoff_delay(repeats, _MIN_BACKOFF, _MAX_BACKOFF)
+                self._failed_tunnels[broker, address] = _TunnelFailure(str(problem), repeats, retry_at)
                 raise
             on_failure.pop_all()
         self._forget_failed_tunnels(broker)
