@@ -24,7 +24,7 @@ class CleanerConfig:
     log_cleaner_dedupe_buffer_size: int = setting(
         LONG,
         134_217_728,
-        "Memory, in bytes, for the keys of the log being compacted, at about 200 bytes per key. Compaction in the "
+        "Memory, in bytes, for the keys of the log being compacted, at 10 to 60 bytes per key. Compaction in the "
         "cloud tier uses the same amount again. Keys that do not fit are compacted in the next run.",
         at_least(1),
         dynamic=True,

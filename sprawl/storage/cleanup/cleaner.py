@@ -31,8 +31,9 @@ from sprawl.base.config.log_settings import CleanerConfig
 from sprawl.base.config.topics import TopicConfig
 from sprawl.base.runtime import Buffer, Runtime
 from sprawl.base.runtime.cooperative import cooperatively
-from sprawl.storage.cleanup.compaction import BYTES_PER_KEY, Compactor, KeyMap, Rules
+from sprawl.storage.cleanup.compaction import Compactor, Rules
 from sprawl.storage.cleanup.faults import confined_to, record_fault
+from sprawl.storage.cleanup.key_map import KeyMap
 from sprawl.storage.cleanup.log_retention import aging_since, expire_together, tombstones_kept_from
 from sprawl.storage.cleanup.snapshots import SNAPSHOT_TOPICS, find_replay_range
 from sprawl.storage.cleanup.walking import IoThrottler, batches
@@ -86,10 +87,6 @@ class CleanerSettings:
             memory_bytes=config.log_cleaner_dedupe_buffer_size,
             bytes_per_second=config.log_cleaner_io_max_bytes_per_second,
         )
-
-    @property
-    def max_keys(self) -> int:
-        return max(self.memory_bytes // BYTES_PER_KEY, 1)
 
 
 @dataclass(slots=True)
@@ -170,6 +167,8 @@ async def add_to_key_map(
     """Adds a batch's keys to the key map, unless it is a control batch or aborted. Raises `ProtocolError`."""
     if header.is_control or not header.record_count or aborted.transaction_of(header) is not None:
         return
+    if keys.must_pack:
+        await in_thread(keys.pack)
     try:
         await inspect_content(batch, header, lambda content: keys.observe(content, header, start), in_thread)
     except TooLargeError:
@@ -422,7 +421,7 @@ class Cleaner:
 
     async def _build_key_map(self, work: CleanableLog) -> tuple[KeyMap, int]:
         """Builds the key map of the dirty records. Returns it, and the offset at which its memory limit was reached."""
-        keys = KeyMap(self._settings().max_keys)
+        keys = KeyMap(self._settings().memory_bytes)
         for segment in work.log.segments.all[:]:
             if segment.next_offset <= work.start or segment.next_offset > work.until:
                 continue

@@ -32,12 +32,12 @@ transaction that it sees is complete:
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Set
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, field
-from hashlib import blake2b
-from typing import Final, Self
+from typing import Self
 
 from sprawl.base.contract.unread import TombstoneSpan
+from sprawl.storage.cleanup.key_map import KeyMap
 from sprawl.storage.files.tombstones import TombstoneTally
 from sprawl.storage.files.transactions import AbortedBatches, TransactionIndexEntry
 from sprawl_protocol.batches import CODEC_MASK, DELETE_HORIZON, HEADER_SIZE, NO_TIMESTAMP, empty_batches, pack_batch
@@ -46,60 +46,6 @@ from sprawl_protocol.keyed_records import keyed_records, with_times_from
 from sprawl_protocol.primitives import INT64_MAX, Buffer
 from sprawl_protocol.records import BatchHeader, content_of
 from sprawl_protocol.transaction_markers import read_marker
-
-_MAX_RAW_KEY_BYTES: Final = 40
-"""Longest key that is stored unhashed. A UUID (36) fits, because hashing costs ten times all other work on a key."""
-_DIGEST_BYTES: Final = 41
-"""Size of a key's digest. It exceeds every unhashed key, so the two cannot collide."""
-BYTES_PER_KEY: Final = 200
-"""Approximate memory per key: the key or its digest, the offset, and their dict entry."""
-
-
-class KeyMap:
-    """The latest offset of each key. Keys longer than 40 bytes are stored as a 41-byte BLAKE2b digest."""
-
-    def __init__(self, maximum: int) -> None:
-        """Creates an empty map. `maximum` is the number of keys to hold, which may be exceeded by a few thousand."""
-        self._latest_offsets: dict[bytes, int] = {}
-        self._max_keys = maximum
-        self.has_skipped_records = False
-        """True if records were skipped. They may have any key, so later tombstones and markers must be kept."""
-        self.full_at: int | None = None
-        """The offset within a batch at which the map became full. The run must end there."""
-
-    def __len__(self) -> int:
-        return len(self._latest_offsets)
-
-    def has_room_for(self, header: BatchHeader) -> bool:
-        """Returns whether a batch fits. The first batch always does, but only up to `full_at`."""
-        return not self._latest_offsets or len(self._latest_offsets) + header.record_count <= self._max_keys
-
-    def observe(self, content: Buffer, header: BatchHeader, start: int = 0) -> None:
-        """Adds a batch's keys from about offset `start`. Batches must be in order. Raises `ProtocolError`."""
-        latest_offsets = self._latest_offsets
-        base = header.base_offset
-        for chunk in keyed_records(bytes(content), header.record_count):
-            if base + chunk.offsets[-1] < start:
-                continue
-            if len(latest_offsets) > self._max_keys:
-                self.full_at = base + chunk.offsets[0]
-                return
-            for key, offset in zip(chunk.keys, chunk.offsets, strict=True):
-                if key is not None:
-                    latest_offsets[key if len(key) <= _MAX_RAW_KEY_BYTES else _digest(key)] = base + offset
-
-    def newest_of(self, keys: Iterable[bytes | None], offsets: Iterable[int], base: int) -> list[int]:
-        """Returns the zero-based indices of the records that are the latest of their key."""
-        find = self._latest_offsets.get
-        return [
-            index
-            for index, (key, offset) in enumerate(zip(keys, offsets, strict=True))
-            if key is not None and find(key if len(key) <= _MAX_RAW_KEY_BYTES else _digest(key), -1) <= base + offset
-        ]
-
-
-def _digest(key: bytes) -> bytes:
-    return blake2b(key, digest_size=_DIGEST_BYTES).digest()
 
 
 @dataclass(frozen=True, slots=True)
@@ -150,7 +96,7 @@ class Rules:
             erased=offsets,
         )
 
-    def retained(self, keys: Iterable[bytes | None], offsets: Iterable[int], base: int) -> list[int]:
+    def retained(self, keys: Sequence[bytes | None], offsets: Iterable[int], base: int) -> list[int]:
         """Returns the zero-based indices of the records to keep. `offsets` are relative to `base`."""
         if self.erased is None:
             return self.newest.newest_of(keys, offsets, base)

@@ -8,7 +8,6 @@ from dataclasses import replace
 import pytest
 
 from sprawl.storage.cleanup.cleaner import due
-from sprawl.storage.cleanup.compaction import BYTES_PER_KEY
 from sprawl.storage.files.segments import MAX_OFFSET_DELTA
 from sprawl.storage.log.log import Log
 from sprawl_protocol.batches import empty_batch
@@ -79,7 +78,7 @@ async def test_empty_batch_that_overflows_is_noticed(disk: Disk) -> None:
 
 async def test_batch_with_more_keys_than_the_key_map_revives_no_deleted_key(disk: Disk) -> None:
     keys = [b"%d" % number for number in range(9000)]
-    few = replace(QUICK, memory_bytes=100 * BYTES_PER_KEY)
+    few = replace(QUICK, memory_bytes=20_000)
     async with small(disk, delete_retention_ms="0") as log:
         put(log, [(key, b"earlier batch") for key in keys[::9]])
         put(log, [(b"twice", b"same batch"), (b"twice", None), *((key, None) for key in keys), (b"kept", b"1")])

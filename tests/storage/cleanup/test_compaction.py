@@ -266,7 +266,7 @@ async def test_compaction_preserves_leader_epochs(disk: Disk) -> None:
 async def test_keys_that_do_not_fit_in_memory_wait_for_the_next_run(disk: Disk) -> None:
     async with small(disk) as log:
         pairs = await filled(log, 900, 200)
-        few = replace(QUICK, memory_bytes=60 * 200)
+        few = replace(QUICK, memory_bytes=2000)
         runs = 0
         while await compact(log, few):
             runs += 1

@@ -8,7 +8,8 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from sprawl.storage.cleanup.compaction import Compactor, KeyMap, Rules
+from sprawl.storage.cleanup.compaction import Compactor, Rules
+from sprawl.storage.cleanup.key_map import KeyMap
 from sprawl.storage.files.transactions import AbortedBatches, TransactionIndexEntry
 from sprawl_protocol.records import BatchHeader, Record, build_batch, content_of, read_header, stamp
 from tests.storage.transaction_model import History, check_compacted, marker, visible

@@ -40,7 +40,8 @@ from sprawl.broker.tiers.catalog.segments import LOG, MANIFEST, epochs_of, objec
 from sprawl.broker.tiers.upload.uploads import Uploads
 from sprawl.cluster.metadata.image import TopicIdPartition
 from sprawl.storage.cleanup.cleaner import CleanerSettings, add_to_key_map, compacted, is_uncleanable, retry_seconds
-from sprawl.storage.cleanup.compaction import Compactor, KeyMap, Rules
+from sprawl.storage.cleanup.compaction import Compactor, Rules
+from sprawl.storage.cleanup.key_map import KeyMap
 from sprawl.storage.cleanup.log_retention import aging_since, expire_together, tombstones_kept_from
 from sprawl.storage.cleanup.walking import IoThrottler
 from sprawl.storage.files.epochs import LeaderEpochs
@@ -142,9 +143,8 @@ class TierCompaction:
         dated_from = catalog.dated_until
         dated_until = max(min(on_disks, until), dated_from)
         start = dated_from if dated_until > dated_from else catalog.compacted_until
-        self._run = _CompactionRun(
-            key, partition.leader_epoch, start, until, dated_from, dated_until, now, KeyMap(self._settings().max_keys)
-        )
+        keys = KeyMap(self._settings().memory_bytes)
+        self._run = _CompactionRun(key, partition.leader_epoch, start, until, dated_from, dated_until, now, keys)
         return True
 
     def is_running(self, key: TopicIdPartition) -> bool:

@@ -10,7 +10,6 @@ from sprawl.base.objects.errors import StoreUnavailable
 from sprawl.broker.partitions.fetcher import fill_gap
 from sprawl.broker.tiers.catalog.catalog import SegmentState
 from sprawl.broker.tiers.upload.compacting import TierCompaction
-from sprawl.storage.cleanup.cleaner import CleanerSettings
 from sprawl_protocol.records import Record, build_batch, headers
 from tests.broker.tiers.store_faults import bad_day
 from tests.broker.tiers.world import TieredWorld, run_tiered_cluster
@@ -198,8 +197,7 @@ def test_tier_is_compacted_across_more_removed_offsets_than_one_batch_can_span()
     run_tiered_cluster(1, story, settings=SETTINGS)
 
 
-def test_tier_finishes_a_batch_with_more_keys_than_the_key_map(monkeypatch) -> None:
-    monkeypatch.setattr(CleanerSettings, "max_keys", 100)
+def test_tier_finishes_a_batch_with_more_keys_than_the_key_map() -> None:
     keys = [b"%d" % number for number in range(9000)]
 
     async def story(world: TieredWorld) -> None:
@@ -220,7 +218,7 @@ def test_tier_finishes_a_batch_with_more_keys_than_the_key_map(monkeypatch) -> N
         assert world.catalog().compacted_until == 10_001
         assert list(await read_log(world.operator.links, TOPIC)) == [0]
 
-    run_tiered_cluster(1, story, settings=SETTINGS)
+    run_tiered_cluster(1, story, settings=SETTINGS | {"log.cleaner.dedupe.buffer.size": "20000"})
 
 
 @pytest.mark.parametrize(
