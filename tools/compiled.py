@@ -72,6 +72,7 @@ MODULES: Final = """
     sprawl.base.reporting.producer_traffic
     sprawl.base.runtime.build
     sprawl.base.runtime.sync_meter
+    sprawl.base.schemas.avro_binary
     sprawl.storage.log.checkpoints
     sprawl.storage.files.epochs
     sprawl.storage.log.flusher
@@ -108,13 +109,14 @@ MODULES: Final = """
     sprawl_protocol.framing
     sprawl_protocol.produced
     sprawl_protocol.produced_compression
+    sprawl_protocol.record_parser
     sprawl_protocol.rows.base
     sprawl_protocol.rows.classes
     sprawl_protocol.rows.codec
     sprawl_protocol.topic_rules
     sprawl_protocol.work_limit
 """.split()  # noqa: SIM905
-"""The modules that every batch passes, and those that inherit from their classes.
+"""The modules that every batch passes, those that inherit from their classes, and the byte loops of all readers.
 
 `python -m tools.bench.lockstep --compiled --by module` shows what is left to the interpreter."""
 

@@ -1,6 +1,6 @@
 """Reads the records of a batch one by one (`records_of`), and builds batches (`build_batch`).
 
-`batches.py` handles the batch header, and this module re-exports its names.
+`batches.py` handles the batch header, and `record_parser.py` the records. This module re-exports their names.
 
 A record consists of its length, an unused attributes byte, the timestamp delta, the offset delta, the key, the value,
 the header count, and the headers. All numbers are zigzag varints, and a length of -1 means null. Timestamps are 64 bits
@@ -10,7 +10,6 @@ wide and wrap around, as in Java.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, field
 from typing import Final
 
 from crc32c import crc32c
@@ -38,7 +37,9 @@ from sprawl_protocol.batches import (
 from sprawl_protocol.compression import MAX_DECOMPRESSED, Codec, compress, decompress
 from sprawl_protocol.contents import read_contents, read_varint
 from sprawl_protocol.errors import ProtocolError
-from sprawl_protocol.primitives import INT64_MAX, INT64_MIN, MIN_RECORD_BYTES, Buffer
+from sprawl_protocol.primitives import INT64_MAX, MIN_RECORD_BYTES, Buffer
+from sprawl_protocol.record import NAME_ERRORS, Record
+from sprawl_protocol.record_parser import read_record_headers, records_in, wrapped_long
 
 __all__ = [
     "HEADER_SIZE",
@@ -57,6 +58,7 @@ __all__ = [
     "headers",
     "newest_timestamp",
     "read_header",
+    "read_record_headers",
     "read_varint",
     "records_in",
     "records_of",
@@ -66,19 +68,6 @@ __all__ = [
     "varint",
 ]
 
-_NAME_ERRORS: Final = "surrogateescape"
-"""Header keys should be UTF-8, but invalid ones are preserved, because Kafka accepts them too."""
-
-
-@dataclass(slots=True)
-class Record:
-    offset: int
-    timestamp: int
-    """Milliseconds since the epoch; -1 for none."""
-    key: Buffer | None
-    value: Buffer | None
-    headers: list[tuple[str, Buffer | None]] = field(default_factory=list)
-
 
 def records_of(buf: Buffer, pos: int = 0, limit: int = MAX_DECOMPRESSED) -> Iterator[Record]:
     """Iterates over the records of the batch at `pos`, as views of the batch or of its decompressed content.
@@ -87,40 +76,6 @@ def records_of(buf: Buffer, pos: int = 0, limit: int = MAX_DECOMPRESSED) -> Iter
     """
     header = read_header(buf, pos)
     yield from records_in(content_of(buf, pos, header, limit), header, header.record_count)
-
-
-def records_in(content: memoryview, header: BatchHeader, count: int) -> Iterator[Record]:
-    """Yields `count` records of a batch, which fill the decompressed `content`. Raises `ProtocolError`."""
-    base_offset, base_timestamp = header.base_offset, header.base_timestamp
-    append_time = header.max_timestamp if header.log_append_time else None
-    at = 0
-    try:
-        for _ in range(count):
-            size, at = read_varint(content, at)
-            end = at + size
-            if size < 0 or end > len(content):
-                raise ProtocolError(f"a record declares {size} bytes, but only {len(content) - at} remain")
-            timestamp, at = read_varint(content, at + 1)
-            timestamp += base_timestamp
-            offset, at = read_varint(content, at)
-            key, at = _field(content, at, end)
-            value, at = _field(content, at, end)
-            if content[at]:
-                extra, at = read_record_headers(content, at, end)
-            else:
-                extra = []
-                at += 1
-            if at != end:
-                raise ProtocolError(f"a record declares {size} bytes, but its fields take {size + at - end}")
-            if append_time is not None:
-                timestamp = append_time
-            elif not INT64_MIN <= timestamp <= INT64_MAX:
-                timestamp = _wrapped(timestamp)
-            yield Record(base_offset + offset, timestamp, key, value, extra)
-    except IndexError:
-        raise ProtocolError("the batch ends in the middle of a record") from None
-    if at != len(content):
-        raise ProtocolError(f"{len(content) - at} trailing bytes after the last record of a batch")
 
 
 def content_of(buf: Buffer, pos: int, header: BatchHeader, limit: int = MAX_DECOMPRESSED) -> memoryview:
@@ -150,35 +105,6 @@ def newest_timestamp(buf: Buffer, pos: int, header: BatchHeader) -> int:
     except ProtocolError:
         return header.base_timestamp
     return min(max(header.base_timestamp + contents.newest, NO_TIMESTAMP), INT64_MAX)
-
-
-def _field(content: memoryview, at: int, end: int) -> tuple[memoryview | None, int]:
-    size, at = read_varint(content, at)
-    if size < 0:
-        if size != -1:
-            raise ProtocolError(f"invalid field length {size}")
-        return None, at
-    after = at + size
-    if after > end:
-        raise ProtocolError(f"a field declares {size} bytes, but only {end - at} remain")
-    return content[at:after], after
-
-
-def read_record_headers(content: memoryview, at: int, end: int) -> tuple[list[tuple[str, Buffer | None]], int]:
-    count, at = read_varint(content, at)
-    if not 0 <= count <= end - at:
-        raise ProtocolError(f"a record declares {count} headers, but only {end - at} bytes remain")
-    record_headers: list[tuple[str, Buffer | None]] = []
-    for _ in range(count):
-        name, at = _field(content, at, end)
-        if name is None:
-            raise ProtocolError("a record header has no name")
-        value, at = _field(content, at, end)
-        record_headers.append((str(name, "utf-8", _NAME_ERRORS), value))
-    return record_headers, at
-
-
-# -- building ----------------------------------------------------------------------------------------------------
 
 
 def build_batch(
@@ -236,7 +162,7 @@ def _put_record(out: bytearray, record: Record, timestamp_delta: int, offset_del
 def _record_headers_of(record: Record) -> bytes:
     out = bytearray(varint(len(record.headers)))
     for name, value in record.headers:
-        encoded = name.encode("utf-8", _NAME_ERRORS)
+        encoded = name.encode("utf-8", NAME_ERRORS)
         out += varint(len(encoded))
         out += encoded
         out += _NULL if value is None else varint(len(value))
@@ -251,7 +177,7 @@ def varint(value: int) -> bytes:
         return _ONE_BYTE[zigzag]
     if zigzag < 0x4000:
         return bytes((zigzag & 0x7F | 0x80, zigzag >> 7))
-    value = _wrapped(value)
+    value = wrapped_long(value)
     zigzag = (value << 1) ^ (value >> 63)
     out = bytearray()
     while zigzag >= 0x80:
@@ -259,10 +185,6 @@ def varint(value: int) -> bytes:
         zigzag >>= 7
     out.append(zigzag)
     return bytes(out)
-
-
-def _wrapped(value: int) -> int:
-    return (value + (1 << 63)) % (1 << 64) - (1 << 63)
 
 
 _ONE_BYTE: Final = [bytes((byte,)) for byte in range(0x80)]

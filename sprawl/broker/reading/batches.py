@@ -44,6 +44,10 @@ class BatchPiece:
         """Iterates over the records. Raises `ProtocolError`."""
         return records_in(self.content, self.header, self.count)
 
+    def records_from(self, offset: int) -> Iterator[Record]:
+        """Like `records`, but skips earlier ones cheaply, because each page of a large batch passes them again."""
+        return records_in(self.content, self.header, self.count, offset - self.header.base_offset)
+
     def may_have(self, keys: Iterable[bytes]) -> bool:
         """Returns False if no record has one of the keys, without reading the records one by one.
 
@@ -144,7 +148,7 @@ class StoredBatches:
                 continue
             following = max(following, piece.header.base_offset)
             try:
-                for record in piece.records():
+                for record in piece.records_from(self.start):
                     if record.offset >= self.end:
                         return
                     if record.offset >= self.start:

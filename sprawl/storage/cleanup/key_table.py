@@ -71,7 +71,8 @@ class _SortedKeys:
         while step := step // 2:
             places += step * (self.keys.take(places + step, mode="clip") < keys)
         places += self.keys.take(places, mode="clip") < keys
-        return np.minimum(places, len(self.keys))
+        found: NDArray[np.intp] = np.minimum(places, len(self.keys))
+        return found
 
     def offset_of(self, key: bytes) -> int:
         place = self.keys.searchsorted(np.array(key, self.keys.dtype))

@@ -11,6 +11,7 @@ from sprawl.broker.reading import batches
 from sprawl.broker.reading.batches import StoredBatches
 from sprawl.broker.reading.budget import ReadBudget
 from sprawl.broker.reading.left_out import LeftOut, LeftOutCause
+from sprawl_protocol import record_parser
 from sprawl_protocol.batches import HEADER_SIZE, pack_batch
 from sprawl_protocol.compression import Codec, compress
 from sprawl_protocol.records import Record, build_batch
@@ -78,3 +79,11 @@ def test_a_budget_counts_decompressed_bytes_and_takes_one_record_at_least():
         stored = StoredBatches(batch, start)
         assert [record.offset for record in ReadBudget(max_bytes).fitting(stored.records())] == offsets
     assert [StoredBatches(batch, 4).fitting(max_bytes, 1000)[0] for max_bytes in (10, 1_000_000)] == [5, 6]
+
+
+def test_records_before_the_start_are_not_parsed(monkeypatch: pytest.MonkeyPatch) -> None:
+    parsed = []
+    monkeypatch.setattr(record_parser, "Record", lambda offset, *rest: parsed.append(offset) or Record(offset, *rest))
+    batch = build_batch([Record(0, 0, None, b"%d" % number, [("h", b"")]) for number in range(50)], base_offset=100)
+    assert [record.value for record in StoredBatches(batch, 147).records()] == [b"47", b"48", b"49"]
+    assert parsed == [147, 148, 149]
