@@ -19,7 +19,8 @@ def decode_text(raw: bytes, *, properties: bool = False) -> str:
         raise EncodingError(f"is in UTF-16 and damaged or cut off at byte {problem.start}: save it as UTF-8") from None
     if "\0" in text[:2]:
         raise EncodingError("is binary, UTF-32, or UTF-16 without a byte-order mark: save the file as UTF-8")
-    if not encoding.startswith("utf") and not (properties and raw.decode(errors="ignore").isascii()):
+    is_latin_1 = encoding != "macroman" and raw.decode(errors="ignore").isascii()  # and no part is UTF-8
+    if not encoding.startswith("utf") and not (properties and is_latin_1):
         line = raw.decode(errors="replace").partition("\ufffd")[0].count("\n") + 1
         raise EncodingError(f"line {line} is not UTF-8: save the whole file as UTF-8")
     return text.removeprefix("\ufeff")

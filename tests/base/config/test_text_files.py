@@ -24,6 +24,11 @@ def test_a_properties_file_may_be_in_latin_1_as_java_has_it(text: str) -> None:
     assert decode_text(text.encode("cp1252"), properties=True) == text
 
 
+def test_mac_roman_is_not_guessed_from_line_ends() -> None:
+    with pytest.raises(EncodingError, match="is not UTF-8"):
+        decode_text(TEXT.replace("\n", "\r").encode("latin-1"), properties=True)
+
+
 def test_a_file_with_two_encodings_is_rejected() -> None:
     with pytest.raises(EncodingError, match="line 2 is not UTF-8"):
         decode_text(b"a=\xc3\xa9\nb=\xe9\n", properties=True)
