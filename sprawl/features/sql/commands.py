@@ -14,7 +14,7 @@ from sprawl.admin.operations.errors import PARTIAL
 from sprawl.admin.options import NodeTarget, Output, OutputOption, chosen, for_people, show_rows
 from sprawl.admin.output import visible
 from sprawl.admin.session import ask
-from sprawl.base.contract.sql import SqlRequest, SqlResult, SqlTopic
+from sprawl.base.contract.sql import SqlRequest, SqlResult
 from sprawl.base.schemas.exact_json import SpelledNumber, write_json
 from sprawl.features.sql.exact_numbers import number_restorer
 
@@ -56,7 +56,7 @@ def sql(
     """
     request = SqlRequest(query, rows, records or UNSET, partial)
     answer = ask(where, "POST", "/v1/sql", request, _REQUEST_TIMEOUT_SECONDS, answer=SqlResult)
-    notes = list(zip(answer.notes, map(_has_warnings, answer.topics), strict=True))
+    notes = list(zip(answer.notes, (bool(topic.warnings) for topic in answer.topics), strict=True))
     for note in (note for note, has_warnings in notes if has_warnings):
         click.echo(f"Warning: {visible(note)}", err=True)
     if answer.more_rows:
@@ -77,12 +77,6 @@ def sql(
         click.echo(visible(note), err=True)
     if is_partial:
         raise CommandExit(PARTIAL)
-
-
-def _has_warnings(topic: SqlTopic) -> bool:
-    """Returns True if numbers may be incomplete. Nodes of earlier releases send no `warnings`."""
-    is_partial = topic.left_out or topic.missing_partitions or topic.may_lack_fields or topic.invalid or topic.rest
-    return bool(topic.warnings or is_partial)
 
 
 def _distinct(names: Sequence[str]) -> list[str]:

@@ -122,19 +122,7 @@ def in_order_of(schema: TableSchema, before: TableSchema) -> TableSchema:
     return TableSchema(tuple(columns), schema.last_id)
 
 
-def with_joined_numbers(schema: TableSchema, shape: pa.StructType) -> TableSchema:
-    """Merges the numeric columns into which an earlier release split one field, such as `amount_double`."""
-    columns = value_type(schema)
-    for name, other in split_fields(columns):
-        if name not in shape.names or other in shape.names or "." in name:
-            continue
-        kinds = [columns.field(column).type for column in (name, other)]
-        if not any(map(pa.types.is_nested, kinds)) and _is_joined(*map(type_name, kinds)):
-            schema = extended(without_columns(schema, [other]), pa.struct([(name, kinds[1])]), siblings=True)
-    return schema
-
-
-def _is_joined(first: str, second: str) -> bool:
+def can_join_numbers(first: str, second: str) -> bool:
     """Returns True if a field's numeric columns can be merged. Integers and decimals with a scale stay apart."""
     is_mixed = (first in _WHOLE) != (second in _WHOLE) and any(map(_DECIMAL.fullmatch, (first, second)))
     return _common_number(first, second) is not None and (not is_mixed or "decimal(20, 0)" in (first, second))

@@ -7,7 +7,7 @@ records the reader version used for each schema, so that rows can be migrated to
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Hashable, Iterator, Mapping, Sequence
+from collections.abc import Hashable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 from uuid import UUID
@@ -26,21 +26,15 @@ from sprawl.features.tables.conversion import KnownSchema
 from sprawl.features.tables.converter.avro_values import AvroValues, ConnectAvroValues, connect_column
 from sprawl.features.tables.converter.fitting import Fitter, typed_fitter
 from sprawl.features.tables.converter.json_schema_values import JsonSchemaValues
+from sprawl.features.tables.converter.migrations import misplaced_columns, with_joined_numbers
 from sprawl.features.tables.converter.protobuf_values import ProtobufValues
 from sprawl.features.tables.converter.record_columns import RecordColumns
 from sprawl.features.tables.converter.resolution import WHOLE, MapType, RecordType, Resolution, Resolver, ValueType
 from sprawl.features.tables.converter.schema import (
     NO_TYPES,
-    chosen_type,
     column_name,
     in_order_of,
-    is_column_of,
-    leaves,
     placed,
-    split_fields,
-    type_at,
-    value_type,
-    with_joined_numbers,
     without_columns,
 )
 from sprawl.features.tables.table_columns import EMBEDDED, TableSchema, readers_of, with_readers
@@ -185,7 +179,9 @@ class SchemaValues:
         """Returns the table's schema for the newest schema versions, with new columns if rows must be rewritten."""
         recorded = readers_of(schema.columns)
         newest = dict(recorded)
-        outdated = set(self._misplaced_columns(schema))
+        outdated = set(
+            misplaced_columns(schema, [_with_column_names(view.shape) for view in self.views(schema)], self._types)
+        )
         rows_change = False
         for before in self.views(schema):
             reader = self._newest.setdefault(before.writer.partition("#")[0], before.reader)
@@ -228,27 +224,6 @@ class SchemaValues:
     def places(self, schema: TableSchema, view: SchemaView) -> Mapping[str, str]:
         """Returns the column of each field, as `placed` does."""
         return placed(schema, _with_column_names(view.shape), siblings=True, types=self._types)[1]
-
-    def _misplaced_columns(self, schema: TableSchema) -> Iterator[str]:
-        """Yields the columns in which earlier releases stored decimals as text, or bypassed a configured column."""
-        columns = value_type(schema)
-        shapes = [_with_column_names(view.shape) for view in self.views(schema)]
-
-        def types_at(path: Sequence[str]) -> list[pa.DataType]:
-            return [kind for shape in shapes if (kind := type_at(shape, path)) is not None]
-
-        decimals = {path for shape in shapes for path, field in leaves(shape) if pa.types.is_decimal(field.type)}
-        for path, column in leaves(columns):
-            if not types_at(path):  # after a rollback, a text column exists beside the decimals
-                alike = (field for field in decimals if len(field) == len(path) and all(map(is_column_of, path, field)))
-                path = next(alike, path)
-            is_text = pa.types.is_string(column.type) and chosen_type(self._types, ".".join(path)) is None
-            if is_text and (wanted := types_at(path)) and all(map(pa.types.is_decimal, wanted)):
-                yield path[0]
-                yield from (name for name in columns.names if is_column_of(name, path[0]) and not types_at([name]))
-        for field, other in split_fields(columns):
-            if field in self._types and types_at(field.split(".")) and not types_at(other.split(".")):
-                yield other.partition(".")[0]
 
     def _new_view(self, writer: str, reader: str) -> SchemaView | None:
         name, _, message = writer.partition("#")
