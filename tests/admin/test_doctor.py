@@ -572,11 +572,6 @@ def test_advised_replicas_leave_one_to_spare(brokers: int, minimum: int) -> None
         assert not {"one-replica", "no-spare-replica"} & {finding.kind for finding in found(followed)}
 
 
-def test_the_start_command_of_an_older_node_with_a_hidden_secret_is_not_offered_to_copy() -> None:
-    finding, *_ = found(replace(WELL, fenced=(3,), starts={3: "sprawl start --set ssl.key.password=(hidden)"}))
-    assert (finding.command, "ssl.key.password=(hidden)" in finding.step) == (None, True)
-
-
 def test_a_diskless_topic_needs_no_second_replica():
     place = placed(replicas=(1,))
     own = {"diskless.enable": "true", "min.insync.replicas": "2"}
@@ -604,11 +599,6 @@ def test_a_bucket_that_a_restore_has_taken_is_not_reported_as_missing() -> None:
     rows = [MissingBucket(1, "is empty", "mount it"), MissingBucket(2, "restored", "reclaim", taken_by_restore=True)]
     (finding,) = backup_findings(without_bucket=rows)
     assert (finding.kind, finding.step) == ("bucket-taken", "reclaim")
-
-
-def test_a_problem_from_an_older_broker_is_still_a_warning() -> None:
-    (finding,) = backup_findings(problems=("x is missing",))
-    assert (finding.level, finding.command) == (Level.WARNING, "sprawl-admin tier verify")
 
 
 @pytest.mark.parametrize(

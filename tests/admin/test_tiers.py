@@ -282,7 +282,7 @@ def test_a_directory_that_has_topics_is_refused_and_they_are_named(place: Place)
 
 def test_a_backup_of_a_future_format_is_refused(place: Place) -> None:
     file = place.file(section_key(CLUSTER, "cluster"))
-    raw = file.read_bytes()[:-64].replace(b'"format": 1', b'"format": 9')
+    raw = file.read_bytes()[:-64].replace(b'"format": 2', b'"format": 9')
     place.put(section_key(CLUSTER, "cluster"), raw.rstrip())
     code, _, said = restore(place)
     assert code == REFUSED

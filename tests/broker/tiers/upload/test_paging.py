@@ -8,7 +8,6 @@ from dataclasses import replace
 import pytest
 
 from sprawl.base.objects.store import ObjectStore
-from sprawl.broker.tiers.backup.backup import BackedPartition, BackedSegment, Section, TierBody
 from sprawl.broker.tiers.catalog.catalog import Catalog, Entry, digest_of
 from sprawl.broker.tiers.catalog.catalogs import Catalogs
 from sprawl.broker.tiers.catalog.pages import list_outside, pack_page, page_of, parse_page
@@ -106,13 +105,6 @@ def test_a_page_ends_before(obstacle: str) -> None:
         changes = {"end_offset": 11} if obstacle == "cut" else {"max_timestamp": -1}
         chain[9].segment = replace(chain[9].segment, **changes)
     assert entries_to_page(chain, 8, [9] * (obstacle == "damage")) == chain[4:9]
-
-
-def test_only_a_section_with_pages_is_closed_to_older_versions() -> None:
-    chain = [BackedSegment(entry.segment, entry.end_offset) for entry in with_page()[KEY].chain]
-    for segments, heading in ((chain[:2], b'{"format": 1,'), (chain, b'{"format": 2,')):
-        body = TierBody((BackedPartition(KEY, 1, tuple(segments)),))
-        assert Section("tier-0", "cluster", 1, 0, body.to_json()).pack().startswith(heading)
 
 
 def test_the_second_region_s_backup_does_not_shrink_while_a_page_changes() -> None:
