@@ -109,7 +109,7 @@ search: export HYPOTHESIS_PROFILE := search
 search: $(TOOLS) ## run the property tests with new random examples
 	$(BIN)/pytest tests -n auto -m hypothesis $(PYTEST_ARGS)
 
-COVERED_TESTS ?= tests/base/security tests/broker tests/cluster tests/storage tests/scenarios
+COVERED_TESTS ?= tests/base/security tests/broker tests/tiers tests/registry tests/records tests/cluster tests/storage tests/scenarios
 coverage: $(TOOLS) ## report the branches of safety-critical code that no test reaches, also in build/coverage/html
 	rm -rf build/coverage
 	$(STEADY) $(BIN)/coverage run -m pytest -n auto --timeout=3600 -m 'not needs and not release' $(COVERED_TESTS) $(PYTEST_ARGS)
@@ -131,12 +131,12 @@ $(OLDEST): pyproject.toml | $(TOOLS)
 newest: $(TOOLS) ## test with the libraries that pip installs today without the lock file
 	@rm -rf $(NEWEST)
 	@$(BIN)/uv pip install --quiet --python $(BIN)/python $(INDEX) --target $(NEWEST) -r pyproject.toml --extra sql
-	PYTHONPATH="$(CURDIR)/$(NEWEST)" $(BIN)/pytest -n auto tests/features/sql tests/test_start.py tests/storage tests/admin tests/server/api
+	PYTHONPATH="$(CURDIR)/$(NEWEST)" $(BIN)/pytest -n auto tests/features/sql tests/test_start.py tests/storage tests/admin tests/operations tests/server/api
 
 oldest: $(OLDEST) ## test with the oldest libraries that pyproject.toml allows
 	PYTHONPATH="$(CURDIR)/$(OLDEST)" $(BIN)/pytest -n auto tests/protocol/test_compression.py tests/protocol/test_records.py \
 		tests/storage/cleanup/test_compaction.py tests/storage/files/test_index_store.py tests/storage/log/test_log.py tests/storage/log/test_recovery.py \
-		tests/node/collectors/test_otel.py tests/base/schemas tests/base/security/test_bearer.py tests/base/wire/test_certificates.py \
+		tests/node/collectors/test_otel.py tests/records/schemas tests/base/security/test_bearer.py tests/base/wire/test_certificates.py \
 		tests/admin/test_every_command.py $(PYTEST_ARGS)
 
 kafka: $(TOOLS) ## download Apache Kafka for comparisons (needs Java and Maven)

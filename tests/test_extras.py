@@ -11,12 +11,12 @@ import pytest
 from sprawl.base.config import tables
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.runtime import installation as locks
-from sprawl.base.schemas.compiled import CompiledSchemas
-from sprawl.base.schemas.errors import SchemaError
-from sprawl.base.schemas.registry import SchemaRegistry
-from sprawl.base.schemas.settings import registry_settings
 from sprawl.cluster.metadata import kept_settings
-from tests.base.schemas.simulated_registry import ADDRESS, SimulatedRegistry, play
+from sprawl.records.schemas.compiled import CompiledSchemas
+from sprawl.records.schemas.errors import SchemaError
+from sprawl.records.schemas.registry import SchemaRegistry
+from sprawl.records.schemas.settings import registry_settings
+from tests.records.schemas.simulated_registry import ADDRESS, SimulatedRegistry, play
 from tests.server.api.asked import asked
 
 
@@ -41,7 +41,7 @@ def test_a_protobuf_schema_becomes_usable(installation):
     async def story(runtime):
         schemas = CompiledSchemas(SchemaRegistry(registry_settings({"schema.registry.url": ADDRESS}), runtime), runtime)
         with pytest.MonkeyPatch.context() as patch, pytest.raises(SchemaError, match="still being installed"):
-            patch.setitem(sys.modules, "sprawl.base.schemas.protobuf", None)
+            patch.setitem(sys.modules, "sprawl.records.schemas.protobuf", None)
             await schemas.codec(1, "orders-value")
         installation.close()
         assert type(await schemas.codec(1, "orders-value")).__name__ == "ProtobufCodec"

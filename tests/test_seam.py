@@ -1,7 +1,6 @@
 """Nothing but the runtime touches the outside world: time, chance, sockets, files, processes.
 
 `sprawl.admin` and `sprawl.testing` are exempt, because they are programs for people and tests.
-`sprawl.admin.operations` and `sprawl.admin.http` are not, because a broker runs them for the HTTP API.
 """
 
 from __future__ import annotations
@@ -15,7 +14,6 @@ import pytest
 ROOT = Path(__file__).parent.parent
 EXEMPT = ("sprawl/base/runtime/", "sprawl/admin/", "sprawl/testing/")
 EXEMPT += ("sprawl/features/links/commands.py", "sprawl/features/tables/commands.py")
-NOT_EXEMPT = ("sprawl/admin/operations/", "sprawl/admin/http/")
 
 MODULES = {
     "time": "Runtime.clock",
@@ -89,7 +87,7 @@ SHELL |= {
     "sprawl/features/sql/temporary_files.py",
 }
 """The process that answers SQL queries."""
-SHELL |= {"sprawl/base/objects/azure_blobs.py", "sprawl/base/objects/gcs.py", "sprawl/base/objects/urls.py"}
+SHELL |= {"sprawl/tiers/objects/azure_blobs.py", "sprawl/tiers/objects/gcs.py", "sprawl/tiers/objects/urls.py"}
 """Real object stores, with the variables and threads of their libraries. A simulation has a store of its own."""
 SHELL |= {"sprawl/server/demo/invented_past.py", "sprawl/server/demo/nodes.py", "sprawl/server/demo/running.py"}
 SHELL |= {"sprawl/server/demo/terminal.py"}
@@ -150,11 +148,11 @@ def _dotted(node: ast.expr, names: dict[str, str]) -> str | None:
 
 @pytest.mark.long
 def test_only_the_runtime_touches_the_outside_world() -> None:
-    assert [path for path in (*EXEMPT, *NOT_EXEMPT, *SHELL) if not (ROOT / path).exists()] == []
+    assert [path for path in (*EXEMPT, *SHELL) if not (ROOT / path).exists()] == []
     broken: list[str] = []
     for file in sorted((ROOT / "sprawl").rglob("*.py")):
         path = file.relative_to(ROOT).as_posix()
-        is_exempt = path in SHELL or (path.startswith(EXEMPT) and not path.startswith(NOT_EXEMPT))
+        is_exempt = path in SHELL or path.startswith(EXEMPT)
         if not is_exempt:
             broken += violations(file.read_text(), path)
     assert not broken, (

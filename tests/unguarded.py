@@ -6,7 +6,6 @@ The product's constructors have no such defaults. A test of a check passes its o
 from functools import partial
 from types import SimpleNamespace
 
-from sprawl.base.objects.deletion import without_history
 from sprawl.broker.coordinators.led_partitions import LedPartitions
 from sprawl.broker.coordinators.topic import CoordinatorNode
 from sprawl.broker.handlers.fetch import FetchHandlers
@@ -16,13 +15,14 @@ from sprawl.broker.partitions import append
 from sprawl.broker.partitions.manager import PartitionManager
 from sprawl.broker.partitions.replica import Replica
 from sprawl.broker.routing.old_rights import OldRights
-from sprawl.broker.tiers.bucket.bucket import TierBucket
-from sprawl.broker.tiers.upload.archiver import ArchiverDependencies
-from sprawl.broker.tiers.upload.compacting import TierCompaction
 from sprawl.features.tables.iceberg.lake_table import LakeTable
 from sprawl.features.tables.iceberg.topic_table import Lake
 from sprawl.storage.cleanup.cleaner import Cleaner
 from sprawl.storage.cleanup.log_retention import RetentionLimits
+from sprawl.tiers.bucket.bucket import TierBucket
+from sprawl.tiers.objects.deletion import without_history
+from sprawl.tiers.upload.archiver import ArchiverDependencies
+from sprawl.tiers.upload.compacting import TierCompaction
 
 
 def _nothing(*_):

@@ -42,7 +42,7 @@ MODULES: Final = """
     sprawl.broker.any_node.relay
     sprawl.node.collectors.traffic
     sprawl.base.config.append_rules
-    sprawl.broker.diskless.replica
+    sprawl.tiers.diskless.replica
     sprawl.broker.handlers.boundary_offsets
     sprawl.broker.handlers.fetch
     sprawl.broker.handlers.offsets
@@ -72,7 +72,7 @@ MODULES: Final = """
     sprawl.base.reporting.producer_traffic
     sprawl.base.runtime.build
     sprawl.base.runtime.sync_meter
-    sprawl.base.schemas.avro_binary
+    sprawl.records.schemas.avro_binary
     sprawl.storage.log.checkpoints
     sprawl.storage.files.epochs
     sprawl.storage.log.flusher

@@ -61,7 +61,7 @@ def _build(binary: Path) -> None:
 
 async def make_bucket(name: str, *, versioning: bool = False, object_lock: bool = False) -> None:
     """Creates a bucket in the S3 store that the environment specifies."""
-    from sprawl.base.objects.s3_client import new_session
+    from sprawl.tiers.objects.s3_client import new_session
 
     async with new_session().create_client("s3") as client:
         await client.create_bucket(Bucket=name, **({"ObjectLockEnabledForBucket": True} if object_lock else {}))

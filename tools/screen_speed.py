@@ -17,10 +17,10 @@ from typing import Final
 import psutil
 from textual.events import Key
 
-from sprawl.admin.operations.groups.seeking import seek
 from sprawl.admin.session import Target, connected
 from sprawl.admin.tui.app import AdminApp
 from sprawl.base.runtime import collector
+from sprawl.operations.groups.seeking import seek
 from sprawl_protocol.messages import CreatableTopic, CreateTopicsRequest, CreateTopicsResponse
 from tools.harness.server import cpu_seconds, family
 from tools.harness.sprawl_server import SprawlServer

@@ -11,8 +11,12 @@ from typing import Final
 
 import pytest
 
-from sprawl.admin.operations.access.acl_reasons import explain, questions
-from sprawl.admin.operations.access.acls import (
+from sprawl.admin.session import Session, Target, run
+from sprawl.base.contract.topics import NewTopic
+from sprawl.base.security.access import Operation, ResourceType
+from sprawl.base.security.acl import Pattern, Permission
+from sprawl.operations.access.acl_reasons import explain, questions
+from sprawl.operations.access.acls import (
     THE_CLUSTER,
     Rule,
     What,
@@ -21,13 +25,9 @@ from sprawl.admin.operations.access.acls import (
     list_acls,
     operation_named,
 )
-from sprawl.admin.operations.groups.seeking import seek
-from sprawl.admin.operations.offsets import leaders_of
-from sprawl.admin.operations.topics.topics import create_topic
-from sprawl.admin.session import Session, Target, run
-from sprawl.base.contract.topics import NewTopic
-from sprawl.base.security.access import Operation, ResourceType
-from sprawl.base.security.acl import Pattern, Permission
+from sprawl.operations.groups.seeking import seek
+from sprawl.operations.offsets import leaders_of
+from sprawl.operations.topics.topics import create_topic
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
     DescribeClusterRequest,

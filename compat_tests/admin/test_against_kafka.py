@@ -12,9 +12,9 @@ from click.testing import CliRunner
 from confluent_kafka import KafkaException, Producer
 
 from sprawl.admin import cli
-from sprawl.admin.operations.errors import CONFLICT, DENIED, NOT_FOUND, USAGE
 from sprawl.admin.session import Session, Target, run
 from sprawl.admin.shims.__main__ import main as kafkas
+from sprawl.operations.errors import CONFLICT, DENIED, NOT_FOUND, USAGE
 from sprawl_protocol.messages import ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse
 from tools.bench.kafka_dist import KafkaServer
 

@@ -9,7 +9,7 @@ from confluent_kafka import Producer
 
 from compat_tests.admin.sessions import admin_output
 from sprawl.admin import cli
-from sprawl.admin.operations.errors import NOT_FOUND, UNHEALTHY
+from sprawl.operations.errors import NOT_FOUND, UNHEALTHY
 
 
 def test_the_cluster_and_its_brokers_are_described(bootstrap: str) -> None:

@@ -7,8 +7,8 @@ import pytest
 
 from compat_tests.cluster.journeys import create_topic
 from compat_tests.cluster.nodes import Cluster
-from sprawl.admin.operations.cluster.quorum import describe_quorum
 from sprawl.admin.session import Target, run
+from sprawl.operations.cluster.quorum import describe_quorum
 from tools.harness.cluster import in_sync
 from tools.harness.earlier_version import earlier_version
 from tools.harness.load import VerifiedLoad

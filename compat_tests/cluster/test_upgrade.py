@@ -10,8 +10,8 @@ from compat_tests.cluster.journeys import create_topic
 from compat_tests.cluster.nodes import Cluster
 from compat_tests.cluster.releases import PAUSE, PREVIOUS_COMMIT, PREVIOUS_VERSION, until_in_sync
 from sprawl import __version__
-from sprawl.admin.operations.listings import list_broker_versions
 from sprawl.admin.session import Target, run
+from sprawl.operations.listings import list_broker_versions
 from tools.harness.coordinator_history import check_history, write_history
 from tools.harness.earlier_version import earlier_version
 from tools.harness.load import VerifiedLoad, Witness

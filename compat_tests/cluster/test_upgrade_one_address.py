@@ -11,8 +11,8 @@ from compat_tests.cluster.journeys import create_topic
 from compat_tests.cluster.nodes import Cluster
 from compat_tests.cluster.proxy import Proxy
 from compat_tests.cluster.releases import PREVIOUS_COMMIT
-from sprawl.admin.operations.layout import layout
 from sprawl.admin.session import Target, run
+from sprawl.operations.layout import layout
 from tools.harness.earlier_version import earlier_version
 from tools.harness.load import VerifiedLoad, Witness
 from tools.harness.sprawl_server import SPRAWL

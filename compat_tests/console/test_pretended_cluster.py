@@ -17,16 +17,16 @@ import pytest
 from msgspec import to_builtins
 
 from compat_tests.console import HOSTILE
-from sprawl.admin.operations.cluster.loads import load_row
-from sprawl.admin.operations.disks import Disk
-from sprawl.admin.operations.doctor.checks import diagnose
-from sprawl.admin.operations.doctor.facts import Facts
-from sprawl.admin.operations.doctor.incidents import incidents_of
-from sprawl.admin.operations.layout import Placed
 from sprawl.base.contract.alerts import Alert
 from sprawl.base.contract.cures import Cure, CuredPartition, CurePlan
 from sprawl.base.contract.events import ClusterEvent
 from sprawl.base.contract.verdicts import GroupMemberChange, MemberChangeKind, VerdictKind
+from sprawl.operations.cluster.loads import load_row
+from sprawl.operations.disks import Disk
+from sprawl.operations.doctor.checks import diagnose
+from sprawl.operations.doctor.facts import Facts
+from sprawl.operations.doctor.incidents import incidents_of
+from sprawl.operations.layout import Placed
 from tests.node.alerts.staged import FULL_DISK, holding, verdict_of
 from tools.console.pretended_cluster import PretendedCluster, served
 

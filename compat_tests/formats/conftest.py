@@ -1,5 +1,5 @@
 """The S3 server that holds a stored bucket."""
 
-from tests.base.objects.conftest import moto_endpoint
+from tests.tiers.objects.conftest import moto_endpoint
 
 __all__ = ["moto_endpoint"]

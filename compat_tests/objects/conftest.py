@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.base.objects.conftest import aws_environment, new_bucket
 from tests.base.runtime.conftest import RealPlace
+from tests.tiers.objects.conftest import aws_environment, new_bucket
 from tools.harness import s3_servers
 from tools.minio import SECRET, USER, Minio, minio
 

@@ -9,13 +9,13 @@ from dataclasses import replace
 import pytest
 
 from sprawl.base.contract.stores import StoreDescription
-from sprawl.base.objects.errors import Unsupported
-from sprawl.base.objects.opening import open_store
-from sprawl.base.objects.probe import check_conditions
-from sprawl.base.objects.store import ObjectStore, Policy
 from sprawl.base.runtime import Runtime
-from tests.base.objects.contract import PART, a_multipart_upload_if_absent_replaces_nothing, judge, judge_versions
+from sprawl.tiers.objects.errors import Unsupported
+from sprawl.tiers.objects.opening import open_store
+from sprawl.tiers.objects.probe import check_conditions
+from sprawl.tiers.objects.store import ObjectStore, Policy
 from tests.base.runtime.conftest import RealPlace
+from tests.tiers.objects.contract import PART, a_multipart_upload_if_absent_replaces_nothing, judge, judge_versions
 from tools.minio import make_bucket
 
 PLAIN = StoreDescription(

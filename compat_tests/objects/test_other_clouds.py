@@ -17,14 +17,14 @@ from confluent_kafka.admin import AdminClient
 from compat_tests import brokers
 from compat_tests.conftest import create_topic
 from sprawl.admin import cli
-from sprawl.base.objects.errors import AccessDenied, Archived, NoSuchBucket, WrongCredentials
-from sprawl.base.objects.opening import open_store, open_store_here
-from sprawl.base.objects.probe import probe
-from sprawl.base.objects.store import ObjectStore, Policy
 from sprawl.base.runtime import Runtime
-from tests.base.objects.conftest import cloud_environment
-from tests.base.objects.contract import PART, judge, judge_versions, pattern, pieces
+from sprawl.tiers.objects.errors import AccessDenied, Archived, NoSuchBucket, WrongCredentials
+from sprawl.tiers.objects.opening import open_store, open_store_here
+from sprawl.tiers.objects.probe import probe
+from sprawl.tiers.objects.store import ObjectStore, Policy
 from tests.base.runtime.conftest import RealPlace
+from tests.tiers.objects.conftest import cloud_environment
+from tests.tiers.objects.contract import PART, judge, judge_versions, pattern, pieces
 from tools import emulators
 from tools.harness.waiting import until
 

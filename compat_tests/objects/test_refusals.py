@@ -16,8 +16,9 @@ import pytest
 from aiobotocore.session import get_session
 from crc32c import crc32c
 
-from sprawl.base.objects.contract import ALWAYS
-from sprawl.base.objects.errors import (
+from sprawl.base.runtime import Runtime
+from sprawl.tiers.objects.contract import ALWAYS
+from sprawl.tiers.objects.errors import (
     AccessDenied,
     ClockSkew,
     NoSuchBucket,
@@ -27,14 +28,13 @@ from sprawl.base.objects.errors import (
     Unsupported,
     WrongCredentials,
 )
-from sprawl.base.objects.opening import open_store_here
-from sprawl.base.objects.probe import check_conditions, probe
-from sprawl.base.objects.s3 import S3
-from sprawl.base.objects.s3_client import new_session
-from sprawl.base.objects.store import ObjectStore, Policy
-from sprawl.base.runtime import Runtime
-from tests.base.objects.contract import PART, keys, pattern, pieces
+from sprawl.tiers.objects.opening import open_store_here
+from sprawl.tiers.objects.probe import check_conditions, probe
+from sprawl.tiers.objects.s3 import S3
+from sprawl.tiers.objects.s3_client import new_session
+from sprawl.tiers.objects.store import ObjectStore, Policy
 from tests.base.runtime.conftest import RealPlace
+from tests.tiers.objects.contract import PART, keys, pattern, pieces
 from tools.minio import USER, Minio, make_bucket
 
 pytestmark = pytest.mark.needs("minio")

@@ -16,7 +16,7 @@ from confluent_kafka import Producer
 
 from compat_tests.programs.building import spring_classpath
 from sprawl.admin.cli import app
-from sprawl.admin.operations.errors import NOT_FOUND
+from sprawl.operations.errors import NOT_FOUND
 from tools.bench.kafka_dist import obtain
 from tools.harness.waiting import until
 

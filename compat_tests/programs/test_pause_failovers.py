@@ -10,7 +10,7 @@ from compat_tests import brokers
 from compat_tests.cluster.journeys import create_topic
 from compat_tests.cluster.nodes import Cluster
 from compat_tests.programs.paused_application import Application, java, python
-from sprawl.admin.operations.groups.pausing import GroupControl
+from sprawl.operations.groups.pausing import GroupControl
 from tools.harness.cluster import in_sync
 from tools.harness.waiting import until
 

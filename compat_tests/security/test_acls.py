@@ -13,7 +13,7 @@ from compat_tests import brokers
 from compat_tests.conftest import StartBroker
 from compat_tests.java_tools.tools import call
 from sprawl.admin import cli
-from sprawl.admin.operations.errors import DENIED
+from sprawl.operations.errors import DENIED
 from tools.harness.ports import leased_port
 
 pytestmark = pytest.mark.needs("java")

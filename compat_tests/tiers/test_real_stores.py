@@ -19,7 +19,7 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from compat_tests.brokers import is_kafka
 from compat_tests.cluster.nodes import Cluster
 from sprawl.admin import cli
-from sprawl.base.objects.s3_client import new_session
+from sprawl.tiers.objects.s3_client import new_session
 from tools.harness.waiting import until
 from tools.minio import make_bucket
 

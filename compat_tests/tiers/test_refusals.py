@@ -13,7 +13,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 from compat_tests.brokers import Server, is_kafka
 from sprawl.admin import cli
-from sprawl.admin.operations.errors import DENIED, NOT_FOUND
+from sprawl.operations.errors import DENIED, NOT_FOUND
 from tools.harness.server import UnavailableError
 from tools.harness.waiting import until
 from tools.minio import Minio

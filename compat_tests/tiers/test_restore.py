@@ -27,7 +27,7 @@ from compat_tests.tiers.tiered_topics import (
     restore,
 )
 from sprawl.admin import cli
-from sprawl.admin.operations.errors import CONFLICT, UNHEALTHY
+from sprawl.operations.errors import CONFLICT, UNHEALTHY
 from tools.harness.waiting import until
 
 pytestmark = [pytest.mark.needs("minio"), pytest.mark.skipif(is_kafka(), reason="Apache Kafka brings no object store")]

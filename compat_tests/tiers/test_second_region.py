@@ -31,7 +31,7 @@ from compat_tests.tiers.tiered_topics import (
     restore,
 )
 from sprawl.admin import cli
-from tests.base.objects.conftest import REGION
+from tests.tiers.objects.conftest import REGION
 from tools.harness.waiting import until
 from tools.minio import SECRET, USER, Minio, make_bucket, minio
 

@@ -23,13 +23,13 @@ from entrypoint import DATA, escaped, with_kafkas_names
 from entrypoint import settings as image_settings
 
 from sprawl.admin.client_settings import Profiles, save
-from sprawl.admin.operations.errors import USAGE
 from sprawl.admin.target import profiles_path
 from sprawl.base.config.access import principals_in
 from sprawl.base.config.definitions import ConfigError
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.base.security.certificate_principals import subject_of
 from sprawl.node.initial_users import read_users
+from sprawl.operations.errors import USAGE
 from sprawl.server.data_directory import MOVING
 from sprawl.server.supervisor import nodes_for_cores
 

@@ -13,8 +13,6 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
-from sprawl.admin.operations.errors import CONFLICT, UNHEALTHY, ClusterRefusedError
-from sprawl.admin.operations.groups.restored_groups import RestoredGroups, restore_groups, restore_share_starts
 from sprawl.base.config.identity import LOCK_FILE, STATE_FILE
 from sprawl.base.contract.restore import (
     DoubtfulTransactions,
@@ -26,33 +24,7 @@ from sprawl.base.contract.restore import (
 from sprawl.base.contract.stores import StoreDescription
 from sprawl.base.contract.tiers import Trouble
 from sprawl.base.contract.units import timestamp_text
-from sprawl.base.objects.errors import Corrupt
-from sprawl.base.objects.marker import marker_etag
-from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime import Runtime
-from sprawl.broker.registry.state import highest_schema_id
-from sprawl.broker.tiers.backup.backup import BackedTopic, ClusterBody, FutureBackup
-from sprawl.broker.tiers.backup.backup_pages import Progress, list_backed
-from sprawl.broker.tiers.backup.backup_reading import Backup, owner_of, read_backup
-from sprawl.broker.tiers.catalog.manifest import BadSegment
-from sprawl.broker.tiers.catalog.segments import MANIFEST, object_name
-from sprawl.broker.tiers.restore.aborting import TransactionAborter
-from sprawl.broker.tiers.restore.bucket_writers import find_writer
-from sprawl.broker.tiers.restore.late_transactions import TransactionPart, find_late_transactions
-from sprawl.broker.tiers.restore.restorable import open_damaged_pages, read_manifest, read_restorable
-from sprawl.broker.tiers.restore.restore import (
-    SHARES_TOPIC,
-    Damage,
-    RestoredPartition,
-    RestorePlan,
-    without_damaged_segments,
-)
-from sprawl.broker.tiers.restore.restore_adoption import adopt, inherit
-from sprawl.broker.tiers.restore.restore_directory import RestoredState, build_directory, restored_settings
-from sprawl.broker.tiers.restore.restore_moment import (
-    RestoreMoment,
-    topics_without_backup,
-)
 from sprawl.cluster.metadata import records as metadata_records
 from sprawl.cluster.metadata.cluster_state import CLUSTER_STATE, AfterRestore, StateItem
 from sprawl.cluster.metadata.features import INITIAL
@@ -63,7 +35,35 @@ from sprawl.cluster.metadata.recoveries import (
     producer_id_after_recovery,
     schema_id_after_recovery,
 )
+from sprawl.operations.errors import CONFLICT, UNHEALTHY, ClusterRefusedError
+from sprawl.operations.groups.restored_groups import RestoredGroups, restore_groups, restore_share_starts
+from sprawl.registry.state import highest_schema_id
 from sprawl.storage.files.directories import partition_directories
+from sprawl.tiers.backup.backup import BackedTopic, ClusterBody, FutureBackup
+from sprawl.tiers.backup.backup_pages import Progress, list_backed
+from sprawl.tiers.backup.backup_reading import Backup, owner_of, read_backup
+from sprawl.tiers.catalog.manifest import BadSegment
+from sprawl.tiers.catalog.segments import MANIFEST, object_name
+from sprawl.tiers.objects.errors import Corrupt
+from sprawl.tiers.objects.marker import marker_etag
+from sprawl.tiers.objects.store import ObjectStore
+from sprawl.tiers.restore.aborting import TransactionAborter
+from sprawl.tiers.restore.bucket_writers import find_writer
+from sprawl.tiers.restore.late_transactions import TransactionPart, find_late_transactions
+from sprawl.tiers.restore.restorable import open_damaged_pages, read_manifest, read_restorable
+from sprawl.tiers.restore.restore import (
+    SHARES_TOPIC,
+    Damage,
+    RestoredPartition,
+    RestorePlan,
+    without_damaged_segments,
+)
+from sprawl.tiers.restore.restore_adoption import adopt, inherit
+from sprawl.tiers.restore.restore_directory import RestoredState, build_directory, restored_settings
+from sprawl.tiers.restore.restore_moment import (
+    RestoreMoment,
+    topics_without_backup,
+)
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.identifiers import new_uuid, text_of
 

@@ -17,8 +17,8 @@ from sprawl.admin import shell_completion
 from sprawl.admin.declarations import CommandSet, DeclaredCommand, parameters_of
 from sprawl.admin.errors import INTERRUPTED, CommandExit, tolerate
 from sprawl.admin.kafka_flags import CommandShape, KafkaFlagError, translated
-from sprawl.admin.operations.errors import CONFLICT, NOT_FOUND, USAGE
 from sprawl.admin.standard_streams import exit_on_broken_pipe, replace_closed_streams
+from sprawl.operations.errors import CONFLICT, NOT_FOUND, USAGE
 from sprawl_protocol.text import is_unicode
 
 _LAST_COUNTS: Final = frozenset(("bootstrap", "http", "output", "timeout", "watch"))

@@ -14,12 +14,12 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from sprawl.admin.errors import CommandExit
-from sprawl.admin.operations.listings import list_brokers, list_groups, list_topics
 from sprawl.admin.options import target
 from sprawl.admin.output import all_cells
 from sprawl.admin.session import run
 from sprawl.admin.target import Target
 from sprawl.admin.which_cluster import typed_address
+from sprawl.operations.listings import list_brokers, list_groups, list_topics
 
 if TYPE_CHECKING:
     from sprawl.admin.session import Session
@@ -42,7 +42,7 @@ def groups_of_kind(context: click.Context, incomplete: str) -> list[str]:
     if context.parent is None or context.parent.info_name != "share":
         return groups(context, incomplete)
 
-    from sprawl.admin.operations.groups.groups import list_share_groups
+    from sprawl.operations.groups.groups import list_share_groups
 
     return _names(list_share_groups, incomplete)
 
@@ -59,19 +59,19 @@ def named(context: click.Context, incomplete: str) -> list[str]:
 
 
 def users(_context: click.Context, incomplete: str) -> list[str]:
-    from sprawl.admin.operations.access.users import list_users
+    from sprawl.operations.access.users import list_users
 
     return _names(list_users, incomplete)
 
 
 def client_metrics(_context: click.Context, incomplete: str) -> list[str]:
-    from sprawl.admin.operations.configs import list_subscriptions
+    from sprawl.operations.configs import list_subscriptions
 
     return _names(list_subscriptions, incomplete)
 
 
 def transactions(_context: click.Context, incomplete: str) -> list[str]:
-    from sprawl.admin.operations.groups.transactions import list_transactions
+    from sprawl.operations.groups.transactions import list_transactions
 
     return _names(list_transactions, incomplete)
 

@@ -21,21 +21,21 @@ import msgspec
 
 from sprawl import __version__
 from sprawl.admin.http_api import address_at, read_page
-from sprawl.admin.operations.cluster.events import events
-from sprawl.admin.operations.cluster.quorum import describe_quorum
-from sprawl.admin.operations.configs import describe_settings, topic_settings
-from sprawl.admin.operations.disks import disks_of
-from sprawl.admin.operations.doctor.checks import diagnose
-from sprawl.admin.operations.doctor.examination import facts_of
-from sprawl.admin.operations.errors import ClusterRefusedError, NoAnswerError
-from sprawl.admin.operations.groups.group_lags import group_lags
-from sprawl.admin.operations.layout import layout
-from sprawl.admin.operations.listings import describe_cluster, list_brokers
 from sprawl.admin.session import Session, Target
 from sprawl.base.contract.brokers import BrokerRow
 from sprawl.base.contract.diagnosis import Finding
 from sprawl.base.contract.events import ListedEvent
 from sprawl.base.reporting.logs import redacted, without_secrets
+from sprawl.operations.cluster.events import events
+from sprawl.operations.cluster.quorum import describe_quorum
+from sprawl.operations.configs import describe_settings, topic_settings
+from sprawl.operations.disks import disks_of
+from sprawl.operations.doctor.checks import diagnose
+from sprawl.operations.doctor.examination import facts_of
+from sprawl.operations.errors import ClusterRefusedError, NoAnswerError
+from sprawl.operations.groups.group_lags import group_lags
+from sprawl.operations.layout import layout
+from sprawl.operations.listings import describe_cluster, list_brokers
 from sprawl_protocol.api import ApiKey
 
 T = TypeVar("T")

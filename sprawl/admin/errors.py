@@ -1,4 +1,4 @@
-"""Ends commands with a message and an exit code. `sprawl.admin.operations.errors` lists the exit codes."""
+"""Ends commands with a message and an exit code. `sprawl.operations.errors` lists the exit codes."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Final, NoReturn
 
 import click
 
-from sprawl.admin.operations.errors import CONFLICT, USAGE, ClusterRefusedError
+from sprawl.operations.errors import CONFLICT, USAGE, ClusterRefusedError
 
 INTERRUPTED: Final = 130
 """The exit code that shells use for Ctrl-C."""

@@ -13,13 +13,13 @@ from contextlib import aclosing, suppress
 from dataclasses import dataclass
 from typing import Final
 
-from sprawl.admin.operations.errors import ClusterRefusedError, must_succeed
-from sprawl.admin.operations.groups.groups import Partitions, committed
-from sprawl.admin.operations.groups.seeking import commit_request
-from sprawl.admin.operations.offsets import Partition, leaders_of
-from sprawl.admin.operations.records.record_reading import Reader, StartPosition, begins
 from sprawl.admin.session import Session
 from sprawl.broker.groups.subscription import CONSUMER_PROTOCOL_TYPE, assigned_partitions, topics_of
+from sprawl.operations.errors import ClusterRefusedError, must_succeed
+from sprawl.operations.groups.groups import Partitions, committed
+from sprawl.operations.groups.seeking import commit_request
+from sprawl.operations.offsets import Partition, leaders_of
+from sprawl.operations.records.record_reading import Reader, StartPosition, begins
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
     ConsumerProtocolAssignment,

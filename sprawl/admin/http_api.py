@@ -18,12 +18,12 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from msgspec import ValidationError, convert, to_builtins
 
-from sprawl.admin.operations.configs import setting_of
-from sprawl.admin.operations.errors import CONFLICT, DENIED, NOT_FOUND, REFUSED, UNREACHABLE, USAGE, ClusterRefusedError
 from sprawl.admin.target import Target
 from sprawl.base.config import listeners
 from sprawl.base.config.listeners import is_loopback, split_address
 from sprawl.base.runtime.http_get import basic_authorization
+from sprawl.operations.configs import setting_of
+from sprawl.operations.errors import CONFLICT, DENIED, NOT_FOUND, REFUSED, UNREACHABLE, USAGE, ClusterRefusedError
 from sprawl_protocol.errors import ErrorCode
 
 if TYPE_CHECKING:

@@ -26,8 +26,8 @@ from typing import Final
 
 from crc32c import crc32c
 
-from sprawl.admin.operations.errors import CONFLICT, NOT_FOUND, ClusterRefusedError
 from sprawl.cluster.metadata.image import INTERNAL_TOPICS, METADATA_TOPIC
+from sprawl.operations.errors import CONFLICT, NOT_FOUND, ClusterRefusedError
 from sprawl.storage.files.damage_markers import RECORDS_LOST
 from sprawl.storage.files.segment import file_name
 from sprawl.storage.wal.generation import GENERATION_BYTES, GENERATION_PREFIX

@@ -18,7 +18,6 @@ from msgspec import Struct
 from sprawl.admin.client_settings import ClientSettings
 from sprawl.admin.declarations import Option
 from sprawl.admin.errors import CommandExit, fail
-from sprawl.admin.operations.errors import USAGE
 from sprawl.admin.output import Columns, R
 from sprawl.admin.output import Output as Output
 from sprawl.admin.output import chosen as chosen
@@ -29,6 +28,7 @@ from sprawl.admin.output import show_rows as show_rows
 from sprawl.admin.session import run
 from sprawl.admin.target import HERE, HTTP_VARIABLE, Target
 from sprawl.admin.which_cluster import settings_for, settings_typed
+from sprawl.operations.errors import USAGE
 
 if TYPE_CHECKING:
     from sprawl.admin.session import Session

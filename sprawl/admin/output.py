@@ -20,7 +20,7 @@ import msgspec
 from msgspec import UNSET, Struct, structs, to_builtins
 
 from sprawl.admin.standard_streams import replace_closed_streams
-from sprawl.base.schemas.exact_json import has_spelled_number, read_json, write_json
+from sprawl.records.schemas.exact_json import has_spelled_number, read_json, write_json
 
 R = TypeVar("R")
 Cells = Mapping[str, object]
@@ -186,7 +186,7 @@ def print_json(value: object) -> None:
 
 
 def print_yaml(value: object) -> None:
-    from sprawl.admin.operations.declared.yaml_values import yaml_of  # imports PyYAML
+    from sprawl.operations.declared.yaml_values import yaml_of  # imports PyYAML
 
     say(yaml_of(read_json(write_json(value, default=to_builtins))).removesuffix("\n"))
 

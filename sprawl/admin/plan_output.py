@@ -7,20 +7,20 @@ from typing import TYPE_CHECKING
 
 import click
 
-from sprawl.admin.operations.cluster_queries import ClusterQueries
 from sprawl.admin.output import visible
 from sprawl.base.contract.cures import UnreadWarning
 from sprawl.base.contract.plans import ActionPlan
+from sprawl.operations.cluster_queries import ClusterQueries
 
 if TYPE_CHECKING:
-    from sprawl.admin.operations.groups.unread import TopicReaders
+    from sprawl.operations.groups.unread import TopicReaders
 
 
 async def warn_of_unread(
     cluster: ClusterQueries, question: Callable[[TopicReaders], Awaitable[list[UnreadWarning]]]
 ) -> None:
     """Warns about the groups that would lose unread records. Unlike a plan, this never prevents the change."""
-    from sprawl.admin.operations.plans.topics import topic_readers  # only the commands of topics need it
+    from sprawl.operations.plans.topics import topic_readers  # only the commands of topics need it
 
     print_plan(ActionPlan([], [warning.message for warning in await question(topic_readers(cluster))]))
 

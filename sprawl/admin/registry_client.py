@@ -11,15 +11,15 @@ from urllib.parse import quote
 from msgspec import ValidationError, convert, to_builtins
 
 from sprawl.admin.errors import fail
-from sprawl.admin.operations.errors import CONFLICT, DENIED, NOT_FOUND, REFUSED, UNREACHABLE, ClusterRefusedError
 from sprawl.admin.options import target
 from sprawl.admin.schema_settings import registry_for
 from sprawl.admin.session import Session, run
 from sprawl.base.contract.subjects import RegisteredVersion, SchemaDraft
 from sprawl.base.runtime.real import RealRuntime
-from sprawl.base.schemas.errors import RegistryError
-from sprawl.base.schemas.registry import RegistryUrl, ask_first
-from sprawl.base.schemas.settings import RegistrySettings
+from sprawl.operations.errors import CONFLICT, DENIED, NOT_FOUND, REFUSED, UNREACHABLE, ClusterRefusedError
+from sprawl.records.schemas.errors import RegistryError
+from sprawl.records.schemas.registry import RegistryUrl, ask_first
+from sprawl.records.schemas.settings import RegistrySettings
 
 A = TypeVar("A")
 _EXITS: Final = {401: DENIED, 403: DENIED, 404: NOT_FOUND, 409: CONFLICT}

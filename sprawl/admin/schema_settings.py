@@ -15,8 +15,8 @@ from sprawl.admin.client_settings import BadSettings, client_settings
 from sprawl.admin.declarations import Option
 from sprawl.admin.errors import wrong_usage
 from sprawl.admin.which_cluster import properties_for, settings_typed
-from sprawl.base.schemas.errors import SchemaError
-from sprawl.base.schemas.settings import PREFIX, URL, RegistrySettings, is_registry_setting, registry_settings
+from sprawl.records.schemas.errors import SchemaError
+from sprawl.records.schemas.settings import PREFIX, URL, RegistrySettings, is_registry_setting, registry_settings
 
 RegistryOption = Annotated[
     list[str] | None,

@@ -18,19 +18,6 @@ from urllib.parse import urlencode
 
 from sprawl.admin.errors import fail, fail_by
 from sprawl.admin.http_api import A, OlderNodeError, address_at, request
-from sprawl.admin.operations.cluster.port_probe import is_port_closed
-from sprawl.admin.operations.cluster_queries import Vantage
-from sprawl.admin.operations.errors import (
-    DENIED,
-    FOR_A_MOMENT,
-    NOT_FOUND,
-    USAGE,
-    ClusterRefusedError,
-    NoAnswerError,
-    must_succeed,
-)
-from sprawl.admin.operations.listings import registered_brokers
-from sprawl.admin.operations.retries import refusal_of, with_retries
 from sprawl.admin.target import Target as Target
 from sprawl.admin.target import bootstrap_address
 from sprawl.admin.vantage import addresses_for_clients, first_with_controller, serving_brokers
@@ -55,6 +42,19 @@ from sprawl.base.wire.client import (
 )
 from sprawl.base.wire.sasl import SaslError, prove
 from sprawl.base.wire.tunnels import open_tunnel
+from sprawl.operations.cluster.port_probe import is_port_closed
+from sprawl.operations.cluster_queries import Vantage
+from sprawl.operations.errors import (
+    DENIED,
+    FOR_A_MOMENT,
+    NOT_FOUND,
+    USAGE,
+    ClusterRefusedError,
+    NoAnswerError,
+    must_succeed,
+)
+from sprawl.operations.listings import registered_brokers
+from sprawl.operations.retries import refusal_of, with_retries
 from sprawl_protocol.invalid_fields import naming_invalid_field
 from sprawl_protocol.layout import UnsupportedField
 from sprawl_protocol.message import Request, Response

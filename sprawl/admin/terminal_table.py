@@ -14,7 +14,7 @@ from rich.table import Table
 from rich.text import Text
 
 from sprawl.base.contract.units import byte_rate_text, size_text
-from sprawl.base.schemas.exact_json import SpelledNumber
+from sprawl.records.schemas.exact_json import SpelledNumber
 
 Row = Mapping[str, str | float | None]
 """Cells by the name of their column. Text must be free of control characters."""

@@ -7,7 +7,9 @@ from collections.abc import Awaitable, Callable
 from typing import Final, TypeVar
 
 from sprawl.admin.errors import fail, fail_by
-from sprawl.admin.operations.errors import (
+from sprawl.base.runtime import Runtime
+from sprawl.base.runtime.real import RealRuntime
+from sprawl.operations.errors import (
     DENIED,
     NOT_FOUND,
     REFUSED,
@@ -16,7 +18,8 @@ from sprawl.admin.operations.errors import (
     USAGE,
     ClusterRefusedError,
 )
-from sprawl.base.objects.errors import (
+from sprawl.tiers.backup.backup import BadBackup, FutureBackup, NoCluster
+from sprawl.tiers.objects.errors import (
     AccessDenied,
     Corrupt,
     NoSuchBucket,
@@ -25,12 +28,9 @@ from sprawl.base.objects.errors import (
     StoreUnavailable,
     WrongCredentials,
 )
-from sprawl.base.objects.opening import open_store_here
-from sprawl.base.objects.store import ObjectStore
-from sprawl.base.objects.urls import BadUrl, DirectoryAt, parse_url, typed_url
-from sprawl.base.runtime import Runtime
-from sprawl.base.runtime.real import RealRuntime
-from sprawl.broker.tiers.backup.backup import BadBackup, FutureBackup, NoCluster
+from sprawl.tiers.objects.opening import open_store_here
+from sprawl.tiers.objects.store import ObjectStore
+from sprawl.tiers.objects.urls import BadUrl, DirectoryAt, parse_url, typed_url
 from sprawl_protocol.errors import ApiError
 
 T = TypeVar("T")

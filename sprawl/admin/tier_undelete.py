@@ -9,15 +9,15 @@ from operator import attrgetter
 from pathlib import Path
 
 from sprawl.admin.kafka_logs import KafkaPartition
-from sprawl.admin.operations.access.renaming import check_new_name
-from sprawl.admin.operations.errors import CONFLICT, NOT_FOUND, UNHEALTHY, UNREACHABLE, ClusterRefusedError
 from sprawl.admin.session import run_or_raise
 from sprawl.admin.target import Target
-from sprawl.base.objects.store import ObjectStore
 from sprawl.base.security.name_protection import OVERRIDE
-from sprawl.broker.tiers.bucket.trash import TrashMarker
-from sprawl.broker.tiers.restore.trash_reading import trashed_batches
+from sprawl.operations.access.renaming import check_new_name
+from sprawl.operations.errors import CONFLICT, NOT_FOUND, UNHEALTHY, UNREACHABLE, ClusterRefusedError
 from sprawl.storage.files.segment import file_name
+from sprawl.tiers.bucket.trash import TrashMarker
+from sprawl.tiers.objects.store import ObjectStore
+from sprawl.tiers.restore.trash_reading import trashed_batches
 from sprawl_protocol.errors import ProtocolError
 
 

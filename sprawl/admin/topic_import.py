@@ -15,13 +15,6 @@ from pathlib import Path
 from typing import Final
 
 from sprawl.admin.kafka_logs import Examined, KafkaLogError, KafkaPartition, batches, examine, scan_directories
-from sprawl.admin.operations.cluster_queries import ClusterQueries
-from sprawl.admin.operations.configs import topic_config_of
-from sprawl.admin.operations.errors import CONFLICT, NOT_FOUND, ClusterRefusedError, must_succeed
-from sprawl.admin.operations.groups.groups import committed
-from sprawl.admin.operations.groups.seeking import seek
-from sprawl.admin.operations.offsets import EARLIEST, LATEST, Partition, RetryingQueries, leaders_of, offsets_at
-from sprawl.admin.operations.topics.topics import create_topic, trim
 from sprawl.admin.session import Session
 from sprawl.base.client.topic_client import Leader, TopicClient, fetch_of
 from sprawl.base.config.topics import TopicConfig
@@ -30,6 +23,13 @@ from sprawl.base.contract.local_commands import ImportedPartition
 from sprawl.base.contract.topics import NewTopic
 from sprawl.broker.groups.records import TOPIC, OffsetRecord, decode
 from sprawl.cluster.metadata.own_settings import OwnTopicSettings
+from sprawl.operations.cluster_queries import ClusterQueries
+from sprawl.operations.configs import topic_config_of
+from sprawl.operations.errors import CONFLICT, NOT_FOUND, ClusterRefusedError, must_succeed
+from sprawl.operations.groups.groups import committed
+from sprawl.operations.groups.seeking import seek
+from sprawl.operations.offsets import EARLIEST, LATEST, Partition, RetryingQueries, leaders_of, offsets_at
+from sprawl.operations.topics.topics import create_topic, trim
 from sprawl_protocol.errors import ErrorCode, ProtocolError
 from sprawl_protocol.produced import IMPORT
 from sprawl_protocol.records import BatchHeader, headers, read_header, records_of

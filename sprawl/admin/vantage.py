@@ -7,9 +7,9 @@ from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from typing import Final, TypeVar
 
-from sprawl.admin.operations.cluster.quorum import quorum_request
-from sprawl.admin.operations.errors import ClusterRefusedError
 from sprawl.base.wire.client import ClientError, KafkaClient
+from sprawl.operations.cluster.quorum import quorum_request
+from sprawl.operations.errors import ClusterRefusedError
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.message import Request, Response
 from sprawl_protocol.messages import DescribeQuorumResponse, MetadataRequest, MetadataResponse

@@ -8,13 +8,6 @@ import click
 
 from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.errors import fail, fail_by
-from sprawl.admin.operations.errors import CONFLICT, PARTIAL, ClusterRefusedError
-from sprawl.admin.operations.plans.balancer import (
-    UNDO_HISTORY,
-    approval_plan,
-    balancer_pause_plan,
-    undo_plan,
-)
 from sprawl.admin.options import Confirmed, DryRun, NodeTarget, Output, OutputOption, for_people, show, show_rows
 from sprawl.admin.output import Cells
 from sprawl.admin.plan_output import print_dry_run, print_plan
@@ -23,6 +16,13 @@ from sprawl.admin.times import utc
 from sprawl.base.contract.balancer import BalancerState, MadeMoves, MoveRow, NewPlan, PinOrder, PlanApproval
 from sprawl.base.contract.diagnosis import counted
 from sprawl.base.contract.hotspot_labels import forecast_source_text
+from sprawl.operations.errors import CONFLICT, PARTIAL, ClusterRefusedError
+from sprawl.operations.plans.balancer import (
+    UNDO_HISTORY,
+    approval_plan,
+    balancer_pause_plan,
+    undo_plan,
+)
 
 app = CommandSet()
 

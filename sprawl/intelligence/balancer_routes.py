@@ -4,14 +4,6 @@ from __future__ import annotations
 
 from typing import Annotated, Literal
 
-from sprawl.admin.http.declarations import ApiCall, HttpRoutes, route
-from sprawl.admin.operations.plans.balancer import (
-    UNDO_HISTORY,
-    approval_plan,
-    balancer_pause_plan,
-    undo_plan,
-    waiting_plan,
-)
 from sprawl.base.contract.balancer import (
     APPROVE,
     BALANCER_STATE,
@@ -33,6 +25,14 @@ from sprawl.base.contract.balancer import (
 from sprawl.base.contract.calls import NoQuery
 from sprawl.base.contract.fields import Spec
 from sprawl.base.contract.plans import ActionPlan
+from sprawl.operations.http.declarations import ApiCall, HttpRoutes, route
+from sprawl.operations.plans.balancer import (
+    UNDO_HISTORY,
+    approval_plan,
+    balancer_pause_plan,
+    undo_plan,
+    waiting_plan,
+)
 
 
 class BalancerRoutes(HttpRoutes):

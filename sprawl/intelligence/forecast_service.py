@@ -27,7 +27,7 @@ from sprawl.intelligence.load.diary import LocalReports
 from sprawl_protocol.batches import headers
 from sprawl_protocol.errors import ApiError, ErrorCode
 
-log = logging.getLogger("sprawl.intelligence.forecast_service")
+log = logging.getLogger(__name__)
 
 FUNCTION: Final = "sprawl.intelligence.forecast.forecaster:Forecaster"
 TREES_FILE: Final = "forecast.trees"

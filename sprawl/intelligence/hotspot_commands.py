@@ -8,19 +8,19 @@ from typing import Final
 
 from sprawl.admin.declarations import CommandSet
 from sprawl.admin.diagnosis_output import print_diagnosis, print_indented
-from sprawl.admin.operations.cluster.hotspots import (
-    HOTSPOTS_ROUTE,
-    cause_notes,
-    closing_notes,
-    course_chart,
-    hotspot_cells,
-)
 from sprawl.admin.options import NodeTarget, OutputOption, for_people, show
 from sprawl.admin.output import print_table, say, visible
 from sprawl.admin.session import ask
 from sprawl.base.contract.fields import with_fields
 from sprawl.base.contract.hotspots import BusyBroker, ClusterHotspots, Hotspot
 from sprawl.base.contract.loads import LoadCause, LoadCauseKind
+from sprawl.operations.cluster.hotspots import (
+    HOTSPOTS_ROUTE,
+    cause_notes,
+    closing_notes,
+    course_chart,
+    hotspot_cells,
+)
 
 app = CommandSet()
 _PARTITION_CAUSES: Final = (LoadCauseKind.HOT_KEY, LoadCauseKind.UNEVEN_PARTITIONER, LoadCauseKind.OVERSIZED_PARTITION)

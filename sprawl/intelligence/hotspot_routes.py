@@ -11,7 +11,6 @@ from collections import defaultdict
 from collections.abc import Sequence
 from typing import Final
 
-from sprawl.admin.http.declarations import ApiCall, HttpRoutes, route
 from sprawl.base.contract.calls import NoQuery
 from sprawl.base.contract.hotspot_labels import is_hot_now
 from sprawl.base.contract.hotspots import (
@@ -26,14 +25,15 @@ from sprawl.base.contract.hotspots import (
     SamplesQuery,
 )
 from sprawl.base.contract.loads import LoadCause
-from sprawl.base.schemas.compiled import Decoded
-from sprawl.base.schemas.exact_json import write_json
-from sprawl.base.schemas.framing import RecordPart
 from sprawl.base.security.access import Operation, topic
 from sprawl.base.wire.client import ClientError
-from sprawl.broker.reading.key_sample import key_text
+from sprawl.broker.partitions.key_sample import key_text
 from sprawl.intelligence.hotspots.hotspot_causes import MAX_LISTED, explain
 from sprawl.intelligence.hotspots.hotspot_texts import diagnosis_of
+from sprawl.operations.http.declarations import ApiCall, HttpRoutes, route
+from sprawl.records.schemas.compiled import Decoded
+from sprawl.records.schemas.exact_json import write_json
+from sprawl.records.schemas.framing import RecordPart
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.records import Record
 

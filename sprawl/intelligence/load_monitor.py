@@ -40,7 +40,7 @@ if TYPE_CHECKING:
     from sprawl.intelligence.forecast_service import ForecastService
     from sprawl.intelligence.load.picture import ClusterLoad, UsageHistory
 
-log = logging.getLogger("sprawl.intelligence.load_monitor")
+log = logging.getLogger(__name__)
 
 _DAY_MS: Final = 86_400_000
 _CONFIGS: Final = {

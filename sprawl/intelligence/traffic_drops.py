@@ -30,7 +30,7 @@ from sprawl.intelligence.usual_traffic import TrafficPast, TrafficShortfall, Usu
 if TYPE_CHECKING:
     from sprawl.node.services import Services
 
-log: Final = logging.getLogger("sprawl.collectors.traffic_drops")
+log: Final = logging.getLogger(__name__)
 
 _MINUTE_MS: Final = 60_000
 _STORE_MINUTES: Final = 60

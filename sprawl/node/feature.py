@@ -16,14 +16,11 @@ if TYPE_CHECKING:
     from sprawl.base.config.broker import BrokerConfig
     from sprawl.base.config.identity import Identity
     from sprawl.base.contract.gossip import GossipFinding
-    from sprawl.base.objects.opening import OpenStore
-    from sprawl.base.objects.store import ObjectStore
     from sprawl.base.reporting.fullness import UsedCapacity
     from sprawl.base.runtime import Runtime
     from sprawl.base.security.cluster_secrets import ClusterSecrets
     from sprawl.base.wire.dispatch import Handler
     from sprawl.base.wire.peers import PeerConnections
-    from sprawl.broker.diskless.partitions import JournalNames
     from sprawl.broker.handlers.forwarder import Forwarder
     from sprawl.cluster.controller.controller_client import ServeHere
     from sprawl.cluster.gossip.digest import Digest
@@ -34,6 +31,9 @@ if TYPE_CHECKING:
     from sprawl.node.listeners import Listeners
     from sprawl.storage.files.directory_stamps import DirectoryStamps
     from sprawl.storage.manager import LogManager
+    from sprawl.tiers.diskless.partitions import JournalNames
+    from sprawl.tiers.objects.opening import OpenStore
+    from sprawl.tiers.objects.store import ObjectStore
     from sprawl_protocol.api import ApiKey
     from sprawl_protocol.message import Request
 

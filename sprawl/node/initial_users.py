@@ -18,7 +18,7 @@ from sprawl.base.security.scram import MIN_ITERATIONS, SALT_BYTES, ScramMechanis
 from sprawl.cluster.metadata.records import MetadataRecord
 from sprawl.cluster.metadata.security_image import SecurityImage, scram_record
 
-log = logging.getLogger("sprawl.node.initial_users")
+log = logging.getLogger(__name__)
 
 _KEY: Final = "sprawl.initial.users.file"
 

@@ -36,7 +36,7 @@ if TYPE_CHECKING:
     from sprawl.base.security.listener_tls import ListenerTls
     from sprawl.base.wire.certificates import Certificates
 
-log = logging.getLogger("sprawl.node.listeners")
+log = logging.getLogger(__name__)
 
 WILDCARDS: Final = frozenset({"", "0.0.0.0", "::"})  # noqa: S104 - recognised, not bound to
 

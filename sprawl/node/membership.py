@@ -46,7 +46,7 @@ if TYPE_CHECKING:
     from sprawl.cluster.gossip.gossip import Gossip
     from sprawl.cluster.gossip.pushpull import IncomingPushPull
 
-log = logging.getLogger("sprawl.node.membership")
+log = logging.getLogger(__name__)
 
 SETTINGS: Final = SwimSettings(probe_interval=0.5, probe_timeout=0.2)
 """Twice as fast as Lifeguard's usual settings; docs/inside/gossip.md has the cost."""

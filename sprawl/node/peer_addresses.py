@@ -22,7 +22,7 @@ from sprawl.cluster.raft.quorum import MetadataQuorum
 from sprawl.node.feature import NodeParts
 from sprawl.node.wiring.metadata_feature import MetadataFeature
 
-log = logging.getLogger("sprawl.node.peer_addresses")
+log = logging.getLogger(__name__)
 
 _PEERS: Final = "peers"
 _SEARCH_SECONDS: Final = 1.0

@@ -32,7 +32,7 @@ from sprawl.cluster.metadata.recoveries import ClusterRecovery, recoveries_of
 from sprawl.cluster.raft.quorum import MetadataQuorum
 from sprawl.storage.files.directory_stamps import DirectoryStamps
 
-log = logging.getLogger("sprawl.node.recovery_guard")
+log = logging.getLogger(__name__)
 
 _JOIN_ANEW: Final = (
     "Move the data directory away, and join with an empty one. `sprawl-admin topic import` reads the records of the "

@@ -28,7 +28,6 @@ from sprawl.base.config.ignored_settings import inert_definitions
 from sprawl.base.config.loading import Loaded, check_file, load, parse_pair
 from sprawl.base.config.members import members_of
 from sprawl.base.config.pitfalls import pitfalls
-from sprawl.base.objects.urls import typed_url
 from sprawl.base.runtime.build import IS_COMPILED
 from sprawl.cluster.metadata.features import initial_levels
 from sprawl.cluster.metadata.image import INTERNAL_TOPICS
@@ -51,6 +50,7 @@ from sprawl.server.options import (
     read,
 )
 from sprawl.server.start_summary import start_summary
+from sprawl.tiers.objects.urls import typed_url
 
 if TYPE_CHECKING:
     from sprawl.storage.salvage import LogLoss
@@ -251,7 +251,7 @@ def demo(
 
     Example: `sprawl demo`
     """
-    from sprawl.admin.operations.errors import ClusterRefusedError
+    from sprawl.operations.errors import ClusterRefusedError
     from sprawl.server.demo.running import run_demo
     from sprawl.server.demo.story import DemoError
 

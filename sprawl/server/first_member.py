@@ -26,7 +26,7 @@ from sprawl.server.recovery.stopped_nodes import RecoveryRefusedError, stopped_n
 from sprawl.storage.files.directories import METADATA_FILE
 from sprawl_protocol.errors import ApiError
 
-log = logging.getLogger("sprawl.server.first_member")
+log = logging.getLogger(__name__)
 
 _SHARED: Final = {"tier": "sprawl.tier.url", "tables": "sprawl.table.url"}
 """Directories that a single node uses in place of a bucket, with the settings that let several nodes share them."""

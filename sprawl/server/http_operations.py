@@ -7,12 +7,12 @@ from dataclasses import replace
 from pkgutil import resolve_name
 from typing import TYPE_CHECKING, Final
 
-from sprawl.admin.http.asking import ClusterClient
-from sprawl.admin.http.declarations import HttpOperation, HttpRoutes
 from sprawl.base.runtime import Runtime
 from sprawl.base.wire.dispatch import Handler
 from sprawl.node.listeners import Listeners
 from sprawl.node.services import Services
+from sprawl.operations.http.asking import ClusterClient
+from sprawl.operations.http.declarations import HttpOperation, HttpRoutes
 from sprawl.server.api.acls import AclRoutes, QuotaRoutes
 from sprawl.server.api.buckets import BucketRoutes
 from sprawl.server.api.clusters import ClusterRoutes

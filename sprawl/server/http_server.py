@@ -27,7 +27,6 @@ from sprawl.base.security.access import Principal
 from sprawl.base.security.logins import LoginDelays
 from sprawl.base.wire.dispatch import Handler
 from sprawl.broker.client_metrics.service import ClientTelemetry
-from sprawl.broker.registry.service import RegistryService
 from sprawl.extras import install_advice
 from sprawl.node.alerts.catalog import NodeConditions
 from sprawl.node.collectors.client_metrics import ClientMetrics, count_left_out
@@ -36,6 +35,7 @@ from sprawl.node.listeners import Listeners
 from sprawl.node.node import BrokerNode
 from sprawl.node.services import Services
 from sprawl.node.wiring.stops_feature import StopsFeature
+from sprawl.registry.service import RegistryService
 from sprawl.server.api.admission import ConsoleAdmission
 from sprawl.server.api.front import LOOPBACK, HttpFront, HttpService
 from sprawl.server.api.http_logins import HttpLogins
@@ -47,12 +47,12 @@ from sprawl.server.registry_http import AnyRegistry, RegistryHttp
 from sprawl_protocol.api import ApiKey
 
 if TYPE_CHECKING:
-    from sprawl.admin.http.declarations import HttpOperation
     from sprawl.base.reporting.webhook import Webhook
     from sprawl.base.security.listener_tls import ListenerTls
     from sprawl.node.collectors.otel import OtelExport
+    from sprawl.operations.http.declarations import HttpOperation
 
-log = logging.getLogger("sprawl.server.http_server")
+log = logging.getLogger(__name__)
 
 _OPERATIONS_PER_ITERATION: Final = 8
 _CLIENT_SERIES: Final = 10

@@ -30,7 +30,7 @@ from sprawl.server.data_directory import prepare, prepare_all, read_secret
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import EnvelopeResponse
 
-log = logging.getLogger("sprawl.server.joining")
+log = logging.getLogger(__name__)
 
 _WAIT_LIMIT_SECONDS: Final = 300.0
 """Seconds for which the seeds may be down, because machines that are set up together start in any order."""

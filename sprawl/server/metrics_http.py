@@ -8,13 +8,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from sprawl.admin.http.declarations import Caller
-from sprawl.admin.http.problems import Problem, problem_of
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.reporting.http import HttpPage, HttpRequest
 from sprawl.base.security.access import CLUSTER, Operation, check_access
 from sprawl.node.node import BrokerNode
 from sprawl.node.services import Services
+from sprawl.operations.http.declarations import Caller
+from sprawl.operations.http.problems import Problem, problem_of
 from sprawl.server.api.front import SAFE
 from sprawl.server.api.service import Identify
 from sprawl.server.scrape_targets import targets_page

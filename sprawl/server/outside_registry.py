@@ -14,13 +14,13 @@ from urllib.parse import unquote
 
 from sprawl.base.contract.schemas import RestRequest, RestResponse
 from sprawl.base.runtime import Runtime
-from sprawl.base.schemas.errors import RegistryError
-from sprawl.base.schemas.registry import RegistryUrl, ask_first, first_answer, is_retriable, subjects_in
-from sprawl.base.schemas.settings import registry_settings
 from sprawl.base.security.access import Authorizer, Operation, Requester
-from sprawl.broker.registry.audited_changes import RecordAudit, audit_change
-from sprawl.broker.registry.refusals import RegistryRefusal, no_schema
-from sprawl.broker.registry.subject_access import SubjectAccess
+from sprawl.records.schemas.errors import RegistryError
+from sprawl.records.schemas.registry import RegistryUrl, ask_first, first_answer, is_retriable, subjects_in
+from sprawl.records.schemas.settings import registry_settings
+from sprawl.registry.audited_changes import RecordAudit, audit_change
+from sprawl.registry.refusals import RegistryRefusal, no_schema
+from sprawl.registry.subject_access import SubjectAccess
 
 _SUBJECT: Final = "subjects/([^/;]+)"
 _VERSIONS: Final = r"versions(?:/[\w-]+)?"

@@ -54,7 +54,7 @@ if TYPE_CHECKING:
     from sprawl.base.reporting.status_server import StatusServer
     from sprawl.server.http_server import HttpServer
 
-log = logging.getLogger("sprawl.server.process")
+log = logging.getLogger(__name__)
 
 _STOP_GRACE: Final = 19.0
 """Seconds beyond `sprawl.shutdown.timeout.ms`, for uploads, forwarding and closing files. The chart allows 20."""

@@ -13,16 +13,11 @@ from contextlib import AsyncExitStack, closing, suppress
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.config.identity import SECRET_FILE, secrets_in
 from sprawl.base.contract.units import timestamp_text
-from sprawl.base.objects.errors import StoreError
-from sprawl.base.objects.opening import OpenStore, open_store_here
-from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime import Runtime
 from sprawl.base.runtime.real import RealRuntime, run
 from sprawl.base.security.cluster_secrets import ClusterSecrets
 from sprawl.base.wire.client import ClientError
 from sprawl.base.wire.peers import AUTH_FAILURE_BACKOFF, CONNECT_SECONDS
-from sprawl.broker.tiers.bucket.former_objects import former_backup
-from sprawl.broker.tiers.restore.bucket_writers import find_writer
 from sprawl.cluster.controller.survivors import PartitionFate, SurvivingPartition
 from sprawl.cluster.metadata.cluster_state import STATE_TOPICS
 from sprawl.cluster.metadata.voters import Address, ReplicaKey
@@ -30,6 +25,11 @@ from sprawl.server.data_directory import directories_of_machine, private_files
 from sprawl.server.joining import newcomer_connections
 from sprawl.server.recovery.plan import RecoveryPlan, plan_recovery, recover
 from sprawl.server.recovery.stopped_nodes import RecoveryRefusedError, stopped_nodes
+from sprawl.tiers.bucket.former_objects import former_backup
+from sprawl.tiers.objects.errors import StoreError
+from sprawl.tiers.objects.opening import OpenStore, open_store_here
+from sprawl.tiers.objects.store import ObjectStore
+from sprawl.tiers.restore.bucket_writers import find_writer
 from sprawl_protocol.identifiers import text_of
 
 

@@ -9,12 +9,12 @@ import json
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Final, Protocol
 
-from sprawl.admin.http.problems import Problem
 from sprawl.base.contract.schemas import RestRequest, RestResponse
 from sprawl.base.reporting.http import HttpPage, HttpRequest
 from sprawl.base.security.access import Principal, Requester
 from sprawl.base.wire.client import ClientError
-from sprawl.broker.registry.subject_access import RegistryCaller
+from sprawl.operations.http.problems import Problem
+from sprawl.registry.subject_access import RegistryCaller
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 _TYPE: Final = "application/vnd.schemaregistry.v1+json"

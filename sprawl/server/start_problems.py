@@ -14,16 +14,16 @@ from pkgutil import resolve_name
 from sprawl.base.config.broker import BROKER_DEFINITIONS, BrokerConfig
 from sprawl.base.config.definitions import ConfigError
 from sprawl.base.config.listeners import HTTP, HTTP_LISTENER, REGISTRY_LISTENER
-from sprawl.base.objects.urls import parse_url
 from sprawl.base.reporting.webhook import Webhook
 from sprawl.base.runtime import Runtime
 from sprawl.base.runtime.real import RealRuntime
-from sprawl.base.schemas.errors import SchemaError
-from sprawl.base.schemas.settings import registry_settings
 from sprawl.base.wire.certificates import Certificates
 from sprawl.node.initial_users import read_users
+from sprawl.records.schemas.errors import SchemaError
+from sprawl.records.schemas.settings import registry_settings
 from sprawl.server.data_directory import read_secret
 from sprawl.server.features import INSTALLED_FEATURES
+from sprawl.tiers.objects.urls import parse_url
 
 _Check = Callable[[], object]
 """Raises `ConfigError`."""

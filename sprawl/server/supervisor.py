@@ -50,7 +50,7 @@ from sprawl.server.node_status import GIVEN_UP_EXIT_CODE, NodeStatusPipe
 from sprawl.server.options import OTHER_PORTS
 from sprawl.server.start_command import with_start_command
 
-log = logging.getLogger("sprawl.server.supervisor")
+log = logging.getLogger(__name__)
 
 NODE: Final = (sys.executable, "-P", "-m", "sprawl.server.child")
 """The command that runs a node. The node's name and directory follow, to be visible in the process list."""

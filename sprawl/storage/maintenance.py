@@ -25,7 +25,7 @@ from sprawl.storage.log.log import Log
 from sprawl.storage.log.write_ahead import SYNCS_AT_STOP
 from sprawl_protocol.errors import ApiError
 
-log_ = logging.getLogger("sprawl.storage.manager")
+log_ = logging.getLogger(__name__)
 
 _TICK_SECONDS: Final = 1.0
 _SLOW_TICK_SECONDS: Final = 30.0

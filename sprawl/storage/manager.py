@@ -69,7 +69,7 @@ from sprawl.storage.wal.write_ahead_replay import RECEIPTS_DIRECTORY
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.framing import ReusedMemory
 
-log_ = logging.getLogger("sprawl.storage.manager")
+log_ = logging.getLogger(__name__)
 
 INDEX_DIRECTORY: Final = "index.rocksdb"
 _NOT_DELETED: Final = (RECEIPTS_DIRECTORY, BOUNDS_DIRECTORY)

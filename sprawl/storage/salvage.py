@@ -40,7 +40,7 @@ from sprawl.storage.rebuilder import LogRebuilder
 from sprawl.storage.survey import LogSurvey, LogSurveyor, batches_in
 from sprawl.storage.wal.write_ahead_replay import Replay
 
-log_ = logging.getLogger("sprawl.storage.salvage")
+log_ = logging.getLogger(__name__)
 
 
 @dataclass(slots=True)

@@ -17,9 +17,9 @@ from urllib.parse import unquote
 
 import msgspec
 
-from sprawl.admin.http.problems import Problem
 from sprawl.base.reporting.http import HttpPage, HttpRequest
 from sprawl.base.runtime.tasks import shielded
+from sprawl.operations.http.problems import Problem
 from sprawl.testing.cluster import Cluster
 from sprawl.testing.control import ClusterError, RefusedError
 from sprawl.testing.faults import Fault

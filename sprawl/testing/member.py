@@ -28,9 +28,9 @@ from sprawl.base.runtime.tasks import unless_stopped
 from sprawl.base.security.access import ANONYMOUS, Principal
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.groups.health.consumer_lag import NextRead
-from sprawl.broker.registry.subject_access import RegistryCaller
 from sprawl.node.node import BrokerNode
 from sprawl.node.services import Services
+from sprawl.registry.subject_access import RegistryCaller
 from sprawl.server.data_directory import prepare
 from sprawl.server.features import INSTALLED_FEATURES
 from sprawl.testing.control import ClusterError, Control, NodeFailedError, NotReadyError
@@ -44,7 +44,7 @@ if TYPE_CHECKING:
     from sprawl.base.reporting.http import HttpRequest
     from sprawl.base.reporting.status_server import StatusServer
 
-log = logging.getLogger("sprawl.testing.member")
+log = logging.getLogger(__name__)
 R = TypeVar("R")
 
 _STOP_GRACE: Final = 20.0

@@ -2,7 +2,7 @@
 
 import json
 
-from sprawl.admin.operations.declared.folders import read_files
+from sprawl.operations.declared.folders import read_files
 
 
 def plan(result):

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from uuid import UUID
 
-from sprawl.admin.operations.disks import Disk
-from sprawl.admin.operations.doctor.facts import Facts, VoterLag
-from sprawl.admin.operations.layout import Placed
+from sprawl.operations.disks import Disk
+from sprawl.operations.doctor.facts import Facts, VoterLag
+from sprawl.operations.layout import Placed
 
 GIB = 1 << 30
 

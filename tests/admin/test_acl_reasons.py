@@ -8,14 +8,14 @@ from typing import Any, cast
 
 import pytest
 
-from sprawl.admin.operations.access.acl_reasons import Settings, answered, questions
-from sprawl.admin.operations.access.acls import THE_CLUSTER, Rule, What
-from sprawl.admin.operations.errors import USAGE, ClusterRefusedError
 from sprawl.admin.tui.listing import Row
 from sprawl.admin.tui.names import view_of
 from sprawl.admin.tui.view import ClusterAccess
 from sprawl.base.security.access import CLUSTER, Operation, ResourceType, topic
 from sprawl.base.security.acl import AccessQuestion, AclEntry, Pattern, Permission
+from sprawl.operations.access.acl_reasons import Settings, answered, questions
+from sprawl.operations.access.acls import THE_CLUSTER, Rule, What
+from sprawl.operations.errors import USAGE, ClusterRefusedError
 from sprawl_protocol.message import Request, Response
 from sprawl_protocol.messages import (
     AclDescription,

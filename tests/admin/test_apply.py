@@ -6,11 +6,11 @@ import pytest
 from click.testing import CliRunner
 
 from sprawl.admin import cli
-from sprawl.admin.operations.declared.files import file_of
-from sprawl.admin.operations.declared.folders import read_files
-from sprawl.admin.operations.declared.plan import ReplicasStep, steps
-from sprawl.admin.operations.declared.state import DeclaredTopic
-from sprawl.admin.operations.errors import CONFLICT, PARTIAL, UNHEALTHY, ClusterRefusedError
+from sprawl.operations.declared.files import file_of
+from sprawl.operations.declared.folders import read_files
+from sprawl.operations.declared.plan import ReplicasStep, steps
+from sprawl.operations.declared.state import DeclaredTopic
+from sprawl.operations.errors import CONFLICT, PARTIAL, UNHEALTHY, ClusterRefusedError
 from sprawl.testing import Cluster
 from tests.admin.declared_files import plan, read
 

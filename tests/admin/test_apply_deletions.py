@@ -8,13 +8,13 @@ import pytest
 from click.testing import CliRunner
 
 from sprawl.admin import cli
-from sprawl.admin.operations.declared.applying import FilePlan
-from sprawl.admin.operations.declared.files import file_of
-from sprawl.admin.operations.declared.folders import read_files
-from sprawl.admin.operations.declared.state import DeclaredKind, DeclaredState
-from sprawl.admin.operations.errors import CONFLICT, DENIED, ClusterRefusedError
 from sprawl.base.security.access import Operation, ResourceType
 from sprawl.base.security.acl import AclEntry, Pattern, Permission
+from sprawl.operations.declared.applying import FilePlan
+from sprawl.operations.declared.files import file_of
+from sprawl.operations.declared.folders import read_files
+from sprawl.operations.declared.state import DeclaredKind, DeclaredState
+from sprawl.operations.errors import CONFLICT, DENIED, ClusterRefusedError
 from sprawl.testing import Cluster
 from tests.admin.declared_files import plan, read
 
@@ -166,7 +166,7 @@ def test_plan_names_the_end_of_a_protection_and_of_a_throttle(admin, monkeypatch
 
     settings = {"sprawl.delete.protection": True, "leader.replication.throttled.replicas": "0:1"}
     plan(admin.apply([{"topics": {"t": {"settings": settings}}}], "--yes"))
-    monkeypatch.setattr("sprawl.admin.operations.declared.cluster_state._replicas_after_moves", one_move)
+    monkeypatch.setattr("sprawl.operations.declared.cluster_state._replicas_after_moves", one_move)
     notes = admin.apply([{"topics": {"t": None}}], "--prune").stdout
     assert "ends the topic's delete protection" in notes
     assert "removes the throttle" in notes

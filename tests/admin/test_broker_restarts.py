@@ -10,16 +10,16 @@ import pytest
 
 from sprawl.admin import session
 from sprawl.admin.errors import CommandExit
-from sprawl.admin.operations import retries
-from sprawl.admin.operations.errors import PARTIAL, USAGE, ClusterRefusedError, NoAnswerError
-from sprawl.admin.operations.records.record_lines import RecordLine
-from sprawl.admin.operations.records.record_reading import Reader
-from sprawl.admin.operations.records.record_writing import Writer
-from sprawl.admin.operations.topics.topics import create_topic
 from sprawl.admin.session import Session, Target
 from sprawl.base.client import topic_client
 from sprawl.base.contract.topics import NewTopic
-from sprawl.broker.reading import cursor
+from sprawl.operations import retries
+from sprawl.operations.errors import PARTIAL, USAGE, ClusterRefusedError, NoAnswerError
+from sprawl.operations.records.record_lines import RecordLine
+from sprawl.operations.records.record_reading import Reader
+from sprawl.operations.records.record_writing import Writer
+from sprawl.operations.topics.topics import create_topic
+from sprawl.records.reading import cursor
 from sprawl_protocol.asking import frame_request
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.errors import ErrorCode

@@ -13,15 +13,15 @@ from click.testing import CliRunner
 from msgspec import structs
 
 from sprawl.admin import cli
-from sprawl.admin.operations.cluster.brokers import check_drain
-from sprawl.admin.operations.cluster.drain_obstacles import obstacle_of
-from sprawl.admin.operations.cluster.loads import load_row, load_sentence
-from sprawl.admin.operations.errors import NOT_FOUND, REFUSED
-from sprawl.admin.operations.layout import Placed, layout
 from sprawl.admin.options import target
 from sprawl.admin.session import Session, run
 from sprawl.base.contract.loads import LoadAttribution, LoadLimit, LoadRow, NodeLoad
 from sprawl.base.contract.partitions import RunningMove
+from sprawl.operations.cluster.brokers import check_drain
+from sprawl.operations.cluster.drain_obstacles import obstacle_of
+from sprawl.operations.cluster.loads import load_row, load_sentence
+from sprawl.operations.errors import NOT_FOUND, REFUSED
+from sprawl.operations.layout import Placed, layout
 from sprawl.testing import Cluster
 
 HOSTS = {"sprawl.weight.ramp.step.ms": "1"}
@@ -130,10 +130,10 @@ def test_latencies_of_an_overloaded_node_name_the_wait_that_they_lack() -> None:
 def test_a_drain_counts_the_replicas_after_a_move_under_way(cluster: Cluster) -> None:
     where = target(cluster.bootstrap_servers, 60.0)
     wide = Placed("wide", UUID(int=7), 0, 1, 0, (1, 2, 4, 3), (1, 2, 3))
-    with patch("sprawl.admin.operations.cluster.brokers.layout", return_value=[wide]):
+    with patch("sprawl.operations.cluster.brokers.layout", return_value=[wide]):
         assert "wide-0 has 4 replicas" in ask(cluster, "broker", "drain", "3", "--no-wait")[1]
         with patch(
-            "sprawl.admin.operations.cluster.brokers.moves",
+            "sprawl.operations.cluster.brokers.moves",
             return_value=[RunningMove("wide", 0, [1, 2, 4, 3], [4], [3])],
         ):
             assert run(where, lambda session: check_drain(session, [3])) == [wide]

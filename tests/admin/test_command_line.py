@@ -15,7 +15,7 @@ from sprawl.admin.command_line import TopLevelGroup
 from sprawl.admin.declarations import CommandSet
 from sprawl.admin.errors import fail, fail_by
 from sprawl.admin.kafka_flags import CommandShape, KafkaFlagError, other_command, translated, verb_first
-from sprawl.admin.operations.errors import CONFLICT, NOT_FOUND, ClusterRefusedError
+from sprawl.operations.errors import CONFLICT, NOT_FOUND, ClusterRefusedError
 
 _NEVER = {"aiobotocore", "lightgbm", "numpy", "pydantic", "rocksdict", "textual"}
 _LIST_MODULES = """

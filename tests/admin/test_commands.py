@@ -14,15 +14,15 @@ from sprawl.admin import cli, options
 from sprawl.admin.client_settings import Profiles, load
 from sprawl.admin.commands import topic as topic_commands
 from sprawl.admin.http_api import connection_to
-from sprawl.admin.operations.errors import ClusterRefusedError
-from sprawl.admin.operations.layout import layout
-from sprawl.admin.operations.listings import describe_cluster, list_topics
-from sprawl.admin.operations.retries import refusal_of
-from sprawl.admin.operations.topics.topic_description import describe_topic
-from sprawl.admin.operations.topics.topics import create_topic, delete_topics
 from sprawl.admin.target import Target
 from sprawl.base.contract.topics import DescribedPartition, NewTopic, TopicDescription
 from sprawl.base.wire.client import UnsupportedError
+from sprawl.operations.errors import ClusterRefusedError
+from sprawl.operations.layout import layout
+from sprawl.operations.listings import describe_cluster, list_topics
+from sprawl.operations.retries import refusal_of
+from sprawl.operations.topics.topic_description import describe_topic
+from sprawl.operations.topics.topics import create_topic, delete_topics
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.message import Request
 from sprawl_protocol.messages import (

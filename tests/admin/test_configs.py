@@ -12,8 +12,8 @@ from click.testing import CliRunner, Result
 from confluent_kafka import Consumer, Producer, TopicPartition
 
 from sprawl.admin import cli
-from sprawl.admin.operations.errors import CONFLICT, NOT_FOUND, USAGE
 from sprawl.base.config.topics import TopicConfig
+from sprawl.operations.errors import CONFLICT, NOT_FOUND, USAGE
 from sprawl.testing import Cluster
 
 

@@ -20,8 +20,8 @@ from click.testing import CliRunner, Result
 from confluent_kafka import Consumer, Producer, TopicPartition
 
 from sprawl.admin import cli
-from sprawl.admin.operations.errors import CONFLICT, UNHEALTHY, USAGE
 from sprawl.base.contract.unread import ReaderReset
+from sprawl.operations.errors import CONFLICT, UNHEALTHY, USAGE
 from sprawl.testing import Cluster
 from tests.broker.groups.health.application import DAY, HOUR, MINUTE, Application
 

@@ -19,11 +19,11 @@ from sprawl.admin import cli
 from sprawl.admin.commands import debug
 from sprawl.admin.debug_bundle import DebugBundle
 from sprawl.admin.errors import CommandExit
-from sprawl.admin.operations.errors import CONFLICT
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.reporting.http import HealthStatus, status_pages
 from sprawl.base.reporting.logs import configure
 from sprawl.base.reporting.status_server import StatusServer
+from sprawl.operations.errors import CONFLICT
 from sprawl.server.api.front import HttpFront
 from sprawl.server.metrics_http import MetricsHttp
 from sprawl.testing.settings import ReservedPort

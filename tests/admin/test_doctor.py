@@ -20,18 +20,6 @@ from click.testing import CliRunner
 from sprawl.admin import cli
 from sprawl.admin.commands import cluster as commands
 from sprawl.admin.commands.cluster import _show
-from sprawl.admin.operations import doctor, listings
-from sprawl.admin.operations.access.acl_reasons import Settings
-from sprawl.admin.operations.disks import Disk, Held
-from sprawl.admin.operations.doctor import examination
-from sprawl.admin.operations.doctor.backup import check_backup
-from sprawl.admin.operations.doctor.brokers import BROKER_DOWN
-from sprawl.admin.operations.doctor.checks import CHECKS, diagnose, is_healthy
-from sprawl.admin.operations.doctor.facts import Facts, VoterLag
-from sprawl.admin.operations.doctor.incidents import incidents_of
-from sprawl.admin.operations.doctor.kinds import ProblemKind
-from sprawl.admin.operations.errors import ClusterRefusedError
-from sprawl.admin.operations.layout import Placed
 from sprawl.admin.session import Session
 from sprawl.base.contract.diagnosis import (
     DoctorCheck,
@@ -43,6 +31,18 @@ from sprawl.base.contract.diagnosis import (
 from sprawl.base.contract.loads import BackupRisk, ClusterBackup, MissingBucket
 from sprawl.base.contract.stores import StoreDescription
 from sprawl.base.contract.verdicts import VerdictKind
+from sprawl.operations import doctor, listings
+from sprawl.operations.access.acl_reasons import Settings
+from sprawl.operations.disks import Disk, Held
+from sprawl.operations.doctor import examination
+from sprawl.operations.doctor.backup import check_backup
+from sprawl.operations.doctor.brokers import BROKER_DOWN
+from sprawl.operations.doctor.checks import CHECKS, diagnose, is_healthy
+from sprawl.operations.doctor.facts import Facts, VoterLag
+from sprawl.operations.doctor.incidents import incidents_of
+from sprawl.operations.doctor.kinds import ProblemKind
+from sprawl.operations.errors import ClusterRefusedError
+from sprawl.operations.layout import Placed
 from sprawl.testing import Cluster
 from tests.admin.healthy_cluster import GIB, WELL, placed
 from tests.node.alerts.staged import alert_of, holding, verdict_of
@@ -387,7 +387,7 @@ def test_wording_names_the_missing_right() -> None:
 def test_a_new_cluster_of_three_is_well_by_the_strictest_measure(monkeypatch: pytest.MonkeyPatch) -> None:
     """Scripts for upgrades wait for this between two nodes."""
     monkeypatch.setattr(
-        "sprawl.admin.operations.doctor.disks._FILLING", 0.0
+        "sprawl.operations.doctor.disks._FILLING", 0.0
     )  # the disk of this machine is no part of the cluster
     with Cluster(3, in_memory=True, timeout=120) as running:
         running.create_topic("orders")

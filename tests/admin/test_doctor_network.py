@@ -10,11 +10,11 @@ import pytest
 from click.testing import CliRunner
 
 from sprawl.admin import cli
-from sprawl.admin.operations.doctor.checks import diagnose
-from sprawl.admin.operations.doctor.incidents import incidents_of
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.contract.diagnosis import Level
 from sprawl.base.contract.network import NetworkHealth, NetworkLink, NetworkLinkState
+from sprawl.operations.doctor.checks import diagnose
+from sprawl.operations.doctor.incidents import incidents_of
 from sprawl.testing import Cluster
 from sprawl.testing.settings import members
 from tests.admin.healthy_cluster import WELL

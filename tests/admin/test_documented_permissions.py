@@ -14,12 +14,12 @@ from click.testing import CliRunner
 from confluent_kafka import Consumer
 
 from sprawl.admin import cli
-from sprawl.admin.operations.errors import DENIED, REFUSED
 from sprawl.base.contract.tiers import TrashReason
-from sprawl.base.objects.deletion import without_history
 from sprawl.base.runtime.real import RealRuntime
-from sprawl.broker.tiers.bucket.trash import SegmentTrash
+from sprawl.operations.errors import DENIED, REFUSED
 from sprawl.testing import Cluster
+from sprawl.tiers.bucket.trash import SegmentTrash
+from sprawl.tiers.objects.deletion import without_history
 from tests.admin.kafka_files import batch, kafka
 from tests.admin.tier import Place
 from tools.harness.sprawl_server import SprawlServer

@@ -9,10 +9,10 @@ from uuid import UUID
 
 import pytest
 
-from sprawl.admin.operations.cluster import brokers, drain_obstacles
-from sprawl.admin.operations.cluster.drain_obstacles import obstacle
-from sprawl.admin.operations.disks import Disk, Held
-from sprawl.admin.operations.layout import Placed
+from sprawl.operations.cluster import brokers, drain_obstacles
+from sprawl.operations.cluster.drain_obstacles import obstacle
+from sprawl.operations.disks import Disk, Held
+from sprawl.operations.layout import Placed
 from sprawl_protocol.messages import (
     AlterConfigsResourceResponse,
     IncrementalAlterConfigsResponse,

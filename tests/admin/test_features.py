@@ -9,7 +9,7 @@ from click.testing import CliRunner
 
 from sprawl import __version__
 from sprawl.admin import cli
-from sprawl.admin.operations.errors import NOT_FOUND
+from sprawl.operations.errors import NOT_FOUND
 from sprawl.testing import Cluster
 
 

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 
-from sprawl.admin.operations.errors import CONFLICT, NOT_FOUND, USAGE
 from sprawl.admin.shims.__main__ import main
+from sprawl.operations.errors import CONFLICT, NOT_FOUND, USAGE
 from sprawl.testing import Cluster
 
 ENDS = 10

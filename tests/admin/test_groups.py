@@ -11,7 +11,7 @@ from click.testing import CliRunner
 from confluent_kafka import Consumer, Producer, TopicPartition
 
 from sprawl.admin import cli
-from sprawl.admin.operations.errors import CONFLICT, NOT_FOUND, UNREACHABLE, USAGE
+from sprawl.operations.errors import CONFLICT, NOT_FOUND, UNREACHABLE, USAGE
 from sprawl.testing import Cluster
 
 

@@ -11,8 +11,6 @@ from click.testing import CliRunner
 from msgspec import convert, structs
 
 from sprawl.admin import cli
-from sprawl.admin.operations.cluster.gossip import joined_findings
-from sprawl.admin.operations.cluster.hotspots import hotspot_cells
 from sprawl.admin.tui.listing import Listing
 from sprawl.admin.tui.view import ClusterAccess
 from sprawl.admin.tui.views.hotspots import HotspotsPanel, HotspotsView
@@ -20,6 +18,8 @@ from sprawl.base.contract.gossip import GossipFinding
 from sprawl.base.contract.hotspots import ClusterHotspots, LoadRise
 from sprawl.intelligence import hotspot_commands as hotspots
 from sprawl.intelligence.hotspots.hotspot_texts import hotspot_line
+from sprawl.operations.cluster.gossip import joined_findings
+from sprawl.operations.cluster.hotspots import hotspot_cells
 from sprawl.testing import Cluster
 from tools.console.pretended_cluster import PretendedCluster
 

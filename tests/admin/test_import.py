@@ -14,9 +14,9 @@ from click.testing import CliRunner, Result
 from confluent_kafka import Consumer, Producer, TopicPartition
 
 from sprawl.admin import cli, topic_import
-from sprawl.admin.operations.errors import CONFLICT, NOT_FOUND, REFUSED, ClusterRefusedError
 from sprawl.broker.groups.offsets import CommittedOffset
 from sprawl.broker.groups.records import OffsetRecord, encode
+from sprawl.operations.errors import CONFLICT, NOT_FOUND, REFUSED, ClusterRefusedError
 from sprawl.storage.wal.write_ahead_frames import LoggedBatches, Synced, WalSegmentName, pack_frame
 from sprawl.testing import Cluster
 from sprawl_protocol.batches import CONTROL, TRANSACTIONAL, pack_batch

@@ -11,10 +11,10 @@ from confluent_kafka import Producer
 from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
 
 from sprawl.admin import cli
-from sprawl.admin.operations.errors import NOT_FOUND, PARTIAL
 from sprawl.base.contract.sql import SqlColumn, SqlResult
 from sprawl.features.sql.routes import sql_topic
 from sprawl.features.sql.topic_report import QueriedTopic
+from sprawl.operations.errors import NOT_FOUND, PARTIAL
 from sprawl.testing import Cluster
 from sprawl_protocol.keys import usual_partitions
 from tests.admin.session import run_topic_command

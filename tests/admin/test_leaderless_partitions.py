@@ -8,13 +8,13 @@ from typing import Any, cast
 import pytest
 from msgspec import to_builtins
 
-from sprawl.admin.operations.errors import ClusterRefusedError, NoAnswerError
-from sprawl.admin.operations.groups.groups import describe_group
-from sprawl.admin.operations.offsets import EARLIEST, offsets_at
-from sprawl.admin.operations.topics.topics import plan_delete, trim
 from sprawl.admin.output import print_table
 from sprawl.admin.session import Session
 from sprawl.admin.shims import topics
+from sprawl.operations.errors import ClusterRefusedError, NoAnswerError
+from sprawl.operations.groups.groups import describe_group
+from sprawl.operations.offsets import EARLIEST, offsets_at
+from sprawl.operations.topics.topics import plan_delete, trim
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
     DeleteRecordsRequest,

@@ -12,8 +12,8 @@ from confluent_kafka import Producer
 
 from sprawl.admin import cli
 from sprawl.admin.commands import letters as letter_commands
-from sprawl.admin.operations.errors import NOT_FOUND, PARTIAL, USAGE
-from sprawl.admin.operations.records.dead_letters import letter_of
+from sprawl.operations.errors import NOT_FOUND, PARTIAL, USAGE
+from sprawl.operations.records.dead_letters import letter_of
 from sprawl.testing import Cluster
 from sprawl_protocol.records import Record
 from tests.admin.session import run_topic_command

@@ -10,8 +10,8 @@ import pytest
 from click.testing import CliRunner, Result
 
 from sprawl.admin import cli
-from sprawl.admin.operations.cluster.events import parsed_event
-from sprawl.admin.operations.errors import NOT_FOUND
+from sprawl.operations.cluster.events import parsed_event
+from sprawl.operations.errors import NOT_FOUND
 from sprawl.testing import Cluster
 
 

@@ -13,15 +13,6 @@ import pytest
 from click.testing import CliRunner
 
 from sprawl.admin import cli
-from sprawl.admin.operations.doctor.brokers import BROKER_DOWN
-from sprawl.admin.operations.doctor.checks import diagnose
-from sprawl.admin.operations.doctor.facts import Facts, VoterLag
-from sprawl.admin.operations.doctor.incidents import incidents_of
-from sprawl.admin.operations.doctor.machines import judge_stop
-from sprawl.admin.operations.doctor.outages import Outages
-from sprawl.admin.operations.errors import CONFLICT, NOT_FOUND, UNHEALTHY, USAGE
-from sprawl.admin.operations.machines import machine_names
-from sprawl.admin.operations.topics.partitions import set_replicas
 from sprawl.admin.options import target
 from sprawl.admin.session import Session, run
 from sprawl.base.config.broker import BrokerConfig
@@ -34,6 +25,15 @@ from sprawl.base.contract.diagnosis import (
 )
 from sprawl.base.contract.loads import ForwardedClient, ForwardedTraffic, LoadRow
 from sprawl.cluster.metadata.machines import BrokerMachine
+from sprawl.operations.doctor.brokers import BROKER_DOWN
+from sprawl.operations.doctor.checks import diagnose
+from sprawl.operations.doctor.facts import Facts, VoterLag
+from sprawl.operations.doctor.incidents import incidents_of
+from sprawl.operations.doctor.machines import judge_stop
+from sprawl.operations.doctor.outages import Outages
+from sprawl.operations.errors import CONFLICT, NOT_FOUND, UNHEALTHY, USAGE
+from sprawl.operations.machines import machine_names
+from sprawl.operations.topics.partitions import set_replicas
 from sprawl.testing import Cluster
 from sprawl.testing.settings import members
 from tests.admin.healthy_cluster import WELL, placed

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from sprawl.admin.operations.records.record_lines import LineError, RecordLine
 from sprawl.admin.shims.console import MessageReader
+from sprawl.operations.records.record_lines import LineError, RecordLine
 
 BOTH = {"parse.key": "true", "parse.headers": "true"}
 

@@ -9,8 +9,8 @@ import pytest
 from click.testing import CliRunner
 
 from sprawl.admin import cli
-from sprawl.admin.operations.errors import USAGE
 from sprawl.base.wire.client import KafkaClient, VersionRange
+from sprawl.operations.errors import USAGE
 from sprawl.testing import Cluster
 from sprawl_protocol.api import ApiKey
 

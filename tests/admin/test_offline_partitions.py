@@ -12,12 +12,6 @@ from click.testing import CliRunner
 
 from sprawl.admin import cli
 from sprawl.admin.commands.partition import _partition_indexes
-from sprawl.admin.operations.disks import Disk, Held
-from sprawl.admin.operations.doctor.facts import Facts
-from sprawl.admin.operations.doctor.offline import check_leaders
-from sprawl.admin.operations.doctor.offline_causes import OfflineCause
-from sprawl.admin.operations.errors import USAGE
-from sprawl.admin.operations.layout import Placed
 from sprawl.base.contract.diagnosis import Finding
 from sprawl.base.contract.replica_loss import ReplicaLoss
 from sprawl.base.contract.replica_status import ReplicaReport, ReplicaStatus, ReportOutcome
@@ -28,6 +22,12 @@ from sprawl.cluster.controller.isr_changes import alter_partition, assign_direct
 from sprawl.cluster.controller.leadership import LeadershipRules, is_active
 from sprawl.cluster.controller.unclean_choice import ReplicaSurvey
 from sprawl.cluster.metadata.image import LOST, OFFLINE
+from sprawl.operations.disks import Disk, Held
+from sprawl.operations.doctor.facts import Facts
+from sprawl.operations.doctor.offline import check_leaders
+from sprawl.operations.doctor.offline_causes import OfflineCause
+from sprawl.operations.errors import USAGE
+from sprawl.operations.layout import Placed
 from tests.admin.healthy_cluster import WELL
 from tests.cluster.controller.placed import (
     TOPIC,

@@ -15,7 +15,6 @@ import pytest
 from click.testing import CliRunner, Result
 
 from sprawl.admin import cli
-from sprawl.admin.operations.errors import ClusterRefusedError
 from sprawl.admin.session import Session, Target, run
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.security.access import ANONYMOUS
@@ -23,6 +22,7 @@ from sprawl.base.security.logins import ConnectionLogin
 from sprawl.base.wire.dispatch import ConnectionState
 from sprawl.base.wire.tunnels import TUNNEL_SOFTWARE
 from sprawl.broker.any_node.tunnels import Tunnels
+from sprawl.operations.errors import ClusterRefusedError
 from sprawl.testing import Cluster
 from sprawl.testing.settings import members
 from sprawl_protocol.errors import ErrorCode

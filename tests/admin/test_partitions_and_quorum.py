@@ -9,9 +9,9 @@ from click.testing import CliRunner
 from msgspec import to_builtins
 
 from sprawl.admin import cli
-from sprawl.admin.operations.cluster.quorum import add_voter, describe_quorum, remove_voter
-from sprawl.admin.operations.errors import USAGE, ClusterRefusedError
-from sprawl.admin.operations.topics.partitions import elect, move, moves
+from sprawl.operations.cluster.quorum import add_voter, describe_quorum, remove_voter
+from sprawl.operations.errors import USAGE, ClusterRefusedError
+from sprawl.operations.topics.partitions import elect, move, moves
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
     AddRaftVoterRequest,

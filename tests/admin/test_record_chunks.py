@@ -13,9 +13,9 @@ from typing import Any
 
 import pytest
 
-from sprawl.admin.operations.errors import USAGE
 from sprawl.base.runtime.real import RealRuntime
-from sprawl.base.schemas.compiled import CompiledSchemas
+from sprawl.operations.errors import USAGE
+from sprawl.records.schemas.compiled import CompiledSchemas
 from sprawl.testing import Cluster
 from tests.admin.session import run_topic_command
 

@@ -11,11 +11,11 @@ import pytest
 from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
 
 from sprawl.admin.client_settings import BadSettings, has_secrets
-from sprawl.admin.operations.errors import PARTIAL, USAGE
 from sprawl.admin.schema_settings import chosen
+from sprawl.operations.errors import PARTIAL, USAGE
 from sprawl.testing import Cluster
 from tests.admin.session import run_topic_command
-from tests.base.schemas.loopback_registry import loopback_registry
+from tests.records.schemas.loopback_registry import loopback_registry
 
 ORDER = {
     "type": "record",

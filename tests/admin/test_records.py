@@ -13,11 +13,11 @@ from click.testing import CliRunner
 from confluent_kafka import Consumer, Producer, TopicPartition
 
 from sprawl.admin import cli
-from sprawl.admin.operations.errors import NOT_FOUND, USAGE
-from sprawl.admin.operations.records.json_records import JsonRecords
-from sprawl.admin.operations.records.record_lines import LineError, RecordLine
-from sprawl.admin.operations.records.record_writing import Writer
 from sprawl.admin.session import Target, connected
+from sprawl.operations.errors import NOT_FOUND, USAGE
+from sprawl.operations.records.json_records import JsonRecords
+from sprawl.operations.records.record_lines import LineError, RecordLine
+from sprawl.operations.records.record_writing import Writer
 from sprawl.testing import Cluster
 from sprawl_protocol.batches import NO_PRODUCER_ID
 from sprawl_protocol.compression import Codec
@@ -318,7 +318,7 @@ def test_an_empty_separator_is_wrong_usage() -> None:
 
 
 def test_aborted_transactions_are_left_out_until_asked_for() -> None:
-    from sprawl.broker.reading.batches import StoredBatches
+    from sprawl.records.reading.batches import StoredBatches
 
     def batch(text: bytes, base: int, *, producer: int = NO_PRODUCER_ID, control: bool = False) -> bytes:
         record = Record(0, 1, b"\x00\x00\x00\x00" if control else None, text)

@@ -11,10 +11,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from sprawl.admin.operations.errors import ClusterRefusedError
-from sprawl.admin.operations.records import dead_letters
-from sprawl.admin.operations.records.redrives import RedrivenOffsets
-from sprawl.admin.operations.records.transactional_producer import OffsetCommittingProducer
+from sprawl.operations.errors import ClusterRefusedError
+from sprawl.operations.records import dead_letters
+from sprawl.operations.records.redrives import RedrivenOffsets
+from sprawl.operations.records.transactional_producer import OffsetCommittingProducer
 from tests.server.api.asked import Asked
 from tests.server.api.queues import LONG_MS, queue
 

@@ -20,7 +20,7 @@ from click.testing import CliRunner, Result
 from confluent_kafka import Consumer, Producer
 
 from sprawl.admin import cli
-from sprawl.admin.http.json_types import JsonType, json_type
+from sprawl.operations.http.json_types import JsonType, json_type
 from sprawl.testing import Cluster
 from tests.admin.command_tree import COMMANDS
 from tests.admin.kafka_files import batch

@@ -10,7 +10,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from sprawl.admin import cli
-from sprawl.admin.operations.errors import CONFLICT, NOT_FOUND, UNHEALTHY, USAGE
+from sprawl.operations.errors import CONFLICT, NOT_FOUND, UNHEALTHY, USAGE
 from sprawl.testing import Cluster
 
 ID = {"name": "id", "type": "long"}

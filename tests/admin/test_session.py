@@ -9,11 +9,11 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from sprawl.admin import session as sessions
-from sprawl.admin.operations import retries
-from sprawl.admin.operations.errors import ClusterRefusedError
-from sprawl.admin.operations.retries import refusal_of
 from sprawl.admin.session import Session, Target
 from sprawl.base.wire.client import ConnectionLostError, NotConnectedError, UnsupportedError
+from sprawl.operations import retries
+from sprawl.operations.errors import ClusterRefusedError
+from sprawl.operations.retries import refusal_of
 from sprawl_protocol.errors import ErrorCode
 
 LOADING = ClusterRefusedError.of("group g", ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, None)

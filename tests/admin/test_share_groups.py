@@ -13,9 +13,9 @@ from msgspec import convert
 
 from sprawl.admin import cli
 from sprawl.admin.commands.group import waiting_cells
-from sprawl.admin.operations.groups.group_lags import group_lags
 from sprawl.admin.session import Target, run
 from sprawl.base.contract.deliveries import WaitingRecord
+from sprawl.operations.groups.group_lags import group_lags
 from sprawl.testing import Cluster
 
 GROUP: Final = "mails"

@@ -17,9 +17,9 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 
 from sprawl.admin import cli
 from sprawl.admin.group_reader import ranges
-from sprawl.admin.operations.errors import CONFLICT, NOT_FOUND, USAGE
 from sprawl.admin.shims.__main__ import main
 from sprawl.admin.shims.console import line_of
+from sprawl.operations.errors import CONFLICT, NOT_FOUND, USAGE
 from sprawl.testing import Cluster
 from sprawl_protocol.records import Record
 

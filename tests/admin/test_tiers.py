@@ -14,18 +14,16 @@ import pytest
 from click.testing import CliRunner
 
 from sprawl.admin import cli
-from sprawl.admin.operations.errors import CONFLICT, NOT_FOUND, REFUSED, UNHEALTHY, USAGE
-from sprawl.admin.operations.groups.restored_groups import restore_groups
 from sprawl.base.contract.tiers import TrashReason
-from sprawl.base.objects.deletion import without_history
-from sprawl.base.objects.marker import MARKER, read_marker
-from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.broker.groups.offsets import CommittedOffset
 from sprawl.broker.groups.records import GroupRecord, OffsetRecord, decode, encode
-from sprawl.broker.tiers.audit import audit
-from sprawl.broker.tiers.audit.checks import check_content
-from sprawl.broker.tiers.backup.backup import (
+from sprawl.operations.errors import CONFLICT, NOT_FOUND, REFUSED, UNHEALTHY, USAGE
+from sprawl.operations.groups.restored_groups import restore_groups
+from sprawl.testing import Cluster
+from sprawl.tiers.audit import audit
+from sprawl.tiers.audit.checks import check_content
+from sprawl.tiers.backup.backup import (
     BACKUP,
     ClusterBody,
     GroupsBody,
@@ -36,12 +34,14 @@ from sprawl.broker.tiers.backup.backup import (
     TierBody,
     section_key,
 )
-from sprawl.broker.tiers.backup.backup_history import HISTORY, SectionHistory, values_in
-from sprawl.broker.tiers.backup.backup_pages import list_backed
-from sprawl.broker.tiers.backup.backup_reading import Backup, read_backup
-from sprawl.broker.tiers.bucket.trash import SegmentTrash
-from sprawl.broker.tiers.catalog.segments import LOG, MANIFEST
-from sprawl.testing import Cluster
+from sprawl.tiers.backup.backup_history import HISTORY, SectionHistory, values_in
+from sprawl.tiers.backup.backup_pages import list_backed
+from sprawl.tiers.backup.backup_reading import Backup, read_backup
+from sprawl.tiers.bucket.trash import SegmentTrash
+from sprawl.tiers.catalog.segments import LOG, MANIFEST
+from sprawl.tiers.objects.deletion import without_history
+from sprawl.tiers.objects.marker import MARKER, read_marker
+from sprawl.tiers.objects.store import ObjectStore
 from tests.admin.tier import CLUSTER, KEY, Place
 
 

@@ -11,8 +11,8 @@ from click.testing import CliRunner
 
 from sprawl.admin import cli
 from sprawl.admin.commands import group
-from sprawl.admin.operations.errors import USAGE
 from sprawl.admin.times import local, typed_ms, utc
+from sprawl.operations.errors import USAGE
 
 
 @pytest.fixture

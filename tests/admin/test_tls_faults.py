@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from sprawl.admin.operations.errors import ClusterRefusedError
 from sprawl.admin.session import Target, connected
+from sprawl.operations.errors import ClusterRefusedError
 from tools.harness.certificates import Authority, trusting
 
 

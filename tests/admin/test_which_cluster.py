@@ -16,10 +16,10 @@ from click.testing import CliRunner, Result
 
 from sprawl.admin import cli
 from sprawl.admin.client_settings import BadSettings, Profiles, client_settings, load, read_settings, save
-from sprawl.admin.operations.errors import CONFLICT, NOT_FOUND, UNREACHABLE, USAGE
 from sprawl.admin.options import target
 from sprawl.base.config.librdkafka_settings import java_settings
 from sprawl.base.wire.sasl import Credentials, SaslError, Scram
+from sprawl.operations.errors import CONFLICT, NOT_FOUND, UNREACHABLE, USAGE
 from sprawl.testing import Cluster
 
 JAAS = 'org.apache.kafka.common.security.plain.PlainLoginModule required username="me" password="a \\"b\\"; c";'

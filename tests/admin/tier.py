@@ -11,14 +11,11 @@ from uuid import UUID
 
 from crc32c import crc32c
 
-from sprawl.base.objects.marker import MARKER, Marker
-from sprawl.base.objects.opening import open_store
-from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.broker.groups.offsets import CommittedOffset
 from sprawl.broker.groups.records import GroupRecord, GroupsRecord, OffsetRecord, encode
 from sprawl.broker.groups.requests import StoredGroup, StoredMember
-from sprawl.broker.tiers.backup.backup import (
+from sprawl.tiers.backup.backup import (
     BackedPartition,
     BackedSegment,
     BackedTopic,
@@ -30,9 +27,12 @@ from sprawl.broker.tiers.backup.backup import (
     TierBody,
     section_key,
 )
-from sprawl.broker.tiers.catalog.manifest import Manifest, ManifestBuilder, Origin
-from sprawl.broker.tiers.catalog.segments import LOG, MANIFEST, TierSegment, object_name
-from tests.broker.tiers.catalog.manifests import batches
+from sprawl.tiers.catalog.manifest import Manifest, ManifestBuilder, Origin
+from sprawl.tiers.catalog.segments import LOG, MANIFEST, TierSegment, object_name
+from sprawl.tiers.objects.marker import MARKER, Marker
+from sprawl.tiers.objects.opening import open_store
+from sprawl.tiers.objects.store import ObjectStore
+from tests.tiers.catalog.manifests import batches
 
 CLUSTER = "c" * 22
 TOPIC = UUID(int=7)

@@ -13,12 +13,12 @@ from pkgutil import iter_modules
 
 import pytest
 
-from sprawl.admin.operations import doctor
-from sprawl.admin.operations.doctor.kinds import ProblemKind, unchecked
 from sprawl.base.contract.diagnosis import (
     DoctorCheck,
     Level,
 )
+from sprawl.operations import doctor
+from sprawl.operations.doctor.kinds import ProblemKind, unchecked
 from tools.docs import DOCS, stale
 from tools.docs.alerts import RULES
 

@@ -10,8 +10,8 @@ from click.testing import CliRunner
 
 from sprawl.admin import cli
 from sprawl.base.wire.client import ClientError
-from tests.broker.reading.producing import send as send_batch
 from tests.features.delays.delay_topics import FAR, delaying, send, waiting
+from tests.records.reading.producing import send as send_batch
 from tests.server.api.asked import Asked, asked
 
 

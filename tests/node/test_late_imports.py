@@ -11,10 +11,10 @@ from typing import Any
 import pytest
 
 from sprawl.base.security.access import AllowAll
-from sprawl.broker.registry.service import RegistryService
 from sprawl.features.tables.feature import TablesFeature
 from sprawl.intelligence.balancer.service import BalancerService
 from sprawl.intelligence.load_monitor import LoadMonitor
+from sprawl.registry.service import RegistryService
 
 
 class ImportedError(Exception):
@@ -32,10 +32,10 @@ def thread_for(module: str) -> Any:
 
 
 async def test_the_first_request_to_the_registry(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.delitem(sys.modules, "sprawl.broker.registry.leader", raising=False)
+    monkeypatch.delitem(sys.modules, "sprawl.registry.leader", raising=False)
     dependencies: Any = SimpleNamespace(quorum=None, clock=None)
     anything: Any = None
-    in_thread = thread_for("sprawl.broker.registry.leader")
+    in_thread = thread_for("sprawl.registry.leader")
     registry = RegistryService(dependencies, anything, AllowAll(), in_thread, anything, anything)
     with pytest.raises(ImportedError):
         await registry.serve(anything, {})

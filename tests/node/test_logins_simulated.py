@@ -7,7 +7,6 @@ from types import SimpleNamespace
 
 import pytest
 
-from sprawl.admin.operations.access.users import delete_users, set_password
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.config.definitions import ConfigError
 from sprawl.base.security.cluster_secrets import ClusterSecrets
@@ -17,6 +16,7 @@ from sprawl.base.wire.sasl import Credentials, SaslError, prove
 from sprawl.broker.handlers.login import ScramCredentials
 from sprawl.node.initial_users import parse_users
 from sprawl.node.node import BrokerNode
+from sprawl.operations.access.users import delete_users, set_password
 from sprawl.server.features import INSTALLED_FEATURES
 from sprawl_protocol.messages import (
     AlterUserScramCredentialsRequest,

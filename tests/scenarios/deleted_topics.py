@@ -6,7 +6,7 @@ from sprawl.base.contract.calls import NodeCall
 from sprawl.base.contract.deleted_topics import UndeleteQuery
 from sprawl.base.security.access import ANONYMOUS
 from sprawl.cluster.calls.node_calls import CallUser
-from tests.broker.tiers.world import TieredWorld
+from tests.tiers.world import TieredWorld
 from tools.simulate.clients import TOPIC
 from tools.simulate.cluster import DIRECTORY
 

@@ -15,8 +15,8 @@ from sprawl_protocol.messages import (
     TopicProduceData,
 )
 from sprawl_protocol.records import Record, build_batch
-from tests.broker.tiers.world import SECOND
 from tests.scenarios.deleted_topics import KEEPING, PLAIN, order
+from tests.tiers.world import SECOND
 from tools.simulate.clients import TOPIC
 from tools.simulate.workloads.erasures import stored_bytes
 

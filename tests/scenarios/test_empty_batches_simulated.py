@@ -9,8 +9,8 @@ import pytest
 from sprawl.broker.partitions.fetcher import fill_gap
 from sprawl_protocol.messages import FetchPartition, FetchRequest, FetchResponse, FetchTopic
 from sprawl_protocol.records import headers
-from tests.broker.tiers.world import TieredWorld, run_tiered_cluster
 from tests.scenarios.erasure import produce
+from tests.tiers.world import TieredWorld, run_tiered_cluster
 from tools.simulate.clients import TOPIC
 from tools.simulate.planting import Mutant, planted
 

@@ -4,9 +4,8 @@ import asyncio
 
 import pytest
 
-from sprawl.broker.tiers.read import cache
 from sprawl.features.delays.feature import DelaysFeature
-from tests.broker.tiers.world import run_tiered_cluster
+from sprawl.tiers.read import cache
 from tests.scenarios.deleted_topics import DISKLESS, PLAIN
 from tests.scenarios.erasure import (
     COMPACTED,
@@ -21,6 +20,7 @@ from tests.scenarios.erasure import (
     read_oldest,
     tombstones,
 )
+from tests.tiers.world import run_tiered_cluster
 from tools.simulate.clients import TOPIC
 from tools.simulate.cluster import DIRECTORY
 from tools.simulate.reading import read_log

@@ -7,9 +7,9 @@ from contextlib import suppress
 
 import pytest
 
-from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime import Runtime
 from sprawl.base.wire.client import ClientError
+from sprawl.tiers.objects.store import ObjectStore
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
     DeleteRecordsPartition,
@@ -20,10 +20,10 @@ from sprawl_protocol.messages import (
     DeleteTopicsResponse,
     DeleteTopicState,
 )
-from tests.broker.tiers.world import POLICY
-from tests.broker.tiers.world import SETTINGS as TIER
 from tests.scenarios.two_clusters import TwoClusters, leading, run_two_clusters
 from tests.simulated_cluster import run_cluster
+from tests.tiers.world import POLICY
+from tests.tiers.world import SETTINGS as TIER
 from tools.simulate.clients import TOPIC, ClientLinks, ProducerHistory, SimulatedProducer, create
 from tools.simulate.cluster import SimulatedCluster
 from tools.simulate.links import following_cluster, log_bounds

@@ -14,13 +14,7 @@ from sprawl.admin.cluster_restore import RestoreRequest, restore
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.config.identity import SECRET_FILE, establish, open_kept_twice
 from sprawl.base.contract.tiers import TrashReason
-from sprawl.base.objects.marker import read_marker
-from sprawl.base.objects.opening import open_store
 from sprawl.base.runtime import Runtime
-from sprawl.broker.tiers.bucket.former_objects import former_backup
-from sprawl.broker.tiers.restore.release import release_former_objects
-from sprawl.broker.tiers.restore.trash_reading import read_trash, trashed_batches
-from sprawl.broker.tiers.upload.backups import Backups
 from sprawl.cluster.controller.survivors import PartitionFate, given_up_directories
 from sprawl.cluster.controller.wanted_replicas import all_wanted
 from sprawl.cluster.metadata import recoveries
@@ -31,6 +25,12 @@ from sprawl.features.tables.feature import TablesFeature
 from sprawl.server.recover_quorum import describe, recover_nodes
 from sprawl.server.recovery.plan import RecoveryPlan
 from sprawl.server.recovery.stopped_nodes import RecoveryRefusedError
+from sprawl.tiers.bucket.former_objects import former_backup
+from sprawl.tiers.objects.marker import read_marker
+from sprawl.tiers.objects.opening import open_store
+from sprawl.tiers.restore.release import release_former_objects
+from sprawl.tiers.restore.trash_reading import read_trash, trashed_batches
+from sprawl.tiers.upload.backups import Backups
 from sprawl_protocol import messages
 from tests.scenarios.cluster_state import commit, is_ready, quorum_of
 from tests.simulated_cluster import run_cluster

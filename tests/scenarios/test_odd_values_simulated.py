@@ -57,7 +57,7 @@ def test_variants_reach_optional_fields_alternatives_and_map_keys() -> None:
     ]
 
 
-_CHECK_ENCODABLE = "sprawl.admin.http.json_types:_check_encodable"
+_CHECK_ENCODABLE = "sprawl.operations.http.json_types:_check_encodable"
 PLANTED_BUGS = [
     (
         Mutant("text is not validated", _CHECK_ENCODABLE, "isinstance(value, str) and", "False and"),

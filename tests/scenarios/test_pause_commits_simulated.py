@@ -9,12 +9,12 @@ from unittest.mock import patch
 
 import pytest
 
-from sprawl.admin.operations.groups.seeking import commit_request
 from sprawl.base.contract.groups import OneGroup
 from sprawl.base.contract.pauses import PAUSE_GROUP, PAUSE_STATUS, RESUME_GROUP, PauseOptions, PauseQuery, ResumeQuery
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.groups.records import TOPIC as OFFSETS_TOPIC
 from sprawl.broker.groups.subscription import assigned_partitions
+from sprawl.operations.groups.seeking import commit_request
 from sprawl_protocol import messages
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages.parts import TopicPartition

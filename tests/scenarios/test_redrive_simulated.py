@@ -8,7 +8,7 @@ from unittest.mock import patch
 
 import pytest
 
-from sprawl.admin.operations.records import dead_letters
+from sprawl.operations.records import dead_letters
 from tests.simulated_cluster import run_cluster
 from tools.history.ledger import HistoryError
 from tools.simulate.cluster import SimulatedCluster
@@ -79,9 +79,7 @@ BUGS = [
         "(PROGRESS_GROUP, REDRIVE_GROUP)",
         "PROGRESS_GROUP",
     ),
-    Mutant(
-        "redrive-position-ignored", "sprawl.admin.operations.records.redrives:Redrive.begin", "commits.get", "{}.get"
-    ),
+    Mutant("redrive-position-ignored", "sprawl.operations.records.redrives:Redrive.begin", "commits.get", "{}.get"),
 ]
 
 

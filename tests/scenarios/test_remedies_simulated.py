@@ -5,8 +5,8 @@ import asyncio
 import pytest
 
 from sprawl.base.contract.replica_loss import ReplicaLoss
-from sprawl.broker.tiers.catalog.records import RecordKind
 from sprawl.storage.manager import INDEX_DIRECTORY
+from sprawl.tiers.catalog.records import RecordKind
 from sprawl_protocol.messages import (
     DeleteTopicsRequest,
     DeleteTopicsResponse,
@@ -369,7 +369,7 @@ PLANTED_BUGS = [
     (
         Mutant(
             "an election ignores an unrecorded upload",
-            "sprawl.broker.tiers.resumption:TierResumer._resume",
+            "sprawl.tiers.resumption:TierResumer._resume",
             "await self._announce_last_uploads(partition)",
             "pass",
         ),
@@ -382,7 +382,7 @@ PLANTED_BUGS = [
     (
         Mutant(
             "a transaction stays open at the end of the tier",
-            "sprawl.broker.tiers.resumption:TierResumer._resume",
+            "sprawl.tiers.resumption:TierResumer._resume",
             "resume_point.producers.end_open_transactions()",
             "pass",
         ),

@@ -14,9 +14,9 @@ from sprawl.storage.files.segment import file_name
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.identifiers import text_of
 from sprawl_protocol.records import Record, build_batch, headers, records_of
-from tests.broker.tiers.world import run_tiered_cluster
 from tests.scenarios.deleted_topics import PLAIN, kept_on, order
 from tests.scenarios.erasure import COMPACTED, ERASED, SETTINGS, STAYS, holders, produce, purge
+from tests.tiers.world import run_tiered_cluster
 from tools.simulate.clients import TOPIC
 from tools.simulate.cluster import DIRECTORY
 from tools.simulate.http_api import HTTP_SETTINGS, SimulatedHttpExchange, serving_http

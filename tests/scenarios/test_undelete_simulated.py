@@ -7,11 +7,11 @@ import asyncio
 import pytest
 
 from sprawl.base.contract.deleted_topics import LIST_DELETED, PURGE_TOPIC, UNDELETE_TOPIC
-from sprawl.broker.diskless import partitions as diskless_partitions
+from sprawl.tiers.diskless import partitions as diskless_partitions
 from sprawl_protocol.errors import ErrorCode
 from tests.api_errors import raises_code
-from tests.broker.tiers.world import TieredWorld, run_tiered_cluster
 from tests.scenarios.deleted_topics import DISKLESS, KEEPING, PLAIN, kept_on, order
+from tests.tiers.world import TieredWorld, run_tiered_cluster
 from tools.simulate.clients import TOPIC, ProducerHistory, SimulatedProducer, check, read_whole
 
 

@@ -8,8 +8,8 @@ import pytest
 
 from sprawl.base.contract.deleted_topics import PURGE_TOPIC, UNDELETE_TOPIC
 from sprawl.cluster.metadata.deleted_topics import deleted_topics
-from tests.broker.tiers.world import TieredWorld, run_tiered_cluster
 from tests.scenarios.deleted_topics import DISKLESS, KEEPING, PLAIN, order
+from tests.tiers.world import TieredWorld, run_tiered_cluster
 from tools.simulate.clients import TOPIC
 from tools.simulate.transactions import TransactionWriter, read_committed, stable_offset
 

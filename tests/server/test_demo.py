@@ -14,10 +14,10 @@ from uuid import UUID
 
 import pytest
 
-from sprawl.admin.operations.layout import Placed
 from sprawl.base.contract.hotspots import HotspotReason
 from sprawl.base.runtime.tasks import cancel_all
 from sprawl.intelligence.forecast import messages
+from sprawl.operations.layout import Placed
 from sprawl.server.demo import invented_past
 from sprawl.server.demo.nodes import HOST, HTTP_ABOVE, NEWCOMER
 from sprawl.server.demo.running import run_demo, started

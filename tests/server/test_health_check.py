@@ -12,7 +12,6 @@ import pytest
 
 from sprawl.admin import http_api
 from sprawl.admin.client_settings import client_settings
-from sprawl.admin.operations.errors import ClusterRefusedError
 from sprawl.admin.session import Target
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.reporting.http import HealthStatus, HttpPage, HttpRequest, status_pages
@@ -20,6 +19,7 @@ from sprawl.base.reporting.status_server import StatusServer
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.base.wire.certificates import Certificates
 from sprawl.base.wire.sasl import Credentials
+from sprawl.operations.errors import ClusterRefusedError
 from sprawl.server.health_check import ask_ready
 from tools.harness.certificates import Authority
 

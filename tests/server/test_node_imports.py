@@ -18,9 +18,11 @@ OF_FEW_NODES = {
     "lightgbm",
     "numpy",
     "opentelemetry",
-    "sprawl.broker.registry.rest",
+    "sprawl.registry.rest",
     "sprawl.features.tables.writer.topic_reader",
-    "sprawl.broker.tiers",
+    "sprawl.tiers.bucket",
+    "sprawl.tiers.catalog",
+    "sprawl.tiers.service",
 }
 OF_COMMANDS = {"pydantic", "rich", "click"}
 
@@ -46,5 +48,4 @@ def test_a_node_imports_what_every_node_needs() -> None:
     modules = imported("sprawl.node.node", "sprawl.server.process", "sprawl.server.http_server", *of_features)
     assert {"sprawl.node.services", "sprawl.node.collectors.watch"} <= modules
     assert not modules & (OF_FEW_NODES | OF_COMMANDS)
-    parts_of_admin = {name.split(".")[2] for name in modules if name.startswith(f"{admin.__name__}.")}
-    assert parts_of_admin <= {"operations", "http"}, "a broker imports no command and no screen"
+    assert admin.__name__ not in modules, "a broker imports no command and no screen"

@@ -8,9 +8,9 @@ from typing import Any
 from sprawl.base.contract.schemas import RestRequest
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.base.security.access import ANONYMOUS, AllowAll, Operation, Requester, Resource
-from sprawl.broker.registry.subject_access import RegistryCaller
+from sprawl.registry.subject_access import RegistryCaller
 from sprawl.server.outside_registry import OutsideRegistry
-from tests.base.schemas.loopback_registry import loopback_registry
+from tests.records.schemas.loopback_registry import loopback_registry
 
 SCHEMA = {"schema": '"string"'}
 ANSWERS: dict[str, Any] = {

@@ -130,7 +130,7 @@ def test_stopped_test_cluster_leaves_no_threads_files_or_ports(nodes: int, caplo
 
 @pytest.mark.parametrize(("how", "logged"), [("stop", ["last words", "the suite"]), ("kill", ["the suite"])])
 def test_a_killed_node_logs_nothing_more(how, logged, caplog):
-    log = logging.getLogger("sprawl.gossip.gossip")
+    log = logging.getLogger("sprawl.cluster.gossip.gossip")
     with Cluster() as cluster, caplog.at_level(logging.ERROR):
         node = cluster.node(1)
         node.pause()

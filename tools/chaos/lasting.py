@@ -26,9 +26,9 @@ from typing import Final
 from confluent_kafka.admin import AdminClient
 from confluent_kafka.cimpl import NewTopic
 
-from sprawl.admin.operations.cluster.quorum import quorum_request
 from sprawl.base.runtime.real.runtime import RealRuntime
 from sprawl.base.runtime.tasks import cancel_all
+from sprawl.operations.cluster.quorum import quorum_request
 from sprawl_protocol.messages import MetadataRequest, MetadataResponse
 from tools.arguments import UsageError, bounded, program_parser, run_program
 from tools.bench.kafka_dist import KafkaDist, KafkaServer, obtain

@@ -19,7 +19,6 @@ import msgspec
 from msgspec import structs, to_builtins
 
 from sprawl import __version__
-from sprawl.admin.operations.cluster.loads import load_row
 from sprawl.base.contract.balancer import BalancerState
 from sprawl.base.contract.diagnosis import Level
 from sprawl.base.contract.gossip import PeerStatus
@@ -52,6 +51,7 @@ from sprawl.base.runtime.real import RealRuntime
 from sprawl.features.links.operations import summary, with_progress
 from sprawl.intelligence.hotspots import hotspot_texts
 from sprawl.intelligence.hotspots.hotspot_causes import explain
+from sprawl.operations.cluster.loads import load_row
 from sprawl.server.console.pages import console_pages
 
 NOW: Final = 1_781_950_000_000

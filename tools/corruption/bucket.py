@@ -7,7 +7,7 @@ import random
 from dataclasses import replace
 from typing import Final
 
-from sprawl.broker.tiers.catalog.segments import LOG, MANIFEST
+from sprawl.tiers.catalog.segments import LOG, MANIFEST
 from sprawl_protocol.errors import ErrorCode
 from tools.corruption.cases import DamageCase, DamageMoment, FileAge
 from tools.corruption.client import NotHealedError, WrongDataError, retried

@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Final
 
 from sprawl.base.config.identity import STATE_FILE, open_kept_twice
-from sprawl.base.objects.directory import TRAILER_BYTES
 from sprawl.base.runtime.real.runtime import RealRuntime
+from sprawl.tiers.objects.directory import TRAILER_BYTES
 from tools.corruption.cases import ROOT, Listing
 from tools.corruption.site import BROKERS, REPLICATED, VICTIM
 from tools.harness.cluster import RealCluster

@@ -11,10 +11,10 @@ from functools import partial
 from typing import Any, Final
 
 from sprawl.broker.groups.records import TOPIC as OFFSETS_TOPIC
-from sprawl.broker.tiers.bucket.trash import TRASH
-from sprawl.broker.tiers.catalog.segments import LOG, MANIFEST, partition_prefix
 from sprawl.broker.transactions.coordinator import TOPIC as TRANSACTIONS_TOPIC
 from sprawl.cluster.metadata.image import EVENTS_TOPIC, SCHEMAS_TOPIC
+from sprawl.tiers.bucket.trash import TRASH
+from sprawl.tiers.catalog.segments import LOG, MANIFEST, partition_prefix
 from sprawl_protocol import messages
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.records import Record, build_batch

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from sprawl.admin.http.declarations import HttpRoutes
+from sprawl.operations.http.declarations import HttpRoutes
 from sprawl.server.api.login_routes import LoginRoutes
 from sprawl.server.http_operations import ROUTES
 

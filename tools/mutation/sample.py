@@ -21,11 +21,11 @@ AREAS: Final = {
     "groups": [f"broker/groups/{name}.py" for name in ("coordinator/*", "classic/*", "consumer/*", "offsets")],
     "authorizer": [f"base/security/{name}.py" for name in ("authorizer", "acl", "access")],
     "tier deletion": [
-        "broker/tiers/cleanup/*.py",
-        "broker/tiers/bucket/trash.py",
-        "broker/tiers/catalog/divergence.py",
-        "broker/tiers/upload/archiver.py",
-        "broker/tiers/upload/trimming.py",
+        "tiers/cleanup/*.py",
+        "tiers/bucket/trash.py",
+        "tiers/catalog/divergence.py",
+        "tiers/upload/archiver.py",
+        "tiers/upload/trimming.py",
     ],
 }
 _OTHER_BOUNDARY: Final = {ast.Lt: ast.LtE, ast.LtE: ast.Lt, ast.Gt: ast.GtE, ast.GtE: ast.Gt}

@@ -19,9 +19,9 @@ from sprawl.base.config.telemetry import CLIENT_METRICS_DEFINITIONS
 from sprawl.base.config.topics import TOPIC_DEFINITIONS
 from sprawl.broker.handlers.api import Callers
 from sprawl.broker.handlers.served_by import CoordinatorsOfShares
-from sprawl.broker.registry import rest
 from sprawl.cluster.metadata.link_settings import LINK_DEFINITIONS
 from sprawl.node.services import APIS
+from sprawl.registry import rest
 from sprawl_protocol import messages
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.asking import asked_version, frame_request

@@ -7,11 +7,11 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from sprawl.admin.operations.errors import ClusterRefusedError
-from sprawl.admin.operations.groups.groups import describe_group
 from sprawl.admin.session import Target, connected
 from sprawl.base.contract.groups import GroupDescription
 from sprawl.base.wire.client import ClientError
+from sprawl.operations.errors import ClusterRefusedError
+from sprawl.operations.groups.groups import describe_group
 from tools.exactly_once.applications import Application, java_command
 from tools.exactly_once.feeder import Feeder
 from tools.exactly_once.workload import ExactlyOnceWorkload, WorkloadPlace

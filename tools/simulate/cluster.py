@@ -9,7 +9,6 @@ from contextlib import suppress
 
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.config.identity import SECRET_FILE, establish, new_secret, open_kept_twice
-from sprawl.base.objects.opening import OpenStore, open_store
 from sprawl.base.wire.client import ClientError, KafkaClient
 from sprawl.base.wire.dispatch import Handler
 from sprawl.cluster.metadata.image import MetadataImage
@@ -17,6 +16,7 @@ from sprawl.node.listeners import Listeners
 from sprawl.node.node import BrokerNode
 from sprawl.node.services import Services
 from sprawl.server.features import INSTALLED_FEATURES
+from sprawl.tiers.objects.opening import OpenStore, open_store
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.errors import ApiError
 from tools.simulate.tier import SETTINGS as TIER_SETTINGS

@@ -29,8 +29,6 @@ from sprawl.base.config.identity import KeptTwice
 from sprawl.base.config.topics import Durability
 from sprawl.base.runtime.deferred_state import DeferredState
 from sprawl.broker.coordinators.led_partitions import partition_of
-from sprawl.broker.diskless.objects import key_of, seal_of
-from sprawl.broker.diskless.writer import JournalWriter
 from sprawl.broker.groups.records import TOPIC as GROUPS_TOPIC
 from sprawl.broker.partitions.partition import Partition
 from sprawl.cluster.controller.voter_changes import wanted_size
@@ -44,6 +42,8 @@ from sprawl.storage.log.log import Log
 from sprawl.storage.wal.generation import stored_generations
 from sprawl.storage.wal.write_ahead_frames import WalSegmentName, read_wal_segments
 from sprawl.storage.wal.write_ahead_replay import WAL_DIRECTORY
+from sprawl.tiers.diskless.objects import key_of, seal_of
+from sprawl.tiers.diskless.writer import JournalWriter
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.identifiers import uuid_of
 from sprawl_protocol.records import headers, records_of

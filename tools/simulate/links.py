@@ -10,9 +10,9 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from sprawl.base.objects.opening import OpenStore, open_store
 from sprawl.base.wire.client import ClientError, KafkaClient, NotConnectedError
 from sprawl.features.links.feature import FIRST_LINK
+from sprawl.tiers.objects.opening import OpenStore, open_store
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import (
     DeleteRecordsPartition,

@@ -18,7 +18,8 @@ from typing import Final, TypeVar
 from crc32c import crc32c as checksum
 
 from sprawl.base.contract.stores import StoreDescription
-from sprawl.base.objects.contract import (
+from sprawl.base.runtime import Buffer, Runtime
+from sprawl.tiers.objects.contract import (
     ALWAYS,
     Backend,
     Condition,
@@ -30,8 +31,14 @@ from sprawl.base.objects.contract import (
     UploadedPart,
     VersionPage,
 )
-from sprawl.base.objects.errors import UNARCHIVE, AccessDenied, Archived, NotFound, PreconditionFailed, StoreUnavailable
-from sprawl.base.runtime import Buffer, Runtime
+from sprawl.tiers.objects.errors import (
+    UNARCHIVE,
+    AccessDenied,
+    Archived,
+    NotFound,
+    PreconditionFailed,
+    StoreUnavailable,
+)
 
 R = TypeVar("R")
 

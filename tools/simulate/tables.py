@@ -19,8 +19,6 @@ from uuid import UUID
 from pyarrow import parquet
 
 from sprawl.base.client.topic_client import Leader
-from sprawl.base.objects.deletion import without_history
-from sprawl.base.objects.store import ObjectStore, Policy
 from sprawl.base.runtime import Runtime
 from sprawl.base.wire.client import ConnectionLostError
 from sprawl.features.tables.conversion import TableMode
@@ -30,6 +28,8 @@ from sprawl.features.tables.iceberg.topic_table import Lake
 from sprawl.features.tables.writer.converter_process import ConverterProcess
 from sprawl.features.tables.writer.table_writer import TableWriter, WriterSettings
 from sprawl.features.tables.writer.topic_reader import TopicReader
+from sprawl.tiers.objects.deletion import without_history
+from sprawl.tiers.objects.store import ObjectStore, Policy
 from sprawl_protocol.batches import stamp
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.message import Request, Response

@@ -8,9 +8,9 @@ from __future__ import annotations
 import random
 from typing import Final
 
-from sprawl.base.objects.contract import Backend
-from sprawl.base.objects.store import ObjectStore, Policy
 from sprawl.base.runtime import Runtime
+from sprawl.tiers.objects.contract import Backend
+from sprawl.tiers.objects.store import ObjectStore, Policy
 from tools.simulate.objects import Bucket, Faulty, InMemory, StoreFaults
 
 SETTINGS: Final = {

@@ -36,8 +36,8 @@ from confluent_kafka.serialization import MessageField, SerializationContext
 from google.protobuf import descriptor_pool, message_factory
 from google.protobuf.descriptor_pb2 import FieldDescriptorProto, FileDescriptorProto
 
-from sprawl.admin.operations.errors import PARTIAL
-from sprawl.base.schemas.exact_json import read_json
+from sprawl.operations.errors import PARTIAL
+from sprawl.records.schemas.exact_json import read_json
 from tools.arguments import program_parser
 from tools.harness.sprawl_server import SprawlServer
 from tools.sql_answers.schema_evolution import FORMATS, EvolvingSchema, is_same

@@ -9,8 +9,16 @@ import click
 from sprawl.admin import completion
 from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.errors import CommandExit, fail, fail_by
-from sprawl.admin.operations.access.acl_reasons import explain, questions
-from sprawl.admin.operations.access.acls import (
+from sprawl.admin.options import Output, OutputOption, Watch, Yes, chosen, listed, show_rows
+from sprawl.admin.output import Cells
+from sprawl.admin.plan_output import print_plan
+from sprawl.admin.session import run
+from sprawl.admin.target import Target
+from sprawl.base.contract.access import ExplainedAccess, ListedAcl
+from sprawl.base.security.access import GROUP_PREFIX, Operation, ResourceType
+from sprawl.base.security.acl import Pattern, Permission
+from sprawl.operations.access.acl_reasons import explain, questions
+from sprawl.operations.access.acls import (
     EVERYTHING,
     THE_CLUSTER,
     Grant,
@@ -21,16 +29,8 @@ from sprawl.admin.operations.access.acls import (
     list_acls,
     operation_named,
 )
-from sprawl.admin.operations.errors import DENIED, USAGE, ClusterRefusedError
-from sprawl.admin.operations.plans.access import acl_deletion_plan
-from sprawl.admin.options import Output, OutputOption, Watch, Yes, chosen, listed, show_rows
-from sprawl.admin.output import Cells
-from sprawl.admin.plan_output import print_plan
-from sprawl.admin.session import run
-from sprawl.admin.target import Target
-from sprawl.base.contract.access import ExplainedAccess, ListedAcl
-from sprawl.base.security.access import GROUP_PREFIX, Operation, ResourceType
-from sprawl.base.security.acl import Pattern, Permission
+from sprawl.operations.errors import DENIED, USAGE, ClusterRefusedError
+from sprawl.operations.plans.access import acl_deletion_plan
 
 if TYPE_CHECKING:
     from sprawl.admin.session import Session

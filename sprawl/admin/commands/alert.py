@@ -10,9 +10,6 @@ import click
 
 from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.diagnosis_output import print_diagnosis
-from sprawl.admin.operations.cluster import alerts
-from sprawl.admin.operations.cluster.alerts import list_alerts, silence_alert, unknown_alerts
-from sprawl.admin.operations.plans.fixed import silence_plan
 from sprawl.admin.options import DryRun, NodeTarget, OutputOption, Watch, for_people, show_rows, shown_again
 from sprawl.admin.output import Cells, Output, all_cells, chosen, flat_rows
 from sprawl.admin.plan_output import print_dry_run
@@ -21,6 +18,9 @@ from sprawl.admin.target import Target
 from sprawl.admin.times import utc
 from sprawl.base.contract.alerts import Alert, ListedSilence, merge_identical
 from sprawl.base.runtime.durations import duration_text
+from sprawl.operations.cluster import alerts
+from sprawl.operations.cluster.alerts import list_alerts, silence_alert, unknown_alerts
+from sprawl.operations.plans.fixed import silence_plan
 
 app = CommandSet()
 

@@ -9,13 +9,13 @@ import click
 
 from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.errors import CommandExit, fail, wrong_usage
-from sprawl.admin.operations.errors import PARTIAL, UNHEALTHY, USAGE, ClusterRefusedError
 from sprawl.admin.options import OutputOption, Yes, for_people, show_rows
 from sprawl.admin.output import visible
 from sprawl.admin.session import Session, run
 from sprawl.admin.target import Target
 from sprawl.base.config.named_files import read_file
 from sprawl.base.contract.topics import DeclaredChange
+from sprawl.operations.errors import PARTIAL, UNHEALTHY, USAGE, ClusterRefusedError
 
 app = CommandSet()
 
@@ -45,8 +45,8 @@ def apply(
 
     Example: `sprawl-admin apply topics.yaml --yes`
     """
-    from sprawl.admin.operations.declared.applying import FilePlan  # `sprawl-admin --help` imports this module
-    from sprawl.admin.operations.declared.folders import read_files
+    from sprawl.operations.declared.applying import FilePlan  # `sprawl-admin --help` imports this module
+    from sprawl.operations.declared.folders import read_files
 
     if check and yes:
         fail("Choose one of --check and --yes.", USAGE)
@@ -80,8 +80,8 @@ def export(where: Target) -> None:
 
     Example: `sprawl-admin export > topics.yaml`
     """
-    from sprawl.admin.operations.declared.cluster_state import whole_state
-    from sprawl.admin.operations.declared.files import file_of
+    from sprawl.operations.declared.cluster_state import whole_state
+    from sprawl.operations.declared.files import file_of
 
     state = run(where, whole_state)
     click.echo(file_of(state), nl=False)
@@ -92,7 +92,7 @@ def export(where: Target) -> None:
 
 def _files_at(path: str) -> list[str]:
     """Finds the files at a path. Skips hidden directories, such as `.github`, and those of a mounted ConfigMap."""
-    from sprawl.admin.operations.declared.folders import OTHER_SUFFIXES, YAML_SUFFIXES
+    from sprawl.operations.declared.folders import OTHER_SUFFIXES, YAML_SUFFIXES
 
     if not Path(path).is_dir():
         return [path]

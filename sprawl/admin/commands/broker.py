@@ -11,30 +11,6 @@ import click
 from sprawl.admin import completion
 from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.errors import CommandExit, fail
-from sprawl.admin.operations.cluster.brokers import (
-    describe_broker,
-    drain,
-    last_copies,
-    resume,
-    unregister,
-    until_forwarding_ends,
-)
-from sprawl.admin.operations.cluster.loads import (
-    client_name,
-    costliest_clients,
-    forwarding_note,
-    latency_caveat,
-    list_loads,
-    long_wait_note,
-)
-from sprawl.admin.operations.cluster.quorum import is_majority_offline, known_voters
-from sprawl.admin.operations.errors import CONFLICT, USAGE, ClusterRefusedError
-from sprawl.admin.operations.machines import brokers_on, list_brokers_with_machines
-from sprawl.admin.operations.plans.cluster import (
-    drain_cancellation_plan,
-    drain_plan,
-    unregistration_plan,
-)
 from sprawl.admin.options import (
     DryRun,
     NodeTarget,
@@ -57,6 +33,30 @@ from sprawl.base.contract.diagnosis import brokers_named
 from sprawl.base.contract.gossip import GossipFinding
 from sprawl.base.contract.loads import ClientLoadRow, LoadRow
 from sprawl.base.contract.network import NETWORK_ROUTE, NetworkHealth, NetworkLink
+from sprawl.operations.cluster.brokers import (
+    describe_broker,
+    drain,
+    last_copies,
+    resume,
+    unregister,
+    until_forwarding_ends,
+)
+from sprawl.operations.cluster.loads import (
+    client_name,
+    costliest_clients,
+    forwarding_note,
+    latency_caveat,
+    list_loads,
+    long_wait_note,
+)
+from sprawl.operations.cluster.quorum import is_majority_offline, known_voters
+from sprawl.operations.errors import CONFLICT, USAGE, ClusterRefusedError
+from sprawl.operations.machines import brokers_on, list_brokers_with_machines
+from sprawl.operations.plans.cluster import (
+    drain_cancellation_plan,
+    drain_plan,
+    unregistration_plan,
+)
 
 app = CommandSet()
 Id = Annotated[int, Argument(help="The broker's ID.", min=0, complete=completion.brokers)]

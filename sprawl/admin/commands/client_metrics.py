@@ -9,11 +9,11 @@ import click
 from sprawl.admin import completion
 from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.errors import fail
-from sprawl.admin.operations.configs import CLIENT_METRICS, alter_settings, delete_subscription, list_subscriptions
-from sprawl.admin.operations.errors import USAGE
 from sprawl.admin.options import DryRun, OutputOption, Watch, Yes, listed, show_rows
 from sprawl.admin.session import run
 from sprawl.admin.target import Target
+from sprawl.operations.configs import CLIENT_METRICS, alter_settings, delete_subscription, list_subscriptions
+from sprawl.operations.errors import USAGE
 
 app = CommandSet()
 

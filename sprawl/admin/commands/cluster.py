@@ -15,13 +15,6 @@ from msgspec import UNSET
 from sprawl.admin.declarations import CommandSet, Option
 from sprawl.admin.diagnosis_output import LEVEL_COLORS, print_diagnosis, print_indented
 from sprawl.admin.errors import CommandExit, fail
-from sprawl.admin.operations.doctor.checks import CHECKS, RESTART_CHECKS, is_healthy
-from sprawl.admin.operations.doctor.examination import examine, examine_stop
-from sprawl.admin.operations.doctor.incidents import incidents_of
-from sprawl.admin.operations.doctor.secret import SECRET_CHANGED
-from sprawl.admin.operations.doctor.summary import summarize
-from sprawl.admin.operations.errors import UNHEALTHY, USAGE
-from sprawl.admin.operations.listings import describe_cluster
 from sprawl.admin.options import (
     NodeTarget,
     Output,
@@ -40,6 +33,13 @@ from sprawl.admin.target import Target
 from sprawl.base.contract.diagnosis import DoctorCheck, Finding, Level, Subject, SubjectType
 from sprawl.base.contract.fields import with_fields
 from sprawl.base.contract.restore import RestoredPartitionRow, RestoreReport
+from sprawl.operations.doctor.checks import CHECKS, RESTART_CHECKS, is_healthy
+from sprawl.operations.doctor.examination import examine, examine_stop
+from sprawl.operations.doctor.incidents import incidents_of
+from sprawl.operations.doctor.secret import SECRET_CHANGED
+from sprawl.operations.doctor.summary import summarize
+from sprawl.operations.errors import UNHEALTHY, USAGE
+from sprawl.operations.listings import describe_cluster
 
 app = CommandSet()
 _WITH_FIGURES: Final = {DoctorCheck.MACHINES: "Fault tolerance", DoctorCheck.LOAD: "Load", DoctorCheck.BACKUP: "Backup"}
@@ -196,7 +196,7 @@ def cluster_restore(
     from sprawl.admin.cluster_restore import RestoreRequest, restore
     from sprawl.admin.tier_access import in_store
     from sprawl.base.config.identity import SECRET_FILE
-    from sprawl.base.objects.urls import typed_url
+    from sprawl.tiers.objects.urls import typed_url
 
     request = RestoreRequest(
         posixpath.abspath(data_dir),

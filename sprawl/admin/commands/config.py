@@ -11,13 +11,13 @@ import click
 from sprawl.admin import completion
 from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.errors import fail
-from sprawl.admin.operations.configs import alter_settings, check_dead_letter_topic, describe_settings
-from sprawl.admin.operations.errors import CONFLICT, USAGE, ClusterRefusedError
-from sprawl.admin.operations.plans.settings import settings_plan, settings_risks
 from sprawl.admin.options import DryRun, OutputOption, settings_in, show_rows
 from sprawl.admin.plan_output import print_plan
 from sprawl.admin.session import Session, run
 from sprawl.admin.target import Target
+from sprawl.operations.configs import alter_settings, check_dead_letter_topic, describe_settings
+from sprawl.operations.errors import CONFLICT, USAGE, ClusterRefusedError
+from sprawl.operations.plans.settings import settings_plan, settings_risks
 
 app = CommandSet()
 

@@ -10,9 +10,9 @@ import click
 from sprawl.admin.debug_bundle import ERRORS, BundleContents, DebugBundle
 from sprawl.admin.declarations import CommandSet, Option
 from sprawl.admin.errors import fail
-from sprawl.admin.operations.errors import CONFLICT, REFUSED
 from sprawl.admin.options import NodeTarget
 from sprawl.admin.session import run
+from sprawl.operations.errors import CONFLICT, REFUSED
 
 if TYPE_CHECKING:
     from sprawl.admin.session import Session

@@ -10,12 +10,12 @@ import click
 
 from sprawl.admin.declarations import CommandSet, Option
 from sprawl.admin.errors import CommandExit
-from sprawl.admin.operations.cluster.events import events
 from sprawl.admin.options import OutputOption, for_people, show_rows
 from sprawl.admin.output import all_cells, visible
 from sprawl.admin.session import run
 from sprawl.admin.target import Target
 from sprawl.base.contract.events import ListedEvent, subject_text
+from sprawl.operations.cluster.events import events
 
 if TYPE_CHECKING:
     from sprawl.admin.session import Session

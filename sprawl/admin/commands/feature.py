@@ -7,14 +7,14 @@ from typing import Annotated
 import click
 
 from sprawl.admin.declarations import Argument, CommandSet
-from sprawl.admin.operations.cluster.features import list_features, set_levels
-from sprawl.admin.operations.plans.cluster import (
-    feature_plan,
-)
 from sprawl.admin.options import OutputOption, Yes, levels_in, listed, show_rows
 from sprawl.admin.plan_output import print_plan
 from sprawl.admin.session import run
 from sprawl.admin.target import Target
+from sprawl.operations.cluster.features import list_features, set_levels
+from sprawl.operations.plans.cluster import (
+    feature_plan,
+)
 
 app = CommandSet()
 

@@ -19,22 +19,6 @@ from sprawl.admin import completion
 from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.diagnosis_output import print_diagnosis
 from sprawl.admin.errors import fail
-from sprawl.admin.operations.errors import USAGE
-from sprawl.admin.operations.groups.cures import until_moving
-from sprawl.admin.operations.groups.groups import delete_groups, describe_group, list_members, list_share_groups
-from sprawl.admin.operations.groups.pausing import (
-    LIVE_EFFECT,
-    LIVE_SECONDS,
-    RELEASE_SECONDS,
-    GroupControl,
-    HttpPauseOrders,
-    must_stand_still,
-)
-from sprawl.admin.operations.groups.seeking import Aim, forget_topics, seek_to, undo_seek
-from sprawl.admin.operations.groups.skipping import MAX_SKIPPED, STOP_FIRST, skip_records
-from sprawl.admin.operations.listings import list_groups
-from sprawl.admin.operations.offsets import EARLIEST, LATEST, Partition
-from sprawl.admin.operations.plans.groups import fix_plan, group_deletion_plan, pause_plan, reset_plan, resume_plan
 from sprawl.admin.options import (
     DryRun,
     NodeTarget,
@@ -65,6 +49,22 @@ from sprawl.base.contract.groups import (
 from sprawl.base.contract.partitions import NamedPartition
 from sprawl.base.contract.pauses import LONGEST_PAUSE_SECONDS, PauseOptions, PauseStatus
 from sprawl.base.runtime.durations import duration_text
+from sprawl.operations.errors import USAGE
+from sprawl.operations.groups.cures import until_moving
+from sprawl.operations.groups.groups import delete_groups, describe_group, list_members, list_share_groups
+from sprawl.operations.groups.pausing import (
+    LIVE_EFFECT,
+    LIVE_SECONDS,
+    RELEASE_SECONDS,
+    GroupControl,
+    HttpPauseOrders,
+    must_stand_still,
+)
+from sprawl.operations.groups.seeking import Aim, forget_topics, seek_to, undo_seek
+from sprawl.operations.groups.skipping import MAX_SKIPPED, STOP_FIRST, skip_records
+from sprawl.operations.listings import list_groups
+from sprawl.operations.offsets import EARLIEST, LATEST, Partition
+from sprawl.operations.plans.groups import fix_plan, group_deletion_plan, pause_plan, reset_plan, resume_plan
 
 if TYPE_CHECKING:
     from sprawl.admin.session import Session

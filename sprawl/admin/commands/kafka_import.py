@@ -9,8 +9,6 @@ import click
 
 from sprawl.admin.declarations import CommandSet, Option
 from sprawl.admin.errors import fail, fail_by
-from sprawl.admin.operations.access.renaming import check_new_name
-from sprawl.admin.operations.errors import USAGE, ClusterRefusedError
 from sprawl.admin.options import (
     LOCAL,
     Bootstrap,
@@ -25,6 +23,8 @@ from sprawl.admin.options import (
 )
 from sprawl.admin.session import run
 from sprawl.base.contract.local_commands import ImportedPartition
+from sprawl.operations.access.renaming import check_new_name
+from sprawl.operations.errors import USAGE, ClusterRefusedError
 
 if TYPE_CHECKING:
     from sprawl.admin.session import Session

@@ -12,18 +12,18 @@ from sprawl.admin.command_line import bytes_of
 from sprawl.admin.commands.record import Separator, Topic, reader_of, schemas_for
 from sprawl.admin.declarations import CommandSet, Option
 from sprawl.admin.errors import CommandExit, fail, wrong_usage
-from sprawl.admin.operations.configs import visible_topic_config
-from sprawl.admin.operations.errors import NOT_FOUND, PARTIAL
-from sprawl.admin.operations.records.key_search import KeyRecords, KeySearch, KeySurvey
-from sprawl.admin.operations.records.record_lines import LineFormat, write_line
-from sprawl.admin.operations.records.record_reading import refusal_for
 from sprawl.admin.options import LOCAL, Bootstrap, Timeout, target
 from sprawl.admin.output import visible
 from sprawl.admin.schema_settings import RegistryOption, registry_for
 from sprawl.admin.session import Session, run
 from sprawl.admin.times import utc
-from sprawl.base.schemas.exact_json import bytes_of_json
-from sprawl.broker.reading.left_out import LeftOut
+from sprawl.operations.configs import visible_topic_config
+from sprawl.operations.errors import NOT_FOUND, PARTIAL
+from sprawl.operations.records.key_search import KeyRecords, KeySearch, KeySurvey
+from sprawl.operations.records.record_lines import LineFormat, write_line
+from sprawl.operations.records.record_reading import refusal_for
+from sprawl.records.reading.left_out import LeftOut
+from sprawl.records.schemas.exact_json import bytes_of_json
 
 app: Final = CommandSet()
 

@@ -10,11 +10,6 @@ import click
 from sprawl.admin import completion
 from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.errors import CommandExit, fail
-from sprawl.admin.operations.access.renaming import check_new_name
-from sprawl.admin.operations.errors import PARTIAL, USAGE
-from sprawl.admin.operations.records.dead_letters import Letter, LetterSource, read_letters
-from sprawl.admin.operations.records.record_reading import StartPosition
-from sprawl.admin.operations.records.redrives import Redrive
 from sprawl.admin.options import (
     DropProtection,
     OutputOption,
@@ -28,6 +23,11 @@ from sprawl.admin.target import Target
 from sprawl.admin.times import utc
 from sprawl.base.contract.deliveries import ListedLetter, ReturnedLetter
 from sprawl.base.contract.plans import ActionPlan
+from sprawl.operations.access.renaming import check_new_name
+from sprawl.operations.errors import PARTIAL, USAGE
+from sprawl.operations.records.dead_letters import Letter, LetterSource, read_letters
+from sprawl.operations.records.record_reading import StartPosition
+from sprawl.operations.records.redrives import Redrive
 
 app = CommandSet()
 

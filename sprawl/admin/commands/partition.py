@@ -12,14 +12,6 @@ import click
 from sprawl.admin import completion
 from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.errors import fail
-from sprawl.admin.operations.errors import USAGE
-from sprawl.admin.operations.plans.cluster import (
-    election_plan,
-)
-from sprawl.admin.operations.plans.topics import (
-    reassignment_plan,
-)
-from sprawl.admin.operations.topics.partitions import describe_partition, elect, list_partitions, move, moves, plan_move
 from sprawl.admin.options import (
     Confirmed,
     DryRun,
@@ -41,6 +33,14 @@ from sprawl.admin.times import utc
 from sprawl.base.contract.fields import INT32
 from sprawl.base.contract.partitions import NamedPartition, ReplicaPlan
 from sprawl.base.contract.topics import LocatedSegment
+from sprawl.operations.errors import USAGE
+from sprawl.operations.plans.cluster import (
+    election_plan,
+)
+from sprawl.operations.plans.topics import (
+    reassignment_plan,
+)
+from sprawl.operations.topics.partitions import describe_partition, elect, list_partitions, move, moves, plan_move
 
 if TYPE_CHECKING:
     from sprawl.admin.session import Session

@@ -19,9 +19,9 @@ from sprawl.admin.client_settings import (
 )
 from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.errors import fail, wrong_usage
-from sprawl.admin.operations.errors import CONFLICT, NOT_FOUND
 from sprawl.admin.options import OutputOption, show_rows
 from sprawl.base.contract.local_commands import ListedProfile
+from sprawl.operations.errors import CONFLICT, NOT_FOUND
 
 app = CommandSet()
 Name = Annotated[str, Argument(help="The profile's name.")]

@@ -8,11 +8,11 @@ import click
 
 from sprawl.admin import completion
 from sprawl.admin.declarations import Argument, CommandSet, Option
-from sprawl.admin.operations.job_queues import create_queue, purge_queue
 from sprawl.admin.options import OutputOption, Yes, settings_in, show_one
 from sprawl.admin.session import run
 from sprawl.admin.target import Target
 from sprawl.base.contract.job_queues import NewQueue
+from sprawl.operations.job_queues import create_queue, purge_queue
 
 app = CommandSet()
 

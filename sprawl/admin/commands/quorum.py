@@ -7,10 +7,10 @@ from typing import Annotated
 import click
 
 from sprawl.admin.declarations import Argument, CommandSet
-from sprawl.admin.operations.cluster.quorum import add_voter, describe_quorum, remove_voter
 from sprawl.admin.options import OutputOption, described
 from sprawl.admin.session import run
 from sprawl.admin.target import Target
+from sprawl.operations.cluster.quorum import add_voter, describe_quorum, remove_voter
 
 app = CommandSet()
 Node = Annotated[int, Argument(min=0, help="Node ID of the voter.", metavar="NODE")]

@@ -9,14 +9,14 @@ import click
 from sprawl.admin import completion
 from sprawl.admin.declarations import CommandSet, Option
 from sprawl.admin.errors import fail
-from sprawl.admin.operations.access.users import alter_quota, delete_quota, list_quotas
-from sprawl.admin.operations.errors import USAGE
-from sprawl.admin.operations.plans.access import quota_plan
 from sprawl.admin.options import DryRun, OutputOption, Watch, Yes, listed, settings_in, show_rows
 from sprawl.admin.plan_output import print_plan
 from sprawl.admin.session import run
 from sprawl.admin.target import Target
 from sprawl.base.contract.quotas import ListedQuota
+from sprawl.operations.access.users import alter_quota, delete_quota, list_quotas
+from sprawl.operations.errors import USAGE
+from sprawl.operations.plans.access import quota_plan
 
 if TYPE_CHECKING:
     from sprawl.admin.session import Session

@@ -16,11 +16,20 @@ from sprawl.admin import completion
 from sprawl.admin.command_line import bytes_of
 from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.errors import CommandExit, fail
-from sprawl.admin.operations.configs import topic_settings
-from sprawl.admin.operations.errors import PARTIAL, USAGE, ClusterRefusedError
-from sprawl.admin.operations.records.json_records import JsonRecords
-from sprawl.admin.operations.records.moved_keys import find_elsewhere, tombstone_for
-from sprawl.admin.operations.records.record_lines import (
+from sprawl.admin.options import LOCAL, Bootstrap, OutputOption, Timeout, show_rows, target
+from sprawl.admin.output import CONTROL_ESCAPES
+from sprawl.admin.schema_settings import RegistryOption, registry_for
+from sprawl.admin.session import run
+from sprawl.admin.standard_input import input_lines
+from sprawl.admin.times import typed_ms
+from sprawl.base.config.text_files import EncodingError
+from sprawl.base.contract.records import ProducedRange
+from sprawl.base.runtime.real import RealRuntime
+from sprawl.operations.configs import topic_settings
+from sprawl.operations.errors import PARTIAL, USAGE, ClusterRefusedError
+from sprawl.operations.records.json_records import JsonRecords
+from sprawl.operations.records.moved_keys import find_elsewhere, tombstone_for
+from sprawl.operations.records.record_lines import (
     Content,
     InputFormat,
     LineError,
@@ -33,36 +42,27 @@ from sprawl.admin.operations.records.record_lines import (
     records_in,
     write_line,
 )
-from sprawl.admin.operations.records.record_reading import Reader, StartPosition, begins
-from sprawl.admin.operations.records.record_schemas import RecordSchemas, contents_of_payloads, encoded
-from sprawl.admin.operations.records.record_writing import NoPartitionError, Writer, Written
-from sprawl.admin.operations.records.table_records import TableRecords
-from sprawl.admin.operations.records.topic_registry import schemas_of
-from sprawl.admin.options import LOCAL, Bootstrap, OutputOption, Timeout, show_rows, target
-from sprawl.admin.output import CONTROL_ESCAPES
-from sprawl.admin.schema_settings import RegistryOption, registry_for
-from sprawl.admin.session import run
-from sprawl.admin.standard_input import input_lines
-from sprawl.admin.times import typed_ms
-from sprawl.base.config.text_files import EncodingError
-from sprawl.base.contract.records import ProducedRange
-from sprawl.base.runtime.real import RealRuntime
-from sprawl.base.schemas.framing import Header, RecordPart, SchemaName
-from sprawl.base.schemas.record_filter import FilterError, RecordFilter
-from sprawl.broker.reading.budget import ANY_SIZE
-from sprawl.broker.reading.connect_payloads import connect_payloads
-from sprawl.broker.reading.loaded_codecs import SchemaNeeded
-from sprawl.broker.reading.reader import RecordReader
-from sprawl.broker.reading.record_fields import FieldsOfRecord
-from sprawl.broker.reading.record_matching import RecordMatcher
+from sprawl.operations.records.record_reading import Reader, StartPosition, begins
+from sprawl.operations.records.record_schemas import RecordSchemas, contents_of_payloads, encoded
+from sprawl.operations.records.record_writing import NoPartitionError, Writer, Written
+from sprawl.operations.records.table_records import TableRecords
+from sprawl.operations.records.topic_registry import schemas_of
+from sprawl.records.reading.budget import ANY_SIZE
+from sprawl.records.reading.connect_payloads import connect_payloads
+from sprawl.records.reading.loaded_codecs import SchemaNeeded
+from sprawl.records.reading.reader import RecordReader
+from sprawl.records.reading.record_fields import FieldsOfRecord
+from sprawl.records.reading.record_matching import RecordMatcher
+from sprawl.records.schemas.framing import Header, RecordPart, SchemaName
+from sprawl.records.schemas.record_filter import FilterError, RecordFilter
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.text import is_unicode
 
 if TYPE_CHECKING:
-    from sprawl.admin.operations.offsets import Partition
     from sprawl.admin.session import Session
     from sprawl.base.contract.schemas import SchemaField
-    from sprawl.base.schemas.settings import RegistrySettings
+    from sprawl.operations.offsets import Partition
+    from sprawl.records.schemas.settings import RegistrySettings
     from sprawl_protocol.records import Record
 
 Topic = Annotated[str, Argument(complete=completion.topics)]

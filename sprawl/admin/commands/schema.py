@@ -13,7 +13,6 @@ from msgspec import structs
 
 from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.errors import CommandExit, fail
-from sprawl.admin.operations.errors import UNHEALTHY, USAGE
 from sprawl.admin.options import LOCAL, Bootstrap, Http, Output, OutputOption, Timeout, for_people, show_one, show_rows
 from sprawl.admin.registry_client import RegistryClient
 from sprawl.admin.schema_settings import RegistryOption
@@ -28,6 +27,7 @@ from sprawl.base.contract.subjects import (
     SchemaDraft,
     SubjectReference,
 )
+from sprawl.operations.errors import UNHEALTHY, USAGE
 
 app = CommandSet()
 Subject = Annotated[str, Argument(help="The subject, such as `orders-value` (TOPIC-value or TOPIC-key).")]

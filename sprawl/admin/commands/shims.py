@@ -11,7 +11,7 @@ import click
 
 from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.errors import fail
-from sprawl.admin.operations.errors import CONFLICT
+from sprawl.operations.errors import CONFLICT
 
 app = CommandSet()
 

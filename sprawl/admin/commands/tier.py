@@ -11,9 +11,6 @@ import click
 
 from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.errors import CommandExit, fail_by
-from sprawl.admin.operations.configs import setting_of
-from sprawl.admin.operations.errors import NOT_FOUND, UNHEALTHY, ClusterRefusedError
-from sprawl.admin.operations.topics.tiered import backup_figures, list_tiered, topic_tiers
 from sprawl.admin.options import (
     DropProtection,
     NodeTarget,
@@ -34,10 +31,13 @@ from sprawl.base.contract.diagnosis import some_names
 from sprawl.base.contract.tiers import BucketSummary, TierFinding, TrashReason, Trouble
 from sprawl.base.contract.topics import TopicTiers
 from sprawl.base.contract.units import timestamp_text
+from sprawl.operations.configs import setting_of
+from sprawl.operations.errors import NOT_FOUND, UNHEALTHY, ClusterRefusedError
+from sprawl.operations.topics.tiered import backup_figures, list_tiered, topic_tiers
 
 if TYPE_CHECKING:
     from sprawl.admin.session import Session
-    from sprawl.broker.tiers.audit.audit import BucketReport
+    from sprawl.tiers.audit.audit import BucketReport
 
 app = CommandSet()
 
@@ -191,7 +191,7 @@ def tier_verify(
     Example: `sprawl-admin tier verify --from s3://bucket/prefix --deep`
     """
     from sprawl.admin.tier_access import in_store
-    from sprawl.broker.tiers.audit.audit import verify
+    from sprawl.tiers.audit.audit import verify
 
     url = from_ or run(where, _url)
     with byte_progress("reading", shown=deep) as update:
@@ -236,7 +236,7 @@ def tier_trash(where: Target, from_: _From = "", output: OutputOption = None) ->
     Example: `sprawl-admin tier trash --from s3://bucket/prefix`
     """
     from sprawl.admin.tier_access import in_store
-    from sprawl.broker.tiers.restore.trash_reading import read_trash, trash_rows
+    from sprawl.tiers.restore.trash_reading import read_trash, trash_rows
 
     show_rows(trash_rows(in_store(from_ or run(where, _url), lambda store, _: read_trash(store))), output)
 
@@ -264,7 +264,7 @@ def tier_undelete(
     from sprawl.admin.tier_access import in_store
     from sprawl.admin.tier_undelete import check_protection, download, markers_of_topic, offsets_in
     from sprawl.admin.topic_import import ImportRequest, examined, imported
-    from sprawl.broker.tiers.restore.trash_reading import read_trash, trash_rows
+    from sprawl.tiers.restore.trash_reading import read_trash, trash_rows
 
     url = from_ or run(where, _url)
     name = name or f"{topic}-undeleted"
@@ -324,7 +324,7 @@ def tier_release(where: Target, from_: _From = "", yes: Yes = False, output: Out
     Example: `sprawl-admin tier release --from s3://bucket/prefix --yes`
     """
     from sprawl.admin.tier_access import in_store
-    from sprawl.broker.tiers.restore.release import release_former_objects
+    from sprawl.tiers.restore.release import release_former_objects
 
     kept = in_store(from_ or run(where, _url), lambda store, _: release_former_objects(store, execute=yes))
     show_rows(kept, output)

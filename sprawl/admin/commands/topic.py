@@ -11,32 +11,6 @@ import click
 from sprawl.admin import completion
 from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.errors import fail
-from sprawl.admin.operations.configs import visible_topic_config
-from sprawl.admin.operations.errors import CONFLICT, PARTIAL, USAGE
-from sprawl.admin.operations.listings import list_topics
-from sprawl.admin.operations.plans.topics import (
-    creation_plan,
-    deletion_plan,
-    partitions_plan,
-    reassignment_plan,
-    undeletion_plan,
-)
-from sprawl.admin.operations.topics.accepted_loss import accept_loss
-from sprawl.admin.operations.topics.partitions import set_replicas
-from sprawl.admin.operations.topics.topic_description import full_description
-from sprawl.admin.operations.topics.topics import (
-    add_partitions,
-    create_topic,
-    delete_topics,
-    kept_topics,
-    may_have_compacted_keys,
-    plan_delete,
-    plan_purge,
-    purge_notes,
-    purge_topics,
-    trim,
-    undo_notes,
-)
 from sprawl.admin.options import (
     DropProtection,
     DryRun,
@@ -69,6 +43,32 @@ from sprawl.base.contract.topics import (
     TopicDescription,
 )
 from sprawl.base.runtime.durations import duration_text
+from sprawl.operations.configs import visible_topic_config
+from sprawl.operations.errors import CONFLICT, PARTIAL, USAGE
+from sprawl.operations.listings import list_topics
+from sprawl.operations.plans.topics import (
+    creation_plan,
+    deletion_plan,
+    partitions_plan,
+    reassignment_plan,
+    undeletion_plan,
+)
+from sprawl.operations.topics.accepted_loss import accept_loss
+from sprawl.operations.topics.partitions import set_replicas
+from sprawl.operations.topics.topic_description import full_description
+from sprawl.operations.topics.topics import (
+    add_partitions,
+    create_topic,
+    delete_topics,
+    kept_topics,
+    may_have_compacted_keys,
+    plan_delete,
+    plan_purge,
+    purge_notes,
+    purge_topics,
+    trim,
+    undo_notes,
+)
 
 MORE: Final = ("record", "key", "letters", "kafka_import")
 Topic = Annotated[str, Argument(complete=completion.topics)]
@@ -176,7 +176,7 @@ def topic_describe(where: NodeTarget, name: Topic, output: OutputOption = None) 
 
 async def _formats(session: Session, topic: str) -> TopicFormats:
     from sprawl.admin.commands.record import reader_of, schemas_for  # most topic commands read no records
-    from sprawl.admin.operations.records.topic_formats import topic_formats
+    from sprawl.operations.records.topic_formats import topic_formats
 
     reader = reader_of(topic, await schemas_for(None, session, _REGISTRY_SECONDS))
     return await topic_formats(session, reader, await visible_topic_config(session, topic))

@@ -9,13 +9,13 @@ from typing import Annotated, Final
 
 from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.errors import fail, wrong_usage
-from sprawl.admin.operations.errors import USAGE
 from sprawl.admin.options import LOCAL, Bootstrap, Http, Timeout, target
 from sprawl.admin.schema_settings import RegistryOption, registry_for
 from sprawl.admin.which_cluster import cluster_name
 from sprawl.base.config.listeners import is_loopback, split_address
 from sprawl.base.runtime import collector
 from sprawl.extras import install_advice
+from sprawl.operations.errors import USAGE
 
 _WEB: Final = "--web"
 

@@ -9,8 +9,13 @@ import click
 from sprawl.admin import completion
 from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.errors import fail
-from sprawl.admin.operations.errors import USAGE
-from sprawl.admin.operations.groups.transactions import (
+from sprawl.admin.options import OutputOption, Watch, Yes, described, listed, show_one
+from sprawl.admin.output import Cells
+from sprawl.admin.session import run
+from sprawl.admin.target import Target
+from sprawl.base.contract.transactions import ListedProducer, TransactionDescription
+from sprawl.operations.errors import USAGE
+from sprawl.operations.groups.transactions import (
     abort,
     abort_at,
     describe_transaction,
@@ -18,11 +23,6 @@ from sprawl.admin.operations.groups.transactions import (
     list_producers,
     list_transactions,
 )
-from sprawl.admin.options import OutputOption, Watch, Yes, described, listed, show_one
-from sprawl.admin.output import Cells
-from sprawl.admin.session import run
-from sprawl.admin.target import Target
-from sprawl.base.contract.transactions import ListedProducer, TransactionDescription
 
 if TYPE_CHECKING:
     from sprawl.admin.session import Session

@@ -12,10 +12,6 @@ from sprawl.admin import completion
 from sprawl.admin.commands.acl import AsGroup, InTransaction, Reads, Writes, granted
 from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.errors import fail
-from sprawl.admin.operations.access.acls import create_acls
-from sprawl.admin.operations.access.users import DEFAULT_MECHANISM, delete_users, list_users, set_password
-from sprawl.admin.operations.errors import NOT_FOUND, USAGE
-from sprawl.admin.operations.plans.fixed import user_deletion_plan
 from sprawl.admin.options import OutputOption, Watch, Yes, listed, show_one
 from sprawl.admin.plan_output import print_plan
 from sprawl.admin.session import run
@@ -23,6 +19,10 @@ from sprawl.admin.standard_input import first_line
 from sprawl.admin.target import Target
 from sprawl.base.config.text_files import EncodingError
 from sprawl.base.contract.access import ChangedUser
+from sprawl.operations.access.acls import create_acls
+from sprawl.operations.access.users import DEFAULT_MECHANISM, delete_users, list_users, set_password
+from sprawl.operations.errors import NOT_FOUND, USAGE
+from sprawl.operations.plans.fixed import user_deletion_plan
 
 app = CommandSet()
 

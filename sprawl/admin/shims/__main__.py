@@ -9,10 +9,10 @@ from typing import NoReturn
 import click
 
 from sprawl.admin.errors import INTERRUPTED, CommandExit
-from sprawl.admin.operations.errors import REFUSED, USAGE
 from sprawl.admin.output import accept_all_characters
 from sprawl.admin.shims import api_versions, configs, console, consumer_groups, topics
 from sprawl.base.runtime import collector
+from sprawl.operations.errors import REFUSED, USAGE
 
 COMMANDS = {
     "kafka-broker-api-versions": api_versions.main,

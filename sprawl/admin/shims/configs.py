@@ -10,12 +10,12 @@ import click
 
 from sprawl.admin.errors import fail
 from sprawl.admin.kafka_flags import other_command, split_settings
-from sprawl.admin.operations.configs import alter_settings, settings_of
-from sprawl.admin.operations.errors import USAGE
-from sprawl.admin.operations.listings import all_groups, list_topics
 from sprawl.admin.options import settings_in
 from sprawl.admin.session import Session, run
 from sprawl.admin.shims.flags import add_switches, one_action, parser, target_of
+from sprawl.operations.configs import alter_settings, settings_of
+from sprawl.operations.errors import USAGE
+from sprawl.operations.listings import all_groups, list_topics
 from sprawl_protocol.messages import DescribeConfigsResourceResult
 
 _KINDS: Final = {"topics": "topic", "brokers": "broker", "groups": "group"}

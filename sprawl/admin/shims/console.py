@@ -18,18 +18,18 @@ import click
 from sprawl.admin.client_settings import BadSettings, read_properties
 from sprawl.admin.errors import fail
 from sprawl.admin.group_reader import GroupReader
-from sprawl.admin.operations.configs import setting_of
-from sprawl.admin.operations.errors import NOT_FOUND, USAGE, ClusterRefusedError, must_succeed
-from sprawl.admin.operations.offsets import Partition
-from sprawl.admin.operations.records.record_lines import LineError, RecordLine, RecordPerLine, records_in
-from sprawl.admin.operations.records.record_reading import Reader, StartPosition, begins
-from sprawl.admin.operations.records.record_writing import Writer
 from sprawl.admin.options import settings_in
 from sprawl.admin.session import Session, run
 from sprawl.admin.shims.flags import parser, settings_file, target_of
 from sprawl.admin.standard_input import input_lines
 from sprawl.base.config.text_files import EncodingError
-from sprawl.base.schemas.framing import Header
+from sprawl.operations.configs import setting_of
+from sprawl.operations.errors import NOT_FOUND, USAGE, ClusterRefusedError, must_succeed
+from sprawl.operations.offsets import Partition
+from sprawl.operations.records.record_lines import LineError, RecordLine, RecordPerLine, records_in
+from sprawl.operations.records.record_reading import Reader, StartPosition, begins
+from sprawl.operations.records.record_writing import Writer
+from sprawl.records.schemas.framing import Header
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import MetadataRequest, MetadataRequestTopic, MetadataResponse

@@ -16,18 +16,6 @@ from typing import Final
 import click
 
 from sprawl.admin.errors import CommandExit, fail
-from sprawl.admin.operations.errors import CONFLICT, NOT_FOUND, USAGE, ClusterRefusedError
-from sprawl.admin.operations.groups.groups import (
-    DEAD,
-    GroupMembers,
-    Partitions,
-    delete_groups,
-    describe_group,
-    membership,
-)
-from sprawl.admin.operations.groups.seeking import Aim, forget, named_partitions, plan_seek, seek, targets
-from sprawl.admin.operations.listings import list_groups
-from sprawl.admin.operations.offsets import EARLIEST, LATEST, Partition
 from sprawl.admin.session import Session, run
 from sprawl.admin.shims.flags import add_switches, columns, one_action, parser, target_of
 from sprawl.base.config.groups import duration_ms
@@ -35,6 +23,18 @@ from sprawl.base.config.listeners import address
 from sprawl.base.config.named_files import read_file
 from sprawl.base.config.text_files import EncodingError, decode_text
 from sprawl.base.contract.groups import ConsumedPartition, GroupDescription, GroupRow, PlannedOffset
+from sprawl.operations.errors import CONFLICT, NOT_FOUND, USAGE, ClusterRefusedError
+from sprawl.operations.groups.groups import (
+    DEAD,
+    GroupMembers,
+    Partitions,
+    delete_groups,
+    describe_group,
+    membership,
+)
+from sprawl.operations.groups.seeking import Aim, forget, named_partitions, plan_seek, seek, targets
+from sprawl.operations.listings import list_groups
+from sprawl.operations.offsets import EARLIEST, LATEST, Partition
 
 _ACTIONS: Final = ("list", "describe", "delete", "reset-offsets", "delete-offsets")
 _NAME: Final = 15

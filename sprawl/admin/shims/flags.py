@@ -10,8 +10,8 @@ from typing import Any, Final
 from sprawl import __version__
 from sprawl.admin.client_settings import BadSettings, client_settings, read_settings
 from sprawl.admin.errors import fail, wrong_usage
-from sprawl.admin.operations.errors import USAGE
 from sprawl.admin.session import Target
+from sprawl.operations.errors import USAGE
 
 _TIMEOUT: Final = 30.0
 _GIVEN: Final = "given_flags"

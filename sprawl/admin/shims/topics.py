@@ -10,18 +10,18 @@ from typing import Final
 import click
 
 from sprawl.admin.errors import fail
-from sprawl.admin.operations.configs import setting_of
-from sprawl.admin.operations.errors import CONFLICT, NOT_FOUND, USAGE, ClusterRefusedError
-from sprawl.admin.operations.layout import Placed, layout
-from sprawl.admin.operations.listings import list_topics
-from sprawl.admin.operations.offsets import EARLIEST, LATEST, leaders_of, offsets_at
-from sprawl.admin.operations.topics.topic_description import describe_topic
-from sprawl.admin.operations.topics.topics import add_partitions, create_topic, delete_topics
 from sprawl.admin.options import settings_in
 from sprawl.admin.session import Session, run
 from sprawl.admin.shims.flags import add_switches, one_action, parser, switched_on, target_of
 from sprawl.base.contract.topics import NewTopic, TopicFacts
 from sprawl.cluster.metadata.image import SCHEMAS_TOPIC
+from sprawl.operations.configs import setting_of
+from sprawl.operations.errors import CONFLICT, NOT_FOUND, USAGE, ClusterRefusedError
+from sprawl.operations.layout import Placed, layout
+from sprawl.operations.listings import list_topics
+from sprawl.operations.offsets import EARLIEST, LATEST, leaders_of, offsets_at
+from sprawl.operations.topics.topic_description import describe_topic
+from sprawl.operations.topics.topics import add_partitions, create_topic, delete_topics
 from sprawl_protocol.identifiers import text_of
 
 _ACTIONS: Final = ("list", "create", "describe", "alter", "delete")

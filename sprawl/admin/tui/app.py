@@ -23,8 +23,8 @@ from sprawl.admin.tui.connection import TuiConnection
 from sprawl.admin.tui.names import offered, view_of
 from sprawl.admin.tui.palette import Palette, theme_name
 from sprawl.admin.tui.screen import FrameScreen
-from sprawl.base.schemas.errors import SchemaError
-from sprawl.base.schemas.settings import RegistrySettings
+from sprawl.records.schemas.errors import SchemaError
+from sprawl.records.schemas.settings import RegistrySettings
 
 
 class _ControlCharacterFilter(LineFilter):

@@ -7,12 +7,12 @@ from functools import partial
 
 from textual.app import App
 
-from sprawl.admin.operations.errors import ClusterRefusedError
 from sprawl.admin.output import visible
 from sprawl.admin.tui.connection import TuiConnection
 from sprawl.admin.tui.dialogs import FormDialog, PlanDialog, Question
 from sprawl.admin.tui.listing import Row
 from sprawl.admin.tui.view import Change, ClusterAccess, Form, Plan
+from sprawl.operations.errors import ClusterRefusedError
 
 
 async def carry_out(app: App[None], connection: TuiConnection, change: Change | Form, row: Row) -> bool:

@@ -6,15 +6,15 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
-from sprawl.admin.operations.errors import NoAnswerError
-from sprawl.admin.operations.records.record_schemas import RecordSchemas
-from sprawl.admin.operations.records.topic_registry import schemas_of
 from sprawl.admin.session import Session, Target, connected
 from sprawl.admin.tui.survey import Survey
 from sprawl.admin.tui.view import ClusterAccess
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.base.runtime.tasks import cancel_all
-from sprawl.base.schemas.settings import RegistrySettings
+from sprawl.operations.errors import NoAnswerError
+from sprawl.operations.records.record_schemas import RecordSchemas
+from sprawl.operations.records.topic_registry import schemas_of
+from sprawl.records.schemas.settings import RegistrySettings
 
 T = TypeVar("T")
 

@@ -8,9 +8,6 @@ from dataclasses import dataclass, field
 from time import monotonic
 from typing import Final
 
-from sprawl.admin.operations.errors import USAGE
-from sprawl.admin.operations.layout import Placed
-from sprawl.admin.operations.topics.partitions import state_of
 from sprawl.admin.tui.cells import Styled, Tone, marked
 from sprawl.admin.tui.survey import BACKUP, BrokerLiveness
 from sprawl.admin.tui.view import ClusterAccess
@@ -18,6 +15,9 @@ from sprawl.base.contract.alerts import Alert
 from sprawl.base.contract.diagnosis import Level, brokers_named, counted, some_names
 from sprawl.base.contract.loads import ClusterBackup
 from sprawl.base.runtime.durations import duration_text
+from sprawl.operations.errors import USAGE
+from sprawl.operations.layout import Placed
+from sprawl.operations.topics.partitions import state_of
 
 _STATES: Final = {Level.CRITICAL: "Critical", Level.WARNING: "Warning", Level.UNKNOWN: "Unknown", Level.OK: "Healthy"}
 

@@ -6,7 +6,6 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from sprawl.admin.operations.cluster.hotspots import HOTSPOTS_ROUTE
 from sprawl.admin.tui.view import View
 from sprawl.admin.tui.views.alerts import ALERTS, AlertsView, DoctorView, EventsView
 from sprawl.admin.tui.views.balancer import BALANCER, FORECAST, BalancerView, ForecastView
@@ -21,6 +20,7 @@ from sprawl.admin.tui.views.overview import OverviewView, ProfilesView
 from sprawl.admin.tui.views.partitions import SEGMENTS, PartitionsView, SegmentsView
 from sprawl.admin.tui.views.storage import ACTIVITY, StorageView, TiersView
 from sprawl.admin.tui.views.topics import ConfigsView, TopicsView
+from sprawl.operations.cluster.hotspots import HOTSPOTS_ROUTE
 from sprawl_protocol.api import ApiKey
 
 Offers = Callable[[str | int], bool]

@@ -14,7 +14,6 @@ from textual.geometry import Region
 from textual.widget import Widget
 from textual.widgets import Static
 
-from sprawl.admin.operations.errors import DENIED, USAGE
 from sprawl.admin.output import visible
 from sprawl.admin.tui.cells import Styled, Tone, marked
 from sprawl.admin.tui.chart import MIN_CHART_HEIGHT, AreaCharts
@@ -26,6 +25,7 @@ from sprawl.admin.tui.table import Table
 from sprawl.admin.tui.view import Note, View, ViewContent
 from sprawl.base.contract.diagnosis import Level
 from sprawl.base.runtime.durations import duration_text
+from sprawl.operations.errors import DENIED, USAGE
 
 STALE_SECONDS: Final = 6.0
 """Data counts as stale once its refresh is late by this long."""

@@ -11,22 +11,22 @@ from collections.abc import Awaitable, Callable, Mapping
 from time import monotonic
 from typing import Final
 
-from sprawl.admin.operations.offsets import Partition
-from sprawl.admin.operations.records.record_reading import StartPosition
-from sprawl.admin.operations.records.record_search import (
-    RecordSearch,
-    SearchedPartition,
-    offset_after,
-    searchable_partitions,
-)
 from sprawl.admin.session import Session
 from sprawl.admin.tui.listing import CursorPlace, Row
 from sprawl.admin.tui.record_selection import PAGE_SIZE, STEP_SECONDS, RecordSelection
 from sprawl.admin.tui.record_window import RecordWindow, WindowEntry
 from sprawl.admin.tui.view import ClusterAccess
 from sprawl.base.contract.records import SearchOrder
-from sprawl.broker.reading.budget import size_of
-from sprawl.broker.reading.left_out import LeftOut
+from sprawl.operations.offsets import Partition
+from sprawl.operations.records.record_reading import StartPosition
+from sprawl.operations.records.record_search import (
+    RecordSearch,
+    SearchedPartition,
+    offset_after,
+    searchable_partitions,
+)
+from sprawl.records.reading.budget import size_of
+from sprawl.records.reading.left_out import LeftOut
 from sprawl_protocol.records import Record
 
 RowBuilder = Callable[[int, Record | LeftOut], Awaitable[Row]]

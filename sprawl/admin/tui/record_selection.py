@@ -10,17 +10,17 @@ from dataclasses import dataclass
 from threading import Event
 from typing import Final, TypeVar
 
-from sprawl.admin.operations.errors import NOT_FOUND, ClusterRefusedError
-from sprawl.admin.operations.offsets import Partition, leaders_of
-from sprawl.admin.operations.records.record_reading import search_cursor
-from sprawl.admin.operations.records.record_search import RecordSearch, SearchedPartition
 from sprawl.admin.tui.view import ClusterAccess
 from sprawl.base.contract.records import SearchOrder
 from sprawl.base.runtime.cooperative import run_interruptibly
-from sprawl.base.schemas.record_filter import ROOTS, RecordFilter
-from sprawl.broker.reading.budget import ANY_SIZE
-from sprawl.broker.reading.reader import RecordReader
-from sprawl.broker.reading.record_matching import RecordMatcher
+from sprawl.operations.errors import NOT_FOUND, ClusterRefusedError
+from sprawl.operations.offsets import Partition, leaders_of
+from sprawl.operations.records.record_reading import search_cursor
+from sprawl.operations.records.record_search import RecordSearch, SearchedPartition
+from sprawl.records.reading.budget import ANY_SIZE
+from sprawl.records.reading.reader import RecordReader
+from sprawl.records.reading.record_matching import RecordMatcher
+from sprawl.records.schemas.record_filter import ROOTS, RecordFilter
 
 T = TypeVar("T")
 

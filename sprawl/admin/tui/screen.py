@@ -24,7 +24,6 @@ from textual.geometry import Size
 from textual.screen import Screen
 from textual.widgets import Input, Static, Tab, Tabs
 
-from sprawl.admin.operations.errors import DENIED, ClusterRefusedError
 from sprawl.admin.output import visible
 from sprawl.admin.tui import changes
 from sprawl.admin.tui.cells import Styled, Tone, marked
@@ -40,7 +39,8 @@ from sprawl.admin.tui.survey import DENIED_SECONDS
 from sprawl.admin.tui.view import Change, Form, Jump, TextView, View, ViewContent
 from sprawl.base.contract.diagnosis import Level
 from sprawl.base.runtime.durations import duration_text
-from sprawl.base.schemas.record_filter import FilterError
+from sprawl.operations.errors import DENIED, ClusterRefusedError
+from sprawl.records.schemas.record_filter import FilterError
 
 if TYPE_CHECKING:
     from sprawl.admin.tui.app import AdminApp

@@ -18,20 +18,6 @@ from typing import Final, Generic, TypeVar
 
 from msgspec import Struct
 
-from sprawl.admin.operations.cluster.alerts import list_alerts
-from sprawl.admin.operations.cluster.events import events
-from sprawl.admin.operations.cluster.hotspots import HOTSPOTS_ROUTE
-from sprawl.admin.operations.cluster.loads import list_loads
-from sprawl.admin.operations.cluster.quorum import is_majority_offline, known_voters
-from sprawl.admin.operations.doctor.examination import facts_of
-from sprawl.admin.operations.doctor.facts import Facts
-from sprawl.admin.operations.errors import DENIED, USAGE, ClusterRefusedError
-from sprawl.admin.operations.groups.group_lags import GroupLagSummary, Read, lags_of, read_by_groups
-from sprawl.admin.operations.groups.groups import marker_ends
-from sprawl.admin.operations.layout import Placed, layout, leaders
-from sprawl.admin.operations.listings import list_groups, registered_brokers
-from sprawl.admin.operations.offsets import EARLIEST, LATEST, Partition, by_topic, known_offsets
-from sprawl.admin.operations.topics.tiered import topic_activity
 from sprawl.admin.session import Session
 from sprawl.base.contract.events import ListedEvent
 from sprawl.base.contract.gossip import GossipFinding, PeerStatus
@@ -40,6 +26,20 @@ from sprawl.base.contract.hotspots import ClusterHotspots
 from sprawl.base.contract.loads import ClusterBackup, ClusterTraffic, DiskRow
 from sprawl.base.contract.network import NETWORK_ROUTE, NetworkHealth
 from sprawl.base.contract.verdicts import Verdict
+from sprawl.operations.cluster.alerts import list_alerts
+from sprawl.operations.cluster.events import events
+from sprawl.operations.cluster.hotspots import HOTSPOTS_ROUTE
+from sprawl.operations.cluster.loads import list_loads
+from sprawl.operations.cluster.quorum import is_majority_offline, known_voters
+from sprawl.operations.doctor.examination import facts_of
+from sprawl.operations.doctor.facts import Facts
+from sprawl.operations.errors import DENIED, USAGE, ClusterRefusedError
+from sprawl.operations.groups.group_lags import GroupLagSummary, Read, lags_of, read_by_groups
+from sprawl.operations.groups.groups import marker_ends
+from sprawl.operations.layout import Placed, layout, leaders
+from sprawl.operations.listings import list_groups, registered_brokers
+from sprawl.operations.offsets import EARLIEST, LATEST, Partition, by_topic, known_offsets
+from sprawl.operations.topics.tiered import topic_activity
 from sprawl_protocol.messages import DescribeClusterBroker
 
 T = TypeVar("T")

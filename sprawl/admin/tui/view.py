@@ -12,16 +12,16 @@ from time import monotonic
 from typing import TYPE_CHECKING, ClassVar
 
 from sprawl.admin.http_api import A
-from sprawl.admin.operations.errors import ClusterRefusedError
-from sprawl.admin.operations.groups.group_lags import GroupLagSummary
-from sprawl.admin.operations.layout import Placed
-from sprawl.admin.operations.offsets import Partition
-from sprawl.admin.operations.records.record_schemas import RecordSchemas
 from sprawl.admin.session import Session
 from sprawl.admin.tui.cells import BLANK, Graphic, Samples, Styled, Tone, compact, text_of
 from sprawl.admin.tui.listing import Column, CursorPlace, Row
 from sprawl.admin.tui.survey import Survey
 from sprawl.base.contract.plans import ActionPlan
+from sprawl.operations.errors import ClusterRefusedError
+from sprawl.operations.groups.group_lags import GroupLagSummary
+from sprawl.operations.layout import Placed
+from sprawl.operations.offsets import Partition
+from sprawl.operations.records.record_schemas import RecordSchemas
 
 if TYPE_CHECKING:
     from sprawl.admin.tui.health import ClusterHealth
@@ -115,7 +115,7 @@ class Plan:
 
     title: str
     content: ActionPlan
-    """From `sprawl.admin.operations.plans`, unless it only repeats the user's input."""
+    """From `sprawl.operations.plans`, unless it only repeats the user's input."""
     command: str
     """The equivalent command."""
     do: Callable[[ClusterAccess], Awaitable[object]]

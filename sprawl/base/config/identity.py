@@ -25,7 +25,7 @@ from sprawl_protocol.identifiers import new_uuid, text_of
 if TYPE_CHECKING:
     from sprawl.base.runtime import Runtime
 
-log = logging.getLogger("sprawl.config.identity")
+log = logging.getLogger(__name__)
 
 STATE_FILE: Final = "node.sqlite"
 """File in the data directory, readable with any SQLite tool."""

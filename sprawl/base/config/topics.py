@@ -46,7 +46,7 @@ from sprawl.base.config.tables import OTHER_TABLES, TableLayout, column_problem
 from sprawl.base.config.validation import DEFAULT_STRATEGY, STRATEGY, SchemaRule, SubjectStrategy
 from sprawl_protocol.errors import ApiError, ErrorCode
 
-log = logging.getLogger("sprawl.config.topics")
+log = logging.getLogger(__name__)
 
 WAIT_FREE_PART: Final = 0.10
 """Fraction of free disk space below which retention stops waiting for groups."""

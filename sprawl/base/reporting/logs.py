@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Any, Final, TextIO
 
-log = logging.getLogger("sprawl.observability.logs")
+log = logging.getLogger(__name__)
 
 _KEPT_CHARACTERS: Final = 512 * 1024
 """A few thousand lines. They become one response of the HTTP API, which must not block the event loop."""

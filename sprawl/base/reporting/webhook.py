@@ -22,7 +22,7 @@ from sprawl.base.reporting.alerts import AlertState
 from sprawl.base.runtime import Runtime
 from sprawl.base.runtime.http_get import basic_authorization, http_request
 
-log = logging.getLogger("sprawl.observability.webhook")
+log = logging.getLogger(__name__)
 
 _MAX_WAITING: Final = 100
 _SECONDS: Final = 10.0

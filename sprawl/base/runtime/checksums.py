@@ -9,7 +9,7 @@ from crc32c import crc32c
 
 from sprawl.base.runtime.interface import FileSystem, is_damage
 
-log = logging.getLogger("sprawl.runtime.checksums")
+log = logging.getLogger(__name__)
 
 _DIGITS: Final = 8
 _JSON_FIELD: Final = b',"crc32c":'

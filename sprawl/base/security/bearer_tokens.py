@@ -39,7 +39,7 @@ _KEY_TYPES: Final = {"RS": "RSA", "PS": "RSA", "ES": "EC", "Ed": "OKP"}
 _HEADER: Final = re.compile(r"n,(?:a=((?:[^=,]|=2C|=3D)+))?,")
 _BEARER: Final = re.compile(r"auth=bearer +([A-Za-z0-9._~+/-]+=*)", re.IGNORECASE)
 _LATEST_MS: Final = 2**53
-log = logging.getLogger("sprawl.security.bearer_tokens")
+log = logging.getLogger(__name__)
 _FETCH_SECONDS: Final = 5.0
 _POLL_SECONDS: Final = 1.0
 _MAX_KEYS_BYTES: Final = 1024 * 1024

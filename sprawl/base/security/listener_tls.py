@@ -30,7 +30,7 @@ from sprawl.base.security.certificate_chains import authorities_in_force, broken
 from sprawl.base.security.certificate_principals import PrincipalMapping, subject_of
 from sprawl.base.security.key_stores import KeyStore, KeyStoreError, read_key_store, read_trust_store, trust
 
-log = logging.getLogger("sprawl.security.listener_tls")
+log = logging.getLogger(__name__)
 
 R = TypeVar("R")
 

@@ -31,7 +31,7 @@ from sprawl.base.security.bearer_tokens import (
     user_in,
 )
 
-log = logging.getLogger("sprawl.security.openid")
+log = logging.getLogger(__name__)
 
 _DISCOVERY: Final = "/.well-known/openid-configuration"
 _SECONDS: Final = 10.0

@@ -28,7 +28,7 @@ from sprawl.base.reporting.logs import LogLimiter
 if TYPE_CHECKING:
     from sprawl.base.wire.connection import Connection
 
-log = logging.getLogger("sprawl.wire.admission")
+log = logging.getLogger(__name__)
 
 _MAX_WAITING: Final = 50
 """Limit on connections that are queued, or may still authenticate as brokers. Further ones are closed immediately."""

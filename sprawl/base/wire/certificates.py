@@ -23,7 +23,7 @@ from sprawl.base.security.listener_tls import ListenerTls, TlsStores
 from sprawl.base.wire.client import ClientError, KafkaClient
 from sprawl.base.wire.peers import CONNECT_SECONDS
 
-log = logging.getLogger("sprawl.wire.certificates")
+log = logging.getLogger(__name__)
 
 POLL_SECONDS: Final = 10.0
 _SETTINGS_POLLS: Final = 10

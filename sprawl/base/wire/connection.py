@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from sprawl.base.runtime.interface import FileTransport
     from sprawl.base.security.listener_tls import ServerContext
 
-log = logging.getLogger("sprawl.wire.connection")
+log = logging.getLogger(__name__)
 
 _SASL_APIS: Final = frozenset({ApiKey.SASL_HANDSHAKE, ApiKey.SASL_AUTHENTICATE})
 _PEER_LOGIN_SECONDS: Final = 5.0

@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from sprawl.base.security.listener_tls import ServerContext
 
 
-log = logging.getLogger("sprawl.wire.dispatch")
+log = logging.getLogger(__name__)
 
 Settled = Response | Awaitable[Response | None] | None
 

@@ -38,7 +38,7 @@ from sprawl_protocol.framing import SCRATCH_BYTES
 if TYPE_CHECKING:
     from sprawl.base.security.listener_tls import ListenerTls
 
-log = logging.getLogger("sprawl.wire.listener")
+log = logging.getLogger(__name__)
 
 _SETUP_SECONDS = 0.00015
 """Approximate cost of creating a connection's transport and state."""

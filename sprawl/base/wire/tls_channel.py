@@ -31,7 +31,7 @@ from sprawl_protocol.primitives import Buffer
 if TYPE_CHECKING:
     from sprawl.base.wire.connection import Connection
 
-log = logging.getLogger("sprawl.wire.tls_channel")
+log = logging.getLogger(__name__)
 
 PIECE_BYTES: Final = 64 * 1024
 TURN_BYTES: Final = 1024 * 1024

@@ -30,7 +30,7 @@ from sprawl.base.config.telemetry import (
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.errors import ApiError, ErrorCode
 
-log: Final = logging.getLogger("sprawl.telemetry.client_instance")
+log: Final = logging.getLogger(__name__)
 
 _ASK_AGAIN_AT_ONCE: Final = (ErrorCode.UNKNOWN_SUBSCRIPTION_ID, ErrorCode.UNSUPPORTED_COMPRESSION_TYPE)
 

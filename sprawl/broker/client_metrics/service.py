@@ -28,7 +28,7 @@ from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.identifiers import new_uuid, text_of
 from sprawl_protocol.primitives import Buffer
 
-log: Final = logging.getLogger("sprawl.telemetry.service")
+log: Final = logging.getLogger(__name__)
 
 _APIS: Final = frozenset({ApiKey.GET_TELEMETRY_SUBSCRIPTIONS, ApiKey.PUSH_TELEMETRY})
 _RESERVED_IDS: Final = frozenset({UUID(int=0), UUID(int=1)})

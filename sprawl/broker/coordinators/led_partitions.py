@@ -23,7 +23,7 @@ from sprawl.broker.internal_topics.keyed_log import KeyedLog
 from sprawl.broker.partitions.leader_proof import LeaderProof
 from sprawl_protocol.errors import ApiError, ErrorCode
 
-log: Final = logging.getLogger("sprawl.coordinators.led_partitions")
+log: Final = logging.getLogger(__name__)
 
 LOAD_HOLD_SECONDS: Final = 3.0
 """Time from the start of a load during which requests wait for it. Later ones get COORDINATOR_LOAD_IN_PROGRESS."""

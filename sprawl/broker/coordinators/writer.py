@@ -31,7 +31,7 @@ from sprawl.broker.partitions.waiting import Commit
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.unencodable import UnencodableError
 
-log: Final = logging.getLogger("sprawl.coordinators.journal")
+log: Final = logging.getLogger(__name__)
 
 Build = Callable[[], Sequence[KeyValue]]
 Done = Callable[[ApiError | None], None]

@@ -39,7 +39,7 @@ from sprawl.cluster.raft.quorum import MetadataQuorum
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import headers, records_of
 
-log = logging.getLogger("sprawl.routing.events")
+log = logging.getLogger(__name__)
 
 MAX_WAITING: Final = 1000
 _BATCH: Final = 100

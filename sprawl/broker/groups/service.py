@@ -29,7 +29,7 @@ from sprawl.cluster.metadata.image import MetadataImage
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.message import StoredRecord
 
-log: Final = logging.getLogger("sprawl.groups.service")
+log: Final = logging.getLogger(__name__)
 
 _RECHECK_SECONDS: Final = 5.0
 """Interval between checks for missing offsets in added partitions, because this broker may have gained groups."""

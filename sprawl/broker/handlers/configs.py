@@ -62,7 +62,7 @@ from sprawl_protocol.messages import (
 from sprawl_protocol.primitives import Buffer
 from sprawl_protocol.text import whole_number
 
-log: Final = logging.getLogger("sprawl.handlers.configs")
+log: Final = logging.getLogger(__name__)
 
 _LISTED_KINDS_SINCE: Final = 1
 _DESCRIBED_AT_ONCE: Final = 10

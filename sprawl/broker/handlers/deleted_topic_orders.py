@@ -63,7 +63,7 @@ from sprawl.cluster.metadata.records import MetadataRecord
 from sprawl.cluster.raft.quorum import MetadataQuorum
 from sprawl_protocol.errors import ApiError, ErrorCode
 
-log = logging.getLogger("sprawl.handlers.deleted_topics")
+log = logging.getLogger(__name__)
 
 _MAX_KEPT: Final = 10_000
 """Maximum deleted topics in the metadata. Beyond it, the oldest are purged early."""

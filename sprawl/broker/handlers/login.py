@@ -60,7 +60,7 @@ if TYPE_CHECKING:
     from sprawl.base.security.bearer_tokens import BearerTokens
 
 
-log = logging.getLogger("sprawl.handlers.login")
+log = logging.getLogger(__name__)
 
 _HEADERS_SINCE: Final = 1
 """First version of SaslHandshake that is followed by SaslAuthenticate requests, not by raw tokens."""

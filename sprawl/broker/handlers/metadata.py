@@ -66,7 +66,7 @@ from sprawl_protocol.messages import (
 )
 from sprawl_protocol.primitives import NO_ID
 
-log = logging.getLogger("sprawl.handlers.metadata")
+log = logging.getLogger(__name__)
 
 _THROTTLED_SINCE: Final = 3
 _LISTENER_ERRORS_SINCE: Final = 6

@@ -33,7 +33,7 @@ from sprawl.cluster.metadata.image import ConfigKind, MetadataImage
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.messages import DescribeLogDirsRequest, DescribeLogDirsResponse, TopicPartition
 
-log = logging.getLogger("sprawl.routing.healing_service")
+log = logging.getLogger(__name__)
 
 _INTERVAL: Final = 1.0
 _FULL_SECONDS: Final = 60.0

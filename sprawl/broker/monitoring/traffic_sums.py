@@ -20,7 +20,7 @@ from sprawl.cluster.calls.node_calls import NodeCalls
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl_protocol.errors import ApiError
 
-log = logging.getLogger("sprawl.node.traffic_sums")
+log = logging.getLogger(__name__)
 
 _SAMPLE_MS: Final = 10_000
 """Nodes take samples this often."""

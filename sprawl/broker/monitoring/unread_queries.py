@@ -30,8 +30,8 @@ from sprawl.base.runtime import Runtime
 from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.access import CLUSTER, Authorizer, Operation, Requester, check_access
 from sprawl.broker.groups.health.countdown import retention_facts
+from sprawl.broker.partitions.key_sample import frequent_keys, shown_key
 from sprawl.broker.partitions.partition import Partition
-from sprawl.broker.reading.key_sample import frequent_keys, shown_key
 from sprawl.broker.transactions.coordinator import TransactionCoordinator
 from sprawl.storage.cleanup.log_retention import (
     SegmentExtent,
@@ -42,7 +42,7 @@ from sprawl.storage.cleanup.log_retention import (
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.records import headers
 
-log: Final = logging.getLogger("sprawl.handlers.unread_queries")
+log: Final = logging.getLogger(__name__)
 
 _READ_BYTES: Final = 16 * 1024
 _PAGE_SECONDS: Final = 0.5

@@ -52,7 +52,7 @@ from sprawl.storage.rebuilder import LogRebuilder
 from sprawl.storage.survey import LogSurvey, LogSurveyor
 from sprawl_protocol.errors import ApiError, ErrorCode
 
-log_ = logging.getLogger("sprawl.partitions.repair")
+log_ = logging.getLogger(__name__)
 
 _BUCKET: Final = -1
 """The cloud tier's key among the brokers of `CopySources.outcomes`."""

@@ -21,7 +21,7 @@ from sprawl.storage.files.disk_work import DiskWork
 from sprawl.storage.files.stray_copies import StrayCopy, find_stray_copies, remove_stray_copy
 from sprawl.storage.manager import LogManager
 
-log = logging.getLogger("sprawl.partitions.deleted_logs")
+log = logging.getLogger(__name__)
 
 _POLL_SECONDS: Final = 0.5
 """Interval between checks of the free disk space, while logs are retained."""

@@ -40,7 +40,7 @@ from sprawl_protocol.messages import FetchPartition, FetchResponse, PartitionDat
 from sprawl_protocol.primitives import Buffer
 from sprawl_protocol.records import BatchHeader, check_crc, read_header
 
-log = logging.getLogger("sprawl.partitions.fetcher")
+log = logging.getLogger(__name__)
 
 CHANNEL: Final = "replicas"
 _TIMEOUT_MARGIN: Final = 2.0

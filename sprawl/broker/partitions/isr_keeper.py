@@ -33,7 +33,7 @@ from sprawl_protocol.messages import (
     BrokerState,
 )
 
-log = logging.getLogger("sprawl.partitions.isr_keeper")
+log = logging.getLogger(__name__)
 
 SendAlterPartition = Callable[[AlterPartitionRequest], Awaitable[AlterPartitionResponse]]
 """Sends AlterPartition to the controller. Raises `ApiError`, `ClientError`."""

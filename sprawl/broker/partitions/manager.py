@@ -42,7 +42,7 @@ from sprawl.storage.manager import LogManager
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import BatchHeader
 
-log_ = logging.getLogger("sprawl.partitions.manager")
+log_ = logging.getLogger(__name__)
 T = TypeVar("T")
 _Assignments = dict[TopicIdPartition, tuple[TopicImage, PartitionImage]]
 
@@ -57,7 +57,7 @@ _ROLES_PER_ITERATION: Final = 64
 
 
 class DisklessLeaders(Protocol):
-    """Opens, leads and closes the partitions whose records are in the object store (`broker/diskless`)."""
+    """Opens, leads and closes the partitions whose records are in the object store (`tiers/diskless`)."""
 
     def assign(self, topic: TopicImage, assignment: PartitionImage, config: TopicConfig) -> None:
         """Applies a changed partition, regardless of which broker leads it."""

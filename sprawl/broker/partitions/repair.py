@@ -43,7 +43,7 @@ from sprawl.storage.log.opening import has_recorded_bounds
 from sprawl.storage.manager import LogManager
 from sprawl_protocol.errors import ApiError
 
-log_ = logging.getLogger("sprawl.partitions.repair")
+log_ = logging.getLogger(__name__)
 
 _RETRY_SECONDS: Final = 1.0
 """Seconds until a failed report or repair is tried again."""

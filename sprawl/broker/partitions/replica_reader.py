@@ -19,7 +19,7 @@ from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.messages import FetchPartition, FetchRequest, FetchResponse, FetchTopic
 from sprawl_protocol.records import check_crc, headers
 
-log = logging.getLogger("sprawl.partitions.replica_reader")
+log = logging.getLogger(__name__)
 
 _CHANNEL: Final = "mending"
 _WAIT_MS: Final = 1000

@@ -16,7 +16,7 @@ from sprawl.storage.log.reading import ReadInvalidatedError
 from sprawl_protocol.errors import ApiError, ProtocolError
 from sprawl_protocol.records import BatchHeader, headers
 
-log_ = logging.getLogger("sprawl.partitions.repair")
+log_ = logging.getLogger(__name__)
 
 _MIN_FETCH_BYTES: Final = 1
 """Initial fetch size, which returns one batch of any size. It doubles while the next batch is also damaged."""

@@ -15,7 +15,7 @@ from sprawl.base.runtime.tasks import cancel_all
 from sprawl.broker.quotas.client_quotas import ClientQuotas
 from sprawl.broker.quotas.rates import WindowedRate, Windows
 
-log = logging.getLogger("sprawl.quotas.connection_rules")
+log = logging.getLogger(__name__)
 _RECHECK_SECONDS: Final = 60.0
 
 

@@ -28,7 +28,7 @@ from sprawl.cluster.raft import following
 from sprawl.cluster.raft.quorum import MetadataQuorum
 from sprawl_protocol.errors import ApiError
 
-log = logging.getLogger("sprawl.node.network_feature")
+log = logging.getLogger(__name__)
 
 GIVE_UP_SECONDS: Final = 5.0
 """Time for which a peer must be unreachable before the requests to it are abandoned."""

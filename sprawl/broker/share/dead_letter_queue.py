@@ -24,17 +24,17 @@ from sprawl.base.wire.client import ClientError
 from sprawl.broker.internal_topics.common_topic import NodeChannel, TopicDependencies
 from sprawl.broker.partitions.delayed_records import AFTER
 from sprawl.broker.partitions.partition import Partition
-from sprawl.broker.reading.batches import StoredBatches
-from sprawl.broker.reading.budget import ReadBudget, detached
 from sprawl.broker.share.record_states import DeadLetters
 from sprawl.cluster.controller.topic_changes import DEFAULT
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.cluster.metadata.own_settings import OwnGroupSettings, group_settings
+from sprawl.records.reading.batches import StoredBatches
+from sprawl.records.reading.budget import ReadBudget, detached
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.primitives import Buffer
 from sprawl_protocol.records import Record, build_batch
 
-log: Final = logging.getLogger("sprawl.share.dead_letter_queue")
+log: Final = logging.getLogger(__name__)
 
 _COPY_RECORDS: Final = "errors.deadletterqueue.copy.record.enable"
 RECENT_SECONDS: Final = 900.0

@@ -21,8 +21,6 @@ from sprawl.base.contract.topics import OneTopic
 from sprawl.base.runtime.cooperative import InThread
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.internal_topics.common_topic import NodeChannel, TopicDependencies
-from sprawl.broker.reading.batches import StoredBatches
-from sprawl.broker.reading.left_out import LeftOut
 from sprawl.broker.share.partition_state import PartitionState
 from sprawl.broker.share.record_states import KeyOrderMode
 from sprawl.broker.share.settings import OffsetReset, ResetPoint
@@ -31,6 +29,8 @@ from sprawl.cluster.calls.node_calls import NodeCalls
 from sprawl.cluster.controller.topic_rules.delays import delay_topics_of
 from sprawl.cluster.metadata.image import ConfigKind, TopicImage
 from sprawl.cluster.metadata.own_settings import group_settings, topic_settings
+from sprawl.records.reading.batches import StoredBatches
+from sprawl.records.reading.left_out import LeftOut
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 _SECONDS: Final = 5.0

@@ -23,7 +23,6 @@ from sprawl.base.runtime.cooperative import InThread, without_thread
 from sprawl.broker.coordinators.writer import settle
 from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.partitions.watchers import Watchers
-from sprawl.broker.reading.mask_rules import MaskRules
 from sprawl.broker.share.dead_letter_queue import DeadLetterSender
 from sprawl.broker.share.open_delivery import AcquiredRange, FetchedRecords
 from sprawl.broker.share.partition_state import (
@@ -47,12 +46,13 @@ from sprawl.broker.share.share_partition import DeliverySummary, SharePartition,
 from sprawl.broker.share.state_client import ShareStateClient
 from sprawl.broker.share.stored_holds import restored_states, stored_batches
 from sprawl.broker.share.waiting_records import StuckKey, waiting_records
+from sprawl.records.reading.mask_rules import MaskRules
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 if TYPE_CHECKING:
     from sprawl.broker.share.queue_reading import QueueReader
 
-log: Final = logging.getLogger("sprawl.share.led_share_partition")
+log: Final = logging.getLogger(__name__)
 
 _STALE_STATE_ERRORS: Final = frozenset(
     {ErrorCode.FENCED_LEADER_EPOCH, ErrorCode.FENCED_STATE_EPOCH, ErrorCode.INVALID_REQUEST}

@@ -23,15 +23,15 @@ from typing import Final
 
 from sprawl.broker.partitions.leader_proof import LeaderProof
 from sprawl.broker.partitions.partition import READ_COMMITTED
-from sprawl.broker.reading.batches import BatchPiece, pieces_of
-from sprawl.broker.reading.budget import LARGEST_RECORD
-from sprawl.broker.reading.left_out import LeftOut, LeftOutCause
 from sprawl.broker.share.key_order import hashes_of
 from sprawl.broker.share.led_share_partition import LedSharePartition
 from sprawl.broker.share.open_delivery import describe_fetched
 from sprawl.broker.share.queued_share_partition import KeyedRun, QueuedSharePartition, runs_of
 from sprawl.broker.share.reading import Delivered, DeliveryLimits
 from sprawl.broker.share.record_states import KeyOrderMode
+from sprawl.records.reading.batches import BatchPiece, pieces_of
+from sprawl.records.reading.budget import LARGEST_RECORD
+from sprawl.records.reading.left_out import LeftOut, LeftOutCause
 from sprawl.storage.files.large_batches import InThread, inspect_content
 from sprawl.storage.log.reading import LogRead
 from sprawl_protocol.batches import HEADER_SIZE, BatchHeader, with_records
@@ -41,7 +41,7 @@ from sprawl_protocol.keyed_records import KeyedRecords, keyed_records
 from sprawl_protocol.primitives import INT64_MAX, Buffer
 from sprawl_protocol.records import headers
 
-log: Final = logging.getLogger("sprawl.share.queue_reading")
+log: Final = logging.getLogger(__name__)
 
 _PIECE_BYTES: Final = 64 * 1024
 _REREAD_BYTES: Final = 8 * 1024

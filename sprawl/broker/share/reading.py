@@ -15,9 +15,9 @@ from typing import Final
 from sprawl.base.runtime.cooperative import InThread
 from sprawl.broker.partitions.leader_proof import LeaderProof
 from sprawl.broker.partitions.partition import READ_COMMITTED
-from sprawl.broker.reading.batches import StoredBatches
 from sprawl.broker.share.led_share_partition import LedSharePartition
 from sprawl.broker.share.open_delivery import AcquiredRange, describe_fetched
+from sprawl.records.reading.batches import StoredBatches
 from sprawl_protocol.batches import BatchHeader
 from sprawl_protocol.primitives import Buffer
 from sprawl_protocol.records import headers

@@ -52,7 +52,7 @@ from sprawl_protocol.message import (
 from sprawl_protocol.primitives import NO_ID, Buffer
 from sprawl_protocol.unencodable import rejects_unencodable
 
-log: Final = logging.getLogger("sprawl.share.state_service")
+log: Final = logging.getLogger(__name__)
 T = TypeVar("T")
 
 

@@ -11,11 +11,11 @@ from typing import Final
 from sprawl.base.contract.deliveries import WaitingRecord, WaitReason
 from sprawl.base.runtime.cooperative import InThread
 from sprawl.broker.partitions.partition import Partition
-from sprawl.broker.reading.batches import StoredBatches
-from sprawl.broker.reading.left_out import LeftOut
-from sprawl.broker.reading.mask_rules import MaskRules
-from sprawl.broker.reading.subjects import origins_of
 from sprawl.broker.share.queued_share_partition import QueuedSharePartition
+from sprawl.records.reading.batches import StoredBatches
+from sprawl.records.reading.left_out import LeftOut
+from sprawl.records.reading.mask_rules import MaskRules
+from sprawl.records.reading.subjects import origins_of
 
 _KEY_BYTES: Final = 1024
 """Bytes of a key that are shown."""

@@ -25,7 +25,7 @@ from sprawl.cluster.metadata.recoveries import first_valid_producer_id
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.messages import TopicPartitionIndexes, WritableTxnMarker, WriteTxnMarkersRequest
 
-log = logging.getLogger("sprawl.node.former_transactions")
+log = logging.getLogger(__name__)
 
 _POLL_SECONDS: Final = 5.0
 

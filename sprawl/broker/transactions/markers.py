@@ -168,7 +168,7 @@ def needs_no_marker(code: ErrorCode) -> bool:
     return code in _ENDED
 
 
-log: Final = logging.getLogger("sprawl.transactions.markers")
+log: Final = logging.getLogger(__name__)
 
 _TRANSACTIONS_PER_REQUEST: Final = 100
 _MAX_BACKOFF_MS: Final = 1000

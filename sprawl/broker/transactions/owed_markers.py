@@ -27,7 +27,7 @@ from sprawl.broker.transactions.metadata import TransactionMetadata, Transaction
 from sprawl.broker.transactions.records import TransactionRecord, encode
 from sprawl_protocol.errors import ApiError, ErrorCode
 
-log: Final = logging.getLogger("sprawl.transactions.owed_markers")
+log: Final = logging.getLogger(__name__)
 
 _OwedKey = tuple[str, UUID]
 """Transactional ID and topic ID."""

@@ -34,7 +34,7 @@ from sprawl.broker.transactions.records import TransactionRecord, decode, encode
 from sprawl.broker.transactions.state_machine import TransactionStateMachine
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 
-log: Final = logging.getLogger("sprawl.transactions.shard")
+log: Final = logging.getLogger(__name__)
 
 TakeProducerId = Callable[[], Awaitable[int]]
 """Returns a producer ID that no producer has. Raises `ApiError`."""

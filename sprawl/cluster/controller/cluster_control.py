@@ -24,7 +24,7 @@ from sprawl.cluster.raft.history import Step
 from sprawl.cluster.raft.quorum import MetadataQuorum
 from sprawl_protocol.errors import ApiError, ErrorCode
 
-log = logging.getLogger("sprawl.quorum.cluster_control")
+log = logging.getLogger(__name__)
 _RESPONSE_SLACK_SECONDS: Final = 0.5
 """Seconds that a heartbeat response may take before the lease runs out."""
 _MAX_LEASE_TO_SESSION_RATIO: Final = 0.8

@@ -29,7 +29,7 @@ from sprawl.cluster.metadata.records import NO_CHANGE, MetadataRecord, Partition
 from sprawl.cluster.raft.quorum import MetadataQuorum
 from sprawl_protocol.errors import ApiError
 
-log = logging.getLogger("sprawl.quorum.handover")
+log = logging.getLogger(__name__)
 
 StepDown = Callable[[int, list[TopicIdPartition]], Awaitable[list[TopicIdPartition]]]
 """Asks a leader to drain partitions, and returns those that it could not drain. Raises `ApiError`, `ClientError`."""

@@ -40,7 +40,7 @@ from sprawl_protocol.messages import (
     Feature,
 )
 
-log = logging.getLogger("sprawl.quorum.lifecycle")
+log = logging.getLogger(__name__)
 
 CHANNEL: Final = "heartbeats"
 _RESPONSE_TIMEOUT: Final = 1.0

@@ -25,7 +25,7 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 if TYPE_CHECKING:
     from sprawl.cluster.raft.quorum import MetadataQuorum  # commands need only `next_voters`
 
-log = logging.getLogger("sprawl.quorum.voter_changes")
+log = logging.getLogger(__name__)
 
 _CAUGHT_UP_WITHIN: Final = 1.0
 """A replica may become a voter if it was caught up within this many seconds."""

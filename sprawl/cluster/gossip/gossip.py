@@ -38,7 +38,7 @@ from sprawl.cluster.gossip.pushpull import Addresses, Exchanges, IncomingPushPul
 from sprawl.cluster.gossip.swim import Swim
 from sprawl_protocol.errors import ProtocolError
 
-log = logging.getLogger("sprawl.gossip.gossip")
+log = logging.getLogger(__name__)
 
 Address = tuple[str, int]
 

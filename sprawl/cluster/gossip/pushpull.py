@@ -56,7 +56,7 @@ from sprawl_protocol.messages import (
     SaslHandshakeResponse,
 )
 
-log = logging.getLogger("sprawl.gossip.pushpull")
+log = logging.getLogger(__name__)
 T = TypeVar("T")
 TlsTo = Callable[[str, int], Awaitable[ssl.SSLContext | None]]
 """Returns the TLS context for a listener; None if it speaks plain text. Push-pulls are encrypted in either case."""

@@ -1,6 +1,6 @@
 """Stores which replicas a reassignment must not remove yet, because they have records that the bucket lacks.
 
-`tier reset` writes holds together with the new binding. `broker/tiers/hold_keeper.py` updates and releases them.
+`tier reset` writes holds together with the new binding. `tiers/hold_keeper.py` updates and releases them.
 """
 
 from __future__ import annotations

@@ -32,7 +32,7 @@ from sprawl.cluster.metadata.own_settings import (
 from sprawl.storage.cleanup.snapshots import SNAPSHOT_TOPICS
 from sprawl_protocol.errors import ApiError, ErrorCode
 
-log = logging.getLogger("sprawl.quorum.settings")
+log = logging.getLogger(__name__)
 
 LEADERSHIP_SETTINGS: Final = frozenset({"min.insync.replicas", "unclean.leader.election.enable"})
 """The settings that `leadership_rules` depend on. They have the same names on brokers and on topics."""

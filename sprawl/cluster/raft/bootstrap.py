@@ -40,7 +40,7 @@ from sprawl_protocol.messages import (
     VoteResponse,
 )
 
-log = logging.getLogger("sprawl.quorum.bootstrap")
+log = logging.getLogger(__name__)
 
 R = TypeVar("R", bound=Response)
 _CHANNEL: Final = "formation"

@@ -33,7 +33,7 @@ from sprawl_protocol.message import Response
 from sprawl_protocol.messages import FetchRequest, FetchResponse, FetchSnapshotResponse, PartitionData
 from sprawl_protocol.primitives import NO_ID
 
-log = logging.getLogger("sprawl.quorum.following")
+log = logging.getLogger(__name__)
 
 R = TypeVar("R", bound=Response)
 T = TypeVar("T")

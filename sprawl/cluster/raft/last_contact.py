@@ -18,7 +18,7 @@ from sprawl.base.runtime import FileSystem, Runtime
 from sprawl.base.runtime.checksums import read_if_readable
 from sprawl.cluster.raft.quorum import MetadataQuorum
 
-log = logging.getLogger("sprawl.raft.last_contact")
+log = logging.getLogger(__name__)
 
 _FILE: Final = "last-contact"
 _INTERVAL_SECONDS: Final = 5.0

@@ -41,7 +41,7 @@ from sprawl.storage.log.log import Log, LogCallbacks
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.records import crc32c, headers
 
-log = logging.getLogger("sprawl.quorum.metadata_log")
+log = logging.getLogger(__name__)
 
 _READ_BYTES: Final = 4 * 1024 * 1024
 _DAMAGED_SUFFIX: Final = ".damaged"

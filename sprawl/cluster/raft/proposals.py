@@ -54,7 +54,7 @@ _MAX_BATCH_RECORDS: Final = 20_000
 """A batch is closed once it has this many records."""
 _MAX_PROPOSAL_BYTES: Final = 16 * 1024 * 1024
 """Limit of one proposal, and the size at which a batch is closed. Followers must fetch a batch in one response."""
-log = logging.getLogger("sprawl.quorum.proposals")
+log = logging.getLogger(__name__)
 REQUEST_TIMEOUT_SECONDS: Final = 1.0
 """How long to wait for another voter's response."""
 _CHANNEL: Final = "votes"

@@ -42,7 +42,7 @@ from sprawl.cluster.raft.serving import QuorumDescription, QuorumService, descri
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.identifiers import uuid_of
 
-log = logging.getLogger("sprawl.quorum.quorum")
+log = logging.getLogger(__name__)
 Subscriber = Callable[[MetadataImage, MetadataImage], None]
 _FILE_CHECK_SECONDS: Final = 10.0
 

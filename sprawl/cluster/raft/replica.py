@@ -32,7 +32,7 @@ from sprawl.cluster.raft.raft import Raft, RaftTimeouts, Role
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 R = TypeVar("R")
-log = logging.getLogger("sprawl.quorum.replica")
+log = logging.getLogger(__name__)
 
 
 class QuorumReplica:

@@ -23,7 +23,7 @@ from sprawl.storage.files.segment import base_offsets_in, file_name
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.records import check_crc, headers
 
-log = logging.getLogger("sprawl.quorum.metadata_log")
+log = logging.getLogger(__name__)
 
 _FOLDER: Final = directory_name(METADATA_TOPIC, 0)
 

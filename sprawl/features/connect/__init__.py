@@ -1,6 +1,6 @@
 """Shows, controls and monitors the connectors of the Kafka Connect cluster at `sprawl.connect.url`.
 
-Start with `feature.py`. Connect's data formats are in `base/schemas/connect.py`.
+Start with `feature.py`. Connect's data formats are in `records/schemas/connect.py`.
 """
 
 from typing import Final

@@ -12,13 +12,13 @@ from collections.abc import Mapping
 from typing import Any, Final
 from urllib.parse import quote
 
-from sprawl.admin.http.declarations import ApiCall, HttpRoutes, route
-from sprawl.admin.http.problems import Problem
 from sprawl.base.contract.connectors import ConnectorAction, ConnectorStatus, ConnectorTask
 from sprawl.base.contract.fields import LongText
 from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.access import Operation
 from sprawl.features.connect.workers import ConnectNotConfigured, ConnectUnavailable, ask_workers
+from sprawl.operations.http.declarations import ApiCall, HttpRoutes, route
+from sprawl.operations.http.problems import Problem
 
 _SECRET: Final = re.compile(
     r"password|passwd|passphrase|secret|token|credential|jaas|private|user\.info|\bkey\b.*pem"

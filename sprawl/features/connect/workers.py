@@ -9,9 +9,9 @@ import msgspec
 
 from sprawl.base.runtime import Runtime
 from sprawl.base.runtime.http_get import HttpResult
-from sprawl.base.schemas.errors import RegistryError, SchemaError
-from sprawl.base.schemas.registry import RegistryUrl, ask_first
-from sprawl.base.schemas.settings import registry_settings
+from sprawl.records.schemas.errors import RegistryError, SchemaError
+from sprawl.records.schemas.registry import RegistryUrl, ask_first
+from sprawl.records.schemas.settings import registry_settings
 
 _EXCEPTION: Final = re.compile(r"^(?:Caused by: )?(?:[\w$]++\.)*+([\w$]{0,80}(?:Exception|Error))\b", re.MULTILINE)
 

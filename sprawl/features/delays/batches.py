@@ -13,8 +13,8 @@ from sprawl.broker.partitions.delayed_records import (
     postponement,
     without_delay_headers,
 )
-from sprawl.broker.reading.batches import StoredBatches
 from sprawl.features.delays.delay_index import DelayedRecord, DuePlace
+from sprawl.records.reading.batches import StoredBatches
 from sprawl.storage.files.transactions import AbortedBatches
 from sprawl.storage.log.reading import LogRead
 from sprawl_protocol.batches import TRANSACTIONAL, BatchHeader, pack_batch

@@ -10,8 +10,6 @@ import click
 from sprawl.admin.commands.topic import Topic
 from sprawl.admin.declarations import CommandSet, Option
 from sprawl.admin.errors import fail
-from sprawl.admin.operations.errors import PARTIAL
-from sprawl.admin.operations.plans.topics import delivery_plan
 from sprawl.admin.options import (
     NodeTarget,
     OutputOption,
@@ -23,6 +21,8 @@ from sprawl.admin.plan_output import print_plan
 from sprawl.admin.session import ask
 from sprawl.admin.times import age_text, utc
 from sprawl.base.contract.deliveries import DueRecords
+from sprawl.operations.errors import PARTIAL
+from sprawl.operations.plans.topics import delivery_plan
 
 app = CommandSet()
 

@@ -41,7 +41,7 @@ from sprawl.features.delays.delay_index import DelayedRecord, DelayIndex
 from sprawl.storage.log.reading import LogRead
 from sprawl_protocol.errors import ApiError, ErrorCode, RecordsRefused
 
-log: Final = logging.getLogger("sprawl.delays.copier")
+log: Final = logging.getLogger(__name__)
 
 _READ_BYTES: Final = 256 * 1024
 _FEW_BYTES: Final = 8 * 1024

@@ -20,7 +20,7 @@ from sprawl.node.services import OptionalFeature, Services
 if TYPE_CHECKING:
     from sprawl.features.delays.service import DelayService
 
-log: Final = logging.getLogger("sprawl.node.delays_feature")
+log: Final = logging.getLogger(__name__)
 
 
 class DelaysFeature(OptionalFeature):

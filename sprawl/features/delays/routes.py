@@ -7,15 +7,15 @@ from collections import Counter
 from collections.abc import Mapping
 from typing import Annotated, Final
 
-from sprawl.admin.http.declarations import ApiCall, HttpRoutes, LongRunning, route
-from sprawl.admin.http.problems import Problem
-from sprawl.admin.operations.plans.topics import delivery_plan
 from sprawl.base.config.delays import DELIVER_TO
 from sprawl.base.contract.deliveries import DUE, DueHour, DuePartition, DueProblem, DueQuery, DueRecords
 from sprawl.base.contract.fields import Spec
 from sprawl.base.contract.plans import ActionPlan
 from sprawl.broker.quotas.long_requests import WorkKind
 from sprawl.cluster.metadata.own_settings import topic_settings
+from sprawl.operations.http.declarations import ApiCall, HttpRoutes, LongRunning, route
+from sprawl.operations.http.problems import Problem
+from sprawl.operations.plans.topics import delivery_plan
 
 _CALL_TIMEOUT_SECONDS: Final = 9.0
 """Three of these timeouts must fit into the request timeout of commands."""

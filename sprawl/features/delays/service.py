@@ -30,7 +30,7 @@ from sprawl.features.delays.copy_producer import HANDOVER_SECONDS, CoordinatorLo
 from sprawl.features.delays.delay_index import DelayIndex
 from sprawl_protocol.errors import ApiError, ErrorCode
 
-log: Final = logging.getLogger("sprawl.delays.service")
+log: Final = logging.getLogger(__name__)
 
 _REBUILD_DELAY_SECONDS: Final = 1.0
 """Limits the rate of rebuilds on a disk that keeps failing."""

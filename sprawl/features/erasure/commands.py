@@ -14,7 +14,6 @@ from sprawl.admin.commands.key import encoding_hint
 from sprawl.admin.commands.record import Topic, reader_of, schemas_for
 from sprawl.admin.declarations import CommandSet, Option
 from sprawl.admin.errors import CommandExit, fail, wrong_usage
-from sprawl.admin.operations.errors import NOT_FOUND, PARTIAL, UNHEALTHY, USAGE
 from sprawl.admin.options import (
     LOCAL,
     Bootstrap,
@@ -33,7 +32,8 @@ from sprawl.admin.session import Session, run
 from sprawl.admin.times import utc
 from sprawl.base.contract.records import Base64Bytes, KeyCopy, KeyErasure
 from sprawl.base.contract.stored_keys import KeyInFiles, StoredKeyQuery
-from sprawl.base.schemas.exact_json import bytes_of_json
+from sprawl.operations.errors import NOT_FOUND, PARTIAL, UNHEALTHY, USAGE
+from sprawl.records.schemas.exact_json import bytes_of_json
 
 app: Final = CommandSet()
 _CHECKED: Final = {

@@ -18,7 +18,6 @@ from sprawl.base.contract.stored_keys import (
     SetAsideAction,
     StoredKeyQuery,
 )
-from sprawl.base.objects.errors import StoreError
 from sprawl.base.runtime.late_imports import import_in_thread
 from sprawl.base.security import access
 from sprawl.base.security.access import Operation, Requester, check_access
@@ -29,6 +28,7 @@ from sprawl.cluster.metadata.topic_copies import copies_of, copy_holders
 from sprawl.features.erasure.cluster_search import ClusterKeySearch
 from sprawl.features.tables.feature import TablesFeature
 from sprawl.node.services import OptionalFeature, Services
+from sprawl.tiers.objects.errors import StoreError
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 if TYPE_CHECKING:
@@ -107,10 +107,10 @@ class ErasureFeature(OptionalFeature):
             raise ApiError(ErrorCode.INVALID_REQUEST, f"a search cannot change the {order.step}")
         for module in ("places", "old_versions", "set_aside", "removal"):
             await import_in_thread(node.runtime.in_thread, f"sprawl.features.erasure.{module}")
-        from sprawl.broker.reading.reader import RecordReader
-        from sprawl.broker.reading.topic_mask import mask_for
         from sprawl.features.erasure.findings import KeyFindings  # few nodes are asked
         from sprawl.features.erasure.removal import KeyRemoval
+        from sprawl.records.reading.reader import RecordReader
+        from sprawl.records.reading.topic_mask import mask_for
 
         schemas = self._registry.record_schemas()
         mask = mask_for(topic.name, self._metadata.masks_of(user))

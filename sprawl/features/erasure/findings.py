@@ -9,18 +9,18 @@ from typing import Final, NamedTuple
 
 from sprawl.base.config.formats import KeySettings
 from sprawl.base.contract.stored_keys import DamagedStrayFile, KeyInFiles, StoragePlace, StoredKeyQuery, StoredValues
-from sprawl.base.objects.errors import Corrupt, NotFound
 from sprawl.base.runtime import Buffer
-from sprawl.base.schemas.framing import RecordPart
-from sprawl.broker.diskless.objects import BadJournalObject
-from sprawl.broker.reading.batches import BatchPiece, pieces_of
-from sprawl.broker.reading.budget import LARGEST_RECORD
-from sprawl.broker.reading.left_out import LeftOut
-from sprawl.broker.reading.reader import RecordReader, resting
-from sprawl.broker.reading.subjects import origins_of
-from sprawl.broker.reading.wanted_key import WantedKey
 from sprawl.features.erasure.file_kinds import listed_separately
+from sprawl.records.reading.batches import BatchPiece, pieces_of
+from sprawl.records.reading.budget import LARGEST_RECORD
+from sprawl.records.reading.left_out import LeftOut
+from sprawl.records.reading.reader import RecordReader, resting
+from sprawl.records.reading.subjects import origins_of
+from sprawl.records.reading.wanted_key import WantedKey
+from sprawl.records.schemas.framing import RecordPart
 from sprawl.storage.cleanup.walking import whole_batches
+from sprawl.tiers.diskless.objects import BadJournalObject
+from sprawl.tiers.objects.errors import Corrupt, NotFound
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.records import Record, check_crc, headers
 

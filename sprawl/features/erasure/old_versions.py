@@ -14,19 +14,19 @@ from functools import partial
 from typing import Final
 from uuid import UUID
 
-from sprawl.base.objects.contract import OldVersion
-from sprawl.base.objects.errors import AccessDenied, Archived, NotFound, Unsupported
-from sprawl.base.objects.store import ObjectStore
-from sprawl.base.objects.streaming import list_old_versions, stream_version
-from sprawl.broker.diskless.objects import ROOT as COORDINATOR_TOPICS
-from sprawl.broker.diskless.objects import BadJournalObject, JournalHeader, number_in
-from sprawl.broker.tiers.bucket.bucket import TierBucket
-from sprawl.broker.tiers.catalog.segments import LOG, partition_prefix
 from sprawl.cluster.metadata.image import TopicIdPartition
 from sprawl.features.erasure.findings import KeyFindings
+from sprawl.tiers.bucket.bucket import TierBucket
+from sprawl.tiers.catalog.segments import LOG, partition_prefix
+from sprawl.tiers.diskless.objects import ROOT as COORDINATOR_TOPICS
+from sprawl.tiers.diskless.objects import BadJournalObject, JournalHeader, number_in
+from sprawl.tiers.objects.contract import OldVersion
+from sprawl.tiers.objects.errors import AccessDenied, Archived, NotFound, Unsupported
+from sprawl.tiers.objects.store import ObjectStore
+from sprawl.tiers.objects.streaming import list_old_versions, stream_version
 from sprawl_protocol.errors import ProtocolError
 
-log = logging.getLogger("sprawl.erasure.old_versions")
+log = logging.getLogger(__name__)
 
 _PIECE_BYTES: Final = 4 * 1024 * 1024
 _EXPIRE: Final = "delete the version in the store, or wait until a lifecycle rule expires noncurrent versions"

@@ -15,20 +15,20 @@ from typing import Final
 from uuid import UUID
 
 from sprawl.base.contract.stored_keys import StoragePlace
-from sprawl.base.objects.store import ObjectStore
-from sprawl.base.objects.streaming import list_all, stream
 from sprawl.base.runtime import Buffer, File, FileSystem, Runtime
 from sprawl.base.runtime.interface import is_damage
-from sprawl.broker.diskless.objects import ROOT as COORDINATOR_TOPICS
-from sprawl.broker.diskless.objects import JournalHeader, number_in
-from sprawl.broker.tiers.bucket.trash import trashed_names
-from sprawl.broker.tiers.catalog.segments import LOG, partition_prefix
 from sprawl.cluster.metadata.image import TopicIdPartition, TopicImage
 from sprawl.features.erasure.file_kinds import is_set_aside
 from sprawl.features.erasure.findings import KeyFindings, SearchedFile
 from sprawl.storage.files.directories import DAMAGED_COPY
 from sprawl.storage.files.intact_runs import BatchScanner
 from sprawl.storage.files.segment import SUFFIX
+from sprawl.tiers.bucket.trash import trashed_names
+from sprawl.tiers.catalog.segments import LOG, partition_prefix
+from sprawl.tiers.diskless.objects import ROOT as COORDINATOR_TOPICS
+from sprawl.tiers.diskless.objects import JournalHeader, number_in
+from sprawl.tiers.objects.store import ObjectStore
+from sprawl.tiers.objects.streaming import list_all, stream
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.identifiers import text_of
 

@@ -18,15 +18,7 @@ from typing import Final
 from uuid import UUID
 
 from sprawl.base.contract.stored_keys import StoragePlace
-from sprawl.base.objects.errors import NotFound
-from sprawl.base.objects.store import ObjectStore
-from sprawl.base.objects.streaming import list_all, stream
 from sprawl.base.runtime import Buffer, Runtime
-from sprawl.broker.tiers.bucket.bucket import TierBucket
-from sprawl.broker.tiers.bucket.trash import read_trash_markers
-from sprawl.broker.tiers.catalog.catalog import SegmentState
-from sprawl.broker.tiers.catalog.segments import LOG, SegmentName, partition_prefix
-from sprawl.broker.tiers.service import TierService
 from sprawl.cluster.metadata.image import TopicIdPartition, TopicImage
 from sprawl.features.erasure.file_kinds import awaits_deletion
 from sprawl.features.erasure.findings import KeyFindings, KeyForm, SearchedFile
@@ -35,9 +27,17 @@ from sprawl.storage.cleanup.cleaner import Cleaner
 from sprawl.storage.cleanup.walking import whole_batches
 from sprawl.storage.files.segment import DamagedError
 from sprawl.storage.log.log import Log
+from sprawl.tiers.bucket.bucket import TierBucket
+from sprawl.tiers.bucket.trash import read_trash_markers
+from sprawl.tiers.catalog.catalog import SegmentState
+from sprawl.tiers.catalog.segments import LOG, SegmentName, partition_prefix
+from sprawl.tiers.objects.errors import NotFound
+from sprawl.tiers.objects.store import ObjectStore
+from sprawl.tiers.objects.streaming import list_all, stream
+from sprawl.tiers.service import TierService
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 
-log = logging.getLogger("sprawl.erasure.removal")
+log = logging.getLogger(__name__)
 
 _POLL_SECONDS: Final = 1.0
 _JOURNAL_POLL_SECONDS: Final = 10.0

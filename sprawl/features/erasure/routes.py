@@ -6,9 +6,6 @@ import re
 from functools import partial
 from typing import Annotated, Final, Literal
 
-from sprawl.admin.http.declarations import ApiCall, HttpRoutes, LongRunning, route
-from sprawl.admin.http.key_parameters import KEY_SEARCH_SECONDS, KeyEncoding, key_bytes_of, reader_and_key
-from sprawl.admin.http.problems import Problem
 from sprawl.base.contract.fields import Spec
 from sprawl.base.contract.records import KeyErasure
 from sprawl.base.contract.stored_keys import (
@@ -20,9 +17,12 @@ from sprawl.base.contract.stored_keys import (
     StoredKeyQuery,
 )
 from sprawl.broker.quotas.long_requests import WorkKind
-from sprawl.broker.reading.reader import RecordReader
 from sprawl.features.erasure.feature import ErasureFeature
 from sprawl.features.erasure.operations import ErasureStep, erase_key, incomplete_erasure
+from sprawl.operations.http.declarations import ApiCall, HttpRoutes, LongRunning, route
+from sprawl.operations.http.key_parameters import KEY_SEARCH_SECONDS, KeyEncoding, key_bytes_of, reader_and_key
+from sprawl.operations.http.problems import Problem
+from sprawl.records.reading.reader import RecordReader
 
 _FILE_SEARCH_DEADLINE: Final = LONGEST_SEARCH_SECONDS + 60
 """Later than the deadline of the search itself, which returns a partial result."""

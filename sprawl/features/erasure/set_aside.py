@@ -21,11 +21,11 @@ from typing import Final
 
 from sprawl.base.runtime import Buffer, Runtime
 from sprawl.base.runtime.cooperative import rest
-from sprawl.broker.reading.reader import resting
 from sprawl.cluster.metadata.image import TopicImage
 from sprawl.features.erasure.file_kinds import is_set_aside
 from sprawl.features.erasure.findings import KeyFindings, KeyForm, SearchedFile
 from sprawl.features.erasure.places import intact_batches, segment_files, segment_path
+from sprawl.records.reading.reader import resting
 from sprawl.storage.cleanup.compaction import rebuilt_batch
 from sprawl.storage.files.directories import PartitionDirectory, directory_name
 from sprawl.storage.files.disk_work import DiskWork
@@ -37,7 +37,7 @@ from sprawl_protocol.batches import empty_batch
 from sprawl_protocol.keyed_records import keyed_records
 from sprawl_protocol.records import BatchHeader, content_of, headers
 
-log = logging.getLogger("sprawl.erasure.set_aside")
+log = logging.getLogger(__name__)
 
 _DRAFTS: Final = (CLEANED, ".tmp")
 _ABANDONED_MS: Final = 60_000

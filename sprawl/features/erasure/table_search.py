@@ -9,8 +9,6 @@ from typing import Final
 import msgspec
 
 from sprawl.base.config.tables import TableLayout
-from sprawl.base.objects.contract import OldVersion
-from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime import Runtime
 from sprawl.cluster.metadata.image import TopicImage
 from sprawl.features.erasure.findings import KeyFindings, KeyForm, SearchedFile
@@ -22,6 +20,8 @@ from sprawl.features.tables.writer.converter_process import ConverterProcess
 from sprawl.features.tables.writer.erasure import RowsByFile, TableErasure
 from sprawl.features.tables.writer.key_scanner import KeyScanner
 from sprawl.features.tables.writer.upserts import TableUpserts
+from sprawl.tiers.objects.contract import OldVersion
+from sprawl.tiers.objects.store import ObjectStore
 from sprawl_protocol.errors import ProtocolError
 
 _FUNCTION: Final = "sprawl.features.tables.converter.row_keys:RowKeyReader"

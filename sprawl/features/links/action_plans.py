@@ -7,11 +7,11 @@ from typing import Final
 
 from msgspec import UNSET
 
-from sprawl.admin.operations.plans.details import limited
 from sprawl.base.contract.diagnosis import counted, some_names
 from sprawl.base.contract.link_findings import MoveStep
 from sprawl.base.contract.links import LinkDetails, LinkPlan, MirrorAction, TopicOutcome
 from sprawl.base.contract.plans import ActionPlan
+from sprawl.operations.plans.details import limited
 
 _EFFECTS: Final = {
     MirrorAction.PROMOTE: "This cluster becomes the primary for {topics}. Producers that write here can keep running.",

@@ -14,7 +14,6 @@ from msgspec.structs import asdict
 
 from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.errors import CommandExit, fail
-from sprawl.admin.operations.errors import PARTIAL, UNHEALTHY, USAGE
 from sprawl.admin.options import NodeTarget, OutputOption, Yes, for_people, report, settings_in, show, show_rows
 from sprawl.admin.output import Cells, flat_rows, say, visible
 from sprawl.admin.plan_output import print_plan
@@ -50,6 +49,7 @@ from sprawl.features.links.action_plans import (
     warnings_about_other_topics,
 )
 from sprawl.features.links.client_file import link_settings_of
+from sprawl.operations.errors import PARTIAL, UNHEALTHY, USAGE
 
 _SIDES: Final = {
     "source": "read at the source",

@@ -60,7 +60,7 @@ from sprawl_protocol.messages import (
 )
 from sprawl_protocol.records import read_header
 
-log = logging.getLogger("sprawl.links.fetcher")
+log = logging.getLogger(__name__)
 
 _CHANNEL: Final = "fetch"
 _WAIT_MS: Final = 500

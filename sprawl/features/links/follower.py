@@ -30,7 +30,7 @@ from sprawl.features.links.rate import LinkRate
 from sprawl.features.links.source import SourceCluster
 from sprawl_protocol.errors import ApiError
 
-log = logging.getLogger("sprawl.links.follower")
+log = logging.getLogger(__name__)
 
 _LOOKUP_INTERVAL_SECONDS: Final = 0.5
 """Seconds between leader lookups at the source."""

@@ -65,7 +65,7 @@ from sprawl.features.links.verify.groups import ComparedGroup, group_findings, r
 from sprawl.features.links.verify.topics import promoted_at
 from sprawl_protocol.errors import ApiError, ErrorCode
 
-log = logging.getLogger("sprawl.links.group_follower")
+log = logging.getLogger(__name__)
 
 _POLL_SECONDS: Final = 5.0
 """Seconds between polls."""

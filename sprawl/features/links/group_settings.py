@@ -32,7 +32,7 @@ from sprawl_protocol.messages import (
     ListConfigResourcesResponse,
 )
 
-log = logging.getLogger("sprawl.links.group_settings")
+log = logging.getLogger(__name__)
 
 _POLL_SECONDS: Final = 5.0
 _LISTS_GROUPS: Final = 1

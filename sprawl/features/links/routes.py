@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from typing import Annotated, TypeVar
 
-from sprawl.admin.http.declarations import ApiCall, HttpRoutes, LongRunning, route
-from sprawl.admin.http.problems import Problem
 from sprawl.base.contract import link_calls
 from sprawl.base.contract.calls import A, NodeCall, NoQuery, Q
 from sprawl.base.contract.link_calls import (
@@ -48,6 +46,8 @@ from sprawl.features.links.operations import (
     with_losses,
     with_progress,
 )
+from sprawl.operations.http.declarations import ApiCall, HttpRoutes, LongRunning, route
+from sprawl.operations.http.problems import Problem
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 Order = TypeVar("Order", bound=LinkQuery)

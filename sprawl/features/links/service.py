@@ -53,7 +53,7 @@ from sprawl.features.links.writes.back_writer import BackWriter, WrittenPartitio
 from sprawl.features.links.writes.forwarder import WriteForwarder
 from sprawl_protocol.errors import ApiError, ErrorCode
 
-log = logging.getLogger("sprawl.links.service")
+log = logging.getLogger(__name__)
 
 _OFFSET_REFRESH_SECONDS: Final = 2.0
 """Timeout for refreshing a group's offsets before its first member joins."""

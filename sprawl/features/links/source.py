@@ -44,7 +44,7 @@ from sprawl_protocol.messages import (
     MetadataResponse,
 )
 
-log = logging.getLogger("sprawl.links.source")
+log = logging.getLogger(__name__)
 
 R = TypeVar("R", bound=Response)
 T = TypeVar("T")

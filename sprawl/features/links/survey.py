@@ -45,7 +45,7 @@ from sprawl_protocol.messages import (
 )
 from sprawl_protocol.primitives import NO_ID
 
-log = logging.getLogger("sprawl.links.survey")
+log = logging.getLogger(__name__)
 
 _ASSUMED_RATE: Final = 100_000_000
 """Bytes per second of a link without a limit: a gigabit network."""

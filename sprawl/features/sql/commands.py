@@ -10,13 +10,13 @@ from msgspec import UNSET
 
 from sprawl.admin.declarations import CommandSet, Option
 from sprawl.admin.errors import CommandExit
-from sprawl.admin.operations.errors import PARTIAL
 from sprawl.admin.options import NodeTarget, Output, OutputOption, chosen, for_people, show_rows
 from sprawl.admin.output import visible
 from sprawl.admin.session import ask
 from sprawl.base.contract.sql import SqlRequest, SqlResult
-from sprawl.base.schemas.exact_json import SpelledNumber, write_json
 from sprawl.features.sql.exact_numbers import number_restorer
+from sprawl.operations.errors import PARTIAL
+from sprawl.records.schemas.exact_json import SpelledNumber, write_json
 
 _REQUEST_TIMEOUT_SECONDS: Final = 310.0
 """Longer than a node works on a query."""

@@ -7,7 +7,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any, Final
 
-from sprawl.base.schemas.exact_json import read_json
+from sprawl.records.schemas.exact_json import read_json
 
 Restore = Callable[[Any], Any]
 

@@ -9,16 +9,16 @@ from typing import Final
 
 import pyarrow as pa
 
-from sprawl.base.schemas.errors import NotFramed
-from sprawl.base.schemas.framing import RecordPart, SchemaId, headers_of, unframe
-from sprawl.broker.reading.batches import BatchPiece, StoredBatches
-from sprawl.broker.reading.budget import ReadBudget, detached, size_of
-from sprawl.broker.reading.left_out import LeftOut
-from sprawl.broker.reading.loaded_codecs import LoadedCodecs
-from sprawl.broker.reading.topic_mask import TopicMask
 from sprawl.features.sql.messages import MaskTopic
 from sprawl.features.sql.newest_records import HIDDEN_KEYS
 from sprawl.features.tables.conversion import TakeRecords
+from sprawl.records.reading.batches import BatchPiece, StoredBatches
+from sprawl.records.reading.budget import ReadBudget, detached, size_of
+from sprawl.records.reading.left_out import LeftOut
+from sprawl.records.reading.loaded_codecs import LoadedCodecs
+from sprawl.records.reading.topic_mask import TopicMask
+from sprawl.records.schemas.errors import NotFramed
+from sprawl.records.schemas.framing import RecordPart, SchemaId, headers_of, unframe
 from sprawl_protocol.records import Record, build_batch
 
 _CHUNK_BYTES: Final = 8 * 1024 * 1024

@@ -20,7 +20,6 @@ import pyarrow as pa
 from numpy.typing import NDArray
 from pyarrow import compute, ipc, parquet
 
-from sprawl.broker.reading.loaded_codecs import LoadedCodecs
 from sprawl.features.sql.log_rows import LogRows
 from sprawl.features.sql.temporary_files import NoTemporarySpace, check_space, spill_limit
 from sprawl.features.tables.conversion import BeginTable, SourceChanges, TableMode
@@ -37,6 +36,7 @@ from sprawl.features.tables.converter.key_columns import (
 from sprawl.features.tables.converter.schema import arrow_schema
 from sprawl.features.tables.converter.source_changes import SourceChangeScan, source_tables
 from sprawl.features.tables.converter.unchanged_values import UnchangedValues
+from sprawl.records.reading.loaded_codecs import LoadedCodecs
 
 HIDDEN_KEYS: Final = pa.schema([("p", pa.int32()), ("o", pa.int64()), ("k", pa.binary()), ("h", pa.binary())])
 """Partition, offset, key, and the header that names the key's schema, which may be null."""

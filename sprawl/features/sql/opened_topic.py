@@ -14,11 +14,6 @@ import numpy as np
 import pyarrow as pa
 from pyarrow import compute, parquet
 
-from sprawl.base.schemas.connect import has_debezium_types
-from sprawl.base.schemas.topic_subjects import TopicPart
-from sprawl.broker.reading.budget import LARGEST_RECORD
-from sprawl.broker.reading.loaded_codecs import LoadedCodecs
-from sprawl.broker.reading.subjects import origins_of
 from sprawl.features.sql.locked_database import LockedDatabase
 from sprawl.features.sql.log_rows import LogRows
 from sprawl.features.sql.masked_records import MaskedRecords
@@ -34,6 +29,11 @@ from sprawl.features.tables.converter.key_scans import load_schema
 from sprawl.features.tables.converter.position_deletes import mark_deleted
 from sprawl.features.tables.converter.schema import arrow_schema, leaves, split_fields, type_at, value_type
 from sprawl.features.tables.table_columns import KAFKA, REST, TableSchema, has_renewed, readers_of
+from sprawl.records.reading.budget import LARGEST_RECORD
+from sprawl.records.reading.loaded_codecs import LoadedCodecs
+from sprawl.records.reading.subjects import origins_of
+from sprawl.records.schemas.connect import has_debezium_types
+from sprawl.records.schemas.topic_subjects import TopicPart
 from sprawl_protocol.primitives import Buffer
 from sprawl_protocol.records import Record
 

@@ -7,8 +7,6 @@ from typing import Final
 
 import duckdb
 
-from sprawl.broker.reading.loaded_codecs import SchemaNeeded
-from sprawl.broker.reading.topic_mask import OriginNeeded
 from sprawl.features.sql.locked_database import LockedDatabase, locked_connection, refusal_of
 from sprawl.features.sql.memory_share import memory_share, record_bytes
 from sprawl.features.sql.messages import (
@@ -38,8 +36,10 @@ from sprawl.features.sql.opened_topic import OpenedTopic
 from sprawl.features.sql.statement import Statements
 from sprawl.features.sql.temporary_files import NoTemporarySpace
 from sprawl.features.tables import conversion
+from sprawl.records.reading.loaded_codecs import SchemaNeeded
+from sprawl.records.reading.topic_mask import OriginNeeded
 
-log = logging.getLogger("sprawl.sql.query_process")
+log = logging.getLogger(__name__)
 
 _DATABASE: Final = 0.375
 """Part of the memory that DuckDB may take for sorting, groups and joins."""

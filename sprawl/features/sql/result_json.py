@@ -14,9 +14,9 @@ from typing import Any, Final
 
 import duckdb
 
-from sprawl.base.schemas.avro_text import shortest_float
-from sprawl.base.schemas.exact_json import bytes_to_json
 from sprawl.features.sql.sql_text import quoted_name
+from sprawl.records.schemas.avro_text import shortest_float
+from sprawl.records.schemas.exact_json import bytes_to_json
 
 _PLAIN_TYPES: Final = frozenset(
     {

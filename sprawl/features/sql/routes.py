@@ -8,22 +8,22 @@ from functools import cached_property
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, Final
 
-from sprawl.admin.http.declarations import ApiCall, Caller, EncodedAnswer, HttpRoutes, LongRunning, route
-from sprawl.admin.http.problems import Problem
 from sprawl.base.config.topics import TopicConfig
 from sprawl.base.contract.sql import SqlColumn, SqlRequest, SqlResult, SqlTopic
 from sprawl.base.contract.topics import RestField
-from sprawl.base.objects.errors import StoreError
 from sprawl.base.runtime.installation import is_installing
-from sprawl.base.schemas.errors import RegistryError
 from sprawl.base.security.access import EVERYWHERE, Operation, ResourceType, check_access, may_see_topic, topic
-from sprawl.broker.reading.mask_rules import UserMasks
-from sprawl.broker.reading.quota import QuotaUsedUp
 from sprawl.extras import why_unavailable
 from sprawl.features.sql.feature import SqlFeature
 from sprawl.features.sql.topic_names import topic_named
 from sprawl.features.sql.topic_report import QueriedTopic
 from sprawl.node.services import Services
+from sprawl.operations.http.declarations import ApiCall, Caller, EncodedAnswer, HttpRoutes, LongRunning, route
+from sprawl.operations.http.problems import Problem
+from sprawl.records.reading.mask_rules import UserMasks
+from sprawl.records.reading.quota import QuotaUsedUp
+from sprawl.records.schemas.errors import RegistryError
+from sprawl.tiers.objects.errors import StoreError
 
 if TYPE_CHECKING:
     from sprawl.features.sql.service import QueryAnswer

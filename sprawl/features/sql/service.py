@@ -9,10 +9,8 @@ from typing import TYPE_CHECKING, Final
 
 from sprawl.base.config.topics import TopicConfig
 from sprawl.base.runtime import Runtime
-from sprawl.base.schemas.compiled import CompiledSchemas
 from sprawl.base.security.access import Requester
 from sprawl.broker.quotas.long_requests import LongRequestBudget, WorkKind
-from sprawl.broker.reading.quota import ReadQuota
 from sprawl.features.sql.conversation import Conversation, QueryError
 from sprawl.features.sql.memory_share import max_concurrent_queries, record_bytes
 from sprawl.features.sql.messages import (
@@ -29,6 +27,8 @@ from sprawl.features.sql.topic_reading import QuerySources, TopicReading, Wanted
 from sprawl.features.sql.topic_report import QueriedTopic
 from sprawl.features.tables.conversion import TableMode
 from sprawl.features.tables.writer.node_requests import NodeRequests
+from sprawl.records.reading.quota import ReadQuota
+from sprawl.records.schemas.compiled import CompiledSchemas
 
 if TYPE_CHECKING:
     from sprawl.features.tables.node_tables import NodeTables

@@ -18,13 +18,6 @@ from sprawl.base.config.formats import KeyFormat
 from sprawl.base.config.tables import column_types
 from sprawl.base.config.topics import TopicConfig
 from sprawl.base.runtime import Clock
-from sprawl.base.schemas.compiled import CompiledSchemas
-from sprawl.base.schemas.errors import RegistryError, SchemaError
-from sprawl.base.schemas.framing import RecordPart, unframe
-from sprawl.base.schemas.topic_subjects import TopicPart
-from sprawl.broker.reading.key_identities import read_json_key
-from sprawl.broker.reading.quota import ReadQuota
-from sprawl.broker.reading.topic_mask import TopicMask
 from sprawl.features.sql.conversation import MESSAGE_SECONDS, Conversation
 from sprawl.features.sql.messages import (
     LATEST,
@@ -64,6 +57,13 @@ from sprawl.features.tables.table_columns import NEW_TABLE, TIMESTAMP_ID
 from sprawl.features.tables.writer.known_schemas import SchemaVersions, known_schema
 from sprawl.features.tables.writer.node_requests import NodeRequests
 from sprawl.features.tables.writer.topic_reader import Fetched
+from sprawl.records.reading.key_identities import read_json_key
+from sprawl.records.reading.quota import ReadQuota
+from sprawl.records.reading.topic_mask import TopicMask
+from sprawl.records.schemas.compiled import CompiledSchemas
+from sprawl.records.schemas.errors import RegistryError, SchemaError
+from sprawl.records.schemas.framing import RecordPart, unframe
+from sprawl.records.schemas.topic_subjects import TopicPart
 from sprawl_protocol.keys import usual_partitions
 
 if TYPE_CHECKING:

@@ -18,9 +18,9 @@ from uuid import UUID
 
 from sprawl.base.client.topic_client import Leader
 from sprawl.base.wire.client import ClientError
-from sprawl.broker.reading.quota import ReadQuota
 from sprawl.features.tables.iceberg.table_metadata import Position, Positions
 from sprawl.features.tables.writer.topic_reader import Fetched, FindInFile, GroupRequests, LostRecords, TopicReader
+from sprawl.records.reading.quota import ReadQuota
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.message import Request, Response
 

@@ -9,18 +9,18 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 from urllib.parse import parse_qsl
 
-from sprawl.admin.http.problems import Problem
 from sprawl.base.config.tables import can_write_tables
-from sprawl.base.objects.errors import StoreError
 from sprawl.base.reporting.http import HttpPage, HttpRequest
 from sprawl.base.runtime.http_get import basic_authorization
 from sprawl.base.security.access import Operation, Principal, Requester, topic
-from sprawl.broker.registry.subject_access import RegistryCaller
 from sprawl.broker.routing.old_rights import OLD_RIGHTS
 from sprawl.cluster.metadata.image import ConfigKind
 from sprawl.cluster.metadata.own_settings import topic_settings
 from sprawl.extras import why_unavailable
 from sprawl.features.tables.feature import TablesFeature
+from sprawl.operations.http.problems import Problem
+from sprawl.registry.subject_access import RegistryCaller
+from sprawl.tiers.objects.errors import StoreError
 
 if TYPE_CHECKING:
     from sprawl.node.services import Services

@@ -9,13 +9,13 @@ from typing import Annotated
 from sprawl.admin import completion
 from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.errors import fail
-from sprawl.admin.operations.errors import USAGE
 from sprawl.admin.options import LOCAL, Bootstrap, OutputOption, Timeout, show_one, target
 from sprawl.admin.schema_settings import RegistryOption, registry_for
 from sprawl.admin.session import run
 from sprawl.base.config.tables import can_write_tables, column_problem
 from sprawl.base.contract.local_commands import WrittenTable
 from sprawl.extras import why_unavailable
+from sprawl.operations.errors import USAGE
 
 app = CommandSet()
 
@@ -109,7 +109,7 @@ def table_run(
     if problem := column_problem(columns):
         fail(f"--columns: {problem}.", USAGE)
     logging.basicConfig(format="%(message)s")
-    logging.getLogger("sprawl.lake").setLevel(logging.INFO)
+    logging.getLogger("sprawl.features.tables").setLevel(logging.INFO)
     url = to if "://" in to else Path(to).absolute().as_uri()
     schemas = registry_for(registry, bootstrap)
     settings = WriterSettings(

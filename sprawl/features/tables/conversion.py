@@ -14,10 +14,10 @@ from typing import Any, Final, NamedTuple, Protocol, TypeVar, get_args
 
 from sprawl.base.config.formats import KeyFormat, KeySettings, ValueFormat
 from sprawl.base.config.validation import SubjectStrategy
-from sprawl.base.schemas.topic_subjects import SchemaRelation
-from sprawl.broker.reading.batches import StoredBatches
-from sprawl.broker.reading.budget import LARGEST_RECORD
 from sprawl.features.tables.table_columns import Column
+from sprawl.records.reading.batches import StoredBatches
+from sprawl.records.reading.budget import LARGEST_RECORD
+from sprawl.records.schemas.topic_subjects import SchemaRelation
 from sprawl.storage.files.batches_in_file import BatchesInFile
 from sprawl_protocol.messages import AbortedTransaction
 from sprawl_protocol.primitives import INT64_MAX, Buffer

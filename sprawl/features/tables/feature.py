@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, Any, Final
 from sprawl.base.config.tables import TABLE_MODE, TABLES_FILE, can_write_tables
 from sprawl.base.contract.nodes import COMMIT_TABLE
 from sprawl.base.contract.topics import OneTopic
-from sprawl.base.objects.errors import StoreError
 from sprawl.base.reporting.metrics import Registry
 from sprawl.base.runtime.installation import is_installing
 from sprawl.base.runtime.late_imports import import_in_thread
@@ -24,12 +23,13 @@ from sprawl.features.tables.metrics import measure_tables
 from sprawl.features.tables.unwritten_records import follow_table_offsets
 from sprawl.features.tables.writer.node_requests import NodeRequests, kept_topics_with_tables, topics_with_tables
 from sprawl.node.services import OptionalFeature, Services
+from sprawl.tiers.objects.errors import StoreError
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 if TYPE_CHECKING:
     from sprawl.features.tables.node_tables import NodeTables
 
-log = logging.getLogger("sprawl.node.tables_feature")
+log = logging.getLogger(__name__)
 
 _WAIT_SECONDS: Final = 10.0
 _LISTING_SECONDS: Final = 300.0

@@ -8,10 +8,10 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Container
 from typing import Final
 
-from sprawl.base.objects.deletion import without_history
 from sprawl.base.runtime import Runtime
 from sprawl.features.tables.iceberg.table_store import TableStore, location
 from sprawl.features.tables.iceberg.topic_table import TOPIC_ID, Lake
+from sprawl.tiers.objects.deletion import without_history
 
 _ROOT: Final = "topics/"
 

@@ -18,12 +18,9 @@ from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.config.formats import ValueFormat
 from sprawl.base.config.tables import TABLE_MODE
 from sprawl.base.config.topics import TopicConfig
-from sprawl.base.objects.deletion import ConfirmHistory
-from sprawl.base.objects.errors import StoreError
 from sprawl.base.runtime import Runtime
 from sprawl.base.runtime.pauses import wait_for_event
 from sprawl.base.runtime.tasks import cancel_all
-from sprawl.base.schemas.compiled import CompiledSchemas
 from sprawl.cluster.metadata.deleted_topics import deleted_topics
 from sprawl.cluster.metadata.image import MetadataImage, TopicImage
 from sprawl.cluster.metadata.own_settings import topic_settings, topics_that_set
@@ -42,10 +39,13 @@ from sprawl.features.tables.writer.converter_process import ConverterProcess
 from sprawl.features.tables.writer.node_requests import GROUP, NodeRequests, topics_with_tables
 from sprawl.features.tables.writer.table_writer import LayoutConflict, TableWriter, WriterProgress, WriterSettings
 from sprawl.features.tables.writer.topic_reader import LostRecords, TopicReader
+from sprawl.records.schemas.compiled import CompiledSchemas
+from sprawl.tiers.objects.deletion import ConfirmHistory
+from sprawl.tiers.objects.errors import StoreError
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.message import Response
 
-log = logging.getLogger("sprawl.lake.node_tables")
+log = logging.getLogger(__name__)
 R = TypeVar("R", bound=Response)
 
 _POLL_SECONDS: Final = 1.0

@@ -5,9 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 
-from sprawl.admin.http.declarations import ApiCall, HttpRoutes, route
-from sprawl.admin.http.problems import Problem
-from sprawl.admin.operations.records.topic_formats import topic_formats
 from sprawl.base.config.tables import SNAPSHOT_ADVICE, TableLayout
 from sprawl.base.config.topics import TopicConfig
 from sprawl.base.contract.formats import ResolvedFormat, TopicFormats
@@ -15,8 +12,11 @@ from sprawl.base.contract.topics import (
     RestField,
     TableOfTopic,
 )
-from sprawl.base.objects.errors import StoreError
 from sprawl.features.tables.feature import TablesFeature
+from sprawl.operations.http.declarations import ApiCall, HttpRoutes, route
+from sprawl.operations.http.problems import Problem
+from sprawl.operations.records.topic_formats import topic_formats
+from sprawl.tiers.objects.errors import StoreError
 
 if TYPE_CHECKING:
     from sprawl.features.tables.iceberg.table_metadata import TableVersion

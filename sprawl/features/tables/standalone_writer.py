@@ -6,22 +6,11 @@ from dataclasses import replace
 from typing import TypeVar
 from uuid import UUID
 
-from sprawl.admin.operations.configs import visible_topic_config
-from sprawl.admin.operations.errors import USAGE, ClusterRefusedError
-from sprawl.admin.operations.offsets import leaders_of
-from sprawl.admin.operations.records.topic_registry import TopicRegistry
 from sprawl.admin.session import Session
 from sprawl.admin.tier_access import exit_code_of
 from sprawl.base.client.topic_client import Leader, error_code
 from sprawl.base.config.formats import ValueFormat
-from sprawl.base.objects.deletion import without_history
-from sprawl.base.objects.errors import StoreError
-from sprawl.base.objects.opening import open_store_here
-from sprawl.base.objects.urls import BadUrl
 from sprawl.base.runtime.real import RealRuntime
-from sprawl.base.schemas.compiled import CompiledSchemas
-from sprawl.base.schemas.registry import SchemaRegistry
-from sprawl.base.schemas.settings import RegistrySettings
 from sprawl.base.wire.client import NotConnectedError
 from sprawl.cluster.metadata.image import SCHEMAS_TOPIC
 from sprawl.features.tables.conversion import TableMode
@@ -30,6 +19,17 @@ from sprawl.features.tables.iceberg.topic_table import Lake
 from sprawl.features.tables.writer.converter_process import ConverterProcess
 from sprawl.features.tables.writer.table_writer import LayoutConflict, TableWriter, WriterProgress, WriterSettings
 from sprawl.features.tables.writer.topic_reader import LostRecords, TopicReader
+from sprawl.operations.configs import visible_topic_config
+from sprawl.operations.errors import USAGE, ClusterRefusedError
+from sprawl.operations.offsets import leaders_of
+from sprawl.operations.records.topic_registry import TopicRegistry
+from sprawl.records.schemas.compiled import CompiledSchemas
+from sprawl.records.schemas.registry import SchemaRegistry
+from sprawl.records.schemas.settings import RegistrySettings
+from sprawl.tiers.objects.deletion import without_history
+from sprawl.tiers.objects.errors import StoreError
+from sprawl.tiers.objects.opening import open_store_here
+from sprawl.tiers.objects.urls import BadUrl
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.message import Request, Response
 from sprawl_protocol.messages import MetadataRequest, MetadataRequestTopic, MetadataResponse

@@ -16,14 +16,14 @@ from typing import Final
 from uuid import UUID
 
 from sprawl.base.config.tables import TABLES_FILE
-from sprawl.base.objects.errors import StoreError
 from sprawl.base.runtime import Runtime
 from sprawl.base.runtime.checksums import checksummed_json, verified_json
 from sprawl.base.runtime.tasks import cancel_all, restarting
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.cluster.metadata.recoveries import last_recovery_id
+from sprawl.tiers.objects.errors import StoreError
 
-log = logging.getLogger("sprawl.lake.table_deletions")
+log = logging.getLogger(__name__)
 
 _RETRY_SECONDS: Final = 600.0
 _MAX_TAKEOVER_DELAY_SECONDS: Final = 60.0

@@ -16,7 +16,7 @@ from sprawl.node.wiring.feature_hooks import UnwrittenRecords
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.messages import OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchResponse
 
-log = logging.getLogger("sprawl.lake.unwritten_records")
+log = logging.getLogger(__name__)
 
 _POLL_SECONDS: Final = 60.0
 

@@ -7,12 +7,12 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from sprawl.base.config.validation import SchemaRule, SubjectStrategy
-from sprawl.base.schemas.compiled import SchemaCodec
-from sprawl.base.schemas.decoded_size import TooManyValues
-from sprawl.base.schemas.errors import NotFramed, SchemaError, SlowPattern
-from sprawl.base.schemas.framing import Framed, RecordPart, SchemaId, headers_of, unframe
-from sprawl.base.schemas.topic_subjects import TopicPart
-from sprawl.broker.reading.left_out import LeftOut
+from sprawl.records.reading.left_out import LeftOut
+from sprawl.records.schemas.compiled import SchemaCodec
+from sprawl.records.schemas.decoded_size import TooManyValues
+from sprawl.records.schemas.errors import NotFramed, SchemaError, SlowPattern
+from sprawl.records.schemas.framing import Framed, RecordPart, SchemaId, headers_of, unframe
+from sprawl.records.schemas.topic_subjects import TopicPart
 from sprawl_protocol.records import Record
 
 _LONGEST_REASON: Final = 500

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from sprawl.admin.http.declarations import ApiCall, HttpRoutes, route
 from sprawl.base.contract.topic_activity import SCHEMA_REFUSALS, TopicRefusals
 from sprawl.base.contract.topics import OneTopic
 from sprawl.features.validation.feature import ValidationFeature
 from sprawl.features.validation.refusals import without_content
+from sprawl.operations.http.declarations import ApiCall, HttpRoutes, route
 
 
 class SchemaRefusalRoutes(HttpRoutes):

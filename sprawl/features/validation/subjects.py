@@ -11,12 +11,12 @@ from collections.abc import Sequence
 from typing import Any
 
 from sprawl.base.config.validation import SubjectStrategy
-from sprawl.base.schemas.compiled import CompiledSchemas, SchemaCodec
-from sprawl.base.schemas.errors import RegistryError, SchemaError, UnknownSchema
-from sprawl.base.schemas.framing import SchemaId
-from sprawl.base.schemas.registry import SECONDS, RegistryAddress, is_retriable
-from sprawl.base.schemas.topic_subjects import TopicPart, TopicSubjects
 from sprawl.features.validation.inspection import SchemaUse, SchemaVerdict
+from sprawl.records.schemas.compiled import CompiledSchemas, SchemaCodec
+from sprawl.records.schemas.errors import RegistryError, SchemaError, UnknownSchema
+from sprawl.records.schemas.framing import SchemaId
+from sprawl.records.schemas.registry import SECONDS, RegistryAddress, is_retriable
+from sprawl.records.schemas.topic_subjects import TopicPart, TopicSubjects
 
 
 class SubjectLookup:

@@ -18,20 +18,20 @@ from typing import Final
 from sprawl.base.contract.topic_activity import SchemaRefusal
 from sprawl.base.reporting.logs import LogLimiter
 from sprawl.base.runtime import Runtime
-from sprawl.base.schemas.errors import RegistryError
 from sprawl.base.wire.dispatch import RequestContext
-from sprawl.broker.reading.batches import BatchPiece, pieces_of
-from sprawl.broker.reading.budget import LARGEST_RECORD
-from sprawl.broker.reading.left_out import LeftOut, LeftOutCause
 from sprawl.features.validation.inspection import Inspection, RecordFault, SchemaUse, SchemaVerdict, inspect_records
 from sprawl.features.validation.leading_ids import leading_ids
 from sprawl.features.validation.produced_batch import ProducedBatch
 from sprawl.features.validation.refusals import SchemaRefusals
 from sprawl.features.validation.subjects import SubjectLookup
+from sprawl.records.reading.batches import BatchPiece, pieces_of
+from sprawl.records.reading.budget import LARGEST_RECORD
+from sprawl.records.reading.left_out import LeftOut, LeftOutCause
+from sprawl.records.schemas.errors import RegistryError
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError, RecordsRefused
 from sprawl_protocol.records import Record, content_of
 
-log = logging.getLogger("sprawl.validation.validator")
+log = logging.getLogger(__name__)
 
 REFRESH_SECONDS: Final = 30.0
 _MAX_INLINE_BYTES: Final = 2 * 1024 * 1024

@@ -39,7 +39,7 @@ from sprawl_protocol.batches import headers
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.records import check_crc, records_of
 
-log = logging.getLogger("sprawl.intelligence.forecast.forecaster")
+log = logging.getLogger(__name__)
 
 _MIN_ROWS: Final = 64
 _UNASSIGNED: Final = -1

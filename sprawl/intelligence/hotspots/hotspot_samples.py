@@ -16,11 +16,11 @@ from sprawl.base.contract.hotspots import MAX_HOTSPOTS, PartitionSample, Samples
 from sprawl.base.runtime import Runtime
 from sprawl.base.security.access import CLUSTER, Authorizer, Operation, Requester, check_access
 from sprawl.broker.partitions.client_tally import PartitionClientCounters
+from sprawl.broker.partitions.key_sample import frequent_keys
 from sprawl.broker.partitions.partition import Partition
-from sprawl.broker.reading.key_sample import frequent_keys
 from sprawl_protocol.errors import ApiError, ProtocolError
 
-log = logging.getLogger("sprawl.intelligence.hotspot_samples")
+log = logging.getLogger(__name__)
 
 _SAMPLE_SECONDS: Final = 3.0
 _CACHE_SECONDS: Final = 30.0

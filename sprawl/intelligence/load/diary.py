@@ -19,7 +19,7 @@ from sprawl_protocol.compression import Codec
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.records import Record, build_batch, records_of
 
-log = logging.getLogger("sprawl.intelligence.load.diary")
+log = logging.getLogger(__name__)
 
 DIRECTORY: Final = "loads"
 _SUFFIX: Final = ".reports"

@@ -29,7 +29,7 @@ HISTORY_MINUTES: Final = 25 * 60
 
 UsageHistory = Mapping[str, Sequence[tuple[float, float]]]
 """Samples of (age in seconds, usage) by resource. Usage has no fixed unit, so only its ratios are meaningful."""
-log = logging.getLogger("sprawl.intelligence.load.picture")
+log = logging.getLogger(__name__)
 HISTORY_MS: Final = HISTORY_MINUTES * MINUTE_MS
 """Age up to which reports are read."""
 _PRESENT_MINUTES: Final = HOUR + 10

@@ -17,7 +17,7 @@ from sprawl.intelligence.load_monitor import LoadMonitor
 if TYPE_CHECKING:
     from sprawl.intelligence.balancer.projection import Outlook
 
-log = logging.getLogger("sprawl.intelligence.load.recent")
+log = logging.getLogger(__name__)
 
 
 class RecentLoad:

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from sprawl.intelligence.load.picture import UsageHistory
     from sprawl.intelligence.scaling.advice import Advice, ScalingAdvisor
 
-log = logging.getLogger("sprawl.intelligence.scaling.service")
+log = logging.getLogger(__name__)
 
 ADVICE: Final = "scale-advice"
 STEP: Final = "scale"

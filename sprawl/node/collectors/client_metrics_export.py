@@ -20,7 +20,7 @@ from sprawl.broker.client_metrics.otlp import MetricKind, PushedMetric
 from sprawl.broker.client_metrics.service import ClientPush
 from sprawl.node.collectors.otel import new_exporter
 
-log: Final = logging.getLogger("sprawl.monitoring.client_metrics_export")
+log: Final = logging.getLogger(__name__)
 
 MAX_WAITING: Final = 50_000
 """Points in memory, of about 500 bytes each."""

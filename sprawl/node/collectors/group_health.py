@@ -36,7 +36,7 @@ from sprawl.cluster.metadata.own_settings import group_settings
 from sprawl.node.collectors.group_losses import GroupLosses
 from sprawl_protocol.errors import ApiError
 
-log = logging.getLogger("sprawl.collectors.group_health")
+log = logging.getLogger(__name__)
 
 _GROUPS_PER_ITERATION: Final = 5
 """A group with 12 partitions takes up to a millisecond."""

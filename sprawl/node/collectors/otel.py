@@ -20,7 +20,7 @@ from sprawl.base.reporting.metrics import Counter, Histogram, Registry
 from sprawl.base.runtime import Runtime
 from sprawl.base.runtime.real.threads import in_detached_thread
 
-log = logging.getLogger("sprawl.monitoring.otel")
+log = logging.getLogger(__name__)
 
 _ENDPOINTS: Final = ("OTEL_EXPORTER_OTLP_ENDPOINT", "OTEL_EXPORTER_OTLP_METRICS_ENDPOINT")
 _PROTOCOLS: Final = {"http/protobuf": "http", "grpc": "grpc"}

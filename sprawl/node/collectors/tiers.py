@@ -7,12 +7,12 @@ from functools import partial
 from typing import Final
 
 from sprawl.base.reporting.metrics import Registry, Rows
-from sprawl.broker.diskless.partitions import DisklessPartitions
 from sprawl.broker.partitions.partition import Partition
-from sprawl.broker.tiers.catalog.catalog import SegmentState
-from sprawl.broker.tiers.catalog.counters import TierCounters
-from sprawl.broker.tiers.region.second_region import SecondRegion
-from sprawl.broker.tiers.service import TierService
+from sprawl.tiers.catalog.catalog import SegmentState
+from sprawl.tiers.catalog.counters import TierCounters
+from sprawl.tiers.diskless.partitions import DisklessPartitions
+from sprawl.tiers.region.second_region import SecondRegion
+from sprawl.tiers.service import TierService
 
 _KAFKA: Final = "kafka_server_brokertopicmetrics_remote"
 _COUNTED: Final[tuple[tuple[str, str, Callable[[TierCounters], int]], ...]] = (

@@ -32,7 +32,7 @@ from sprawl.cluster.calls.node_calls import NodeCalls
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl_protocol.errors import ApiError
 
-log: Final = logging.getLogger("sprawl.collectors.unread_records")
+log: Final = logging.getLogger(__name__)
 
 _QUESTIONS: Final = 300
 _READS: Final = 50

@@ -55,7 +55,7 @@ if TYPE_CHECKING:
     from sprawl.node.services import Services
 
 
-log = logging.getLogger("sprawl.monitoring.watch")
+log = logging.getLogger(__name__)
 
 POLL_SECONDS: Final = 10.0
 _SECONDS_BETWEEN_JUDGEMENTS: Final = 1.0

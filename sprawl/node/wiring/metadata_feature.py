@@ -26,7 +26,6 @@ from sprawl.broker.handlers.topics import GrowthCheck, TopicHandlers
 from sprawl.broker.healing.healing import RingPlacement
 from sprawl.broker.internal_topics.common_topic import TopicDependencies
 from sprawl.broker.quotas.client_quotas import ClientQuotas, MutationQuota
-from sprawl.broker.reading.mask_rules import UserMasks
 from sprawl.broker.routing.endpoints import AdvertisedAddress, Endpoints
 from sprawl.broker.routing.leader_hints import LeaderHints
 from sprawl.broker.routing.old_rights import OldRights
@@ -39,8 +38,9 @@ from sprawl.cluster.metadata.addresses import host_label
 from sprawl.cluster.metadata.image import MetadataImage, TopicIdPartition
 from sprawl.cluster.metadata.topic_copies import copy_holders, delay_targets, may_have_other_holders
 from sprawl.node.feature import NodeFeature, NodeParts
+from sprawl.records.reading.mask_rules import UserMasks
 
-log = logging.getLogger("sprawl.node.metadata_feature")
+log = logging.getLogger(__name__)
 
 
 class MetadataFeature(NodeFeature):

@@ -37,7 +37,7 @@ from sprawl.node.wiring.metadata_feature import MetadataFeature
 from sprawl.node.wiring.records_feature import RecordsFeature
 from sprawl_protocol.errors import ApiError
 
-log = logging.getLogger("sprawl.node.network_feature")
+log = logging.getLogger(__name__)
 
 DOUBT_SECONDS: Final = 5.0
 """Time without a lease after which a node is isolated. The election of a controller takes less."""

@@ -22,7 +22,7 @@ from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.wiring.metadata_feature import MetadataFeature
 from sprawl.node.wiring.records_feature import RecordsFeature
 
-log = logging.getLogger("sprawl.node.quotas_feature")
+log = logging.getLogger(__name__)
 
 _MAX_QUOTAS: Final = 500
 

@@ -5,16 +5,16 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from sprawl.base.contract.schemas import ASK_REGISTRY
-from sprawl.base.schemas.settings import RegistrySettings, registry_settings
-from sprawl.broker.registry.service import OwnRegistry, RegistryService
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.wiring.metadata_feature import MetadataFeature
 from sprawl.node.wiring.records_feature import RecordsFeature
 from sprawl.node.wiring.tiers_feature import TiersFeature
+from sprawl.records.schemas.settings import RegistrySettings, registry_settings
+from sprawl.registry.service import OwnRegistry, RegistryService
 
 if TYPE_CHECKING:
-    from sprawl.base.schemas.compiled import CompiledSchemas
-    from sprawl.base.schemas.registry import RegistryAddress
+    from sprawl.records.schemas.compiled import CompiledSchemas
+    from sprawl.records.schemas.registry import RegistryAddress
 
 
 class RegistryFeature(NodeFeature):
@@ -35,15 +35,15 @@ class RegistryFeature(NodeFeature):
 
     def record_schemas(self) -> CompiledSchemas:
         """Returns the schemas of the cluster, or of the registry that `sprawl.schema.registry.url` names."""
-        from sprawl.base.schemas.compiled import CompiledSchemas
-        from sprawl.base.schemas.registry import SchemaRegistry
+        from sprawl.records.schemas.compiled import CompiledSchemas
+        from sprawl.records.schemas.registry import SchemaRegistry
 
         runtime = self._node.runtime
         return CompiledSchemas(SchemaRegistry(self._outside() or self._own(), runtime), runtime)
 
     def addresses(self) -> list[RegistryAddress]:
         """Returns the ways to ask the same registry."""
-        from sprawl.base.schemas.registry import RegistryUrl
+        from sprawl.records.schemas.registry import RegistryUrl
 
         outside = self._outside()
         if outside is None:

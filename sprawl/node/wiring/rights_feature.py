@@ -23,7 +23,7 @@ from sprawl.node.wiring.metadata_feature import MetadataFeature
 from sprawl.node.wiring.records_feature import RecordsFeature
 from sprawl_protocol.messages import ApiVersionsRequest, ApiVersionsResponse
 
-log = logging.getLogger("sprawl.node.rights_feature")
+log = logging.getLogger(__name__)
 
 _CURRENT_SECONDS: Final = 3.0
 _ASK_AFTER_SECONDS: Final = 1.4

@@ -26,7 +26,7 @@ from sprawl.node.wiring.feature_hooks import FeatureHooks
 from sprawl.node.wiring.metadata_feature import MetadataFeature
 from sprawl_protocol.errors import ApiError
 
-log = logging.getLogger("sprawl.node.secret_feature")
+log = logging.getLogger(__name__)
 
 _POLL_SECONDS: Final = 10.0
 _STEP_SECONDS: Final = 2.0

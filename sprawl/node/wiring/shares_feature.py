@@ -28,7 +28,6 @@ from sprawl.broker.handlers.forwarder import Forwarder
 from sprawl.broker.handlers.share_fetch import ShareFetchHandlers
 from sprawl.broker.handlers.share_groups import ShareStateHandlers
 from sprawl.broker.internal_topics.keyed_log import KeyedLog
-from sprawl.broker.reading.mask_rules import MaskRules
 from sprawl.broker.share.dead_letter_queue import DeadLetterQueue
 from sprawl.broker.share.key_promises import KeyPromises
 from sprawl.broker.share.partition_state import SharePartitionKey
@@ -40,6 +39,7 @@ from sprawl.broker.share.state_service import ShareStateService
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.wiring.metadata_feature import MetadataFeature
 from sprawl.node.wiring.records_feature import RecordsFeature
+from sprawl.records.reading.mask_rules import MaskRules
 from sprawl_protocol.api import ApiKey
 
 

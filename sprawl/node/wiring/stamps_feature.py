@@ -1,7 +1,7 @@
 """Exchanges data directory stamps with other brokers, and stores theirs (`base/contract/stamps.py`).
 
 The inter-broker handshake compares the stamps (`node/recovery_guard.py`), so a stale copy exchanges neither votes nor
-records with a broker that has seen a newer stamp. The bucket is the second witness (`broker/tiers/bucket/fence.py`).
+records with a broker that has seen a newer stamp. The bucket is the second witness (`tiers/bucket/fence.py`).
 """
 
 from __future__ import annotations

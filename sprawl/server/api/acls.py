@@ -6,18 +6,6 @@ from typing import Final
 
 from msgspec import UNSET, convert, to_builtins
 
-from sprawl.admin.http.declarations import ApiCall, HttpRoutes, route
-from sprawl.admin.operations.access.acls import EVERYTHING, Grant, Rule, What, create_acls, delete_acls, entries
-from sprawl.admin.operations.access.users import (
-    alter_quota,
-    delete_users,
-    described_quotas,
-    list_users,
-    quota_name,
-    set_password,
-)
-from sprawl.admin.operations.errors import ClusterRefusedError
-from sprawl.admin.operations.plans.access import acl_deletion_plan, quota_plan
 from sprawl.base.contract.access import Acl, GrantedTopics, ListedUser, PasswordChange, PrincipalGrant
 from sprawl.base.contract.calls import NoQuery
 from sprawl.base.contract.plans import ActionPlan
@@ -33,6 +21,18 @@ from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.access import Operation, ResourceType, word
 from sprawl.base.security.acl import AclEntry, Pattern, Permission
 from sprawl.base.security.scram import MIN_ITERATIONS
+from sprawl.operations.access.acls import EVERYTHING, Grant, Rule, What, create_acls, delete_acls, entries
+from sprawl.operations.access.users import (
+    alter_quota,
+    delete_users,
+    described_quotas,
+    list_users,
+    quota_name,
+    set_password,
+)
+from sprawl.operations.errors import ClusterRefusedError
+from sprawl.operations.http.declarations import ApiCall, HttpRoutes, route
+from sprawl.operations.plans.access import acl_deletion_plan, quota_plan
 
 _TYPES: Final = {word(kind): kind for kind in ResourceType if kind is not ResourceType.ANY}
 _PATTERNS: Final = {word(pattern): pattern for pattern in (Pattern.LITERAL, Pattern.PREFIXED)}

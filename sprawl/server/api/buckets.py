@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from sprawl.admin.http.declarations import ApiCall, HttpRoutes, route
 from sprawl.base.contract.buckets import (
     BUCKET_STATUS,
     BucketChange,
@@ -11,6 +10,7 @@ from sprawl.base.contract.buckets import (
     BucketStatusQuery,
     Region,
 )
+from sprawl.operations.http.declarations import ApiCall, HttpRoutes, route
 
 
 class BucketRoutes(HttpRoutes):

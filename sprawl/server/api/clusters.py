@@ -2,12 +2,6 @@
 
 from __future__ import annotations
 
-from sprawl.admin.http.declarations import ApiCall, HttpRoutes, PathNumber, route
-from sprawl.admin.http.problems import Problem
-from sprawl.admin.operations.cluster.brokers import unregister
-from sprawl.admin.operations.cluster.features import list_features, set_levels
-from sprawl.admin.operations.listings import broker_state, registered_brokers
-from sprawl.admin.operations.machines import machine_names
 from sprawl.base.contract.brokers import (
     BrokerDetails,
     ClusterOverview,
@@ -19,6 +13,12 @@ from sprawl.base.contract.brokers import (
 from sprawl.base.contract.secret_rotation import SecretRotation
 from sprawl.cluster.metadata.machines import machine_of
 from sprawl.node.http_urls import http_urls
+from sprawl.operations.cluster.brokers import unregister
+from sprawl.operations.cluster.features import list_features, set_levels
+from sprawl.operations.http.declarations import ApiCall, HttpRoutes, PathNumber, route
+from sprawl.operations.http.problems import Problem
+from sprawl.operations.listings import broker_state, registered_brokers
+from sprawl.operations.machines import machine_names
 
 
 class ClusterRoutes(HttpRoutes):

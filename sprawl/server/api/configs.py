@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Annotated
 
-from sprawl.admin.http.declarations import ApiCall, HttpRoutes, PathNumber, route
-from sprawl.admin.operations.configs import alter_settings, check_dead_letter_topic, settings_of
 from sprawl.base.contract.configs import SETTING_SOURCES, SettingDetails
 from sprawl.base.contract.fields import Spec
+from sprawl.operations.configs import alter_settings, check_dead_letter_topic, settings_of
+from sprawl.operations.http.declarations import ApiCall, HttpRoutes, PathNumber, route
 
 Changes = Annotated[
     dict[str, str | None], "New values by name; null restores the default. Other settings are unchanged.", Spec(1)

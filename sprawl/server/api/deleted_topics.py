@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from msgspec import UNSET
 
-from sprawl.admin.http.declarations import ApiCall, HttpRoutes, route
-from sprawl.admin.operations.plans.topics import undeletion_plan
 from sprawl.base.contract.calls import NoQuery
 from sprawl.base.contract.deleted_topics import (
     LIST_DELETED,
@@ -19,6 +17,8 @@ from sprawl.base.contract.deleted_topics import (
 from sprawl.base.contract.fields import with_fields
 from sprawl.base.contract.plans import ActionPlan
 from sprawl.base.contract.topics import OneTopic
+from sprawl.operations.http.declarations import ApiCall, HttpRoutes, route
+from sprawl.operations.plans.topics import undeletion_plan
 
 
 class DeletedTopicRoutes(HttpRoutes):

@@ -8,17 +8,6 @@ from __future__ import annotations
 from functools import partial
 from typing import Annotated, Final, Literal
 
-from sprawl.admin.http.asking import ClusterClient, RecentFacts
-from sprawl.admin.http.declarations import ApiCall, Caller, EncodedAnswer, HttpRoutes, LongRunning, json_text, route
-from sprawl.admin.http.problems import Problem
-from sprawl.admin.operations.cluster.alerts import active_silences, alert_history, merged, silence_alert
-from sprawl.admin.operations.cluster.events import EventRecord, read_events
-from sprawl.admin.operations.doctor.checks import NOT_QUICK, diagnose
-from sprawl.admin.operations.doctor.examination import BEARING, facts_of
-from sprawl.admin.operations.doctor.facts import Facts
-from sprawl.admin.operations.doctor.incidents import incidents_of
-from sprawl.admin.operations.errors import ClusterRefusedError
-from sprawl.admin.operations.layout import Placed
 from sprawl.base.config.definitions import text_of
 from sprawl.base.config.topics import MIN_IN_SYNC
 from sprawl.base.contract.alerts import ALERTS, Alert, ListedSilence, PastAlert, SilenceEnd, SilenceOrder
@@ -33,6 +22,25 @@ from sprawl.base.security.access import CLUSTER, Operation, topic
 from sprawl.broker.quotas.long_requests import WorkKind
 from sprawl.cluster.controller.wanted_replicas import fewest_replicas, former_replicas_of
 from sprawl.cluster.metadata.image import EVENTS_TOPIC, FORMER_REPLICAS
+from sprawl.operations.cluster.alerts import active_silences, alert_history, merged, silence_alert
+from sprawl.operations.cluster.events import EventRecord, read_events
+from sprawl.operations.doctor.checks import NOT_QUICK, diagnose
+from sprawl.operations.doctor.examination import BEARING, facts_of
+from sprawl.operations.doctor.facts import Facts
+from sprawl.operations.doctor.incidents import incidents_of
+from sprawl.operations.errors import ClusterRefusedError
+from sprawl.operations.http.asking import ClusterClient, RecentFacts
+from sprawl.operations.http.declarations import (
+    ApiCall,
+    Caller,
+    EncodedAnswer,
+    HttpRoutes,
+    LongRunning,
+    json_text,
+    route,
+)
+from sprawl.operations.http.problems import Problem
+from sprawl.operations.layout import Placed
 
 _Checks = Annotated[
     Literal["all", "quick"],

@@ -7,10 +7,10 @@ from dataclasses import replace
 from functools import partial
 from typing import Annotated, Any
 
-from sprawl.admin.http.declarations import HttpOperation
-from sprawl.admin.http.json_types import JsonType, json_type
-from sprawl.admin.http.problems import CONTENT_TYPE
 from sprawl.base.contract.problems import ProblemDetails
+from sprawl.operations.http.declarations import HttpOperation
+from sprawl.operations.http.json_types import JsonType, json_type
+from sprawl.operations.http.problems import CONTENT_TYPE
 
 _PROBLEM = Annotated[ProblemDetails, "RFC 9457 problem details."]
 _LIMITS = {

@@ -12,13 +12,13 @@ from collections.abc import Collection, Mapping
 from typing import Final, Protocol, runtime_checkable
 from urllib.parse import unquote
 
-from sprawl.admin.http.problems import Problem
 from sprawl.base.config.listeners import split_address
 from sprawl.base.reporting.http import HttpPage, HttpRequest
+from sprawl.operations.http.problems import Problem
 from sprawl.server.api.proxies import Proxies
 from sprawl_protocol.text import is_unicode
 
-log = logging.getLogger("sprawl.api.front")
+log = logging.getLogger(__name__)
 
 SAFE: Final = ("GET", "HEAD")
 _QUOTED_CHARACTERS: Final = 100

@@ -7,15 +7,6 @@ from typing import Annotated
 
 from msgspec import UNSET
 
-from sprawl.admin.http.declarations import ApiCall, HttpRoutes, LongRunning, route
-from sprawl.admin.http.problems import Problem
-from sprawl.admin.operations.groups.cures import cure_group
-from sprawl.admin.operations.groups.groups import SHARE, GroupMembers, delete_groups, existing_group, group_progress
-from sprawl.admin.operations.groups.pausing import GroupControl
-from sprawl.admin.operations.groups.seeking import Aim, seek_to
-from sprawl.admin.operations.listings import all_groups
-from sprawl.admin.operations.offsets import EARLIEST, LATEST
-from sprawl.admin.operations.plans.groups import reset_plan
 from sprawl.base.contract.calls import NodeCall, Row
 from sprawl.base.contract.cures import CureOptions, CurePlan
 from sprawl.base.contract.deliveries import DELIVERIES, WAITING, PartitionDeliveries, WaitingQuery, WaitingRecord
@@ -48,6 +39,15 @@ from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.access import may_see_topic
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.quotas.long_requests import WorkKind
+from sprawl.operations.groups.cures import cure_group
+from sprawl.operations.groups.groups import SHARE, GroupMembers, delete_groups, existing_group, group_progress
+from sprawl.operations.groups.pausing import GroupControl
+from sprawl.operations.groups.seeking import Aim, seek_to
+from sprawl.operations.http.declarations import ApiCall, HttpRoutes, LongRunning, route
+from sprawl.operations.http.problems import Problem
+from sprawl.operations.listings import all_groups
+from sprawl.operations.offsets import EARLIEST, LATEST
+from sprawl.operations.plans.groups import reset_plan
 from sprawl.server.api.group_pauses import NodePauseOrders
 from sprawl_protocol.errors import ApiError, ErrorCode
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Annotated, Final
 
-from sprawl.admin.http.declarations import ApiCall, HttpRoutes, route
 from sprawl.base.contract.calls import NoQuery
 from sprawl.base.contract.fields import Spec
 from sprawl.base.contract.groups import LAG_HISTORY, LAGS, LagPoint, OneGroup, TotalLag
 from sprawl.base.contract.loads import ClusterTraffic, TrafficPoint, TrafficQuery
+from sprawl.operations.http.declarations import ApiCall, HttpRoutes, route
 
 POINTS: Final = 60
 

@@ -20,7 +20,6 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
-from sprawl.admin.http.problems import Problem
 from sprawl.base.config.access import PLAIN, SCRAM, ListenerLogins
 from sprawl.base.config.listeners import is_loopback
 from sprawl.base.reporting.http import HttpRequest
@@ -30,6 +29,7 @@ from sprawl.base.security.cluster_secrets import ClusterSecrets
 from sprawl.base.security.logins import LoginDelays, LoginRefused, PlainExchange
 from sprawl.base.security.scram import ScramCredential, ScramMechanism, credential_of, salted_password, unknown_user
 from sprawl.cluster.metadata.security_image import SecurityImage
+from sprawl.operations.http.problems import Problem
 from sprawl.server.api.admission import ConsoleAdmission
 from sprawl.server.api.proxies import proxy_ends_tls
 

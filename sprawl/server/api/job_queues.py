@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from sprawl.admin.http.declarations import ApiCall, HttpRoutes, route
-from sprawl.admin.operations.job_queues import create_queue, purge_queue
 from sprawl.base.contract.job_queues import JobQueue, NewQueue, PurgedQueue
+from sprawl.operations.http.declarations import ApiCall, HttpRoutes, route
+from sprawl.operations.job_queues import create_queue, purge_queue
 
 
 class JobQueueRoutes(HttpRoutes):

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from typing import Annotated, Final
 
-from sprawl.admin.http.declarations import ApiCall, EncodedAnswer, HttpRoutes, LongRunning, route
-from sprawl.admin.http.key_parameters import KEY_SEARCH_SECONDS, KeyEncoding, reader_and_key
-from sprawl.admin.operations.records.key_search import KeySearch
-from sprawl.admin.operations.records.record_reading import refusal_for
 from sprawl.base.contract.fields import Spec
 from sprawl.base.contract.records import MAX_MATCHES, RecordsOfKey
 from sprawl.broker.quotas.long_requests import WorkKind
-from sprawl.broker.reading.left_out import LeftOut
+from sprawl.operations.http.declarations import ApiCall, EncodedAnswer, HttpRoutes, LongRunning, route
+from sprawl.operations.http.key_parameters import KEY_SEARCH_SECONDS, KeyEncoding, reader_and_key
+from sprawl.operations.records.key_search import KeySearch
+from sprawl.operations.records.record_reading import refusal_for
+from sprawl.records.reading.left_out import LeftOut
 from sprawl.server.api.record_search import answer_with
 from sprawl.server.api.records import PAGE_BYTES
 

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from msgspec import structs
 
-from sprawl.admin.http.declarations import ApiCall, HttpRoutes, route
-from sprawl.admin.operations.cluster.gossip import joined_findings
 from sprawl.base.contract.calls import NoQuery
 from sprawl.base.contract.gossip import GOSSIP_FINDINGS, GossipFinding
 from sprawl.base.contract.loads import DISK, ClusterBackup, DiskFigures, DiskRow, LoadRow
 from sprawl.base.contract.network import NETWORK_ROUTE, NetworkHealth
 from sprawl.cluster.controller.demotion import demoted_for_disks
+from sprawl.operations.cluster.gossip import joined_findings
+from sprawl.operations.http.declarations import ApiCall, HttpRoutes, route
 
 
 class LoadRoutes(HttpRoutes):

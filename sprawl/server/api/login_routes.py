@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Annotated
 
-from sprawl.admin.http.declarations import ApiCall, HttpRoutes, route
-from sprawl.admin.http.problems import Problem
 from sprawl.base.config.identity import Identity
 from sprawl.base.contract.access import CallerSession, LoginMethods, PasswordLogin, ProviderAnswer
 from sprawl.base.contract.fields import Spec
+from sprawl.operations.http.declarations import ApiCall, HttpRoutes, route
+from sprawl.operations.http.problems import Problem
 from sprawl.server.api.http_logins import HttpLogins
 
 if TYPE_CHECKING:

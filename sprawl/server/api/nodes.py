@@ -5,12 +5,12 @@ from __future__ import annotations
 import platform
 
 from sprawl import __version__
-from sprawl.admin.http.declarations import ApiCall, HttpRoutes, route
-from sprawl.admin.http.problems import Problem
 from sprawl.base.contract.brokers import NodeDescription
 from sprawl.base.contract.topics import StoreUse
 from sprawl.base.reporting.logs import newest_lines, redacted
 from sprawl.base.security.access import Operation
+from sprawl.operations.http.declarations import ApiCall, HttpRoutes, route
+from sprawl.operations.http.problems import Problem
 
 
 class NodeRoutes(HttpRoutes):

@@ -21,7 +21,7 @@ from sprawl.base.security.openid import CodeRefused, OpenIdProvider, ProviderUna
 from sprawl.server.api.http_logins import HttpLogins, NotAdmitted, url_text
 from sprawl_protocol.text import whole_number
 
-log = logging.getLogger("sprawl.api.openid_login")
+log = logging.getLogger(__name__)
 
 _CONSOLE: Final = "/console/"
 _LOGIN_MS: Final = 600_000

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Mapping
 
-from sprawl.admin.http.declarations import ApiCall, HttpRoutes, route
 from sprawl.base.contract.calls import NoQuery
 from sprawl.base.contract.gossip import GOSSIP_STATES, PartitionRanking, PeerStatus
 from sprawl.base.runtime.cooperative import cooperatively
@@ -15,6 +14,7 @@ from sprawl.cluster.controller.brokers import weight_of
 from sprawl.cluster.dht import dht
 from sprawl.cluster.metadata.addresses import host_label
 from sprawl.cluster.metadata.image import MetadataImage
+from sprawl.operations.http.declarations import ApiCall, HttpRoutes, route
 
 
 class OverlayRoutes(HttpRoutes):

@@ -2,25 +2,25 @@
 
 from __future__ import annotations
 
-from sprawl.admin.http.declarations import ApiCall, HttpRoutes, LongRunning, route
-from sprawl.admin.http.problems import Problem
-from sprawl.admin.operations.cluster.brokers import unregister
-from sprawl.admin.operations.cluster.features import set_levels
-from sprawl.admin.operations.plans.cluster import feature_plan, unregistration_plan
-from sprawl.admin.operations.plans.fixed import silence_plan, user_deletion_plan
-from sprawl.admin.operations.plans.groups import group_deletion_plan, pause_plan, resume_plan
-from sprawl.admin.operations.plans.settings import settings_plan
-from sprawl.admin.operations.plans.topics import (
+from sprawl.base.contract.plans import ActionPlan, ActionPlanRequest, PlannedAction
+from sprawl.base.contract.topics import NewTopic
+from sprawl.broker.quotas.long_requests import WorkKind
+from sprawl.operations.cluster.brokers import unregister
+from sprawl.operations.cluster.features import set_levels
+from sprawl.operations.http.declarations import ApiCall, HttpRoutes, LongRunning, route
+from sprawl.operations.http.problems import Problem
+from sprawl.operations.plans.cluster import feature_plan, unregistration_plan
+from sprawl.operations.plans.fixed import silence_plan, user_deletion_plan
+from sprawl.operations.plans.groups import group_deletion_plan, pause_plan, resume_plan
+from sprawl.operations.plans.settings import settings_plan
+from sprawl.operations.plans.topics import (
     creation_plan,
     deletion_plan,
     partitions_plan,
     reassignment_plan,
 )
-from sprawl.admin.operations.topics.partitions import plan_replicas
-from sprawl.admin.operations.topics.topics import plan_delete
-from sprawl.base.contract.plans import ActionPlan, ActionPlanRequest, PlannedAction
-from sprawl.base.contract.topics import NewTopic
-from sprawl.broker.quotas.long_requests import WorkKind
+from sprawl.operations.topics.partitions import plan_replicas
+from sprawl.operations.topics.topics import plan_delete
 from sprawl.server.api.group_pauses import NodePauseOrders
 from sprawl_protocol.text import whole_number
 

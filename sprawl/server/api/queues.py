@@ -16,10 +16,6 @@ from typing import Final, TypeVar
 
 from msgspec import UNSET, structs
 
-from sprawl.admin.http.asking import ClusterClient
-from sprawl.admin.http.declarations import ApiCall, Caller, EncodedAnswer, HttpRoutes, LongRunning, route
-from sprawl.admin.http.decoded_records import DecodedTexts, found_record, left_out_record
-from sprawl.admin.http.problems import Problem, problem_of
 from sprawl.base.contract.fields import Omittable
 from sprawl.base.contract.problems import RefusedReceipt
 from sprawl.base.contract.queues import (
@@ -37,15 +33,19 @@ from sprawl.base.runtime.timed_work import TimedWork
 from sprawl.base.security.access import Operation, check_access, group, topic
 from sprawl.broker.quotas.long_requests import WorkKind
 from sprawl.broker.quotas.request_throttle import MAX_REQUEST_TIME
-from sprawl.broker.reading.budget import LARGEST_RECORD, ReadBudget
-from sprawl.broker.reading.left_out import LeftOut
-from sprawl.broker.reading.quota import ReadQuota
 from sprawl.broker.share.led_share_partition import NOT_A_QUEUE
 from sprawl.broker.share.receipts import ReceiptSigner
 from sprawl.broker.share.record_states import AcknowledgeType, RetryChoice
 from sprawl.cluster.controller.security_changes import QuotaKey
 from sprawl.cluster.metadata.capabilities import Capability, require
 from sprawl.cluster.metadata.image import TopicImage
+from sprawl.operations.http.asking import ClusterClient
+from sprawl.operations.http.declarations import ApiCall, Caller, EncodedAnswer, HttpRoutes, LongRunning, route
+from sprawl.operations.http.decoded_records import DecodedTexts, found_record, left_out_record
+from sprawl.operations.http.problems import Problem, problem_of
+from sprawl.records.reading.budget import LARGEST_RECORD, ReadBudget
+from sprawl.records.reading.left_out import LeftOut
+from sprawl.records.reading.quota import ReadQuota
 from sprawl.server.api.queue_leaders import LockedRecord, LockedRecords, QueueLeaders
 from sprawl.server.api.queue_members import QueueMember, QueueMembers
 from sprawl.server.api.records import PAGE_BYTES

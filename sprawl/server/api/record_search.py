@@ -10,17 +10,6 @@ from collections.abc import Sequence
 from datetime import UTC
 from typing import Final, TypeVar
 
-from sprawl.admin.http.declarations import ApiCall, EncodedAnswer, HttpRoutes, LongRunning, route
-from sprawl.admin.http.decoded_records import DecodedTexts, found_record, left_out_record
-from sprawl.admin.http.problems import Problem
-from sprawl.admin.operations.offsets import Partition
-from sprawl.admin.operations.records.record_reading import search_cursor
-from sprawl.admin.operations.records.record_search import (
-    RecordSearch,
-    SearchedPartition,
-    UnreadableBatchError,
-    searchable_partitions,
-)
 from sprawl.base.contract.fields import or_none
 from sprawl.base.contract.records import (
     MAX_SEARCHED_PARTITIONS,
@@ -30,12 +19,23 @@ from sprawl.base.contract.records import (
     SearchRequest,
     SearchResult,
 )
-from sprawl.base.schemas.record_filter import FilterError, RecordFilter
 from sprawl.broker.quotas.long_requests import WorkKind
-from sprawl.broker.reading.budget import size_of
-from sprawl.broker.reading.left_out import LeftOut
-from sprawl.broker.reading.reader import RecordReader
-from sprawl.broker.reading.record_matching import RecordMatcher
+from sprawl.operations.http.declarations import ApiCall, EncodedAnswer, HttpRoutes, LongRunning, route
+from sprawl.operations.http.decoded_records import DecodedTexts, found_record, left_out_record
+from sprawl.operations.http.problems import Problem
+from sprawl.operations.offsets import Partition
+from sprawl.operations.records.record_reading import search_cursor
+from sprawl.operations.records.record_search import (
+    RecordSearch,
+    SearchedPartition,
+    UnreadableBatchError,
+    searchable_partitions,
+)
+from sprawl.records.reading.budget import size_of
+from sprawl.records.reading.left_out import LeftOut
+from sprawl.records.reading.reader import RecordReader
+from sprawl.records.reading.record_matching import RecordMatcher
+from sprawl.records.schemas.record_filter import FilterError, RecordFilter
 from sprawl.server.api.records import QUOTA_SECONDS
 from sprawl_protocol.records import Record
 

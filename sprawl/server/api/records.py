@@ -14,16 +14,6 @@ from typing import Annotated, Final
 
 from msgspec import UNSET, to_builtins
 
-from sprawl.admin.http.declarations import ApiCall, EncodedAnswer, HttpRoutes, LongRunning, PathNumber, route
-from sprawl.admin.http.decoded_records import shown_record
-from sprawl.admin.http.problems import Problem, problem_of
-from sprawl.admin.operations.cluster_queries import ClusterQueries
-from sprawl.admin.operations.offsets import EARLIEST, LATEST
-from sprawl.admin.operations.records.dead_letters import Letter, LetterSource
-from sprawl.admin.operations.records.record_lines import Content, RecordLine
-from sprawl.admin.operations.records.record_reading import refusal_for
-from sprawl.admin.operations.records.record_writing import Writer
-from sprawl.admin.operations.records.redrives import Redrive
 from sprawl.base.contract.deliveries import ChosenLetters, RedriveProgress, ReturnedLetter
 from sprawl.base.contract.fields import INT64, Spec, or_none
 from sprawl.base.contract.plans import ActionPlan
@@ -39,16 +29,26 @@ from sprawl.base.contract.records import (
     ShownHeader,
 )
 from sprawl.base.runtime.cooperative import InThread, without_thread
-from sprawl.base.schemas.errors import RegistryError, SchemaError, UnknownSchema
-from sprawl.base.schemas.exact_json import COMPACT, bytes_of_json, read_json, write_json
-from sprawl.base.schemas.framing import PARTS
-from sprawl.base.schemas.topic_subjects import TopicPart
 from sprawl.base.security.access import Operation, Resource, ResourceType
 from sprawl.broker.quotas.long_requests import WorkKind
-from sprawl.broker.reading.batches import StoredBatches
-from sprawl.broker.reading.budget import size_of
-from sprawl.broker.reading.left_out import LeftOut
-from sprawl.broker.reading.reader import RecordReader
+from sprawl.operations.cluster_queries import ClusterQueries
+from sprawl.operations.http.declarations import ApiCall, EncodedAnswer, HttpRoutes, LongRunning, PathNumber, route
+from sprawl.operations.http.decoded_records import shown_record
+from sprawl.operations.http.problems import Problem, problem_of
+from sprawl.operations.offsets import EARLIEST, LATEST
+from sprawl.operations.records.dead_letters import Letter, LetterSource
+from sprawl.operations.records.record_lines import Content, RecordLine
+from sprawl.operations.records.record_reading import refusal_for
+from sprawl.operations.records.record_writing import Writer
+from sprawl.operations.records.redrives import Redrive
+from sprawl.records.reading.batches import StoredBatches
+from sprawl.records.reading.budget import size_of
+from sprawl.records.reading.left_out import LeftOut
+from sprawl.records.reading.reader import RecordReader
+from sprawl.records.schemas.errors import RegistryError, SchemaError, UnknownSchema
+from sprawl.records.schemas.exact_json import COMPACT, bytes_of_json, read_json, write_json
+from sprawl.records.schemas.framing import PARTS
+from sprawl.records.schemas.topic_subjects import TopicPart
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.messages import PartitionData

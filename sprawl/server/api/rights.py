@@ -6,10 +6,10 @@ from typing import Annotated
 
 from msgspec import UNSET
 
-from sprawl.admin.http.declarations import ApiCall, HttpRoutes, route
 from sprawl.base.contract.access import CallerRights
 from sprawl.base.contract.fields import Spec
 from sprawl.base.security.access import CLUSTER, OPERATIONS_ON, Operation, Resource, ResourceType, word
+from sprawl.operations.http.declarations import ApiCall, HttpRoutes, route
 
 
 class RightsRoutes(HttpRoutes):

@@ -13,16 +13,16 @@ from functools import lru_cache, partial
 from typing import Any, Final
 from urllib.parse import parse_qsl, unquote
 
-from sprawl.admin.http.declarations import SILENT_BROKERS, ApiCall, Caller, EncodedAnswer, HttpOperation, json_text
-from sprawl.admin.http.json_types import read_json, read_parameter
-from sprawl.admin.http.problems import Problem, problem_of, problem_of_refusal
-from sprawl.admin.operations.errors import ClusterRefusedError
-from sprawl.admin.operations.retries import refusal_of, with_retries
 from sprawl.base.reporting.http import HttpPage, HttpRequest
 from sprawl.base.runtime.cooperative import ITEMS_PER_ITERATION, InThread, cooperatively, without_thread
-from sprawl.base.schemas.exact_json import exact_number
 from sprawl.base.security.access import ANONYMOUS, Principal
 from sprawl.base.wire.client import ClientError
+from sprawl.operations.errors import ClusterRefusedError
+from sprawl.operations.http.declarations import SILENT_BROKERS, ApiCall, Caller, EncodedAnswer, HttpOperation, json_text
+from sprawl.operations.http.json_types import read_json, read_parameter
+from sprawl.operations.http.problems import Problem, problem_of, problem_of_refusal
+from sprawl.operations.retries import refusal_of, with_retries
+from sprawl.records.schemas.exact_json import exact_number
 from sprawl.server.api.document import document
 from sprawl.server.api.front import SAFE
 from sprawl_protocol.errors import ApiError

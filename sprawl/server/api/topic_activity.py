@@ -11,9 +11,6 @@ from typing import Annotated, Any, Final, Literal
 
 from msgspec import structs
 
-from sprawl.admin.http.asking import ClusterClient, RecentFacts
-from sprawl.admin.http.declarations import ApiCall, Caller, HttpRoutes, LongRunning, route
-from sprawl.admin.http.visible_topics import TopicHealth
 from sprawl.base.contract.fields import Spec
 from sprawl.base.contract.topic_activity import (
     TOPIC_ACTIVITY,
@@ -27,6 +24,9 @@ from sprawl.base.contract.topic_activity import (
 from sprawl.base.contract.topics import ActiveTopic, OneTopic
 from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.broker.quotas.long_requests import WorkKind
+from sprawl.operations.http.asking import ClusterClient, RecentFacts
+from sprawl.operations.http.declarations import ApiCall, Caller, HttpRoutes, LongRunning, route
+from sprawl.operations.http.visible_topics import TopicHealth
 from sprawl.server.api.topics import Only, Search, add_traits, summary_of
 
 

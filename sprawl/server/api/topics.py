@@ -8,14 +8,6 @@ from typing import Annotated, Final
 
 from msgspec import UNSET, structs
 
-from sprawl.admin.http.asking import ClusterClient
-from sprawl.admin.http.declarations import ApiCall, Caller, HttpRoutes, LongRunning, PathNumber, route
-from sprawl.admin.http.visible_topics import TopicHealth
-from sprawl.admin.operations.groups.unread import TopicReaders
-from sprawl.admin.operations.layout import Placed
-from sprawl.admin.operations.topics.partitions import set_replicas
-from sprawl.admin.operations.topics.topic_description import describe_partitions, describe_topic
-from sprawl.admin.operations.topics.topics import add_partitions, create_topic, delete_topics
 from sprawl.base.config.topics import TopicConfig
 from sprawl.base.contract.cures import UnreadWarning
 from sprawl.base.contract.fields import Spec
@@ -37,11 +29,19 @@ from sprawl.base.contract.topics import (
     TopicSummary,
 )
 from sprawl.base.runtime.cooperative import cooperatively
-from sprawl.base.schemas.schema_fields import messages_of
-from sprawl.base.schemas.topic_subjects import TopicPart
 from sprawl.broker.quotas.long_requests import WorkKind
 from sprawl.cluster.metadata.image import TopicImage
 from sprawl.cluster.metadata.own_settings import topic_settings
+from sprawl.operations.groups.unread import TopicReaders
+from sprawl.operations.http.asking import ClusterClient
+from sprawl.operations.http.declarations import ApiCall, Caller, HttpRoutes, LongRunning, PathNumber, route
+from sprawl.operations.http.visible_topics import TopicHealth
+from sprawl.operations.layout import Placed
+from sprawl.operations.topics.partitions import set_replicas
+from sprawl.operations.topics.topic_description import describe_partitions, describe_topic
+from sprawl.operations.topics.topics import add_partitions, create_topic, delete_topics
+from sprawl.records.schemas.schema_fields import messages_of
+from sprawl.records.schemas.topic_subjects import TopicPart
 
 _MARKS: Final[Mapping[TopicMark, Callable[[TopicConfig], object]]] = {
     "compacted": lambda config: config.compacts,

@@ -12,11 +12,11 @@ from pathlib import Path
 from random import Random
 from typing import Final
 
-from sprawl.admin.operations.layout import Placed
-from sprawl.admin.operations.offsets import Partition
 from sprawl.intelligence.load.diary import file_name
 from sprawl.intelligence.load.meter import PartitionTraffic, Span
 from sprawl.intelligence.load.report import HOUR, MINUTE_MS, pack
+from sprawl.operations.layout import Placed
+from sprawl.operations.offsets import Partition
 from sprawl.server.demo.shop import BATCHES_A_SECOND, RECORD_BYTES, SALE_RECORDS, USUAL_RECORDS, big_customer_records
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.records import Record, build_batch

@@ -7,10 +7,10 @@ from asyncio.tasks import sleep
 from collections.abc import Sequence
 from typing import Final
 
-from sprawl.admin.operations.cluster_queries import ClusterQueries
-from sprawl.admin.operations.errors import ClusterRefusedError, must_succeed
-from sprawl.admin.operations.offsets import Partition, RetryingQueries
 from sprawl.base.client.topic_client import TopicClient
+from sprawl.operations.cluster_queries import ClusterQueries
+from sprawl.operations.errors import ClusterRefusedError, must_succeed
+from sprawl.operations.offsets import Partition, RetryingQueries
 from sprawl_protocol.messages import InitProducerIdRequest, InitProducerIdResponse
 from sprawl_protocol.records import Record, build_batch
 

@@ -12,11 +12,11 @@ from itertools import count
 from typing import Final
 from zlib import crc32
 
-from sprawl.admin.operations.cluster_queries import ClusterQueries
-from sprawl.admin.operations.errors import ClusterRefusedError
-from sprawl.admin.operations.offsets import Partition
-from sprawl.admin.operations.records.record_reading import Reader
 from sprawl.base.runtime.tasks import shielded
+from sprawl.operations.cluster_queries import ClusterQueries
+from sprawl.operations.errors import ClusterRefusedError
+from sprawl.operations.offsets import Partition
+from sprawl.operations.records.record_reading import Reader
 from sprawl.server.demo.producer import DemoProducer
 from sprawl_protocol.records import Record
 

@@ -11,13 +11,6 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import aclosing
 from typing import Final, TypeVar
 
-from sprawl.admin.operations.cluster.hotspots import HOTSPOTS_ROUTE, cause_notes, course_chart
-from sprawl.admin.operations.errors import ClusterRefusedError
-from sprawl.admin.operations.layout import Placed, layout
-from sprawl.admin.operations.offsets import Partition
-from sprawl.admin.operations.records.record_reading import Reader
-from sprawl.admin.operations.topics.tiered import list_tiered, topic_tiers
-from sprawl.admin.operations.topics.topics import create_topic
 from sprawl.admin.output import visible
 from sprawl.admin.session import Session
 from sprawl.base.contract.balancer import BalancerState, ClusterForecast, MadeMoves, MoveRow, PlanApproval
@@ -28,6 +21,13 @@ from sprawl.base.contract.topics import NewTopic
 from sprawl.base.contract.units import byte_rate_text, size_text
 from sprawl.base.runtime.tasks import cancel_all
 from sprawl.intelligence.load.report import MINUTE_MS
+from sprawl.operations.cluster.hotspots import HOTSPOTS_ROUTE, cause_notes, course_chart
+from sprawl.operations.errors import ClusterRefusedError
+from sprawl.operations.layout import Placed, layout
+from sprawl.operations.offsets import Partition
+from sprawl.operations.records.record_reading import Reader
+from sprawl.operations.topics.tiered import list_tiered, topic_tiers
+from sprawl.operations.topics.topics import create_topic
 from sprawl.server.demo import invented_past
 from sprawl.server.demo.nodes import FIRST_NODES, NEWCOMER, DemoNodes, admin_program
 from sprawl.server.demo.shop import (

@@ -2,7 +2,7 @@
 
 The recovery uses any newer segments, journals and schemas of the topics in the survivors' metadata. It cannot use newer
 metadata, which blocks the recovery unless the operator accepts it. The objects are then retained
-(`broker/tiers/bucket/former_objects.py`).
+(`tiers/bucket/former_objects.py`).
 """
 
 from __future__ import annotations
@@ -15,31 +15,7 @@ from uuid import UUID
 
 from sprawl.base.contract.buckets import Region
 from sprawl.base.contract.diagnosis import some_names
-from sprawl.base.objects.errors import ForeignBucket, NotFound
-from sprawl.base.objects.marker import Marker, read_marker, reject_other_cluster
-from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime import Runtime
-from sprawl.broker.tiers.backup.backup import (
-    CLUSTER,
-    NODE,
-    TIER,
-    BackedPartition,
-    BackedSegment,
-    ClusterBody,
-    TierBody,
-    section_key,
-)
-from sprawl.broker.tiers.backup.backup_pages import compare_page, list_backed
-from sprawl.broker.tiers.backup.backup_reading import Backup, read_backup
-from sprawl.broker.tiers.bucket.former_objects import former_backup
-from sprawl.broker.tiers.catalog.catalog import Catalog, SegmentState
-from sprawl.broker.tiers.catalog.records import TierRecord
-from sprawl.broker.tiers.catalog.segments import LOG, MANIFEST, TierSegment, object_name, page_name
-from sprawl.broker.tiers.restore.catalog_repair import better_chain, chain_of, chain_records, journal_records
-from sprawl.broker.tiers.restore.restorable import Restorable, read_restorable
-from sprawl.broker.tiers.restore.restore import OFFSETS_TOPIC
-from sprawl.broker.tiers.restore.restore_adoption import inherit, rewind_journal_starts
-from sprawl.broker.tiers.upload.backups import cluster_body
 from sprawl.cluster.controller.topic_rules.gate import admit_restored
 from sprawl.cluster.metadata.buckets import bucket_binding
 from sprawl.cluster.metadata.cluster_state import STATE_TOPICS, AfterRestore
@@ -57,6 +33,30 @@ from sprawl.cluster.metadata.own_settings import topic_settings
 from sprawl.cluster.metadata.records import MetadataRecord, TopicRecord
 from sprawl.cluster.metadata.recoveries import LEADER_EPOCHS_SKIPPED, recoveries_of
 from sprawl.cluster.metadata.snapshots import partition_record
+from sprawl.tiers.backup.backup import (
+    CLUSTER,
+    NODE,
+    TIER,
+    BackedPartition,
+    BackedSegment,
+    ClusterBody,
+    TierBody,
+    section_key,
+)
+from sprawl.tiers.backup.backup_pages import compare_page, list_backed
+from sprawl.tiers.backup.backup_reading import Backup, read_backup
+from sprawl.tiers.bucket.former_objects import former_backup
+from sprawl.tiers.catalog.catalog import Catalog, SegmentState
+from sprawl.tiers.catalog.records import TierRecord
+from sprawl.tiers.catalog.segments import LOG, MANIFEST, TierSegment, object_name, page_name
+from sprawl.tiers.objects.errors import ForeignBucket, NotFound
+from sprawl.tiers.objects.marker import Marker, read_marker, reject_other_cluster
+from sprawl.tiers.objects.store import ObjectStore
+from sprawl.tiers.restore.catalog_repair import better_chain, chain_of, chain_records, journal_records
+from sprawl.tiers.restore.restorable import Restorable, read_restorable
+from sprawl.tiers.restore.restore import OFFSETS_TOPIC
+from sprawl.tiers.restore.restore_adoption import inherit, rewind_journal_starts
+from sprawl.tiers.upload.backups import cluster_body
 
 _NOT_IN_BUCKET: Final = {name for name, item in STATE_TOPICS.items() if item.after_restore is not AfterRestore.RESTORED}
 

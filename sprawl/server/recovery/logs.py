@@ -9,26 +9,26 @@ from functools import partial
 from itertools import pairwise
 from typing import Final
 
-from sprawl.admin.operations.groups.restored_groups import restore_groups
 from sprawl.base.runtime import Runtime
 from sprawl.broker.groups.records import OffsetRecord, encode
-from sprawl.broker.registry.state import highest_schema_id
-from sprawl.broker.tiers.backup.backup_history import OFFSET_KEYS
-from sprawl.broker.tiers.catalog.catalog import Catalog
-from sprawl.broker.tiers.catalog.divergence import divergence
-from sprawl.broker.tiers.catalog.topic import catalogs_in, partition_of
-from sprawl.broker.tiers.restore.restorable import read_manifest
-from sprawl.broker.tiers.restore.restore import OFFSETS_TOPIC, without_open_transactions
-from sprawl.broker.tiers.restore.restore_directory import append_records, fill_with_batches
-from sprawl.broker.tiers.restore.restore_moment import find_moment
 from sprawl.cluster.controller.survivors import PartitionFate, SurvivingPartition, Survivors, surviving_partitions
 from sprawl.cluster.metadata.cluster_state import STATE_TOPICS
 from sprawl.cluster.metadata.image import SCHEMAS_TOPIC, TIER_TOPIC, MetadataImage, TopicIdPartition
 from sprawl.cluster.metadata.own_settings import topic_settings
+from sprawl.operations.groups.restored_groups import restore_groups
+from sprawl.registry.state import highest_schema_id
 from sprawl.server.recovery.bucket import SurvivingBucket
 from sprawl.server.recovery.stopped_nodes import StoppedNode
 from sprawl.storage.files.producers import ProducerStates
 from sprawl.storage.log.log import Log
+from sprawl.tiers.backup.backup_history import OFFSET_KEYS
+from sprawl.tiers.catalog.catalog import Catalog
+from sprawl.tiers.catalog.divergence import divergence
+from sprawl.tiers.catalog.topic import catalogs_in, partition_of
+from sprawl.tiers.restore.restorable import read_manifest
+from sprawl.tiers.restore.restore import OFFSETS_TOPIC, without_open_transactions
+from sprawl.tiers.restore.restore_directory import append_records, fill_with_batches
+from sprawl.tiers.restore.restore_moment import find_moment
 from sprawl_protocol.records import headers, records_of
 from sprawl_protocol.transaction_markers import read_marker
 

@@ -16,12 +16,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from sprawl.base.contract.diagnosis import some_names
-from sprawl.base.objects.errors import StoreError
-from sprawl.base.objects.store import ObjectStore
-from sprawl.base.objects.urls import BadUrl
 from sprawl.base.runtime import Runtime
-from sprawl.broker.tiers.backup.backup import BadBackup
-from sprawl.broker.tiers.catalog.manifest import BadSegment
 from sprawl.cluster.controller.survivors import (
     PartitionFate,
     SurvivingPartition,
@@ -50,6 +45,11 @@ from sprawl.server.recovery.logs import RecoveredLogs
 from sprawl.server.recovery.stopped_nodes import RecoveryRefusedError, StoppedNode
 from sprawl.storage.files.damage_markers import lost_records, was_damage_found
 from sprawl.storage.files.directories import partition_directories
+from sprawl.tiers.backup.backup import BadBackup
+from sprawl.tiers.catalog.manifest import BadSegment
+from sprawl.tiers.objects.errors import StoreError
+from sprawl.tiers.objects.store import ObjectStore
+from sprawl.tiers.objects.urls import BadUrl
 from sprawl_protocol.identifiers import text_of
 
 _NO_URL: Final = "the bucket may have newer data than this host, but its URL is unknown: add --set sprawl.tier.url=URL"

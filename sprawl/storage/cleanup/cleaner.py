@@ -49,7 +49,7 @@ from sprawl_protocol.compression import TooLargeError
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.records import BatchHeader, read_header
 
-log_ = logging.getLogger("sprawl.storage.cleaner")
+log_ = logging.getLogger(__name__)
 
 _WRITE_BUFFER_BYTES: Final = 512 * 1024
 _MIN_BACKOFF_SECONDS: Final = 0.05

@@ -8,7 +8,7 @@ log in order, and returns the bytes that replace them. Neither does I/O.
   record changes, so the latest record of a key could restore state that a record with another key has deleted.
 - A tombstone stays until its batch's delete horizon, `delete.retention.ms` after it was first compacted, so that an
   active consumer sees the deletion. The horizon is stored in the batch's base timestamp, flagged by attribute bit 6
-  (KIP-534). A tombstone also stays while older records of its key may remain (`broker/tiers/upload/compacting.py`).
+  (KIP-534). A tombstone also stays while older records of its key may remain (`tiers/upload/compacting.py`).
 - Offsets are preserved. A batch with remaining records keeps its offset range, and fully removed batches are replaced
   by an empty batch that spans their offsets. A compacted log therefore has no gaps, a missing batch can be
   distinguished from a compacted one, and the rest of the storage engine needs no special case. Kafka leaves gaps

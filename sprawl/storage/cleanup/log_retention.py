@@ -21,7 +21,7 @@ from sprawl.storage.log.log import Log
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.primitives import INT64_MAX
 
-log_ = logging.getLogger("sprawl.storage.log_retention")
+log_ = logging.getLogger(__name__)
 
 _MAX_AHEAD_MS: Final = 3_600_000
 """How far an ordinary timestamp may be in the future: the default of `message.timestamp.after.max.ms`."""

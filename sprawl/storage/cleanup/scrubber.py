@@ -25,7 +25,7 @@ from sprawl.storage.log.log import Log
 from sprawl.storage.log.reading import ReadInvalidatedError
 from sprawl_protocol.errors import ApiError
 
-log_ = logging.getLogger("sprawl.storage.scrubber")
+log_ = logging.getLogger(__name__)
 
 _POLL_SECONDS: Final = 60.0
 _LOGS_PER_ITERATION: Final = 64

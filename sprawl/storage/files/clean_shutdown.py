@@ -13,7 +13,7 @@ from typing import Final
 from sprawl.base.runtime import FileSystem
 from sprawl.base.runtime.checksums import read_if_readable
 
-log = logging.getLogger("sprawl.storage.manager")
+log = logging.getLogger(__name__)
 
 _FILE: Final = "clean-shutdown"
 

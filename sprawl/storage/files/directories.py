@@ -20,7 +20,7 @@ from sprawl.base.runtime import FileSystem
 from sprawl.base.runtime.interface import is_damage
 from sprawl_protocol.identifiers import text_of, uuid_of
 
-log = logging.getLogger("sprawl.storage.directories")
+log = logging.getLogger(__name__)
 
 METADATA_FILE: Final = "partition.metadata"
 DELETED: Final = "-delete"

@@ -20,7 +20,7 @@ from sprawl.base.runtime import Runtime, SmallState
 from sprawl.base.runtime.checksums import checksummed, read_if_readable, verified
 from sprawl.base.runtime.tasks import shielded
 
-log = logging.getLogger("sprawl.storage.directory_stamps")
+log = logging.getLogger(__name__)
 
 STAMPS_FILE: Final = "stamps"
 _MAX_RUNS: Final = 32

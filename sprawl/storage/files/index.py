@@ -42,7 +42,7 @@ from sprawl.storage.files.segment import Segment
 from sprawl.storage.files.tombstones import TombstoneTally
 from sprawl.storage.files.transactions import TransactionIndexEntry
 
-log_ = logging.getLogger("sprawl.storage.index")
+log_ = logging.getLogger(__name__)
 
 _LONG: Final = struct.Struct(">Q")
 _TWO_LONGS: Final = struct.Struct(">QQ")

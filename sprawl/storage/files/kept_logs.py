@@ -22,7 +22,7 @@ from sprawl.base.runtime import FileSystem
 from sprawl.base.runtime.checksums import checksummed_json, read_if_readable, verified_json
 from sprawl.storage.files.directories import DELETED, STRAY, read_metadata, set_aside
 
-log = logging.getLogger("sprawl.storage.kept_logs")
+log = logging.getLogger(__name__)
 
 KEPT: Final = f"-kept{DELETED}"
 """Suffix of a retained directory. Earlier releases cannot restore one, so they correctly remove it at startup."""

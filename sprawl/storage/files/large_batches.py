@@ -15,7 +15,7 @@ from sprawl_protocol.contents import FEW_RECORDS, read_contents
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.records import BatchHeader, content_of
 
-log = logging.getLogger("sprawl.storage.large_batches")
+log = logging.getLogger(__name__)
 
 _MAX_INLINE_BYTES: Final = 32 * 1024
 """Size limit for compressing or decompressing on the event loop. The slowest codec takes a millisecond for it."""

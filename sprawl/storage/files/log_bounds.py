@@ -28,7 +28,7 @@ from sprawl.base.runtime.interface import is_damage, is_full
 from sprawl.base.runtime.tasks import shielded
 from sprawl.storage.files.directories import DELETED, directory_name
 
-log = logging.getLogger("sprawl.storage.log_bounds")
+log = logging.getLogger(__name__)
 
 BOUNDS_DIRECTORY: Final = "log-bounds.do-not" + DELETED
 """Its suffix makes releases up to 0.8.0 remove it, which is necessary because they delete segments without a record."""

@@ -20,7 +20,7 @@ from sprawl.storage.files.disk_work import DiskWork
 from sprawl.storage.files.intact_runs import IntactRun, copy_run, end_of_intact_batches, scan_segment
 from sprawl.storage.files.segment import base_offsets_in, file_name
 
-log = logging.getLogger("sprawl.storage.directories")
+log = logging.getLogger(__name__)
 
 _DAMAGED: Final = ".damaged"
 """Suffix of a damaged segment, which `topic import` ignores. Its intact batches are in files of their own."""

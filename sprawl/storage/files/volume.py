@@ -23,7 +23,7 @@ from typing import Final
 from sprawl.base.runtime import File
 from sprawl.base.runtime.interface import is_damage
 
-log_ = logging.getLogger("sprawl.storage.volume")
+log_ = logging.getLogger(__name__)
 
 SLICE_BYTES: Final = 1024 * 1024
 REQUEST_BYTES: Final = 32 * 1024

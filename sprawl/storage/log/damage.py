@@ -26,7 +26,7 @@ from sprawl.storage.log.syncing import LogSync
 from sprawl.storage.log.writing import LogWriter
 from sprawl_protocol.errors import ApiError, ErrorCode
 
-log_ = logging.getLogger("sprawl.storage.damage")
+log_ = logging.getLogger(__name__)
 
 _MAX_LISTED_RANGES: Final = 5
 

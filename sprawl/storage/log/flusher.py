@@ -32,7 +32,7 @@ from sprawl.storage.log.writing import LARGE_RUN, LogWriter
 from sprawl.storage.wal.write_ahead_frames import LoggedBatches
 from sprawl_protocol.errors import ApiError, ErrorCode
 
-log_ = logging.getLogger("sprawl.storage.flusher")
+log_ = logging.getLogger(__name__)
 
 DISK_FULL: Final = "the disk is full: delete records or add disk space; the broker then accepts records again"
 _METADATA_TOPIC: Final = "__cluster_metadata"

@@ -20,7 +20,7 @@ from sprawl.storage.log.reading import LogFiles
 from sprawl.storage.log.syncing import LogSync
 from sprawl_protocol.errors import ApiError, ErrorCode
 
-log_ = logging.getLogger("sprawl.storage.log_start")
+log_ = logging.getLogger(__name__)
 
 
 class LogStart:

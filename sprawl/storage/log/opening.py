@@ -28,7 +28,7 @@ from sprawl.storage.files.stray_copies import StrayCopies
 from sprawl.storage.log.rebuild import finish_rebuild
 from sprawl.storage.log.recovery import Recovered, recover
 
-log = logging.getLogger("sprawl.storage.manager")
+log = logging.getLogger(__name__)
 
 _METADATA_TOPIC: Final = "__cluster_metadata"
 

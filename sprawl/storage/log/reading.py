@@ -27,7 +27,7 @@ from sprawl.storage.log.recent_places import RecentPositions
 from sprawl_protocol.batches import in_a_row
 from sprawl_protocol.records import HEADER_SIZE, BatchHeader, newest_timestamp
 
-log_ = logging.getLogger("sprawl.storage.reading")
+log_ = logging.getLogger(__name__)
 
 _MAX_CACHED_POSITIONS: Final = 64
 _MIN_READ_BYTES: Final = 16 * 1024

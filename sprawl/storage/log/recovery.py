@@ -60,7 +60,7 @@ from sprawl.storage.log.reading import read_segment
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.records import HEADER_SIZE, MAGIC, BatchHeader, check_crc, newest_timestamp, read_header
 
-log = logging.getLogger("sprawl.storage.recovery")
+log = logging.getLogger(__name__)
 
 _CHUNK_BYTES: Final = 4 * 1024 * 1024
 _LAST_OFFSET_DELTA_POSITION: Final = 23

@@ -36,7 +36,7 @@ from sprawl.storage.log.writing import LogWriter
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.records import BatchHeader
 
-log_ = logging.getLogger("sprawl.storage.segment_replacement")
+log_ = logging.getLogger(__name__)
 
 
 @dataclass(slots=True)

@@ -51,7 +51,7 @@ from sprawl.storage.wal.write_ahead_frames import (
 from sprawl.storage.wal.write_ahead_replay import RECEIPTS_DIRECTORY, WAL_DIRECTORY, Replay, boot_of
 from sprawl_protocol.errors import ApiError
 
-log_ = logging.getLogger("sprawl.storage.write_ahead")
+log_ = logging.getLogger(__name__)
 
 WAL_SEGMENT_BYTES: Final = 64 * 1024 * 1024
 """Size at which the WAL rotates. Replay after a crash reads up to three times as much."""

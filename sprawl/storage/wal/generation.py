@@ -21,7 +21,7 @@ from sprawl.storage.files.disk_work import DiskWork
 from sprawl.storage.files.volume import Volume
 from sprawl_protocol.errors import ApiError
 
-log_ = logging.getLogger("sprawl.storage.generation")
+log_ = logging.getLogger(__name__)
 
 GENERATION_BYTES: Final = 8
 GENERATION_PREFIX: Final = "generation-"

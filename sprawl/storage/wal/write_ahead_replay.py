@@ -34,7 +34,7 @@ from sprawl.storage.wal.generation import GENERATION_BYTES, remove_generations, 
 from sprawl.storage.wal.write_ahead_frames import StoredEntry, WalSegmentContents, WalSegmentName, read_wal_segments
 from sprawl_protocol.records import headers, read_header
 
-log_ = logging.getLogger("sprawl.storage.write_ahead_replay")
+log_ = logging.getLogger(__name__)
 
 WAL_DIRECTORY: Final = "write-ahead"
 RECEIPTS_DIRECTORY: Final = "write-ahead-receipts.do-not" + DELETED

@@ -6,12 +6,12 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from sprawl.admin.operations.errors import ClusterRefusedError
 from sprawl.admin.tui.cells import Tone
 from sprawl.admin.tui.view import ClusterAccess
 from sprawl.admin.tui.views.alerts import AlertsView
 from sprawl.base.contract.alerts import Alert
 from sprawl.base.contract.fields import with_fields
+from sprawl.operations.errors import ClusterRefusedError
 from sprawl_protocol.messages import DescribeClusterBroker, DescribeClusterResponse
 from tests.node.alerts.staged import alert_of
 

@@ -7,10 +7,10 @@ from typing import Any, cast
 import pytest
 from msgspec import convert, to_builtins
 
-from sprawl.admin.operations.errors import ClusterRefusedError
 from sprawl.admin.tui.listing import Row
 from sprawl.admin.tui.view import ClusterAccess
 from sprawl.admin.tui.views.balancer import BalancerView
+from sprawl.operations.errors import ClusterRefusedError
 from tests.admin.tui.balancer_status import MOVED, SEEN
 
 

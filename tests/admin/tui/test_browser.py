@@ -6,7 +6,7 @@ import pytest
 from click.testing import CliRunner
 
 from sprawl.admin import cli
-from sprawl.admin.operations.errors import USAGE
+from sprawl.operations.errors import USAGE
 
 
 @pytest.mark.parametrize("address", ["0.0.0.0:8000", "example.org:8000", "127.0.0.1"])

@@ -11,15 +11,15 @@ import pytest
 from rich.cells import cell_len
 from textual.events import Key
 
-from sprawl.admin.operations.groups.seeking import seek
-from sprawl.admin.operations.records.record_lines import RecordLine
-from sprawl.admin.operations.records.record_writing import Writer
 from sprawl.admin.tui.cells import Styled
 from sprawl.admin.tui.health import ClusterHealth, fetch_health
 from sprawl.admin.tui.names import NAMES, TABS, view_of
 from sprawl.admin.tui.palette import theme_name
 from sprawl.admin.tui.view import ClusterAccess
 from sprawl.node.alerts.catalog import CORE_RULES
+from sprawl.operations.groups.seeking import seek
+from sprawl.operations.records.record_lines import RecordLine
+from sprawl.operations.records.record_writing import Writer
 from sprawl.testing import Cluster
 from sprawl_protocol.compression import Codec
 from tests.admin.tui.pilot import Hands, screens

@@ -7,14 +7,14 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from sprawl.admin.operations.groups.group_lags import Read, lags_of
-from sprawl.admin.operations.groups.groups import GroupMembers, GroupPosition, GroupProgress
 from sprawl.admin.tui.views import groups
 from sprawl.base.contract.cures import Cure, CuredPartition, CureOptions, CurePlan
 from sprawl.base.contract.diagnosis import Level
 from sprawl.base.contract.groups import LagRow
 from sprawl.base.contract.pauses import GroupPause, PauseOptions, PauseStatus
 from sprawl.base.contract.verdicts import GroupMemberChange, MemberChangeKind, VerdictKind
+from sprawl.operations.groups.group_lags import Read, lags_of
+from sprawl.operations.groups.groups import GroupMembers, GroupPosition, GroupProgress
 from tests.admin.tui.pilot import texts
 from tests.node.alerts.staged import verdict_of
 

@@ -12,7 +12,6 @@ import pytest
 from click.testing import CliRunner
 
 from sprawl.admin import cli
-from sprawl.admin.operations.layout import Placed
 from sprawl.admin.tui.cells import BLANK
 from sprawl.admin.tui.health import ClusterHealth, alert_levels, fetch_health, partition_state, replication_health
 from sprawl.admin.tui.pane import LiveView
@@ -22,6 +21,7 @@ from sprawl.admin.tui.views.overview import LagPanel
 from sprawl.base.contract.diagnosis import Level
 from sprawl.base.contract.groups import TotalLag
 from sprawl.base.contract.loads import ClusterBackup
+from sprawl.operations.layout import Placed
 from sprawl.testing import Cluster
 from sprawl_protocol.messages import DescribeClusterBroker
 from tests.admin.tui.pilot import screens, texts

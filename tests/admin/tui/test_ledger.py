@@ -12,12 +12,6 @@ from time import monotonic
 
 import pytest
 
-from sprawl.admin.operations.groups.groups import describe_group
-from sprawl.admin.operations.groups.seeking import Aim, seek_to
-from sprawl.admin.operations.layout import layout
-from sprawl.admin.operations.offsets import EARLIEST, LATEST
-from sprawl.admin.operations.records.record_lines import RecordLine
-from sprawl.admin.operations.records.record_writing import Writer
 from sprawl.admin.session import Session
 from sprawl.admin.tui.health import fetch_health
 from sprawl.admin.tui.names import view_of
@@ -25,6 +19,12 @@ from sprawl.admin.tui.view import ClusterAccess
 from sprawl.base.contract.groups import LagRow
 from sprawl.base.contract.topics import ActiveTopic
 from sprawl.node.collectors import watch
+from sprawl.operations.groups.groups import describe_group
+from sprawl.operations.groups.seeking import Aim, seek_to
+from sprawl.operations.layout import layout
+from sprawl.operations.offsets import EARLIEST, LATEST
+from sprawl.operations.records.record_lines import RecordLine
+from sprawl.operations.records.record_writing import Writer
 from sprawl.testing import Cluster
 from sprawl_protocol.compression import Codec
 from tests.admin.tui.pilot import cluster_access

@@ -11,10 +11,10 @@ from textual.widgets import Input
 
 from sprawl.admin.client_settings import Profiles, profiles_file, save
 from sprawl.admin.tui.dialogs import FormDialog, PlanDialog, Question
-from sprawl.base.schemas.settings import registry_settings
+from sprawl.records.schemas.settings import registry_settings
 from sprawl.testing import Cluster
 from tests.admin.tui.pilot import Hands, screens
-from tests.base.schemas.loopback_registry import loopback_registry
+from tests.records.schemas.loopback_registry import loopback_registry
 
 
 @pytest.fixture(scope="module")

@@ -16,8 +16,6 @@ from confluent_kafka import Consumer
 from msgspec import convert
 
 from sprawl.admin import cli
-from sprawl.admin.operations.cluster import features
-from sprawl.admin.operations.plans import cluster as cluster_plans
 from sprawl.admin.tui import views
 from sprawl.admin.tui.listing import Row
 from sprawl.admin.tui.names import view_of
@@ -27,6 +25,8 @@ from sprawl.base.contract.cures import Cure, CureKind
 from sprawl.base.contract.fields import with_fields
 from sprawl.base.contract.plans import ActionPlan, PlannedAction
 from sprawl.cluster.calls.node_calls import NodeCalls
+from sprawl.operations.cluster import features
+from sprawl.operations.plans import cluster as cluster_plans
 from sprawl.testing import Cluster
 from tests.admin.tui.balancer_status import MOVED, SEEN
 from tests.admin.tui.pilot import cluster_access

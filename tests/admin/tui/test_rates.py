@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from sprawl.admin.operations.offsets import EARLIEST
 from sprawl.admin.tui.survey import Rates
 from sprawl.admin.tui.views.messages import SeekPosition, place_of
+from sprawl.operations.offsets import EARLIEST
 
 
 def test_rates_are_what_logs_grew_by_in_a_second() -> None:

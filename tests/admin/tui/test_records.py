@@ -15,9 +15,6 @@ from click.testing import CliRunner
 from textual.widgets import Input
 
 from sprawl.admin import cli
-from sprawl.admin.operations.records import record_reading
-from sprawl.admin.operations.records.record_lines import RecordLine
-from sprawl.admin.operations.records.record_writing import Writer
 from sprawl.admin.session import Session, Target, run
 from sprawl.admin.tui import record_browser, record_selection
 from sprawl.admin.tui.cells import Tone
@@ -27,7 +24,10 @@ from sprawl.admin.tui.record_window import MAX_ROWS
 from sprawl.admin.tui.view import ClusterAccess
 from sprawl.admin.tui.views.export import ExportView
 from sprawl.admin.tui.views.messages import MessagesView, place_of
-from sprawl.base.schemas.record_filter import FilterError
+from sprawl.operations.records import record_reading
+from sprawl.operations.records.record_lines import RecordLine
+from sprawl.operations.records.record_writing import Writer
+from sprawl.records.schemas.record_filter import FilterError
 from sprawl.testing import Cluster
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.messages import FetchResponse

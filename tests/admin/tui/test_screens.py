@@ -9,15 +9,15 @@ import pytest
 from click.testing import CliRunner
 
 from sprawl.admin import cli
-from sprawl.admin.operations.errors import USAGE
-from sprawl.admin.operations.groups.seeking import seek
-from sprawl.admin.operations.records.record_lines import RecordLine
-from sprawl.admin.operations.records.record_writing import Writer
 from sprawl.admin.tui.dialogs import FormDialog, PlanDialog, Question
 from sprawl.admin.tui.listing import Row, header
 from sprawl.admin.tui.view import View, ViewContent
 from sprawl.admin.tui.views.alerts import diagnosis_notes
 from sprawl.base.contract.diagnosis import Level
+from sprawl.operations.errors import USAGE
+from sprawl.operations.groups.seeking import seek
+from sprawl.operations.records.record_lines import RecordLine
+from sprawl.operations.records.record_writing import Writer
 from sprawl.testing import Cluster
 from sprawl_protocol.compression import Codec
 from tests.admin.tui.pilot import Hands, screens

@@ -9,13 +9,13 @@ from unittest.mock import AsyncMock
 import pytest
 from msgspec import convert
 
-from sprawl.admin.operations.errors import ClusterRefusedError
-from sprawl.admin.operations.groups.groups import SHARE, GroupMembers, GroupPosition, GroupProgress, MemberDescription
 from sprawl.admin.tui.cells import seconds_cell
 from sprawl.admin.tui.view import ClusterAccess
 from sprawl.admin.tui.views import groups
 from sprawl.admin.tui.views.groups import GroupOffsetsView
 from sprawl.base.contract.groups import LagRow
+from sprawl.operations.errors import ClusterRefusedError
+from sprawl.operations.groups.groups import SHARE, GroupMembers, GroupPosition, GroupProgress, MemberDescription
 
 MEMBERS = tuple(MemberDescription(name, None, name, "/10.0.0.1", {"mails": [0]}) for name in "ab")
 FOUND = GroupProgress(

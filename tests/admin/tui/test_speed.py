@@ -8,11 +8,11 @@ from typing import Any, ClassVar
 import pytest
 from textual.strip import Strip
 
-from sprawl.admin.operations.errors import ClusterRefusedError
 from sprawl.admin.tui.listing import Column, Row
 from sprawl.admin.tui.table import Table
 from sprawl.admin.tui.view import ClusterAccess, View, ViewContent
 from sprawl.admin.tui.views.partitions import PartitionsView
+from sprawl.operations.errors import ClusterRefusedError
 from tests.admin.tui.pilot import screens
 
 PARTITIONS = 10_000

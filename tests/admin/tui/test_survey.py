@@ -8,10 +8,10 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from sprawl.admin.operations.errors import DENIED, ClusterRefusedError
 from sprawl.admin.session import Session
 from sprawl.admin.tui import survey
 from sprawl.admin.tui.survey import CachedQuery
+from sprawl.operations.errors import DENIED, ClusterRefusedError
 from tests.broker.groups.fakes import on_virtual_time
 
 FIRST, SECOND = cast("Session", object()), cast("Session", object())

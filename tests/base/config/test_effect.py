@@ -114,7 +114,7 @@ DECIDED_ON_SETTING = {"group.streams.assignors"}
 """Keys whose only values allowed today mean what happens anyway."""
 READ_BY_NAME = {
     "sprawl.weight.ramp": "cluster/controller/brokers.py",
-    "sprawl.version": "admin/operations/listings.py",
+    "sprawl.version": "operations/listings.py",
     "sprawl.link.epochs": "cluster/metadata/mirrors.py",
 }
 """Keys that are read by name from the metadata, and where that name stands."""

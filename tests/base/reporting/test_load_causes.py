@@ -6,7 +6,6 @@ from itertools import product
 
 import pytest
 
-from sprawl.admin.operations.cluster.loads import latency_caveat
 from sprawl.base.contract.loads import LoadCauseKind as Kind
 from sprawl.base.contract.loads import LoadLimit, NodeLoad
 from sprawl.base.reporting.consumer_traffic import ConsumerCounts
@@ -15,6 +14,7 @@ from sprawl.base.reporting.load_causes import load_diagnosis, remedy
 from sprawl.base.reporting.node_load import RELIEVED, LoopUse, disk_load, limiting_resource
 from sprawl.base.reporting.producer_traffic import ProducerCounts
 from sprawl.base.runtime.cooperative import finish
+from sprawl.operations.cluster.loads import latency_caveat
 from tests.base.reporting.modeled_broker import MB, ModeledBroker, Writer, scaled_to, skewed
 
 SHAPES = list(product((1, 2, 3, 5), (1, 6, 200), ("even", "key", "partitioner")))

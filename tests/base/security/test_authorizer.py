@@ -9,7 +9,6 @@ from uuid import UUID
 
 import pytest
 
-from sprawl.admin.operations.access.acl_reasons import Settings, answered
 from sprawl.base.security import authorizer as module
 from sprawl.base.security.access import (
     CLUSTER,
@@ -25,6 +24,7 @@ from sprawl.base.security.access import (
 )
 from sprawl.base.security.acl import AccessQuestion, AclEffect, AclEntry, Pattern, Permission, effect_of
 from sprawl.base.security.authorizer import AclAuthorizer
+from sprawl.operations.access.acl_reasons import Settings, answered
 
 READ, WRITE, DESCRIBE = Operation.READ, Operation.WRITE, Operation.DESCRIBE
 

@@ -4,7 +4,6 @@ import base64
 
 import pytest
 
-from sprawl.admin.operations.doctor.secret import check_secret
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.config.definitions import ConfigError
 from sprawl.base.config.identity import secrets_in
@@ -12,6 +11,7 @@ from sprawl.base.contract.secret_rotation import NodeSecrets, SecretRotation
 from sprawl.base.security.cluster_secrets import ClusterSecrets, fingerprint
 from sprawl.base.security.peers import PeerSession
 from sprawl.broker.share.receipts import Receipt, ReceiptSigner
+from sprawl.operations.doctor.secret import check_secret
 from sprawl.server.api.http_logins import HttpSessions
 from sprawl.server.data_directory import prepare
 from sprawl_protocol.primitives import NO_ID

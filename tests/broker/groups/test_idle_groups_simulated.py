@@ -6,13 +6,13 @@ import pytest
 
 from sprawl.broker.groups.health import consumer_lag, resting
 from sprawl.broker.groups.records import decode
-from sprawl.broker.tiers.backup.backup_reading import read_backup
 from sprawl.node.alerts.catalog import NodeConditions
 from sprawl.node.collectors.watch import Watch
+from sprawl.tiers.backup.backup_reading import read_backup
 from tests.broker.groups.commits import commit
-from tests.broker.tiers import world as tiered
-from tests.broker.tiers.world import run_tiered_cluster
 from tests.scenarios.erasure import produce
+from tests.tiers import world as tiered
+from tests.tiers.world import run_tiered_cluster
 from tools.simulate.clients import TOPIC
 from tools.simulate.cluster import OpenNode
 

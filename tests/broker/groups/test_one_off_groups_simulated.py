@@ -10,8 +10,8 @@ from sprawl.cluster.metadata.image import ConfigKind
 from sprawl.node.alerts.catalog import NodeConditions
 from sprawl.node.collectors.watch import Watch
 from tests.broker.groups.commits import commit
-from tests.broker.tiers.world import run_tiered_cluster
 from tests.scenarios.erasure import produce
+from tests.tiers.world import run_tiered_cluster
 from tools.simulate.cluster import OpenNode
 
 ONE_OFF_GROUPS = [f"job-{number}" for number in range(30)]

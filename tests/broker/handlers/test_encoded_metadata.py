@@ -9,10 +9,10 @@ from uuid import UUID
 
 import pytest
 
-from sprawl.admin.http.visible_topics import VisibleTopics
 from sprawl.base.security.access import EVERYWHERE, NO_OPERATIONS_ASKED, NameSet, Scope
 from sprawl.broker.handlers.encoded_metadata import EncodedTopics
 from sprawl.cluster.metadata.image import MetadataImage, PartitionImage, TopicImage
+from sprawl.operations.http.visible_topics import VisibleTopics
 from sprawl_protocol.messages import (
     MetadataRequest,
     MetadataResponse,

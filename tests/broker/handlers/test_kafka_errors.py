@@ -4,9 +4,9 @@ from uuid import UUID
 
 import pytest
 
-from sprawl.admin.operations.errors import ClusterRefusedError
 from sprawl.base.security.logins import ConnectionLogin, LoginPhase
 from sprawl.base.wire.dispatch import Hangup
+from sprawl.operations.errors import ClusterRefusedError
 from sprawl_protocol import messages as m
 from sprawl_protocol.errors import ApiError, ErrorCode
 from tests.broker.handlers.access_world import ROOT, codes, filled, guarded_broker

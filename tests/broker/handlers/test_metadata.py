@@ -134,7 +134,7 @@ def test_producer_request_for_missing_topic_is_logged_once(caplog: pytest.LogCap
             await metadata(served, 12, names("there", "missing", "no name"), allow_auto_topic_creation=True)
 
     serve(run)
-    (told,) = [each.getMessage() for each in caplog.records if each.name == "sprawl.handlers.metadata"]
+    (told,) = [each.getMessage() for each in caplog.records if each.name == "sprawl.broker.handlers.metadata"]
     assert "requests topic missing, which does not exist" in told
     assert "auto.create.topics.enable" in told
 

@@ -9,10 +9,10 @@ from typing import Any
 
 import pytest
 
-from sprawl.broker.reading.mask_rules import MaskRules
 from sprawl.broker.share.queue_reading import QueueBatchCache
 from sprawl.broker.share.record_states import DeliverySettings
 from sprawl.broker.share.share_sessions import CLOSING
+from sprawl.records.reading.mask_rules import MaskRules
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.records import Record, build_batch, headers, read_header, records_of

@@ -276,7 +276,7 @@ async def test_fetch_offset_excludes_records_rolled_back_by_a_full_disk(tmp_path
 async def test_fetch_errors_from_stale_metadata_are_not_logged_as_warnings(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, error: str, level: str
 ) -> None:
-    caplog.set_level("INFO", "sprawl.partitions.fetcher")
+    caplog.set_level("INFO", "sprawl.broker.partitions.fetcher")
     async with partition(tmp_path, (1, 2), (1, 2)) as found:
         found.follow(image(4, (1, 2), (1, 2), leader=2))
         sender = Sender(error=ErrorCode[error])

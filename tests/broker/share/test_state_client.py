@@ -147,4 +147,4 @@ async def test_failed_cleanup_of_a_deleted_topic_is_logged_and_keeps_the_state(c
         it.log.refuses = [ApiError(ErrorCode.NOT_ENOUGH_REPLICAS, "one left")]
         await it.coordinator.forget_topics(frozenset({TOPIC}))
         assert it.coordinator.summary(KEY).start_offset == 5
-        assert "sprawl.share.state_service" in {record.name for record in caplog.records}
+        assert "sprawl.broker.share.state_service" in {record.name for record in caplog.records}

@@ -11,10 +11,10 @@ import pytest
 
 from sprawl.base.contract.deliveries import DueHour, DuePartition
 from sprawl.base.wire.client import ClientError
-from sprawl.broker.reading.batches import StoredBatches
 from sprawl.features.delays.copy_producer import CopyProducer
 from sprawl.features.delays.feature import DelaysFeature
 from sprawl.features.delays.routes import combine_responses
+from sprawl.records.reading.batches import StoredBatches
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.errors import ApiError, ErrorCode, RecordsRefused
 from sprawl_protocol.records import Record, build_batch

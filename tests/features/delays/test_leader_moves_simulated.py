@@ -7,7 +7,7 @@ from collections import Counter
 
 import pytest
 
-from sprawl.broker.reading.batches import StoredBatches
+from sprawl.records.reading.batches import StoredBatches
 from sprawl_protocol.messages import (
     AlterPartitionReassignmentsRequest,
     AlterPartitionReassignmentsResponse,

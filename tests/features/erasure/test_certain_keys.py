@@ -6,8 +6,8 @@ from base64 import b64decode, b64encode
 
 import pytest
 
-from sprawl.admin.operations.errors import CONFLICT, PARTIAL, UNHEALTHY
-from tests.broker.reading.producing import avro_record, command, erase, framed, register, send
+from sprawl.operations.errors import CONFLICT, PARTIAL, UNHEALTHY
+from tests.records.reading.producing import avro_record, command, erase, framed, register, send
 from tests.server.api.asked import asked
 
 pytestmark = pytest.mark.long

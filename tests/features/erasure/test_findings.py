@@ -4,8 +4,8 @@ import pytest
 
 from sprawl.base.config.formats import KeySettings
 from sprawl.base.contract.stored_keys import StoredKeyQuery
-from sprawl.broker.reading.reader import RecordReader
 from sprawl.features.erasure.findings import KeyFindings, SearchedFile
+from sprawl.records.reading.reader import RecordReader
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.records import Record, build_batch
 

@@ -7,12 +7,12 @@ from unittest import mock
 
 import pytest
 
-from sprawl.base.objects.errors import AccessDenied, NotFound
 from sprawl.base.security.access import Operation
-from sprawl.broker.tiers.catalog.segments import LOG
-from tests.broker.tiers.world import run_tiered_cluster
+from sprawl.tiers.catalog.segments import LOG
+from sprawl.tiers.objects.errors import AccessDenied, NotFound
 from tests.scenarios.deleted_topics import DISKLESS
 from tests.scenarios.erasure import COMPACTED, ERASED, SETTINGS, STAYS, TABLE, holders, produce
+from tests.tiers.world import run_tiered_cluster
 from tools.simulate.clients import TOPIC
 from tools.simulate.objects import InMemory
 from tools.simulate.planting import Mutant, planted
@@ -125,7 +125,7 @@ def test_the_old_version_of_a_segment_that_another_program_has_deleted_is_kept()
         ),
         (
             soft_delete_is_turned_off,
-            "base.objects.streaming:list_old_versions",
+            "tiers.objects.streaming:list_old_versions",
             "page.omits_soft_deleted",
             "False",
             "despite a soft-deleted value",
@@ -146,7 +146,7 @@ def test_the_old_version_of_a_segment_that_another_program_has_deleted_is_kept()
         ),
         (
             only_copy_is_kept,
-            "broker.tiers.bucket.bucket:TierBucket.erase_old_version",
+            "tiers.bucket.bucket:TierBucket.erase_old_version",
             "await self.state_of(name) is SegmentState.COPY_FINISHED or await self.references.of([name])",
             "False",
             "the only copy",

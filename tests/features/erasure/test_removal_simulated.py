@@ -5,12 +5,12 @@ from functools import partial
 
 import pytest
 
-from sprawl.broker.tiers.catalog.segments import LOG
 from sprawl.features.erasure.operations import ErasureStep
+from sprawl.tiers.catalog.segments import LOG
 from sprawl_protocol.records import Record
-from tests.broker.tiers.world import run_tiered_cluster
 from tests.scenarios.deleted_topics import DISKLESS, PLAIN
 from tests.scenarios.erasure import ERASED, SETTINGS, STAYS, TABLE, holders, produce
+from tests.tiers.world import run_tiered_cluster
 from tools.simulate.clients import TOPIC
 from tools.simulate.links import send_records
 from tools.simulate.planting import Mutant, planted

@@ -4,10 +4,10 @@ import asyncio
 
 import pytest
 
-from sprawl.broker.tiers.catalog.segments import LOG
-from tests.broker.tiers.world import run_tiered_cluster
+from sprawl.tiers.catalog.segments import LOG
 from tests.scenarios.deleted_topics import DISKLESS, PLAIN
 from tests.scenarios.erasure import COMPACTED, ERASED, SETTINGS, TABLE, fill, holders, read_oldest, tombstones
+from tests.tiers.world import run_tiered_cluster
 from tools.simulate.clients import TOPIC
 from tools.simulate.cluster import DIRECTORY
 from tools.simulate.workloads.erasures import search_key

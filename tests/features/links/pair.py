@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable, Coroutine, Mapping
 from typing import Any
 
-from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime import Runtime
+from sprawl.tiers.objects.store import ObjectStore
 from sprawl_protocol.messages import PartitionProduceData, ProduceRequest, TopicProduceData
 from sprawl_protocol.records import Record, build_batch
-from tests.broker.tiers.world import POLICY
 from tests.simulated_cluster import run_cluster
+from tests.tiers.world import POLICY
 from tools.simulate.clients import TOPIC, ClientLinks, create
 from tools.simulate.cluster import SimulatedCluster
 from tools.simulate.link_incidents import eventually

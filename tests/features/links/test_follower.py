@@ -61,7 +61,9 @@ async def test_a_fetcher_that_breaks_is_replaced(tmp_path: Path, caplog: pytest.
             while not found.log.log_end_offset:
                 await asyncio.sleep(0.01)
         running.cancel()
-    assert [each.levelno for each in caplog.records if each.name == "sprawl.links.follower"] == [logging.CRITICAL]
+    assert [each.levelno for each in caplog.records if each.name == "sprawl.features.links.follower"] == [
+        logging.CRITICAL
+    ]
 
 
 async def test_a_returned_partition_is_located_without_a_pause(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -17,7 +17,6 @@ from sprawl_protocol import messages
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.records import Record, build_batch
 from tests.api_errors import raises_code
-from tests.broker.tiers.world import SETTINGS as TIER
 from tests.features.links.pair import NOW, Pair, run_linked_pair
 from tests.features.links.verifying import (
     WITH_ACLS,
@@ -32,6 +31,7 @@ from tests.features.links.verifying import (
     verify,
 )
 from tests.node.alerts.staged import holding
+from tests.tiers.world import SETTINGS as TIER
 from tools.simulate.clients import TOPIC, ClientLinks
 from tools.simulate.link_incidents import THREE_POLLS_SECONDS, MovingGroup, eventually
 from tools.simulate.links import delete_records, log_bounds, order_until_done

@@ -8,12 +8,12 @@ from typing import Any
 
 import pytest
 
-from sprawl.admin.http.declarations import Caller
 from sprawl.base.security.access import ANONYMOUS
 from sprawl.cluster.calls.node_calls import CallUser
 from sprawl.features.sql.feature import SqlFeature
 from sprawl.features.sql.routes import CallersTopics
 from sprawl.node.services import Services
+from sprawl.operations.http.declarations import Caller
 from tests.features.tables.producing import produce
 from tests.simulated_cluster import run_cluster
 from tools.simulate.clients import TOPIC, ClientLinks, create

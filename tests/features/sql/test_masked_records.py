@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from sprawl.broker.reading.loaded_codecs import LoadedCodecs
-from sprawl.broker.reading.topic_mask import OriginNeeded
 from sprawl.features.sql.masked_records import MaskedRecords
 from sprawl.features.sql.messages import MaskTopic
 from sprawl.features.tables.conversion import TakeRecords
+from sprawl.records.reading.loaded_codecs import LoadedCodecs
+from sprawl.records.reading.topic_mask import OriginNeeded
 from sprawl_protocol.records import Record, build_batch, records_of
 
 

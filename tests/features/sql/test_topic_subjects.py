@@ -5,15 +5,15 @@ from uuid import UUID
 
 import pytest
 
-from sprawl.admin.operations.records.record_lines import RecordLine
-from sprawl.admin.operations.records.record_schemas import RecordSchemas
 from sprawl.base.config.validation import SubjectStrategy
-from sprawl.base.schemas.framing import RecordPart, SchemaName
-from sprawl.base.schemas.settings import registry_settings
 from sprawl.features.tables.feature import TablesFeature
 from sprawl.features.tables.writer.known_schemas import SchemaVersions
-from tests.base.schemas.simulated_registry import ADDRESS, SimulatedRegistry, play
+from sprawl.operations.records.record_lines import RecordLine
+from sprawl.operations.records.record_schemas import RecordSchemas
+from sprawl.records.schemas.framing import RecordPart, SchemaName
+from sprawl.records.schemas.settings import registry_settings
 from tests.features.validation.shop import CONTENT, JSON, framed, shop_with
+from tests.records.schemas.simulated_registry import ADDRESS, SimulatedRegistry, play
 
 OLD = json.dumps({"type": "record", "name": "shop.Order", "fields": [{"name": "amount", "type": "int"}]})
 NEW = OLD.replace('"name": "amount"', '"name": "total", "aliases": ["amount"]')

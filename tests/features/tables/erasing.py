@@ -4,11 +4,11 @@ import io
 
 from pyarrow import parquet
 
-from sprawl.base.objects.store import ObjectStore, Policy
 from sprawl.features.tables.conversion import TableMode
 from sprawl.features.tables.writer.converter_process import ConverterProcess
 from sprawl.features.tables.writer.table_writer import TableWriter, WriterSettings
 from sprawl.features.tables.writer.topic_reader import TopicReader
+from sprawl.tiers.objects.store import ObjectStore, Policy
 from tests import unguarded
 from tools.simulate.objects import Bucket, Faulty, InMemory, StoreFaults
 from tools.simulate.tables import SimulatedTopic, rows_of

@@ -6,12 +6,12 @@ import json
 from typing import Any
 
 from sprawl.base.runtime.real import RealRuntime
-from sprawl.base.schemas.compiled import compiled
-from sprawl.base.schemas.registry import Schema
 from sprawl.features.tables.conversion import TableMode
 from sprawl.features.tables.iceberg.table_store import TableDirectory, location
 from sprawl.features.tables.writer.table_writer import TableWriter, WriterSettings
 from sprawl.features.tables.writer.topic_reader import TopicReader
+from sprawl.records.schemas.compiled import compiled
+from sprawl.records.schemas.registry import Schema
 from tests import unguarded
 from tests.features.tables.writing import ConverterHere, schemas_here
 

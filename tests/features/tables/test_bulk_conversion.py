@@ -9,12 +9,12 @@ from typing import Any
 
 import pytest
 
-from sprawl.base.schemas.avro import AvroCodec
-from sprawl.base.schemas.protobuf import ProtobufCodec
 from sprawl.features.tables.conversion import KnownSchema, TableMode, TakeRecords
 from sprawl.features.tables.converter.record_columns import RecordColumns, committed_records
 from sprawl.features.tables.converter.values import ValueColumns
 from sprawl.features.tables.table_columns import NEW_TABLE
+from sprawl.records.schemas.avro import AvroCodec
+from sprawl.records.schemas.protobuf import ProtobufCodec
 from sprawl_protocol.records import Record, build_batch
 from sprawl_protocol.transaction_markers import ReadCommitted
 

@@ -10,7 +10,6 @@ from typing import cast
 import pyarrow as pa
 import pytest
 
-from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime import Buffer, Runtime
 from sprawl.features.tables.conversion import (
     BeginTable,
@@ -32,6 +31,7 @@ from sprawl.features.tables.writer.converter_process import ConverterProcess
 from sprawl.features.tables.writer.fatal_records import ConverterEndedError, FatalRecords
 from sprawl.features.tables.writer.table_writer import TableWriter, WriterSettings
 from sprawl.features.tables.writer.topic_reader import TopicReader
+from sprawl.tiers.objects.store import ObjectStore
 from sprawl_protocol.records import Record, build_batch
 from tests import unguarded
 from tools.simulate.objects import Bucket, InMemory

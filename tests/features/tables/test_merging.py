@@ -9,7 +9,6 @@ from itertools import count
 
 import pytest
 
-from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime import Runtime
 from sprawl.features.tables.conversion import DataFile, TableMode
 from sprawl.features.tables.iceberg.lake_table import TableChange
@@ -20,6 +19,7 @@ from sprawl.features.tables.writer.converter_process import ConverterProcess
 from sprawl.features.tables.writer.table_files import files_to_merge
 from sprawl.features.tables.writer.table_writer import TableWriter, WriterSettings
 from sprawl.features.tables.writer.topic_reader import TopicReader
+from sprawl.tiers.objects.store import ObjectStore
 from tests import unguarded
 from tools.simulate.objects import Bucket, Faulty, InMemory, StoreFaults
 from tools.simulate.tables import SimulatedTopic, rows_of

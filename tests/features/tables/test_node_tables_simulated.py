@@ -11,7 +11,6 @@ import pytest
 
 from sprawl.base.contract.deleted_topics import PURGE_TOPIC, UNDELETE_TOPIC, UndeleteQuery
 from sprawl.base.contract.topics import OneTopic
-from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime import Runtime
 from sprawl.base.security.access import ANONYMOUS
 from sprawl.base.wire.client import ClientError
@@ -24,6 +23,7 @@ from sprawl.features.tables.writer.node_requests import NodeRequests
 from sprawl.features.tables.writer.topic_reader import Fetched
 from sprawl.node.services import Services
 from sprawl.storage.files import batches_in_file
+from sprawl.tiers.objects.store import ObjectStore
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
     DeleteTopicsRequest,

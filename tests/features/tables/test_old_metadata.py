@@ -6,7 +6,6 @@ import asyncio
 
 import pytest
 
-from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime import Runtime
 from sprawl.features.tables.conversion import DataFile, TableMode
 from sprawl.features.tables.iceberg.lake_table import LakeTable, TableChange
@@ -15,6 +14,7 @@ from sprawl.features.tables.table_columns import NEW_TABLE
 from sprawl.features.tables.writer.converter_process import ConverterProcess
 from sprawl.features.tables.writer.table_writer import TableWriter, WriterSettings
 from sprawl.features.tables.writer.topic_reader import TopicReader
+from sprawl.tiers.objects.store import ObjectStore
 from tests import unguarded
 from tools.simulate.objects import Bucket, InMemory
 from tools.simulate.tables import SimulatedTopic, rows_of

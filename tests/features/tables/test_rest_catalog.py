@@ -7,11 +7,11 @@ from uuid import UUID
 
 import pytest
 
-from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.features.tables.iceberg.table_store import TableDirectory, location, reader_settings
 from sprawl.features.tables.iceberg.topic_table import TopicTable
 from sprawl.features.tables.rest_catalog import CatalogError, RestCatalog
+from sprawl.tiers.objects.store import ObjectStore
 from sprawl_protocol.errors import ApiError, ErrorCode
 from tests import unguarded
 from tests.features.tables.writing import written

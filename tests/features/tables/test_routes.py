@@ -9,7 +9,6 @@ from uuid import UUID
 
 from msgspec import to_builtins
 
-from sprawl.admin.http.declarations import ApiCall
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.config.tables import SNAPSHOT_ADVICE
 from sprawl.base.config.topics import TopicConfig
@@ -17,6 +16,7 @@ from sprawl.base.runtime.real import RealRuntime
 from sprawl.features.tables.iceberg.table_store import TableDirectory
 from sprawl.features.tables.iceberg.topic_table import TopicTable
 from sprawl.features.tables.routes import TableRoutes
+from sprawl.operations.http.declarations import ApiCall
 from tests import unguarded
 from tests.features.sql.topics import TimedTopic
 from tests.features.tables.readers import duck

@@ -16,11 +16,7 @@ from uuid import UUID
 import pytest
 from pyarrow import parquet
 
-from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime import Runtime
-from sprawl.base.schemas.compiled import CompiledSchemas, compiled
-from sprawl.base.schemas.errors import RegistryError
-from sprawl.base.schemas.registry import Schema
 from sprawl.features.tables.conversion import KnownSchema, TableMode
 from sprawl.features.tables.converter.record_columns import RecordColumns
 from sprawl.features.tables.converter.values import ConvertedValues, ValueColumns
@@ -28,6 +24,10 @@ from sprawl.features.tables.table_columns import NEW_TABLE
 from sprawl.features.tables.writer.converter_process import ConverterProcess
 from sprawl.features.tables.writer.table_writer import TableWriter, WriterSettings
 from sprawl.features.tables.writer.topic_reader import TopicReader
+from sprawl.records.schemas.compiled import CompiledSchemas, compiled
+from sprawl.records.schemas.errors import RegistryError
+from sprawl.records.schemas.registry import Schema
+from sprawl.tiers.objects.store import ObjectStore
 from tests import unguarded
 from tests.features.tables.readers import by_duckdb, by_pyiceberg
 from tests.features.tables.rows import framed

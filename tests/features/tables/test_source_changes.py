@@ -12,11 +12,11 @@ import pytest
 
 from sprawl.base.config.formats import KeyFormat, KeySettings, ValueFormat
 from sprawl.base.runtime.real import RealRuntime
-from sprawl.base.schemas.topic_subjects import SchemaRelation
 from sprawl.features.tables.converter.schema import extended, value_type
 from sprawl.features.tables.iceberg.manifests import ADDED, DELETED, POSITION_DELETES
 from sprawl.features.tables.iceberg.table_store import TableDirectory, location
 from sprawl.features.tables.table_columns import NEW_TABLE
+from sprawl.records.schemas.topic_subjects import SchemaRelation
 from tests import unguarded
 from tests.features.sql.authoring import Author, answer
 from tests.features.sql.topics import TimedTopic

@@ -10,11 +10,11 @@ from typing import Any, cast
 
 import pytest
 
-from sprawl.admin.http.problems import Problem
 from sprawl.base.reporting.http import HttpRequest
 from sprawl.base.security.access import ANONYMOUS, Operation, Principal, Resource, topic
 from sprawl.cluster.metadata.image import ConfigKind, MetadataImage, StoredSettings
 from sprawl.features.tables.catalog_http import TablesHttp
+from sprawl.operations.http.problems import Problem
 from sprawl.server.api.front import HttpFront
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from uuid import UUID
 
-from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime import Runtime
 from sprawl.features.tables.conversion import DataFile
 from sprawl.features.tables.iceberg.lake_table import TableChange
@@ -12,6 +11,7 @@ from sprawl.features.tables.iceberg.manifests import ManifestEntry, read_manifes
 from sprawl.features.tables.iceberg.table_metadata import Position
 from sprawl.features.tables.query_source import table_content
 from sprawl.features.tables.table_columns import INVALID_RECORDS, NEW_TABLE, OFFSET_ID, PARTITION_ID
+from sprawl.tiers.objects.store import ObjectStore
 from tests import unguarded
 from tests.base.runtime.loop_iterations import turns_of
 from tools.simulate.objects import Bucket, InMemory

@@ -6,12 +6,12 @@ import asyncio
 
 import pytest
 
-from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime import Runtime
 from sprawl.features.tables.conversion import TableMode
 from sprawl.features.tables.writer.converter_process import ConverterProcess
 from sprawl.features.tables.writer.table_writer import TableWriter, WriterSettings
 from sprawl.features.tables.writer.topic_reader import TopicReader
+from sprawl.tiers.objects.store import ObjectStore
 from tests import unguarded
 from tools.simulate.objects import Bucket, Faulty, InMemory, StoreFaults
 from tools.simulate.planting import Mutant, planted

@@ -11,14 +11,14 @@ from urllib.parse import unquote, urlsplit
 from sprawl.base.runtime import Buffer, Runtime
 from sprawl.base.runtime.http_get import HttpResult
 from sprawl.base.runtime.real import RealRuntime
-from sprawl.base.schemas.compiled import CompiledSchemas
-from sprawl.base.schemas.registry import SchemaRegistry
-from sprawl.base.schemas.topic_subjects import SchemaRelation
 from sprawl.features.tables.conversion import KnownSchema, TableMode
 from sprawl.features.tables.converter.converter import Converters
 from sprawl.features.tables.iceberg.table_store import TableDirectory, location
 from sprawl.features.tables.writer.table_writer import TableWriter, WriterProgress, WriterSettings
 from sprawl.features.tables.writer.topic_reader import TopicReader
+from sprawl.records.schemas.compiled import CompiledSchemas
+from sprawl.records.schemas.registry import SchemaRegistry
+from sprawl.records.schemas.topic_subjects import SchemaRelation
 from tests import unguarded
 from tools.simulate.tables import SimulatedTopic
 

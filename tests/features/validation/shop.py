@@ -9,11 +9,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from sprawl.admin.http.declarations import Caller
 from sprawl.base.contract.schemas import RestRequest
 from sprawl.base.security.access import ANONYMOUS
 from sprawl.base.wire.dispatch import RequestContext, response_of
 from sprawl.features.validation.feature import ValidationFeature
+from sprawl.operations.http.declarations import Caller
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import PartitionProduceData, ProduceRequest, TopicProduceData

@@ -10,15 +10,15 @@ from uuid import UUID
 
 import pytest
 
-from sprawl.broker.registry.service import OwnRegistry
 from sprawl.features.validation.feature import ValidationFeature
+from sprawl.registry.service import OwnRegistry
 from sprawl.testing import Cluster
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.errors import ErrorCode
 from tests.api_errors import raises_code
-from tests.base.schemas.loopback_registry import loopback_registry
 from tests.cluster.controller.judged import judge
 from tests.features.validation.shop import AVRO, CONTENT, IDS, JSON, Shop, framed, shop_with
+from tests.records.schemas.loopback_registry import loopback_registry
 from tests.server.api.asked import asked
 
 PROTOBUF = 'syntax = "proto3"; package shop; message Order { int32 books = 1; } message Refund { string why = 1; }'

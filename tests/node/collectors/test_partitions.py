@@ -11,10 +11,10 @@ import pytest
 
 from sprawl.base.reporting.metrics import Registry
 from sprawl.base.runtime.cooperative import ITEMS_PER_ITERATION, finish, finish_cooperatively
-from sprawl.broker.tiers.catalog.counters import TierCounters
 from sprawl.cluster.metadata.image import MetadataImage, PartitionImage, TopicImage
 from sprawl.node.collectors.partitions import PartitionMetrics
 from sprawl.node.collectors.tiers import TierMetrics
+from sprawl.tiers.catalog.counters import TierCounters
 
 TOPIC = UUID(int=7)
 SOUND = SimpleNamespace(damaged=None)

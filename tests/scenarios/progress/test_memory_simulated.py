@@ -17,7 +17,7 @@ from sprawl.base.wire.memory import (
     ResponseMemory,
 )
 from sprawl.broker.any_node.pieces import PieceReservation, PieceWindows
-from sprawl.broker.reading.budget import ReadBudget
+from sprawl.records.reading.budget import ReadBudget
 from sprawl.storage.manager import LogManager
 from sprawl_protocol.framing import GROWTH
 from sprawl_protocol.records import Record

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from msgspec import convert
 
-from sprawl.admin.operations.groups.groups import committed
 from sprawl.admin.session import Session, Target
+from sprawl.operations.groups.groups import committed
 from tests.server.api.asked import Asked
 
 

@@ -15,10 +15,10 @@ from unittest.mock import patch
 from jsonschema import Draft202012Validator  # type: ignore[import-untyped]
 
 from sprawl import __version__
-from sprawl.admin.http.declarations import Caller, HttpOperation
 from sprawl.base.contract.schemas import RestRequest
 from sprawl.base.reporting.http import HttpRequest
 from sprawl.base.security.access import Principal
+from sprawl.operations.http.declarations import Caller, HttpOperation
 from sprawl.server.api.document import document
 from sprawl.server.api.front import HttpFront
 from sprawl.server.api.service import ApiService
@@ -98,7 +98,7 @@ async def asked(directory: Path, **settings: str) -> AsyncIterator[Asked]:
     """Searches and decoding get much time, because a busy machine would make them return partial answers."""
     with (
         patch("sprawl.server.api.record_search._SECONDS", 60.0),
-        patch.multiple("sprawl.admin.http.decoded_records", _SECONDS=60.0, _REGISTRY_SECONDS=30.0),
+        patch.multiple("sprawl.operations.http.decoded_records", _SECONDS=60.0, _REGISTRY_SECONDS=30.0),
     ):
         async with watched(directory, **settings) as world:
             operations = list(operations_of(*world.built, world.runtime))

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from sprawl.admin.operations.groups.group_lags import group_lags
-from sprawl.admin.operations.groups.groups import describe_group
 from sprawl.admin.session import Session, Target
+from sprawl.operations.groups.group_lags import group_lags
+from sprawl.operations.groups.groups import describe_group
 from sprawl_protocol.messages import (
     ConsumerGroupHeartbeatRequest,
     ConsumerGroupHeartbeatResponse,

@@ -7,10 +7,10 @@ import json
 from pathlib import Path
 from typing import Any
 
-from sprawl.admin.http.declarations import Caller
 from sprawl.base.contract.schemas import RestRequest
 from sprawl.base.security.access import ANONYMOUS, Principal
 from sprawl.base.wire.dispatch import RequestContext, response_of
+from sprawl.operations.http.declarations import Caller
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.message import Request
 from sprawl_protocol.messages import CreateDelegationTokenRequest, FetchPartition, FetchRequest, FetchTopic

@@ -10,16 +10,16 @@ import pytest
 from openapi_spec_validator import validate
 
 from sprawl import __version__
-from sprawl.admin.operations.doctor.checks import CHECKS, NOT_QUICK
-from sprawl.admin.operations.errors import ClusterRefusedError
-from sprawl.admin.operations.groups.groups import list_members
-from sprawl.admin.operations.records import record_writing
 from sprawl.admin.session import Session, Target
 from sprawl.base.contract.diagnosis import (
     WHOLE_CLUSTER,
 )
 from sprawl.base.reporting.http import HttpRequest
 from sprawl.base.security.access import Principal
+from sprawl.operations.doctor.checks import CHECKS, NOT_QUICK
+from sprawl.operations.errors import ClusterRefusedError
+from sprawl.operations.groups.groups import list_members
+from sprawl.operations.records import record_writing
 from sprawl.server.api.front import HttpFront
 from sprawl.server.api.service import ApiService
 from sprawl_protocol.keys import murmur2

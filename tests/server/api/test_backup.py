@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 from dataclasses import replace
 
-from sprawl.admin.operations.cluster.backup import backup_row
-from sprawl.admin.operations.doctor.checks import diagnose
 from sprawl.base.contract.diagnosis import Level
 from sprawl.base.contract.loads import NodeBackup
+from sprawl.operations.cluster.backup import backup_row
+from sprawl.operations.doctor.checks import diagnose
 from tests.admin.healthy_cluster import WELL
 from tests.node.alerts.staged import holding
 from tests.server.api.asked import asked

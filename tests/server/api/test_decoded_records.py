@@ -10,18 +10,18 @@ from pathlib import Path
 import pytest
 from msgspec import UNSET
 
-from sprawl.admin.http.declarations import Caller
-from sprawl.admin.http.decoded_records import DecodedTexts, settings_of
-from sprawl.admin.operations.records.record_schemas import RecordSchemas
 from sprawl.base.config.definitions import ConfigError
 from sprawl.base.contract.records import DecodedPart, DecodedParts
 from sprawl.base.contract.schemas import RestRequest
 from sprawl.base.runtime import Runtime
-from sprawl.base.schemas.record_filter import RecordFilter
 from sprawl.base.security.access import Principal
-from sprawl.broker.reading.record_matching import RecordMatcher
+from sprawl.operations.http.declarations import Caller
+from sprawl.operations.http.decoded_records import DecodedTexts, settings_of
+from sprawl.operations.records.record_schemas import RecordSchemas
+from sprawl.records.reading.record_matching import RecordMatcher
+from sprawl.records.schemas.record_filter import RecordFilter
 from sprawl_protocol.records import Record
-from tests.base.schemas.simulated_registry import ADDRESS, SimulatedRegistry, play
+from tests.records.schemas.simulated_registry import ADDRESS, SimulatedRegistry, play
 from tests.server.api.asked import RESTRICTED, asked
 
 TOWN = {"type": "record", "name": "Town", "fields": [{"name": "people", "type": "long"}]}

@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from sprawl.admin.operations.groups.groups import share_offsets
-from sprawl.admin.operations.groups.seeking import seek
-from sprawl.admin.operations.topics.topics import create_topic, plan_purge, purge_topics, undo_notes
 from sprawl.base.contract.topics import NewTopic
 from sprawl.cluster.metadata.image import ConfigKind
+from sprawl.operations.groups.groups import share_offsets
+from sprawl.operations.groups.seeking import seek
+from sprawl.operations.topics.topics import create_topic, plan_purge, purge_topics, undo_notes
 from tests.server.api.acls import restrict
 from tests.server.api.admin_session import SessionWithApi
 from tests.server.api.asked import RESTRICTED, asked

@@ -7,17 +7,17 @@ from dataclasses import replace
 
 import pytest
 
-from sprawl.admin.operations.disks import Disk
-from sprawl.admin.operations.doctor.checks import diagnose
-from sprawl.admin.operations.doctor.facts import VoterLag
 from sprawl.base.contract.diagnosis import (
     Level,
 )
 from sprawl.base.reporting.disk_filling import DAY
 from sprawl.base.reporting.slow_disk import SlowDisk
 from sprawl.base.runtime.real import RealRuntime
-from tests.admin.operations.incident_facts import facts
+from sprawl.operations.disks import Disk
+from sprawl.operations.doctor.checks import diagnose
+from sprawl.operations.doctor.facts import VoterLag
 from tests.node.alerts.staged import holding
+from tests.operations.incident_facts import facts
 from tests.server.api.asked import asked
 
 

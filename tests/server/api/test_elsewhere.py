@@ -11,8 +11,6 @@ from pathlib import Path
 import pytest
 
 from sprawl import __version__
-from sprawl.admin.http import asking
-from sprawl.admin.operations.groups.seeking import seek
 from sprawl.admin.session import Session, Target
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.config.definitions import ConfigError
@@ -22,6 +20,8 @@ from sprawl.base.reporting.status_server import StatusServer
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.base.wire.client import ClientError
 from sprawl.node.node import BrokerNode
+from sprawl.operations.groups.seeking import seek
+from sprawl.operations.http import asking
 from sprawl.server.api.front import HttpFront
 from sprawl.server.api.service import ApiService
 from sprawl.server.data_directory import prepare

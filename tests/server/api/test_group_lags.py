@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from sprawl.admin.operations.doctor.examination import examine
-from sprawl.admin.operations.groups import group_lags as group_lags_module
-from sprawl.admin.operations.groups.group_lags import group_lags
 from sprawl.admin.session import Session, Target
+from sprawl.operations.doctor.examination import examine
+from sprawl.operations.groups import group_lags as group_lags_module
+from sprawl.operations.groups.group_lags import group_lags
 from sprawl_protocol.messages import (
     ShareGroupHeartbeatRequest,
     ShareGroupHeartbeatResponse,

@@ -28,7 +28,7 @@ async def test_streams_groups_are_refused_with_the_reason(tmp_path):
 
 
 async def test_a_live_seek_names_the_member_that_hangs_and_leaves_no_pause(tmp_path, monkeypatch):
-    monkeypatch.setattr("sprawl.admin.operations.groups.pausing.RELEASE_SECONDS", 0)
+    monkeypatch.setattr("sprawl.operations.groups.pausing.RELEASE_SECONDS", 0)
     async with asked(tmp_path) as api:
         await behind(api, 2)
         await ConsumerMember(api).join()

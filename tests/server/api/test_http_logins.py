@@ -9,7 +9,6 @@ from types import SimpleNamespace
 
 import pytest
 
-from sprawl.admin.http.problems import Problem
 from sprawl.base.config.access import ListenerLogins
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.reporting.http import HttpRequest
@@ -19,6 +18,7 @@ from sprawl.base.security.cluster_secrets import ClusterSecrets
 from sprawl.base.security.logins import LoginDelays
 from sprawl.base.security.scram import ScramMechanism, credential_of, salted_password
 from sprawl.cluster.metadata.security_image import SecurityImage
+from sprawl.operations.http.problems import Problem
 from sprawl.server.api.admission import ConsoleAdmission
 from sprawl.server.api.http_logins import IDLE_MS, LIFETIME_MS, HttpLogins, HttpSession, HttpSessions
 

@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
-from sprawl.admin.operations import job_queues
-from sprawl.admin.operations.errors import ClusterRefusedError
 from sprawl.base.contract.client_facts import ClientFactKind
+from sprawl.operations import job_queues
+from sprawl.operations.errors import ClusterRefusedError
 from tests.features.delays.delay_topics import FAR, until
 from tests.node.alerts.staged import holding
 from tests.server.api.asked import Asked, asked

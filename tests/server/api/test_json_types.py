@@ -8,8 +8,6 @@ from typing import Annotated
 
 import pytest
 
-from sprawl.admin.http.json_types import json_type, read_json
-from sprawl.admin.http.problems import Problem
 from sprawl.base.contract.fields import LongText, Spec
 from sprawl.base.contract.records import (
     Base64Bytes,
@@ -22,6 +20,8 @@ from sprawl.base.contract.records import (
     ShownHeader,
 )
 from sprawl.base.contract.topics import NewTopic, PartitionCount
+from sprawl.operations.http.json_types import json_type, read_json
+from sprawl.operations.http.problems import Problem
 from sprawl_protocol.text import InvalidFieldError
 
 

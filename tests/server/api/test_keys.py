@@ -10,9 +10,9 @@ from typing import Any
 import msgspec
 import pytest
 
-from sprawl.admin.operations.records import key_search
 from sprawl.base.contract.stored_keys import KeyInFiles, StoredKeyQuery
 from sprawl.features.erasure.operations import _search_files
+from sprawl.operations.records import key_search
 from sprawl.server.api import record_search
 from sprawl_protocol.keys import partition_of
 from tests.server.api.asked import RESTRICTED, Asked, asked

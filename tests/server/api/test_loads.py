@@ -10,8 +10,6 @@ from unittest.mock import AsyncMock
 import pytest
 from msgspec import convert
 
-from sprawl.admin.http.asking import CallerQueries
-from sprawl.admin.operations.doctor.checks import diagnose
 from sprawl.admin.tui.views.loads import ClientLoadView, LoadView
 from sprawl.base.contract.alerts import ALERTS
 from sprawl.base.contract.calls import NodeAnswers
@@ -20,7 +18,9 @@ from sprawl.base.contract.diagnosis import (
 )
 from sprawl.base.contract.loads import LOAD, LoadRow, NodeLoad, WaitCause, WaitingRequest
 from sprawl.base.reporting.node_load import LoopUse
-from tests.admin.operations.incident_facts import facts
+from sprawl.operations.doctor.checks import diagnose
+from sprawl.operations.http.asking import CallerQueries
+from tests.operations.incident_facts import facts
 from tests.server.api.asked import asked
 
 SHOP = SimpleNamespace(client_id="shop", principal="User:app", client_host="10.0.0.5", connection_id=1)

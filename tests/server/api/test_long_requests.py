@@ -13,15 +13,15 @@ from typing import Any
 
 import pytest
 
-from sprawl.admin.http.declarations import ApiCall, HttpOperation, LongRunning
 from sprawl.base.contract.stored_keys import MAX_SEARCHED_KEYS, KeyInFiles, StoredKeyQuery, StoredValues
 from sprawl.base.reporting.http import MAX_ANSWERS, HttpRequest
 from sprawl.base.reporting.status_server import StatusServer
 from sprawl.base.runtime.real.runtime import RealRuntime
 from sprawl.base.security.access import ANONYMOUS, Principal
 from sprawl.broker.quotas.long_requests import LongRequestBudget
-from sprawl.broker.reading import batches
 from sprawl.features.erasure.operations import _search_files
+from sprawl.operations.http.declarations import ApiCall, HttpOperation, LongRunning
+from sprawl.records.reading import batches
 from sprawl.server.api.front import HttpFront
 from sprawl.server.api.service import ApiService
 from tests.server.api.asked import asked

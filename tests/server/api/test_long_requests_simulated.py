@@ -10,9 +10,9 @@ import pytest
 
 from sprawl.base.reporting.http import MAX_ANSWERS
 from sprawl.broker.quotas.long_requests import LongRequestBudget, WorkKind
-from tests.broker.tiers.world import TieredWorld, run_tiered_cluster
 from tests.scenarios.deleted_topics import PLAIN
 from tests.scenarios.erasure import COMPACTED, produce
+from tests.tiers.world import TieredWorld, run_tiered_cluster
 from tools.simulate import cluster
 from tools.simulate.clients import TOPIC
 from tools.simulate.http_api import HTTP_SETTINGS, SimulatedHttpExchange, send_request, serving_http
@@ -174,6 +174,6 @@ def test_planted_bugs_are_caught(where: str, old: str, new: str, symptom: str, m
 
 @pytest.mark.long
 def test_planted_long_poll_on_a_shared_connection_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
-    bug = Mutant("shared lane", "sprawl.admin.http.asking:ClusterClient.ask_node", "> _LONG_POLL_MS", "< 0")
+    bug = Mutant("shared lane", "sprawl.operations.http.asking:ClusterClient.ask_node", "> _LONG_POLL_MS", "< 0")
     with planted(bug), pytest.raises(AssertionError, match="keeps the long polls"):
         play(forwarded_long_polls_delay_no_producer, monkeypatch)

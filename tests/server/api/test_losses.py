@@ -5,11 +5,11 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
-from sprawl.admin.operations.groups.groups import delete_groups
-from sprawl.admin.operations.groups.seeking import forget_topics
-from sprawl.admin.operations.topics.topics import trim
 from sprawl.admin.session import Session, Target
 from sprawl.broker.events.event_log import LOSSES
+from sprawl.operations.groups.groups import delete_groups
+from sprawl.operations.groups.seeking import forget_topics
+from sprawl.operations.topics.topics import trim
 from tests.server.api.asked import asked
 
 

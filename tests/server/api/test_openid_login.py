@@ -11,7 +11,6 @@ from uuid import UUID
 
 import pytest
 
-from sprawl.admin.http.problems import Problem
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.config.definitions import ConfigError
 from sprawl.base.contract.access import ProviderAnswer
@@ -23,6 +22,7 @@ from sprawl.base.security.cluster_secrets import ClusterSecrets
 from sprawl.base.security.logins import LoginDelays
 from sprawl.base.security.openid import OpenIdProvider
 from sprawl.cluster.metadata.security_image import SecurityImage
+from sprawl.operations.http.problems import Problem
 from sprawl.server.api.admission import ConsoleAdmission
 from sprawl.server.api.http_logins import HttpLogins
 from sprawl.server.api.openid_login import OpenIdLogin

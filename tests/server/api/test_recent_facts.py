@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 from dataclasses import replace
 
-from sprawl.admin.http.asking import RecentFacts
-from sprawl.admin.http.declarations import Caller
-from sprawl.admin.operations.doctor.facts import Facts
 from sprawl.base.security.access import ANONYMOUS
+from sprawl.operations.doctor.facts import Facts
+from sprawl.operations.http.asking import RecentFacts
+from sprawl.operations.http.declarations import Caller
 from tests.admin.healthy_cluster import WELL
 
 HERE = Caller(ANONYMOUS, "127.0.0.1")

@@ -10,12 +10,12 @@ from typing import Any
 import pytest
 from msgspec import to_builtins
 
-from sprawl.admin.http.asking import ClusterClient
-from sprawl.admin.operations.records.record_search import SearchedPartition, SearchOrder, behind, slice_of, take
-from sprawl.broker.reading.batches import StoredBatches
-from sprawl.broker.reading.cursor import TopicCursor
-from sprawl.broker.reading.reader import RecordReader
-from sprawl.broker.reading.record_matching import RecordMatcher
+from sprawl.operations.http.asking import ClusterClient
+from sprawl.operations.records.record_search import SearchedPartition, SearchOrder, behind, slice_of, take
+from sprawl.records.reading.batches import StoredBatches
+from sprawl.records.reading.cursor import TopicCursor
+from sprawl.records.reading.reader import RecordReader
+from sprawl.records.reading.record_matching import RecordMatcher
 from sprawl_protocol.batches import headers, stamp
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.messages import AbortedTransaction, PartitionData

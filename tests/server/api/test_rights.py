@@ -8,8 +8,8 @@ from typing import Any
 
 from msgspec import to_builtins
 
-from sprawl.admin.http.declarations import ApiCall, Caller
 from sprawl.base.security.access import Principal
+from sprawl.operations.http.declarations import ApiCall, Caller
 from tests.server.api.asked import RESTRICTED, Asked, asked
 
 CLOSED = {**RESTRICTED, "allow_everyone_if_no_acl_found": "false", "super_users": "User:admin;User:ANONYMOUS"}

@@ -4,10 +4,6 @@ import json
 
 import pytest
 
-from sprawl.admin.http.asking import ClusterClient
-from sprawl.admin.http.declarations import Caller
-from sprawl.admin.operations.access.acl_reasons import explain
-from sprawl.admin.operations.errors import CONFLICT
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.config.definitions import ConfigError
 from sprawl.base.contract.stored_keys import CopyKind
@@ -15,10 +11,14 @@ from sprawl.base.security.access import ANONYMOUS, Operation, Principal, topic
 from sprawl.base.security.acl import AccessQuestion
 from sprawl.cluster.metadata.own_settings import OwnTopicSettings
 from sprawl.cluster.metadata.topic_copies import copies_of
+from sprawl.operations.access.acl_reasons import explain
+from sprawl.operations.errors import CONFLICT
+from sprawl.operations.http.asking import ClusterClient
+from sprawl.operations.http.declarations import Caller
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
 from sprawl_protocol.records import Record, build_batch
-from tests.broker.reading.producing import command, command_with_http, send
+from tests.records.reading.producing import command, command_with_http, send
 from tests.server.api.asked import RESTRICTED, asked
 
 DELAYED = {"sprawl.deliver.to": "orders", "sprawl.deliver.after.ms": "3600000"}

@@ -11,12 +11,12 @@ from typing import Any, Literal
 import pytest
 from msgspec import Struct, structs
 
-from sprawl.admin.http.declarations import ApiCall, HttpOperation
-from sprawl.admin.http.problems import Problem
 from sprawl.base.reporting.http import HttpRequest
-from sprawl.base.schemas.exact_json import write_json
 from sprawl.base.security.access import Principal
 from sprawl.base.wire.client import ClientError, NotConnectedError, TimedOutError
+from sprawl.operations.http.declarations import ApiCall, HttpOperation
+from sprawl.operations.http.problems import Problem
+from sprawl.records.schemas.exact_json import write_json
 from sprawl.server.api.front import HttpFront
 from sprawl.server.api.service import ApiService
 

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from sprawl.base.schemas.compiled import CompiledSchemas
-from sprawl.base.schemas.errors import UnknownSchema
 from sprawl.features.tables.feature import TablesFeature
+from sprawl.records.schemas.compiled import CompiledSchemas
+from sprawl.records.schemas.errors import UnknownSchema
 from tests.server.api.asked import RESTRICTED, Asked, asked
 from tests.server.api.keyed_records import keyed
 

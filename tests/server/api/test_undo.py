@@ -6,13 +6,13 @@ from pathlib import Path
 
 import pytest
 
-from sprawl.admin.operations.errors import NOT_FOUND, PARTIAL, ClusterRefusedError
-from sprawl.admin.operations.groups.groups import delete_groups
-from sprawl.admin.operations.groups.seeking import Aim, plan_seek, seek, targets, undo_seek
-from sprawl.admin.operations.offsets import LATEST
-from sprawl.admin.operations.topics.topics import create_topic, delete_topics, plan_delete, plan_purge, trim
 from sprawl.base.contract.topics import NewTopic
 from sprawl.cluster.metadata.image import ConfigKind
+from sprawl.operations.errors import NOT_FOUND, PARTIAL, ClusterRefusedError
+from sprawl.operations.groups.groups import delete_groups
+from sprawl.operations.groups.seeking import Aim, plan_seek, seek, targets, undo_seek
+from sprawl.operations.offsets import LATEST
+from sprawl.operations.topics.topics import create_topic, delete_topics, plan_delete, plan_purge, trim
 from sprawl_protocol.errors import ErrorCode
 from tests.server.api.admin_session import SessionWithApi
 from tests.server.api.asked import asked

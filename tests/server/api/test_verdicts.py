@@ -9,7 +9,6 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from sprawl.admin.operations.groups.group_lags import group_lags
 from sprawl.admin.session import Session, Target
 from sprawl.admin.tui import survey
 from sprawl.base.contract.diagnosis import (
@@ -21,6 +20,7 @@ from sprawl.base.contract.verdicts import Verdict, VerdictCause, VerdictKind
 from sprawl.base.reporting.alerts import AlertState
 from sprawl.base.security.access import ANONYMOUS
 from sprawl.base.wire.dispatch import RequestContext
+from sprawl.operations.groups.group_lags import group_lags
 from tests.node.alerts.staged import alert_of, verdict_of
 from tests.server.api.asked import RESTRICTED, asked
 from tests.server.api.group_members import ClassicMember, ConsumerMember, StreamsMember, behind, deny, lags

@@ -5,10 +5,10 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import Any
 
-from sprawl.admin.http.decoded_records import RequestReaders
 from sprawl.base.contract.calls import NodeAnswers
-from sprawl.broker.reading.mask_rules import UserMasks
 from sprawl.cluster.metadata.image import MetadataImage
+from sprawl.operations.http.decoded_records import RequestReaders
+from sprawl.records.reading.mask_rules import UserMasks
 from sprawl.server.api.groups import GroupRoutes
 
 

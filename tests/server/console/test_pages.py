@@ -13,11 +13,11 @@ from urllib.parse import urljoin
 
 import pytest
 
-from sprawl.admin.operations.records.json_records import JsonRecords
-from sprawl.admin.operations.records.record_lines import RecordLine
-from sprawl.admin.operations.records.table_records import TableRecords
 from sprawl.base.reporting.http import HttpPage
 from sprawl.base.runtime.real import RealRuntime
+from sprawl.operations.records.json_records import JsonRecords
+from sprawl.operations.records.record_lines import RecordLine
+from sprawl.operations.records.table_records import TableRecords
 from sprawl.server.console.pages import PATH, console_pages
 
 STATIC = Path(str(files("sprawl.server.console"))) / "static"

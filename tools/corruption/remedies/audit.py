@@ -8,10 +8,10 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
-from sprawl.broker.tiers.catalog.segments import LOG, MANIFEST
 from sprawl.broker.transactions.coordinator import TOPIC as TRANSACTIONS_TOPIC
 from sprawl.cluster.metadata.image import SCHEMAS_TOPIC
 from sprawl.storage.salvage import LogLoss
+from sprawl.tiers.catalog.segments import LOG, MANIFEST
 from tools.corruption.client import MatrixClient, WrongDataError, split_name
 from tools.corruption.ledger import segments_in
 from tools.corruption.remedies.operator import partition_of

@@ -7,11 +7,11 @@ from typing import Any, Final, TypeVar
 
 import msgspec
 
-from sprawl.admin.operations.doctor.examination import examine
-from sprawl.admin.operations.errors import ClusterRefusedError
 from sprawl.admin.session import Session, Target
 from sprawl.base.contract.diagnosis import Finding, Level
 from sprawl.base.wire.client import KafkaClient
+from sprawl.operations.doctor.examination import examine
+from sprawl.operations.errors import ClusterRefusedError
 from tools.corruption.client import MatrixClient, NotHealedError
 from tools.corruption.site import DamageSite
 

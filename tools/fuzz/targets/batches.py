@@ -17,7 +17,7 @@ from crc32c import crc32c
 from sprawl.base.config.topics import TopicConfig
 from sprawl.broker.partitions.append import check_import
 from sprawl.broker.partitions.fetcher import append_fetched
-from sprawl.broker.reading.batches import StoredBatches
+from sprawl.records.reading.batches import StoredBatches
 from sprawl_protocol.compression import Codec, TooLargeError, compress, decompress
 from sprawl_protocol.contents import read_contents
 from sprawl_protocol.errors import ApiError, ProtocolError

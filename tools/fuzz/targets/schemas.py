@@ -6,13 +6,13 @@ import json
 from random import Random
 from typing import Any, Final
 
-from sprawl.base.schemas.avro import AvroCodec
-from sprawl.base.schemas.errors import SchemaError
-from sprawl.base.schemas.framing import Framed
-from sprawl.base.schemas.json_schema_patterns import pattern_matcher
-from sprawl.base.schemas.protobuf import ProtobufCodec
-from sprawl.base.schemas.record_filter import FilterError, RecordFilter
-from sprawl.broker.registry.formats import parse_schema
+from sprawl.records.schemas.avro import AvroCodec
+from sprawl.records.schemas.errors import SchemaError
+from sprawl.records.schemas.framing import Framed
+from sprawl.records.schemas.json_schema_patterns import pattern_matcher
+from sprawl.records.schemas.protobuf import ProtobufCodec
+from sprawl.records.schemas.record_filter import FilterError, RecordFilter
+from sprawl.registry.formats import parse_schema
 from tools.fuzz.verdicts import FuzzTarget
 
 _TREE: Final = {

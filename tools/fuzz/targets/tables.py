@@ -8,14 +8,14 @@ from typing import Any, Final
 
 import pyarrow as pa
 
-from sprawl.base.schemas.connect import read_envelope
-from sprawl.base.schemas.errors import SchemaError
-from sprawl.broker.reading.key_identities import KeyIdentities
 from sprawl.features.tables.conversion import KnownSchema, TableMode
 from sprawl.features.tables.converter.key_columns import ColumnIdentities
 from sprawl.features.tables.converter.record_columns import RecordColumns
 from sprawl.features.tables.converter.values import FEW_VALUES, ValueColumns
 from sprawl.features.tables.table_columns import NEW_TABLE
+from sprawl.records.reading.key_identities import KeyIdentities
+from sprawl.records.schemas.connect import read_envelope
+from sprawl.records.schemas.errors import SchemaError
 from tools.cdc.model import EventFormat, SourceTable
 from tools.fuzz.verdicts import FuzzTarget
 

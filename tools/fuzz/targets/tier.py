@@ -11,12 +11,13 @@ from uuid import UUID
 
 from crc32c import crc32c
 
-from sprawl.admin.operations.cluster.events import parsed_event
-from sprawl.base.objects.errors import StoreError
-from sprawl.base.objects.marker import Marker
-from sprawl.broker.diskless.objects import BadJournalObject, JournalHeader, JournalPart
 from sprawl.broker.events.event_log import event_in
-from sprawl.broker.tiers.backup.backup import (
+from sprawl.intelligence.load import report
+from sprawl.intelligence.load.meter import PartitionTraffic
+from sprawl.operations.cluster.events import parsed_event
+from sprawl.storage.files.producers import ProducerStates
+from sprawl.storage.files.transactions import TransactionIndexEntry
+from sprawl.tiers.backup.backup import (
     BackedPartition,
     BackedSegment,
     BackedTopic,
@@ -29,17 +30,16 @@ from sprawl.broker.tiers.backup.backup import (
     Section,
     TierBody,
 )
-from sprawl.broker.tiers.backup.backup_reading import body_of
-from sprawl.broker.tiers.catalog.catalog import Catalog, Entry, SegmentState
-from sprawl.broker.tiers.catalog.catalogs import Catalogs
-from sprawl.broker.tiers.catalog.manifest import BadSegment, Chunk, Manifest, Origin
-from sprawl.broker.tiers.catalog.records import RecordKind, TierRecord
-from sprawl.broker.tiers.catalog.segments import TierSegment
-from sprawl.broker.tiers.catalog.snapshot import CatalogPart, SnapshotPart, join
-from sprawl.intelligence.load import report
-from sprawl.intelligence.load.meter import PartitionTraffic
-from sprawl.storage.files.producers import ProducerStates
-from sprawl.storage.files.transactions import TransactionIndexEntry
+from sprawl.tiers.backup.backup_reading import body_of
+from sprawl.tiers.catalog.catalog import Catalog, Entry, SegmentState
+from sprawl.tiers.catalog.catalogs import Catalogs
+from sprawl.tiers.catalog.manifest import BadSegment, Chunk, Manifest, Origin
+from sprawl.tiers.catalog.records import RecordKind, TierRecord
+from sprawl.tiers.catalog.segments import TierSegment
+from sprawl.tiers.catalog.snapshot import CatalogPart, SnapshotPart, join
+from sprawl.tiers.diskless.objects import BadJournalObject, JournalHeader, JournalPart
+from sprawl.tiers.objects.errors import StoreError
+from sprawl.tiers.objects.marker import Marker
 from sprawl_protocol.records import Record, build_batch, read_header, stamp
 from sprawl_protocol.transaction_markers import TransactionMarker, build_marker
 from tools.fuzz.targets.batches import NOW_MS

@@ -11,21 +11,21 @@ from tools.simulate.planting import Mutant
 _DISKLESS: Final = {**SMALL, "partitions": 3, "diskless": True}
 _TAKEOVERS: Final = {**FAILOVERS, "workloads": ("records",), "diskless": True}
 _OF_MOVES: Final = (FaultKind.MOVES, FaultKind.KILL)
-_SHORT_JOURNALS: Final = Mutant("", "sprawl.broker.diskless.writer:JournalWriter._keep", ">= _TOGETHER", ">= 2")
+_SHORT_JOURNALS: Final = Mutant("", "sprawl.tiers.diskless.writer:JournalWriter._keep", ">= _TOGETHER", ">= 2")
 """A node deletes its objects in small groups, and so more often."""
 _SLOW_SEALERS: Final = Mutant(
     "",
-    "sprawl.broker.diskless.tails:seal",
+    "sprawl.tiers.diskless.tails:seal",
     "number = await _probable_end(",
     "await asyncio.sleep(6); number = await _probable_end(",
     also=Mutant(
         "",
-        "sprawl.broker.diskless.partitions:DisklessPartitions._will_leave",
+        "sprawl.tiers.diskless.partitions:DisklessPartitions._will_leave",
         "return owner is not None and",
         "return False and",
         also=Mutant(
             "",
-            "sprawl.broker.diskless.partitions:DisklessPartitions._leave",
+            "sprawl.tiers.diskless.partitions:DisklessPartitions._leave",
             "until = await writer.settled()",
             "return; until = 0",
             also=_SHORT_JOURNALS,
@@ -35,19 +35,19 @@ _SLOW_SEALERS: Final = Mutant(
 """A harmless change, with which new leaders slowly seal the journals of nodes that are alive."""
 _OFTEN_SWEPT: Final = Mutant(
     "",
-    "sprawl.broker.diskless.partitions:DisklessPartitions.sweep",
+    "sprawl.tiers.diskless.partitions:DisklessPartitions.sweep",
     "await sleep(self._sweep_seconds)",
     "await asyncio.sleep(1)",
     also=Mutant(
         "",
-        "sprawl.broker.diskless.tails:sweep",
+        "sprawl.tiers.diskless.tails:sweep",
         "now_ms - found.newest_ms < grace_ms",
         "now_ms - found.newest_ms < 1000",
     ),
 )
 _LATE_CATALOGS: Final = Mutant(
     "",
-    "sprawl.broker.tiers.catalog.topic:TierTopic._follow",
+    "sprawl.tiers.catalog.topic:TierTopic._follow",
     "await client.find()",
     "await sleep(1); await client.find()",
 )
@@ -56,7 +56,7 @@ _OF_JOURNALS: Final = (FaultKind.KILL, FaultKind.PAUSE, FaultKind.ELECT, FaultKi
 MUTANTS: Final = (
     Mutant(
         "answer-before-the-object-is-stored",
-        "sprawl.broker.diskless.writer:JournalWriter._acknowledge",
+        "sprawl.tiers.diskless.writer:JournalWriter._acknowledge",
         "if not await shielded(putting):",
         "if False:",
         kinds=(FaultKind.PAUSE,),
@@ -64,16 +64,16 @@ MUTANTS: Final = (
     ),
     Mutant(
         "takeover-without-a-seal",
-        "sprawl.broker.diskless.partitions:DisklessPartitions._seal",
+        "sprawl.tiers.diskless.partitions:DisklessPartitions._seal",
         "end = await seal(self._store, journal)",
-        "return await __import__('sprawl.broker.diskless.tails', fromlist=['x'])"
+        "return await __import__('sprawl.tiers.diskless.tails', fromlist=['x'])"
         "._probable_end(self._store, journal, 0, 0)",
         kinds=(FaultKind.PAUSE,),
         world=_TAKEOVERS,
     ),
     Mutant(
         "seal-in-the-own-journal",
-        "sprawl.broker.diskless.partitions:DisklessPartitions._seal",
+        "sprawl.tiers.diskless.partitions:DisklessPartitions._seal",
         "seal(self._store, journal)",
         "seal(self._store, self.writer.journal)",
         kinds=_OF_JOURNALS,
@@ -81,7 +81,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "records-taken-before-the-tail-is-stored",
-        "sprawl.broker.diskless.tail_copy:TailCopy.finish",
+        "sprawl.tiers.diskless.tail_copy:TailCopy.finish",
         "await self._replica.until_durable()\n    if",
         "pass\n    if",
         kinds=_OF_JOURNALS,
@@ -89,7 +89,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "journal-object-deleted-before-its-segment-is-finished",
-        "sprawl.broker.tiers.journal_catalog:JournalCatalog.needs",
+        "sprawl.tiers.journal_catalog:JournalCatalog.needs",
         "return tail.section == section and",
         "return False and",
         kinds=(FaultKind.PAUSE,),
@@ -97,7 +97,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "producers-of-the-tail-forgotten",
-        "sprawl.broker.diskless.tail_copy:TailCopy.finish",
+        "sprawl.tiers.diskless.tail_copy:TailCopy.finish",
         "log = self._replica.log",
         "log = self._replica.log; log.producers.clear()",
         kinds=(FaultKind.ISOLATION,),
@@ -105,7 +105,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "tail-not-copied",
-        "sprawl.broker.diskless.partitions:DisklessPartitions._lead",
+        "sprawl.tiers.diskless.partitions:DisklessPartitions._lead",
         "if standing.section:",
         "if False:",
         kinds=_OF_JOURNALS,
@@ -113,7 +113,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "answers-before-those-of-earlier-objects",
-        "sprawl.broker.diskless.writer:JournalWriter._store_object",
+        "sprawl.tiers.diskless.writer:JournalWriter._store_object",
         "self.latency = clock.monotonic() - began",
         "[each.log.flusher.stored(part.end_offset) for part, each in zip(wanted.header.parts, wanted.sections)]",
         kinds=(FaultKind.STORE_BAD,),
@@ -121,7 +121,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "object-put-again-under-the-next-number",
-        "sprawl.broker.diskless.writer:JournalWriter._put_soon",
+        "sprawl.tiers.diskless.writer:JournalWriter._put_soon",
         "self._store.put(key,",
         "self._store.put(key_of(self.journal, wanted.header.number + len(puts)),",
         kinds=_OF_JOURNALS,
@@ -129,7 +129,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "any-object-taken-for-the-own",
-        "sprawl.broker.diskless.writer:JournalWriter._store_object",
+        "sprawl.tiers.diskless.writer:JournalWriter._store_object",
         "own = await self._is_own(key, wanted)",
         "own = True",
         kinds=(FaultKind.PAUSE,),
@@ -137,7 +137,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "own-object-taken-for-a-seal",
-        "sprawl.broker.diskless.writer:JournalWriter._store_object",
+        "sprawl.tiers.diskless.writer:JournalWriter._store_object",
         "own = await self._is_own(key, wanted)",
         "own = False",
         kinds=_OF_JOURNALS,
@@ -145,14 +145,14 @@ MUTANTS: Final = (
     ),
     Mutant(
         "takeover-by-an-outdated-catalog",
-        "sprawl.broker.tiers.journal_catalog:JournalCatalog.claim",
+        "sprawl.tiers.journal_catalog:JournalCatalog.claim",
         "await self._write(key, leader_epoch, RecordKind.CLAIM)",
         "pass",
         kinds=(FaultKind.MOVES,),
         world={**_TAKEOVERS, "rhythm": (0.5, 0.7), "partitions": 1},
         also=Mutant(
             "",
-            "sprawl.broker.tiers.catalog.catalog:Catalog._journal",
+            "sprawl.tiers.catalog.catalog:Catalog._journal",
             "if record.replaces != self.tail.section:",
             "if False:",
         ),
@@ -160,7 +160,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "clients-served-before-the-section-is-named",
-        "sprawl.broker.diskless.partitions:DisklessPartitions._lead",
+        "sprawl.tiers.diskless.partitions:DisklessPartitions._lead",
         "await self._catalog.name_section(key, epoch, section.name, standing.section)",
         "asyncio.get_running_loop().call_later(3, self._spawn, "
         "self._catalog.name_section(key, epoch, section.name, standing.section), 'name')",
@@ -169,7 +169,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "start-not-read-after-a-seal",
-        "sprawl.broker.diskless.tails:seal",
+        "sprawl.tiers.diskless.tails:seal",
         "if await first_number(store, journal) <= number:",
         "if True:",
         kinds=(FaultKind.MOVES,),
@@ -181,11 +181,11 @@ MUTANTS: Final = (
             "settings": {"sprawl.tier.delete.grace.ms": "4000"},
         },
         beside=_SLOW_SEALERS,
-        also=Mutant("", "sprawl.broker.diskless.tails:_reject_loss", "if last > end and", "if False and"),
+        also=Mutant("", "sprawl.tiers.diskless.tails:_reject_loss", "if last > end and", "if False and"),
     ),
     Mutant(
         "journal-objects-deleted-before-start-is-raised",
-        "sprawl.broker.diskless.writer:JournalWriter.trim",
+        "sprawl.tiers.diskless.writer:JournalWriter.trim",
         "await raise_start(self._store, self.journal, gone[-1].end)",
         "pass",
         kinds=(FaultKind.PAUSE,),
@@ -194,7 +194,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "seal-deleted-with-its-journal",
-        "sprawl.broker.diskless.tails:_sweep_journal",
+        "sprawl.tiers.diskless.tails:_sweep_journal",
         "rest = [key for key in rest if key != key_of(journal, end)]",
         "pass",
         kinds=(FaultKind.PAUSE,),
@@ -203,7 +203,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "deleted-records-come-back",
-        "sprawl.broker.diskless.tail_copy:TailCopy.finish",
+        "sprawl.tiers.diskless.tail_copy:TailCopy.finish",
         "if self._standing.log_start > log.log_start_offset:",
         "if False:",
         kinds=_OF_MOVES,
@@ -211,7 +211,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "restore-without-segments-that-are-newer-than-the-backup",
-        "sprawl.broker.tiers.restore.restorable:read_restorable",
+        "sprawl.tiers.restore.restorable:read_restorable",
         "find_later_segments(store, backup, segments)",
         "find_later_segments(store, backup, {})",
         story="restore",

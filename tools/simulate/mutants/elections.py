@@ -6,7 +6,7 @@ from typing import Any, Final
 
 from tools.simulate.planting import Mutant
 
-_RESUMPTION: Final = "sprawl.broker.tiers.resumption"
+_RESUMPTION: Final = "sprawl.tiers.resumption"
 
 
 def _world(survivors: str) -> dict[str, Any]:

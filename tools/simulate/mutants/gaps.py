@@ -7,8 +7,8 @@ from typing import Final
 
 from tools.simulate.planting import Mutant
 
-_ARCHIVER: Final = "broker.tiers.upload.archiver"
-_REPAIR: Final = "broker.tiers.upload.gap_repair:GapRepair"
+_ARCHIVER: Final = "tiers.upload.archiver"
+_REPAIR: Final = "tiers.upload.gap_repair:GapRepair"
 
 
 def _bug(name: str, operation: str, where: str, old: str, new: str, **world: object) -> Mutant:
@@ -17,7 +17,7 @@ def _bug(name: str, operation: str, where: str, old: str, new: str, **world: obj
 
 
 _HOLDER_CRASHES: Final = {"holder_crashes": True}
-_CATALOG_ACCEPTS_GAPS: Final = _bug("", "", "broker.tiers.catalog.catalog:Catalog._add", "base > expected", "False")
+_CATALOG_ACCEPTS_GAPS: Final = _bug("", "", "tiers.catalog.catalog:Catalog._add", "base > expected", "False")
 
 MUTANTS: Final = (
     replace(
@@ -34,7 +34,7 @@ MUTANTS: Final = (
     _bug(
         "reset-plans-from-the-leader",
         "reset_tier",
-        "broker.tiers.bucket_admin:plan_partition",
+        "tiers.bucket_admin:plan_partition",
         "copies.contiguous_start(newest.start)",
         "newest.start",
     ),
@@ -54,11 +54,11 @@ MUTANTS: Final = (
         "()",
         twists={"holder_crashes": False, "holder_is_removed": True},
     ),
-    _bug("hold-is-never-released", "reset_tier", "broker.tiers.hold_keeper:next_hold", "return None", "return hold"),
+    _bug("hold-is-never-released", "reset_tier", "tiers.hold_keeper:next_hold", "return None", "return hold"),
     _bug(
         "local-retention-ignores-gaps",
         "repair_gap",
-        "broker.tiers.catalog.divergence:uploaded_until",
+        "tiers.catalog.divergence:uploaded_until",
         "if gaps else",
         "if False else",
     ),
@@ -66,7 +66,7 @@ MUTANTS: Final = (
     _bug(
         "consumer-skips-a-gap",
         "report_gap",
-        "broker.tiers.read.reading:TieredRecords._entry_at",
+        "tiers.read.reading:TieredRecords._entry_at",
         "entry.segment.base_offset > offset",
         "False",
     ),
@@ -81,7 +81,7 @@ MUTANTS: Final = (
     _bug(
         "restore-plan-omits-a-gap",
         "report_gap",
-        "broker.tiers.restore.restore:_kept_segments",
+        "tiers.restore.restore:_kept_segments",
         "holes_in(evidence.chain, evidence.log_start)",
         "()",
     ),

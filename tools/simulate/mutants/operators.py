@@ -74,7 +74,7 @@ _OF_REPAIRS: Final = (
     ),
     Mutant(
         "sweeps-delete-former-objects",
-        "sprawl.broker.tiers.bucket.former_objects:FormerObjects.kept",
+        "sprawl.tiers.bucket.former_objects:FormerObjects.kept",
         "if not former or",
         "if True or",
         world={**_STALE, "settings": repairs.NO_TRASH},
@@ -116,14 +116,14 @@ _OF_REPAIRS: Final = (
     ),
     Mutant(
         "restore-keeps-newest-offsets",
-        "sprawl.admin.operations.groups.restored_groups:_at_moment",
+        "sprawl.operations.groups.restored_groups:_at_moment",
         "if moment_ms is None:",
         "if True:",
         world=_RESTORED,
     ),
     Mutant(
         "restore-aborts-no-transaction",
-        "sprawl.broker.tiers.restore.late_transactions:doubtful_parts",
+        "sprawl.tiers.restore.late_transactions:doubtful_parts",
         "yield part",
         "yield from ()",
         world=_RESTORED,

@@ -22,9 +22,7 @@ _PAGED: Final = {
 
 def _bug(name: str, where: str, old: str, new: str) -> Mutant:
     """Returns a planted bug whose world ends with a restore, after which the bucket is the only copy."""
-    return Mutant(
-        name, f"sprawl.broker.tiers.{where}", old, new, kinds=(FaultKind.RESET,), world=_PAGED, story="restore"
-    )
+    return Mutant(name, f"sprawl.tiers.{where}", old, new, kinds=(FaultKind.RESET,), world=_PAGED, story="restore")
 
 
 MUTANTS: Final = (

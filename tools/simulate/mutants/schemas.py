@@ -13,7 +13,7 @@ _SCHEMAS: Final = {**SMALL, "workloads": ("records", "schemas")}
 MUTANTS: Final = (
     Mutant(
         "schema-acknowledged-before-its-commit",
-        "sprawl.broker.registry.leader:SchemaLog.write",
+        "sprawl.registry.leader:SchemaLog.write",
         "await self._topic.put(_ONLY, pairs, self._topic.leader_epoch(_ONLY)).wait()",
         "self._topic.put(_ONLY, pairs, self._topic.leader_epoch(_ONLY))",
         kinds=(FaultKind.SPLIT,),
@@ -21,7 +21,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "schema-id-chosen-without-the-last-records",
-        "sprawl.broker.registry.leader:SchemaLog.write",
+        "sprawl.registry.leader:SchemaLog.write",
         "self._next != self._topic.end_offset(_ONLY)",
         "False",
         kinds=OF_LEADERS,

@@ -12,19 +12,19 @@ from contextlib import suppress
 from typing import Any, Final, cast
 
 from sprawl.admin.cluster_restore import RestoreRequest, restore
-from sprawl.admin.operations.errors import ClusterRefusedError
 from sprawl.base.contract.buckets import BucketChange, BucketOrder, Region
-from sprawl.base.objects.contract import Backend
-from sprawl.base.objects.errors import ForeignBucket, StoreUnavailable
-from sprawl.base.objects.marker import MARKER, Marker
-from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime import Runtime
 from sprawl.base.runtime.pauses import wait_for_event
 from sprawl.base.security.access import NODE, Principal
-from sprawl.broker.tiers.catalog.segments import LOG, object_name
-from sprawl.broker.tiers.service import TierService
 from sprawl.cluster.calls.node_calls import CallUser
 from sprawl.cluster.metadata.buckets import bucket_binding
+from sprawl.operations.errors import ClusterRefusedError
+from sprawl.tiers.catalog.segments import LOG, object_name
+from sprawl.tiers.objects.contract import Backend
+from sprawl.tiers.objects.errors import ForeignBucket, StoreUnavailable
+from sprawl.tiers.objects.marker import MARKER, Marker
+from sprawl.tiers.objects.store import ObjectStore
+from sprawl.tiers.service import TierService
 from sprawl_protocol.errors import ApiError
 from tools.history.ledger import HistoryError
 from tools.simulate.cluster import CLUSTER_ID, DIRECTORY, SimulatedMember, services_of

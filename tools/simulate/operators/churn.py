@@ -23,22 +23,22 @@ from sprawl.admin.target import Target
 from sprawl.admin.tier_undelete import download, offsets_in
 from sprawl.base.config.topics import ACCEPTED_LOSS, accepted_loss_text
 from sprawl.base.contract.tiers import GAP_STEP, Trouble
-from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime import Runtime
 from sprawl.broker.partitions.partition import Partition
-from sprawl.broker.tiers.audit.audit import AuditDepth, BucketAudit
-from sprawl.broker.tiers.backup.backup_pages import list_backed
-from sprawl.broker.tiers.backup.backup_reading import read_backup
-from sprawl.broker.tiers.bucket.trash import TrashMarker
-from sprawl.broker.tiers.catalog.catalog import Catalog
-from sprawl.broker.tiers.catalog.pages import CatalogReader
-from sprawl.broker.tiers.catalog.records import RecordKind
-from sprawl.broker.tiers.catalog.segments import LOG, object_name
-from sprawl.broker.tiers.restore.restorable import read_restorable
-from sprawl.broker.tiers.restore.trash_reading import read_trash
 from sprawl.cluster.metadata.image import TIER_TOPIC, TopicIdPartition
 from sprawl.cluster.metadata.replica_holds import held_partitions
 from sprawl.storage.files.segment import file_name
+from sprawl.tiers.audit.audit import AuditDepth, BucketAudit
+from sprawl.tiers.backup.backup_pages import list_backed
+from sprawl.tiers.backup.backup_reading import read_backup
+from sprawl.tiers.bucket.trash import TrashMarker
+from sprawl.tiers.catalog.catalog import Catalog
+from sprawl.tiers.catalog.pages import CatalogReader
+from sprawl.tiers.catalog.records import RecordKind
+from sprawl.tiers.catalog.segments import LOG, object_name
+from sprawl.tiers.objects.store import ObjectStore
+from sprawl.tiers.restore.restorable import read_restorable
+from sprawl.tiers.restore.trash_reading import read_trash
 from sprawl_protocol.batches import stamp
 from sprawl_protocol.records import Record, build_batch
 from tools.history.ledger import HistoryError

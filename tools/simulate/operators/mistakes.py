@@ -9,14 +9,14 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
-from sprawl.base.objects.marker import MARKER
-from sprawl.base.objects.store import ObjectStore
 from sprawl.base.wire.client import ClientError
-from sprawl.broker.tiers.backup.backup import BadBackup
-from sprawl.broker.tiers.backup.backup_reading import read_backup
-from sprawl.broker.tiers.catalog.segments import MANIFEST, ROOT
-from sprawl.broker.tiers.restore.trash_reading import read_trash, trashed_batches
 from sprawl.cluster.metadata.image import ConfigKind
+from sprawl.tiers.backup.backup import BadBackup
+from sprawl.tiers.backup.backup_reading import read_backup
+from sprawl.tiers.catalog.segments import MANIFEST, ROOT
+from sprawl.tiers.objects.marker import MARKER
+from sprawl.tiers.objects.store import ObjectStore
+from sprawl.tiers.restore.trash_reading import read_trash, trashed_batches
 from sprawl_protocol.messages import (
     IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsRequestAlterableConfig,
@@ -59,13 +59,13 @@ _MONTH_MS: Final = 30 * 86_400_000
 _DELETING_BUGS: Final = (
     Mutant(
         "retention of another topic",
-        "sprawl.broker.tiers.upload.trimming:TierTrimming._log_start",
+        "sprawl.tiers.upload.trimming:TierTrimming._log_start",
         "return min(start, ",
         f"return min(catalog.end_offset if local_log.topic == '{ARCHIVE}' else start, ",
     ),
     Mutant(
         "segments above the log's start",
-        "sprawl.broker.tiers.upload.trimming:TierTrimming._is_deletable",
+        "sprawl.tiers.upload.trimming:TierTrimming._is_deletable",
         "return self._deletes_on_disable or",
         f"return self.partition.topic == '{ARCHIVE}' or",
     ),
@@ -234,7 +234,7 @@ async def lose_first_upload(world: OperatorWorld) -> None:
         await until_backed_up(world)
         slow = Mutant(
             "slow upload",
-            "sprawl.broker.tiers.upload.archiver:Archiver._copy",
+            "sprawl.tiers.upload.archiver:Archiver._copy",
             "async with",
             f"await asyncio.sleep(60 * (self.partition.topic == '{ARCHIVE}'))\n    async with",
         )

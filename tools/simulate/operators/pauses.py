@@ -11,7 +11,6 @@ from abc import ABC, abstractmethod
 from contextlib import suppress
 from typing import Final, TypeVar
 
-from sprawl.admin.operations.groups.seeking import commit_request
 from sprawl.base.contract.calls import NodeCall
 from sprawl.base.contract.groups import OneGroup
 from sprawl.base.contract.pauses import (
@@ -28,6 +27,7 @@ from sprawl.base.contract.pauses import (
 )
 from sprawl.broker.groups.records import TOPIC as GROUPS_TOPIC
 from sprawl.broker.groups.subscription import assigned_partitions
+from sprawl.operations.groups.seeking import commit_request
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import (
     ConsumerGroupHeartbeatRequest,

@@ -13,13 +13,13 @@ from sprawl.admin.cluster_restore import RestoreRequest, restore
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.config.identity import SECRET_FILE
 from sprawl.base.contract.restore import RestoreReport
-from sprawl.base.objects.errors import StoreError
-from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime import Runtime
 from sprawl.cluster.controller.survivors import PartitionFate
 from sprawl.server.recover_quorum import recover_nodes
 from sprawl.server.recovery.plan import RecoveryPlan
 from sprawl.server.recovery.stopped_nodes import RecoveryRefusedError
+from sprawl.tiers.objects.errors import StoreError
+from sprawl.tiers.objects.store import ObjectStore
 from tools.history.ledger import HistoryError
 from tools.simulate.cluster import DIRECTORY, SimulatedMember
 from tools.simulate.losses import (

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from sprawl.base.objects.deletion import without_history
-from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime import Runtime
 from sprawl.features.tables.former_tables import table_names
 from sprawl.features.tables.iceberg.topic_table import Lake
+from sprawl.tiers.objects.deletion import without_history
+from sprawl.tiers.objects.store import ObjectStore
 from tools.history.ledger import HistoryError
 from tools.simulate.objects import Bucket, InMemory
 from tools.simulate.tables import rows_of

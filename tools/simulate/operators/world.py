@@ -10,10 +10,10 @@ from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime import Runtime
 from sprawl.base.runtime.tasks import cancel_all
 from sprawl.cluster.metadata.image import MetadataImage
+from sprawl.tiers.objects.store import ObjectStore
 from tools.history.ledger import HistoryError
 from tools.simulate.clients import create
 from tools.simulate.cluster import PORT, SimulatedCluster, SimulatedMember

@@ -17,7 +17,7 @@ from typing import Final
 from sprawl.base.config.cluster import ReplicaSelector
 from sprawl.base.runtime.own_past import MAX_CLOCK_SKEW_MS
 from sprawl.base.runtime.tasks import cancel_all
-from sprawl.broker.tiers.catalog.segments import PAGES
+from sprawl.tiers.catalog.segments import PAGES
 from sprawl_protocol.messages import AlterPartitionRequest
 from tools.simulate.clients import (
     CLIENT_TIMEOUT,

@@ -7,11 +7,11 @@ from typing import Final
 
 from sprawl.admin.cluster_restore import RestoreRequest, restore
 from sprawl.base.contract.restore import RestoreReport
-from sprawl.base.objects.opening import OpenStore
-from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime.tasks import cancel_all
-from sprawl.broker.tiers.backup.backup import BadBackup
-from sprawl.broker.tiers.backup.backup_reading import read_backup
+from sprawl.tiers.backup.backup import BadBackup
+from sprawl.tiers.backup.backup_reading import read_backup
+from sprawl.tiers.objects.opening import OpenStore
+from sprawl.tiers.objects.store import ObjectStore
 from tools.history.ledger import HistoryError
 from tools.simulate.cluster import DIRECTORY
 from tools.simulate.losses import promise_of_restore

@@ -7,8 +7,6 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
-from sprawl.admin.operations.doctor.kinds import ProblemKind
-from sprawl.admin.operations.doctor.secret import SECRET_CHANGED, SECRET_TO_REMOVE, check_secret
 from sprawl.base.config.identity import SECRET_FILE, new_secret, secrets_in
 from sprawl.base.security.cluster_secrets import ClusterSecrets
 from sprawl.base.security.peers import PeerIdentity
@@ -18,6 +16,8 @@ from sprawl.cluster.metadata.addresses import peer_address
 from sprawl.cluster.metadata.link_settings import stored_link
 from sprawl.features.links.changes import create_link
 from sprawl.features.links.feature import LinksFeature
+from sprawl.operations.doctor.kinds import ProblemKind
+from sprawl.operations.doctor.secret import SECRET_CHANGED, SECRET_TO_REMOVE, check_secret
 from sprawl_protocol.messages import ApiVersionsRequest, ApiVersionsResponse
 from tools.simulate.cluster import CLUSTER_ID, DIRECTORY, PORT, SimulatedCluster, SimulatedMember, services_of
 from tools.simulate.links import names_of

@@ -18,21 +18,21 @@ from dataclasses import replace
 from typing import Any, Final
 from unittest.mock import patch
 
-from sprawl.base.objects.store import ObjectStore
 from sprawl.base.reporting import producer_traffic
 from sprawl.base.runtime import Runtime
 from sprawl.broker.groups import rebalance_history
 from sprawl.broker.partitions import manager
-from sprawl.broker.tiers.catalog import condensing
-from sprawl.broker.tiers.catalog.pages import CatalogReader
-from sprawl.broker.tiers.catalog.segments import objects_of
-from sprawl.broker.tiers.read import fetching, hot_segments, reading
-from sprawl.broker.tiers.upload import paging
 from sprawl.cluster.metadata import settings as topic_settings
 from sprawl.cluster.raft import last_contact, metadata_log
 from sprawl.features.tables.iceberg import lake_table, table_metadata
 from sprawl.node import node
 from sprawl.storage.log.tail import MemoryBudget
+from sprawl.tiers.catalog import condensing
+from sprawl.tiers.catalog.pages import CatalogReader
+from sprawl.tiers.catalog.segments import objects_of
+from sprawl.tiers.objects.store import ObjectStore
+from sprawl.tiers.read import fetching, hot_segments, reading
+from sprawl.tiers.upload import paging
 from tools.harness.waiting import eventually
 from tools.simulate.census import Census, count_bucket, count_node, growing
 from tools.simulate.clients import ClientLinks, ProducerHistory, SimulatedProducer, create

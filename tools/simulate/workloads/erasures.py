@@ -15,9 +15,6 @@ from typing import Final
 
 from pyarrow import parquet
 
-from sprawl.admin.http.asking import ClusterClient
-from sprawl.admin.http.declarations import Caller
-from sprawl.admin.operations.errors import ClusterRefusedError
 from sprawl.base.contract.records import KeyErasure
 from sprawl.base.contract.stored_keys import KeyInFiles, StoredKeyQuery
 from sprawl.base.security.access import ANONYMOUS
@@ -25,6 +22,9 @@ from sprawl.base.wire.client import ClientError
 from sprawl.cluster.calls.node_calls import CallUser
 from sprawl.features.erasure.feature import ErasureFeature
 from sprawl.features.erasure.operations import ErasureStep, erase_key
+from sprawl.operations.errors import ClusterRefusedError
+from sprawl.operations.http.asking import ClusterClient
+from sprawl.operations.http.declarations import Caller
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.records import Record
 from tools.history.ledger import HistoryError

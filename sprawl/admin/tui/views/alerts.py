@@ -7,12 +7,6 @@ from collections.abc import Iterable, Sequence
 from datetime import datetime
 from typing import Final
 
-from sprawl.admin.operations.cluster.alerts import alert_history, silence_alert
-from sprawl.admin.operations.cluster.events import events
-from sprawl.admin.operations.doctor.checks import diagnose
-from sprawl.admin.operations.doctor.incidents import incidents_of
-from sprawl.admin.operations.doctor.summary import summarize
-from sprawl.admin.operations.plans.fixed import silence_plan
 from sprawl.admin.session import Session
 from sprawl.admin.times import local
 from sprawl.admin.tui.cells import Tone, marked, seconds_cell
@@ -24,6 +18,12 @@ from sprawl.base.contract.alerts import Alert, merge_identical
 from sprawl.base.contract.diagnosis import Diagnosis, DoctorCheck, Finding, Incident, Level, brokers_named
 from sprawl.base.contract.events import subject_text
 from sprawl.base.runtime.durations import duration_text
+from sprawl.operations.cluster.alerts import alert_history, silence_alert
+from sprawl.operations.cluster.events import events
+from sprawl.operations.doctor.checks import diagnose
+from sprawl.operations.doctor.incidents import incidents_of
+from sprawl.operations.doctor.summary import summarize
+from sprawl.operations.plans.fixed import silence_plan
 
 ALERTS: Final = "/v1/alerts"
 _LIMIT: Final = 500

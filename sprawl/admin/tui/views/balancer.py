@@ -5,14 +5,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from sprawl.admin.operations.errors import CONFLICT, ClusterRefusedError
-from sprawl.admin.operations.plans.balancer import (
-    UNDO_HISTORY,
-    approval_plan,
-    balancer_pause_plan,
-    undo_plan,
-    waiting_plan,
-)
 from sprawl.admin.times import local
 from sprawl.admin.tui.cells import (
     Tone,
@@ -32,6 +24,14 @@ from sprawl.base.contract.balancer import (
 )
 from sprawl.base.contract.diagnosis import counted
 from sprawl.base.contract.hotspot_labels import forecast_source_text
+from sprawl.operations.errors import CONFLICT, ClusterRefusedError
+from sprawl.operations.plans.balancer import (
+    UNDO_HISTORY,
+    approval_plan,
+    balancer_pause_plan,
+    undo_plan,
+    waiting_plan,
+)
 
 BALANCER: Final = "/v1/balancer"
 _HISTORY: Final = 200

@@ -8,15 +8,6 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from sprawl.admin.operations.cluster.brokers import drain, resume, unregister
-from sprawl.admin.operations.cluster.quorum import describe_quorum
-from sprawl.admin.operations.listings import broker_state
-from sprawl.admin.operations.machines import known_machines
-from sprawl.admin.operations.plans.cluster import (
-    drain_cancellation_plan,
-    drain_plan,
-    unregistration_plan,
-)
 from sprawl.admin.times import local
 from sprawl.admin.tui.cells import Cell, GaugeBar, Styled, Tone, byte_rate_cell, marked
 from sprawl.admin.tui.listing import Row, header
@@ -29,6 +20,15 @@ from sprawl.base.contract.diagnosis import Level, counted
 from sprawl.base.contract.gossip import PeerStatus
 from sprawl.base.contract.loads import LoadRow
 from sprawl.base.contract.network import NetworkLinkState
+from sprawl.operations.cluster.brokers import drain, resume, unregister
+from sprawl.operations.cluster.quorum import describe_quorum
+from sprawl.operations.listings import broker_state
+from sprawl.operations.machines import known_machines
+from sprawl.operations.plans.cluster import (
+    drain_cancellation_plan,
+    drain_plan,
+    unregistration_plan,
+)
 
 _STATES: Final = {
     BrokerStatus.ACTIVE: marked(Level.OK, "online"),

@@ -14,17 +14,17 @@ from itertools import chain, count
 from pathlib import Path
 from time import monotonic
 
-from sprawl.admin.operations.errors import NOT_FOUND, ClusterRefusedError
-from sprawl.admin.operations.records.record_lines import LineFormat, write_line
-from sprawl.admin.operations.records.record_reading import refusal_for
-from sprawl.admin.operations.records.record_search import RecordSearch, searchable_partitions
 from sprawl.admin.tui.cells import Styled, Tone, marked
 from sprawl.admin.tui.listing import Row
 from sprawl.admin.tui.record_selection import PAGE_SIZE, STEP_SECONDS, RecordSelection
 from sprawl.admin.tui.view import ClusterAccess, Jump, Note, View, ViewContent
 from sprawl.base.contract.diagnosis import Level, counted
 from sprawl.base.contract.records import SearchOrder
-from sprawl.broker.reading.left_out import LeftOut
+from sprawl.operations.errors import NOT_FOUND, ClusterRefusedError
+from sprawl.operations.records.record_lines import LineFormat, write_line
+from sprawl.operations.records.record_reading import refusal_for
+from sprawl.operations.records.record_search import RecordSearch, searchable_partitions
+from sprawl.records.reading.left_out import LeftOut
 from sprawl_protocol.records import Record
 
 

@@ -12,27 +12,6 @@ from urllib.parse import quote
 
 from msgspec.structs import asdict
 
-from sprawl.admin.operations.configs import describe_settings
-from sprawl.admin.operations.errors import ClusterRefusedError
-from sprawl.admin.operations.groups.group_lags import GroupLagSummary, Read
-from sprawl.admin.operations.groups.groups import (
-    DEAD,
-    EMPTY,
-    SHARE,
-    GroupProgress,
-    delete_groups,
-    group_progress,
-    list_share_groups,
-    membership,
-)
-from sprawl.admin.operations.groups.pausing import (
-    LIVE_SECONDS,
-    GroupControl,
-    HttpPauseOrders,
-    must_stand_still,
-)
-from sprawl.admin.operations.groups.seeking import Aim, seek_to, targets
-from sprawl.admin.operations.plans.groups import fix_plan, group_deletion_plan, pause_plan, reset_plan, resume_plan
 from sprawl.admin.session import Session
 from sprawl.admin.times import MINUTES, age_text, change, counts_text, local, stood_still, summary, typed_seconds
 from sprawl.admin.tui.cells import (
@@ -58,6 +37,27 @@ from sprawl.base.contract.pauses import PauseOptions
 from sprawl.base.contract.verdicts import GroupMemberChange, MemberChangeKind, Verdict, VerdictKind
 from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.runtime.durations import duration_text
+from sprawl.operations.configs import describe_settings
+from sprawl.operations.errors import ClusterRefusedError
+from sprawl.operations.groups.group_lags import GroupLagSummary, Read
+from sprawl.operations.groups.groups import (
+    DEAD,
+    EMPTY,
+    SHARE,
+    GroupProgress,
+    delete_groups,
+    group_progress,
+    list_share_groups,
+    membership,
+)
+from sprawl.operations.groups.pausing import (
+    LIVE_SECONDS,
+    GroupControl,
+    HttpPauseOrders,
+    must_stand_still,
+)
+from sprawl.operations.groups.seeking import Aim, seek_to, targets
+from sprawl.operations.plans.groups import fix_plan, group_deletion_plan, pause_plan, reset_plan, resume_plan
 
 _VERDICTS_SHOWN: Final = 2
 _VERDICT_LABELS: Final = {

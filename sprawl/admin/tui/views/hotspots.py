@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from sprawl.admin.operations.cluster.hotspots import cause_notes, closing_notes, hotspot_cells, level_of
-from sprawl.admin.operations.layout import leaders
 from sprawl.admin.tui.cells import BLANK, GaugeBar, Styled, Tone, TrendLine, compact, marked
 from sprawl.admin.tui.listing import Row, header
 from sprawl.admin.tui.view import ClusterAccess, Note, Plot, TextView, View, ViewContent
@@ -16,6 +14,8 @@ from sprawl.base.contract.diagnosis import Level, brokers_named, counted
 from sprawl.base.contract.hotspot_labels import has_subsided, is_hot_now
 from sprawl.base.contract.hotspots import ClusterHotspots, CourseOfPartition, Hotspot, LoadCourse, LoadMeasure
 from sprawl.base.contract.units import byte_rate_text, moment
+from sprawl.operations.cluster.hotspots import cause_notes, closing_notes, hotspot_cells, level_of
+from sprawl.operations.layout import leaders
 
 _STEP_SECONDS: Final = 300
 _HOUR_STEPS: Final = 12

@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from sprawl.admin.operations.records.dead_letters import Letter, LetterSource, read_letters
-from sprawl.admin.operations.records.record_reading import StartPosition
-from sprawl.admin.operations.records.redrives import Redrive
 from sprawl.admin.times import local
 from sprawl.admin.tui.listing import Row, header, matching
 from sprawl.admin.tui.record_text import Shape, line_of
 from sprawl.admin.tui.view import Change, ClusterAccess, Plan, View, ViewContent
 from sprawl.admin.tui.views.message import MessageView
 from sprawl.base.contract.diagnosis import counted
+from sprawl.operations.records.dead_letters import Letter, LetterSource, read_letters
+from sprawl.operations.records.record_reading import StartPosition
+from sprawl.operations.records.redrives import Redrive
 
 _LAST: Final = 200
 """Number of letters per partition."""

@@ -12,15 +12,6 @@ from typing import Any, Final, Self
 
 from msgspec import structs
 
-from sprawl.admin.operations.access.acl_reasons import OPTIONS, Answer, explain, option, questions
-from sprawl.admin.operations.access.acls import EVERYTHING, THE_CLUSTER, Rule, What, create_acls, list_acls
-from sprawl.admin.operations.access.users import list_quotas, list_users
-from sprawl.admin.operations.cluster.features import list_features, set_levels
-from sprawl.admin.operations.errors import CONFLICT, ClusterRefusedError
-from sprawl.admin.operations.groups.transactions import list_transactions
-from sprawl.admin.operations.plans.cluster import (
-    feature_plan,
-)
 from sprawl.admin.session import Session
 from sprawl.admin.tui.cells import (
     Cell,
@@ -33,6 +24,15 @@ from sprawl.base.contract.plans import ActionPlan
 from sprawl.base.contract.quotas import QUOTA_LIMITS
 from sprawl.base.security.access import Resource, word
 from sprawl.base.security.acl import ANY_HOST, Permission
+from sprawl.operations.access.acl_reasons import OPTIONS, Answer, explain, option, questions
+from sprawl.operations.access.acls import EVERYTHING, THE_CLUSTER, Rule, What, create_acls, list_acls
+from sprawl.operations.access.users import list_quotas, list_users
+from sprawl.operations.cluster.features import list_features, set_levels
+from sprawl.operations.errors import CONFLICT, ClusterRefusedError
+from sprawl.operations.groups.transactions import list_transactions
+from sprawl.operations.plans.cluster import (
+    feature_plan,
+)
 from sprawl_protocol.errors import ErrorCode
 
 

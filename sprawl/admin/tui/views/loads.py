@@ -5,13 +5,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from sprawl.admin.operations.cluster.loads import (
-    client_name,
-    costliest_clients,
-    latency_caveat,
-    list_loads,
-    long_wait_note,
-)
 from sprawl.admin.tui.cells import (
     GaugeBar,
     Tone,
@@ -20,6 +13,13 @@ from sprawl.admin.tui.listing import Row, header
 from sprawl.admin.tui.view import ClusterAccess, Jump, Note, TextView, View, ViewContent
 from sprawl.base.contract.loads import ClientLoadRow, LoadRow
 from sprawl.base.reporting.node_load import is_overloaded
+from sprawl.operations.cluster.loads import (
+    client_name,
+    costliest_clients,
+    latency_caveat,
+    list_loads,
+    long_wait_note,
+)
 
 LOAD: Final = "/v1/load"
 _HIGH_LOAD: Final = 0.7

@@ -5,11 +5,6 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from sprawl.admin.operations.errors import NOT_FOUND, ClusterRefusedError
-from sprawl.admin.operations.offsets import Partition
-from sprawl.admin.operations.records.record_lines import Content, RecordLine, one_line
-from sprawl.admin.operations.records.record_reading import Reader
-from sprawl.admin.operations.records.record_writing import Writer
 from sprawl.admin.tui.cells import (
     UNKNOWN,
     Styled,
@@ -23,7 +18,12 @@ from sprawl.admin.tui.views.export import export_key
 from sprawl.admin.tui.views.produce import writable_partitions
 from sprawl.base.contract.plans import ActionPlan
 from sprawl.base.contract.units import moment
-from sprawl.base.schemas.framing import RecordPart
+from sprawl.operations.errors import NOT_FOUND, ClusterRefusedError
+from sprawl.operations.offsets import Partition
+from sprawl.operations.records.record_lines import Content, RecordLine, one_line
+from sprawl.operations.records.record_reading import Reader
+from sprawl.operations.records.record_writing import Writer
+from sprawl.records.schemas.framing import RecordPart
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.primitives import Buffer
 from sprawl_protocol.records import Record

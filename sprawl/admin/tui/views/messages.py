@@ -8,9 +8,6 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
-from sprawl.admin.operations.offsets import EARLIEST, LATEST
-from sprawl.admin.operations.records.record_reading import StartPosition
-from sprawl.admin.operations.records.record_schemas import payload_contents
 from sprawl.admin.times import typed_ms
 from sprawl.admin.tui.cells import (
     Styled,
@@ -26,9 +23,12 @@ from sprawl.admin.tui.views.export import export_key
 from sprawl.admin.tui.views.message import MessageView, contents_of, readable, record_name, record_time
 from sprawl.admin.tui.views.produce import new_record
 from sprawl.base.contract.diagnosis import Level, some_names
-from sprawl.base.schemas.framing import RecordPart
-from sprawl.broker.reading.budget import size_of
-from sprawl.broker.reading.left_out import LeftOut
+from sprawl.operations.offsets import EARLIEST, LATEST
+from sprawl.operations.records.record_reading import StartPosition
+from sprawl.operations.records.record_schemas import payload_contents
+from sprawl.records.reading.budget import size_of
+from sprawl.records.reading.left_out import LeftOut
+from sprawl.records.schemas.framing import RecordPart
 from sprawl_protocol.records import Record
 
 _TAIL: Final = 50

@@ -9,7 +9,6 @@ from datetime import datetime
 from typing import Final
 
 from sprawl.admin.client_settings import load, profiles_file
-from sprawl.admin.operations.errors import USAGE
 from sprawl.admin.tui.cells import Cell, Styled, Tone, marked, seconds_cell
 from sprawl.admin.tui.health import fetch_health
 from sprawl.admin.tui.listing import Row, header
@@ -25,6 +24,7 @@ from sprawl.base.contract.diagnosis import Level, brokers_named, counted
 from sprawl.base.contract.events import ListedEvent, subject_text
 from sprawl.base.contract.gossip import GossipFinding
 from sprawl.base.contract.units import time_text
+from sprawl.operations.errors import USAGE
 
 _GETTING_STARTED: Final = (
     Note("Create a topic", "Press 2 for Topics, and then N."),

@@ -7,15 +7,6 @@ from collections.abc import Container, Sequence
 from typing import Final, NamedTuple, Self
 from urllib.parse import quote
 
-from sprawl.admin.operations.errors import NOT_FOUND, ClusterRefusedError
-from sprawl.admin.operations.layout import Placed
-from sprawl.admin.operations.plans.cluster import (
-    election_plan,
-)
-from sprawl.admin.operations.plans.topics import (
-    reassignment_plan,
-)
-from sprawl.admin.operations.topics.partitions import describe_partition, elect, move, plan_move
 from sprawl.admin.times import local
 from sprawl.admin.tui.cells import Styled, Tone, marked, size_cell, text_of
 from sprawl.admin.tui.health import partition_state
@@ -29,6 +20,15 @@ from sprawl.base.contract.partitions import StoredReplica
 from sprawl.base.contract.topics import LocatedSegment, Tier
 from sprawl.base.contract.units import size_text
 from sprawl.base.runtime.durations import duration_text
+from sprawl.operations.errors import NOT_FOUND, ClusterRefusedError
+from sprawl.operations.layout import Placed
+from sprawl.operations.plans.cluster import (
+    election_plan,
+)
+from sprawl.operations.plans.topics import (
+    reassignment_plan,
+)
+from sprawl.operations.topics.partitions import describe_partition, elect, move, plan_move
 
 STATES: Final = {
     "offline": marked(Level.CRITICAL, "offline"),

@@ -6,16 +6,16 @@ import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
-from sprawl.admin.operations.errors import DENIED, NOT_FOUND, ClusterRefusedError
-from sprawl.admin.operations.layout import layout
-from sprawl.admin.operations.records.record_lines import RecordLine
-from sprawl.admin.operations.records.record_reading import Reader, StartPosition, begins
-from sprawl.admin.operations.records.record_writing import Writer
 from sprawl.admin.tui.listing import Row
 from sprawl.admin.tui.record_text import Shape, line_of
 from sprawl.admin.tui.view import ClusterAccess, Form, FormEntry, Plan
 from sprawl.base.contract.plans import ActionPlan
-from sprawl.base.schemas.framing import RecordPart, SchemaName
+from sprawl.operations.errors import DENIED, NOT_FOUND, ClusterRefusedError
+from sprawl.operations.layout import layout
+from sprawl.operations.records.record_lines import RecordLine
+from sprawl.operations.records.record_reading import Reader, StartPosition, begins
+from sprawl.operations.records.record_writing import Writer
+from sprawl.records.schemas.framing import RecordPart, SchemaName
 from sprawl_protocol.compression import Codec
 
 _SCHEMA_SAMPLE: Final = 20

@@ -8,18 +8,6 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from sprawl.admin.operations.configs import KINDS, alter_settings, describe_settings
-from sprawl.admin.operations.errors import CONFLICT, ClusterRefusedError
-from sprawl.admin.operations.layout import Placed
-from sprawl.admin.operations.plans.settings import settings_plan
-from sprawl.admin.operations.plans.topics import (
-    creation_plan,
-    deletion_plan,
-    partitions_plan,
-    reassignment_plan,
-)
-from sprawl.admin.operations.topics.partitions import set_replicas
-from sprawl.admin.operations.topics.topics import add_partitions, create_topic, delete_topics, plan_delete
 from sprawl.admin.tui.cells import (
     Tone,
     TrendLine,
@@ -34,6 +22,18 @@ from sprawl.admin.tui.views.partitions import STATES, PartitionsView
 from sprawl.admin.tui.views.produce import assignments, new_record
 from sprawl.base.contract.diagnosis import counted
 from sprawl.base.contract.topics import NewTopic
+from sprawl.operations.configs import KINDS, alter_settings, describe_settings
+from sprawl.operations.errors import CONFLICT, ClusterRefusedError
+from sprawl.operations.layout import Placed
+from sprawl.operations.plans.settings import settings_plan
+from sprawl.operations.plans.topics import (
+    creation_plan,
+    deletion_plan,
+    partitions_plan,
+    reassignment_plan,
+)
+from sprawl.operations.topics.partitions import set_replicas
+from sprawl.operations.topics.topics import add_partitions, create_topic, delete_topics, plan_delete
 
 _NEW_TOPIC: Final = (
     FormEntry("name", "letters, digits, . _ and -"),

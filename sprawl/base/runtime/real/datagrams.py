@@ -14,7 +14,7 @@ from typing import Any, Final
 from asyncio_dgram import TransportClosed
 from asyncio_dgram.aio import DatagramServer, Protocol
 
-log = logging.getLogger("sprawl.runtime.real.datagrams")
+log = logging.getLogger(__name__)
 
 LIMIT: Final = 4096
 """The capacity of the receive queue. At 1,400 bytes per datagram, it takes less than 6 MB."""

@@ -17,7 +17,7 @@ from typing import Final
 
 from sprawl.base.runtime.real.threads import WorkThreads
 
-log = logging.getLogger("sprawl.runtime.real.freeing")
+log = logging.getLogger(__name__)
 
 MAX_INLINE_BYTES: Final = 256 * 1024
 """Freeing a smaller file takes about as long as passing it to a thread."""

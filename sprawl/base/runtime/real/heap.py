@@ -16,7 +16,7 @@ from typing import Final
 
 from sprawl.base.runtime.cooperative import InThread
 
-log = logging.getLogger("sprawl.runtime.heap")
+log = logging.getLogger(__name__)
 
 _THRESHOLDS: Final = (3000, 0, 2**31 - 1)
 """Young objects are collected in portions that take a few milliseconds. Only `tend_heap` starts full collections."""

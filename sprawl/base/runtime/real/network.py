@@ -19,7 +19,7 @@ from sprawl.base.runtime.real.file_parts import SendfileTransport
 from sprawl.base.runtime.real.threads import in_detached_thread
 from sprawl.base.runtime.resolver import HostResolver
 
-log = logging.getLogger("sprawl.runtime.real.network")
+log = logging.getLogger(__name__)
 
 P = TypeVar("P", bound=asyncio.BaseProtocol)
 

@@ -18,7 +18,7 @@ from crc32c import crc32c
 from sprawl.base.runtime.checksums import checksummed, verified
 from sprawl.base.runtime.interface import is_damage
 
-log = logging.getLogger("sprawl.runtime.store_history")
+log = logging.getLogger(__name__)
 
 _FLUSHED_FILE: Final = "flushed-sequence"
 _BLOCK_BYTES: Final = 32 * 1024

@@ -52,7 +52,7 @@ from sprawl.broker.groups.requests import (
 )
 from sprawl_protocol.errors import ApiError, ErrorCode
 
-log: Final = logging.getLogger("sprawl.groups.classic")
+log: Final = logging.getLogger(__name__)
 
 
 class ClassicGroup:

@@ -46,7 +46,7 @@ from sprawl.broker.groups.requests import (
 from sprawl.broker.groups.subscription import CONSUMER_PROTOCOL_TYPE
 from sprawl_protocol.errors import ErrorCode
 
-log: Final = logging.getLogger("sprawl.groups.rebalance")
+log: Final = logging.getLogger(__name__)
 
 
 def named(names: Sequence[str], maximum: int = 10) -> str:

@@ -52,7 +52,7 @@ from sprawl.broker.partitions.waiting import Commit
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.text import MAX_TEXT_BYTES
 
-log: Final = logging.getLogger("sprawl.groups.coordinator")
+log: Final = logging.getLogger(__name__)
 
 _MAX_ID_PREFIX_LENGTH: Final = 255
 

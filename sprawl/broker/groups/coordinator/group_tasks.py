@@ -9,7 +9,7 @@ from functools import partial
 from math import inf, isinf
 from typing import Any, Final
 
-log: Final = logging.getLogger("sprawl.groups.group_tasks")
+log: Final = logging.getLogger(__name__)
 
 
 class GroupTasks:

@@ -30,7 +30,7 @@ from sprawl.cluster.metadata.image import MetadataImage
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.unencodable import UnencodableError
 
-log: Final = logging.getLogger("sprawl.groups.heartbeat_groups")
+log: Final = logging.getLogger(__name__)
 
 R = TypeVar("R")
 H = TypeVar("H", ConsumerGroup, ShareGroup, StreamsGroup)

@@ -29,7 +29,7 @@ from sprawl.cluster.metadata.deleted_topics import is_live_or_kept
 from sprawl.cluster.metadata.image import MetadataImage, TopicIdPartition, TopicImage
 from sprawl_protocol.errors import ApiError, ErrorCode
 
-log: Final = logging.getLogger("sprawl.groups.pause_shell")
+log: Final = logging.getLogger(__name__)
 
 _POLL_SECONDS: Final = 1.0
 _OFFSETS_PER_WRITE: Final = 250

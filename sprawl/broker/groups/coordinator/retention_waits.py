@@ -24,7 +24,7 @@ from sprawl.cluster.metadata.own_settings import topic_settings, topics_that_set
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.messages import OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchResponse
 
-log: Final = logging.getLogger("sprawl.groups.retention_waits")
+log: Final = logging.getLogger(__name__)
 
 _POLL_SECONDS: Final = 10.0
 _MAX_LISTED_TOPICS: Final = 10

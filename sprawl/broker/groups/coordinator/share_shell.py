@@ -35,7 +35,7 @@ from sprawl.cluster.metadata.deleted_topics import is_live_or_kept
 from sprawl.cluster.metadata.image import MetadataImage, TopicIdPartition
 from sprawl_protocol.errors import ApiError, ErrorCode
 
-log: Final = logging.getLogger("sprawl.groups.share_shell")
+log: Final = logging.getLogger(__name__)
 
 _NO_STATE_EPOCH: Final = 0
 """The epoch in the summary of a missing state. A recreated state has it too, so any existing state fences it."""

@@ -30,7 +30,7 @@ from sprawl.features.links.source import SourceCluster
 from sprawl.features.links.writes.forwarder import WriteForwarder
 from sprawl_protocol.errors import ApiError
 
-log = logging.getLogger("sprawl.links.homes.promoting_leader")
+log = logging.getLogger(__name__)
 
 HOLD_SECONDS: Final = 5.0
 """The maximum time for which produce requests are held."""

@@ -18,9 +18,9 @@ from itertools import groupby
 from typing import Final, NamedTuple
 
 from sprawl.base.contract.link_findings import RecordRange
-from sprawl.broker.reading.batches import whole_records
 from sprawl.features.links.fetcher import whole_batches
 from sprawl.features.links.old_formats import converted, has_old_format
+from sprawl.records.reading.batches import whole_records
 from sprawl_protocol.batches import BatchHeader, check_crc, headers
 from sprawl_protocol.compression import MAX_DECOMPRESSED
 from sprawl_protocol.records import Record

@@ -40,7 +40,7 @@ from sprawl.features.links.verify.proof import RecordProof
 from sprawl.features.links.verify.results import accepted_of, all_compared_ms, with_acceptance
 from sprawl_protocol.errors import ApiError
 
-log = logging.getLogger("sprawl.links.verify.verifier")
+log = logging.getLogger(__name__)
 
 _POLL_SECONDS: Final = 20.0
 """Seconds between periodic inventories of a link."""

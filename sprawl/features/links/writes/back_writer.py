@@ -49,7 +49,7 @@ from sprawl_protocol.messages import (
     TopicPartitionIndexes,
 )
 
-log = logging.getLogger("sprawl.links.back_writer")
+log = logging.getLogger(__name__)
 
 _POLL_SECONDS: Final = 5.0
 """Seconds between checks of all partitions' end offsets."""

@@ -17,19 +17,6 @@ import fastavro
 import fastavro.read
 import pyarrow as pa
 
-from sprawl.base.schemas.avro import AvroCodec
-from sprawl.base.schemas.avro_schema import full_name
-from sprawl.base.schemas.avro_text import text_for
-from sprawl.base.schemas.connect import (
-    VARIABLE_DECIMAL,
-    ZONED_TIMESTAMP,
-    ConnectType,
-    with_logical_types,
-    with_variable_decimals,
-)
-from sprawl.base.schemas.decimal_bytes import show_decimal
-from sprawl.base.schemas.errors import SchemaError
-from sprawl.base.schemas.framing import Framed
 from sprawl.features.tables.converter.fitting import as_bytes, as_string
 from sprawl.features.tables.converter.resolution import (
     WHOLE,
@@ -44,6 +31,19 @@ from sprawl.features.tables.converter.resolution import (
     map_type,
     record_type,
 )
+from sprawl.records.schemas.avro import AvroCodec
+from sprawl.records.schemas.avro_schema import full_name
+from sprawl.records.schemas.avro_text import text_for
+from sprawl.records.schemas.connect import (
+    VARIABLE_DECIMAL,
+    ZONED_TIMESTAMP,
+    ConnectType,
+    with_logical_types,
+    with_variable_decimals,
+)
+from sprawl.records.schemas.decimal_bytes import show_decimal
+from sprawl.records.schemas.errors import SchemaError
+from sprawl.records.schemas.framing import Framed
 
 _PRIMITIVES: Final = {
     "boolean": pa.bool_(),
@@ -337,7 +337,7 @@ def _scalar_column(schema: Mapping[str, Any]) -> pa.DataType:
 
 
 def _branch_name(schema: Any, space: str) -> str:
-    """Returns a type's name as `sprawl.base.schemas.avro_types` shows it."""
+    """Returns a type's name as `sprawl.records.schemas.avro_types` shows it."""
     if isinstance(schema, str):
         return schema if schema in _PRIMITIVES else full_name(schema, space)
     if schema["type"] in ("record", "error", "enum", "fixed"):

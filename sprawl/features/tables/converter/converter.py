@@ -16,9 +16,6 @@ from pyarrow import compute
 
 from sprawl.base.config.formats import ValueFormat
 from sprawl.base.runtime.real.directories import write_atomic
-from sprawl.broker.reading.batches import StoredBatches
-from sprawl.broker.reading.budget import ReadBudget
-from sprawl.broker.reading.value_format import ChangeEvent, RowOperation
 from sprawl.features.tables.conversion import (
     BeginTable,
     CollectUnchanged,
@@ -81,6 +78,9 @@ from sprawl.features.tables.table_columns import (
     readers_of,
     with_kafka_field,
 )
+from sprawl.records.reading.batches import StoredBatches
+from sprawl.records.reading.budget import ReadBudget
+from sprawl.records.reading.value_format import ChangeEvent, RowOperation
 from sprawl.storage.files.batches_in_file import BatchesInFile
 from sprawl_protocol.batches import headers
 from sprawl_protocol.compression import MAX_DECOMPRESSED

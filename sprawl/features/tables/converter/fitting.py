@@ -17,7 +17,12 @@ from uuid import UUID
 
 import pyarrow as pa
 
-from sprawl.base.schemas.exact_json import (
+from sprawl.features.tables.converter.arrays import NO_FIELDS
+from sprawl.features.tables.converter.resolution import Narrowed
+from sprawl.features.tables.converter.schema import column_name, has_no_content, is_column_of, source_name, value_type
+from sprawl.features.tables.converter.simple_kinds import double_rounds
+from sprawl.features.tables.table_columns import TableSchema
+from sprawl.records.schemas.exact_json import (
     COMPACT,
     SpelledNumber,
     bytes_of_json,
@@ -25,11 +30,6 @@ from sprawl.base.schemas.exact_json import (
     exact_number,
     write_json,
 )
-from sprawl.features.tables.converter.arrays import NO_FIELDS
-from sprawl.features.tables.converter.resolution import Narrowed
-from sprawl.features.tables.converter.schema import column_name, has_no_content, is_column_of, source_name, value_type
-from sprawl.features.tables.converter.simple_kinds import double_rounds
-from sprawl.features.tables.table_columns import TableSchema
 from sprawl_protocol.text import is_unicode
 
 NOTHING: Final = object()

@@ -10,9 +10,9 @@ import numpy as np
 import pyarrow as pa
 from pyarrow import compute
 
-from sprawl.broker.reading.key_identities import KeyIdentities, read_json_key
-from sprawl.broker.reading.key_shapes import TIME_TEXTS, ZONED_KIND, KeyShape
 from sprawl.features.tables.converter.arrays import RowMask, as_mask
+from sprawl.records.reading.key_identities import KeyIdentities, read_json_key
+from sprawl.records.reading.key_shapes import TIME_TEXTS, ZONED_KIND, KeyShape
 
 _MAX_TEMPLATES: Final = 8
 _MAX_TEMPLATE_BYTES: Final = 4096

@@ -9,10 +9,6 @@ from typing import Any, Final
 
 import pyarrow as pa
 
-from sprawl.base.schemas.errors import SchemaError
-from sprawl.base.schemas.exact_json import exact_number
-from sprawl.base.schemas.framing import Framed
-from sprawl.base.schemas.json_schema_parts import parts_of
 from sprawl.features.tables.converter.resolution import (
     WHOLE,
     RecordField,
@@ -23,6 +19,10 @@ from sprawl.features.tables.converter.resolution import (
     record_type,
 )
 from sprawl.features.tables.converter.schema import MAX_MESSAGES
+from sprawl.records.schemas.errors import SchemaError
+from sprawl.records.schemas.exact_json import exact_number
+from sprawl.records.schemas.framing import Framed
+from sprawl.records.schemas.json_schema_parts import parts_of
 
 _KINDS: Final = {"boolean": pa.bool_(), "integer": pa.int64(), "number": pa.float64(), "string": pa.string()}
 _FORMATS: Final = {"date": pa.date32(), "date-time": pa.timestamp("us", "UTC"), "uuid": pa.uuid()}

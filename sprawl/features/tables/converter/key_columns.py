@@ -17,15 +17,15 @@ from pyarrow import compute, parquet
 
 from sprawl.base.config.formats import DEFAULT_KEY_SETTINGS, KeyFormat, KeySettings
 from sprawl.base.runtime import Buffer
-from sprawl.base.schemas.errors import NotFramed
-from sprawl.base.schemas.framing import RecordPart, SchemaId
-from sprawl.broker.reading.key_format import LONG_BYTES, PREFIX_BYTES, SCHEMA_ADVICE, KeyEvidence, framed_key
-from sprawl.broker.reading.key_identities import KeyIdentities
-from sprawl.broker.reading.key_shapes import KeyEncoding, KeyShape
-from sprawl.broker.reading.loaded_codecs import LoadedCodecs
 from sprawl.features.tables.converter.arrays import RowMask, as_mask
 from sprawl.features.tables.converter.json_keys import json_identities, json_shapes
 from sprawl.features.tables.table_columns import CAPTURED, INCOMPLETE, KAFKA, SOURCE
+from sprawl.records.reading.key_format import LONG_BYTES, PREFIX_BYTES, SCHEMA_ADVICE, KeyEvidence, framed_key
+from sprawl.records.reading.key_identities import KeyIdentities
+from sprawl.records.reading.key_shapes import KeyEncoding, KeyShape
+from sprawl.records.reading.loaded_codecs import LoadedCodecs
+from sprawl.records.schemas.errors import NotFramed
+from sprawl.records.schemas.framing import RecordPart, SchemaId
 
 KEY_COLUMNS: Final = tuple(
     f"{KAFKA}.{name}"

@@ -8,13 +8,6 @@ import pyarrow as pa
 from pyarrow import parquet
 
 from sprawl.base.runtime import Buffer
-from sprawl.base.schemas.compiled import SchemaCodec, compiled
-from sprawl.base.schemas.errors import RegistryError, SchemaError, UnknownSchema
-from sprawl.base.schemas.framing import RecordPart
-from sprawl.base.schemas.registry import Schema
-from sprawl.base.schemas.topic_subjects import SchemaRelation, TopicPart
-from sprawl.broker.reading.loaded_codecs import LoadedCodecs, SchemaNeeded
-from sprawl.broker.reading.subjects import schema_id_of
 from sprawl.features.tables.conversion import (
     BeginDeletes,
     BeginTable,
@@ -35,6 +28,13 @@ from sprawl.features.tables.conversion import (
 from sprawl.features.tables.converter.key_columns import KEY_COLUMNS, ColumnIdentities, key_columns, schema_headers
 from sprawl.features.tables.converter.position_deletes import DeletedRows
 from sprawl.features.tables.converter.source_changes import source_tables
+from sprawl.records.reading.loaded_codecs import LoadedCodecs, SchemaNeeded
+from sprawl.records.reading.subjects import schema_id_of
+from sprawl.records.schemas.compiled import SchemaCodec, compiled
+from sprawl.records.schemas.errors import RegistryError, SchemaError, UnknownSchema
+from sprawl.records.schemas.framing import RecordPart
+from sprawl.records.schemas.registry import Schema
+from sprawl.records.schemas.topic_subjects import SchemaRelation, TopicPart
 
 _MAX_SKIPPED_BYTES: Final = 4096
 """Ranges that are closer than this are read with one request."""

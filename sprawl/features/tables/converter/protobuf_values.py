@@ -12,10 +12,6 @@ from google.protobuf import json_format, text_format
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.message import DecodeError, Message
 
-from sprawl.base.schemas.decimal_bytes import show_decimal
-from sprawl.base.schemas.errors import SchemaError
-from sprawl.base.schemas.framing import Framed
-from sprawl.base.schemas.protobuf import ProtobufCodec
 from sprawl.features.tables.converter.fitting import as_bytes
 from sprawl.features.tables.converter.resolution import (
     Convert,
@@ -28,6 +24,10 @@ from sprawl.features.tables.converter.resolution import (
 )
 from sprawl.features.tables.converter.schema import MAX_MESSAGES
 from sprawl.features.tables.converter.simple_kinds import EXACT_DECIMAL
+from sprawl.records.schemas.decimal_bytes import show_decimal
+from sprawl.records.schemas.errors import SchemaError
+from sprawl.records.schemas.framing import Framed
+from sprawl.records.schemas.protobuf import ProtobufCodec
 
 Reader = Callable[[Any], Any]
 """Turns the value of a field into one for a column."""

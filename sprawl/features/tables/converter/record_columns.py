@@ -8,10 +8,10 @@ from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import Final
 
-from sprawl.broker.reading.batches import BatchPiece, StoredBatches, damaged
-from sprawl.broker.reading.key_identities import KeyIdentities
-from sprawl.broker.reading.left_out import LeftOut
-from sprawl.broker.reading.similar_keys import SimilarKeys
+from sprawl.records.reading.batches import BatchPiece, StoredBatches, damaged
+from sprawl.records.reading.key_identities import KeyIdentities
+from sprawl.records.reading.left_out import LeftOut
+from sprawl.records.reading.similar_keys import SimilarKeys
 from sprawl_protocol.batches import BatchHeader, headers
 from sprawl_protocol.contents_in_columns import Column, Piece, UnusualError, column_of, header_places, read_piece
 from sprawl_protocol.errors import ProtocolError

@@ -14,7 +14,6 @@ from typing import Any, Final
 import pyarrow as pa
 from pyarrow import compute, parquet
 
-from sprawl.base.schemas.exact_json import exact_number
 from sprawl.features.tables.converter.arrays import from_rows, projected
 from sprawl.features.tables.converter.fitting import (
     NOTHING,
@@ -32,6 +31,7 @@ from sprawl.features.tables.converter.simple_kinds import EXACT_DECIMAL, EXACT_F
 from sprawl.features.tables.converter.time_units import Path, TimeUnits, with_numbers
 from sprawl.features.tables.converter.values import ValueColumns
 from sprawl.features.tables.table_columns import KAFKA, REST, SCHEMA, TableSchema
+from sprawl.records.schemas.exact_json import exact_number
 
 _ROWS_PER_READ: Final = 100_000
 """Rows that are read at once from a file."""

@@ -9,10 +9,10 @@ import msgspec
 import pyarrow as pa
 from pyarrow import parquet
 
-from sprawl.base.schemas.framing import RecordPart
-from sprawl.broker.reading.subjects import ORIGIN_HEADERS
 from sprawl.features.tables.conversion import RowKeys
 from sprawl.features.tables.table_columns import INVALID_RECORDS, KAFKA, NO_KEY
+from sprawl.records.reading.subjects import ORIGIN_HEADERS
+from sprawl.records.schemas.framing import RecordPart
 from sprawl_protocol.records import Record, build_batch
 
 _COLUMNS: Final = [f"{KAFKA}.{name}" for name in ("partition", "offset", "key", "headers", "tombstone")]

@@ -16,12 +16,6 @@ from weakref import WeakKeyDictionary
 import pyarrow as pa
 
 from sprawl.base.config.formats import ValueFormat
-from sprawl.base.schemas.connect import ConnectEnvelope, ConnectType
-from sprawl.base.schemas.errors import NotFramed, SchemaError, UnknownSchema
-from sprawl.base.schemas.framing import Framed, RecordPart, SchemaId, unframe
-from sprawl.base.schemas.topic_subjects import SchemaRelation
-from sprawl.broker.reading.key_format import PREFIX_BYTES
-from sprawl.broker.reading.value_format import AFTER, ChangeEvent, event_of, is_envelope, row_of
 from sprawl.features.tables.conversion import KnownSchema
 from sprawl.features.tables.converter.avro_values import AvroValues, ConnectAvroValues, connect_column
 from sprawl.features.tables.converter.fitting import Fitter, typed_fitter
@@ -38,6 +32,12 @@ from sprawl.features.tables.converter.schema import (
     without_columns,
 )
 from sprawl.features.tables.table_columns import EMBEDDED, TableSchema, readers_of, with_readers
+from sprawl.records.reading.key_format import PREFIX_BYTES
+from sprawl.records.reading.value_format import AFTER, ChangeEvent, event_of, is_envelope, row_of
+from sprawl.records.schemas.connect import ConnectEnvelope, ConnectType
+from sprawl.records.schemas.errors import NotFramed, SchemaError, UnknownSchema
+from sprawl.records.schemas.framing import Framed, RecordPart, SchemaId, unframe
+from sprawl.records.schemas.topic_subjects import SchemaRelation
 
 _FIRST_MESSAGE: Final = b"\0"
 """Indexes of the first message of a Protobuf schema."""

@@ -1,6 +1,6 @@
 """Finds the tombstones in a table's files, and the rows that they erase.
 
-A tombstone erases its key's older rows in all partitions, by the rule in `broker/reading/key_order.py`. Otherwise a row
+A tombstone erases its key's older rows in all partitions, by the rule in `reading/key_order.py`. Otherwise a row
 in the key's former partition would become current again once the tombstone is removed. For the same reason, keys are
 compared by identity, not by their bytes.
 """
@@ -13,10 +13,10 @@ from typing import Final
 import pyarrow as pa
 
 from sprawl.base.runtime import Buffer
-from sprawl.broker.reading.key_order import KeyRank
 from sprawl.features.tables.conversion import TombstoneCounts
 from sprawl.features.tables.converter.key_columns import ColumnIdentities, key_columns
 from sprawl.features.tables.table_columns import KAFKA
+from sprawl.records.reading.key_order import KeyRank
 
 _FULL_BYTES: Final = 128 * 1024 * 1024
 _BYTES_PER_KEY: Final = 400

@@ -12,11 +12,6 @@ import numpy as np
 import pyarrow as pa
 
 from sprawl.base.config.formats import ValueFormat
-from sprawl.base.schemas.connect import SCHEMALESS, read_envelope
-from sprawl.base.schemas.errors import SchemaError, UnknownSchema
-from sprawl.base.schemas.exact_json import exact_number
-from sprawl.base.schemas.framing import Framed
-from sprawl.broker.reading.value_format import EVENT_FIELDS, ChangeEvent, RowOperation, event_of, row_of
 from sprawl.features.tables.conversion import TableMode
 from sprawl.features.tables.converter.arrays import from_rows, projected
 from sprawl.features.tables.converter.commonest_fields import with_commonest_fields
@@ -37,6 +32,11 @@ from sprawl.features.tables.converter.schema_values import SchemaValues, SchemaV
 from sprawl.features.tables.converter.time_units import TimeUnits
 from sprawl.features.tables.converter.typed_columns import typed_rows
 from sprawl.features.tables.table_columns import EMBEDDED, NO_KEY, REST, TableSchema, has_renewed
+from sprawl.records.reading.value_format import EVENT_FIELDS, ChangeEvent, RowOperation, event_of, row_of
+from sprawl.records.schemas.connect import SCHEMALESS, read_envelope
+from sprawl.records.schemas.errors import SchemaError, UnknownSchema
+from sprawl.records.schemas.exact_json import exact_number
+from sprawl.records.schemas.framing import Framed
 
 FEW_VALUES: Final = 50
 """This many values are faster to parse one by one, because each Arrow call has 0.7 ms of overhead."""

@@ -1,6 +1,6 @@
 """Storage for tables: a bucket, or a directory of plain files.
 
-The cloud tier's directory store (`sprawl.base.objects.directory`) is unsuitable, because its files end with a trailer
+The cloud tier's directory store (`sprawl.tiers.objects.directory`) is unsuitable, because its files end with a trailer
 that other programs cannot read.
 """
 
@@ -17,14 +17,14 @@ from urllib.parse import urlsplit
 from crc32c import crc32c as checksum
 
 from sprawl.base.config.broker import BrokerConfig
-from sprawl.base.objects.contract import Content, ListedObject, ObjectInfo, Page
-from sprawl.base.objects.directory import translated
-from sprawl.base.objects.errors import NotFound, PreconditionFailed
-from sprawl.base.objects.opening import open_store
-from sprawl.base.objects.probe import check_conditions
-from sprawl.base.objects.store import ObjectStore
-from sprawl.base.objects.urls import DirectoryAt, azure_lake_host, parse_url
 from sprawl.base.runtime import Buffer, Runtime
+from sprawl.tiers.objects.contract import Content, ListedObject, ObjectInfo, Page
+from sprawl.tiers.objects.directory import translated
+from sprawl.tiers.objects.errors import NotFound, PreconditionFailed
+from sprawl.tiers.objects.opening import open_store
+from sprawl.tiers.objects.probe import check_conditions
+from sprawl.tiers.objects.store import ObjectStore
+from sprawl.tiers.objects.urls import DirectoryAt, azure_lake_host, parse_url
 
 R = TypeVar("R")
 OpenStore = Callable[[str, Runtime], Awaitable[ObjectStore]]

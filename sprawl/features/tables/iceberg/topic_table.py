@@ -13,8 +13,6 @@ from functools import lru_cache
 from typing import Final
 from uuid import UUID
 
-from sprawl.base.objects.deletion import ConfirmHistory, delete_objects
-from sprawl.base.objects.errors import NotFound
 from sprawl.base.runtime import Runtime
 from sprawl.features.tables.conversion import data_files
 from sprawl.features.tables.iceberg.lake_table import KnownManifests, LakeTable, TableChange, VerifyStore
@@ -22,6 +20,8 @@ from sprawl.features.tables.iceberg.manifests import ManifestEntry
 from sprawl.features.tables.iceberg.table_metadata import INVALID, Positions, TableVersion
 from sprawl.features.tables.iceberg.table_store import TableStore
 from sprawl.features.tables.table_columns import INVALID_RECORDS, NEW_TABLE, TableSchema
+from sprawl.tiers.objects.deletion import ConfirmHistory, delete_objects
+from sprawl.tiers.objects.errors import NotFound
 
 TOPIC_ID: Final = "sprawl.topic.id"
 _NAMES: Final = "topic-ids/"

@@ -35,7 +35,7 @@ from sprawl.features.tables.writer.key_scanner import KeyScanner
 from sprawl.features.tables.writer.table_files import TableFiles
 from sprawl.features.tables.writer.upserts import TableUpserts
 
-log = logging.getLogger("sprawl.lake.erasure")
+log = logging.getLogger(__name__)
 
 _RUNS_PER_LAG: Final = 3
 """One run erases, and the next one sweeps. The last third of the time is for the work itself."""

@@ -5,10 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from sprawl.base.objects.errors import NotFound
-from sprawl.base.schemas.compiled import CompiledSchemas
-from sprawl.base.schemas.framing import RecordPart
-from sprawl.base.schemas.topic_subjects import TopicPart
 from sprawl.features.tables.conversion import (
     AskConverter,
     DataFile,
@@ -24,6 +20,10 @@ from sprawl.features.tables.conversion import (
 from sprawl.features.tables.iceberg.lake_table import LakeTable
 from sprawl.features.tables.table_columns import OFFSET_ID, PARTITION_ID
 from sprawl.features.tables.writer.known_schemas import known_schema
+from sprawl.records.schemas.compiled import CompiledSchemas
+from sprawl.records.schemas.framing import RecordPart
+from sprawl.records.schemas.topic_subjects import TopicPart
+from sprawl.tiers.objects.errors import NotFound
 
 _SMALL_BYTES: Final = 256 * 1024
 """A file of this size is read with one request."""

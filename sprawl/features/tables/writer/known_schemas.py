@@ -8,13 +8,13 @@ from typing import NamedTuple
 from uuid import UUID
 
 from sprawl.base.config.validation import SubjectStrategy
-from sprawl.base.schemas.compiled import CompiledSchemas
-from sprawl.base.schemas.errors import RegistryError, SchemaError, UnknownSchema
-from sprawl.base.schemas.framing import RecordPart, SchemaId
-from sprawl.base.schemas.topic_subjects import TopicPart, has_context
-from sprawl.broker.reading.subjects import schema_id_of
 from sprawl.features.tables.conversion import KnownSchema
 from sprawl.features.tables.table_columns import EMBEDDED, Column, readers_of
+from sprawl.records.reading.subjects import schema_id_of
+from sprawl.records.schemas.compiled import CompiledSchemas
+from sprawl.records.schemas.errors import RegistryError, SchemaError, UnknownSchema
+from sprawl.records.schemas.framing import RecordPart, SchemaId
+from sprawl.records.schemas.topic_subjects import TopicPart, has_context
 
 
 class _Version(NamedTuple):

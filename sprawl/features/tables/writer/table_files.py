@@ -37,7 +37,7 @@ from sprawl.features.tables.iceberg.topic_table import TopicTable
 from sprawl.features.tables.table_columns import OFFSET_ID, PARTITION_ID, REST, TIMESTAMP_ID, TableSchema, has_renewed
 from sprawl.features.tables.writer.key_scanner import KeyScanner
 
-log = logging.getLogger("sprawl.lake.table_files")
+log = logging.getLogger(__name__)
 
 FILES_AT_ONCE: Final = 16
 _MAX_BYTES: Final = 32 * 1024 * 1024

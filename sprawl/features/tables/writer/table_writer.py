@@ -17,13 +17,8 @@ from typing import Final, Protocol, TypeVar
 from sprawl.base.config.formats import DEFAULT_KEY_SETTINGS, KeySettings, ValueFormat
 from sprawl.base.config.tables import SNAPSHOT_ADVICE, TableLayout, column_types
 from sprawl.base.config.validation import SubjectStrategy
-from sprawl.base.objects.errors import StoreError
 from sprawl.base.runtime import Buffer, Runtime
 from sprawl.base.runtime.pauses import Backoff, wait_for_event
-from sprawl.base.schemas.compiled import CompiledSchemas
-from sprawl.base.schemas.errors import RegistryError
-from sprawl.base.schemas.framing import RecordPart
-from sprawl.base.schemas.topic_subjects import TopicPart
 from sprawl.base.wire.client import ClientError
 from sprawl.features.tables.conversion import (
     BeginTable,
@@ -60,9 +55,14 @@ from sprawl.features.tables.writer.known_schemas import SchemaVersions
 from sprawl.features.tables.writer.table_files import FILES_AT_ONCE, TableFiles
 from sprawl.features.tables.writer.topic_reader import Fetched, LostRecords, TopicReader
 from sprawl.features.tables.writer.upserts import TableUpserts
+from sprawl.records.schemas.compiled import CompiledSchemas
+from sprawl.records.schemas.errors import RegistryError
+from sprawl.records.schemas.framing import RecordPart
+from sprawl.records.schemas.topic_subjects import TopicPart
+from sprawl.tiers.objects.errors import StoreError
 from sprawl_protocol.errors import ApiError, ErrorCode
 
-log = logging.getLogger("sprawl.lake.table_writer")
+log = logging.getLogger(__name__)
 M = TypeVar("M", bound=Message)
 
 _POLL_SECONDS: Final = 1.0

@@ -15,8 +15,8 @@ from typing import Final, NamedTuple, Protocol
 from uuid import UUID
 
 from sprawl.base.client.topic_client import EARLIEST, LATEST, LED_ELSEWHERE, ClusterRequests, Leader, TopicClient, check
-from sprawl.broker.reading.cursor import TopicCursor
 from sprawl.features.tables.iceberg.table_metadata import Position, Positions
+from sprawl.records.reading.cursor import TopicCursor
 from sprawl.storage.files.batches_in_file import BatchesInFile
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (

@@ -10,11 +10,11 @@ from unittest.mock import Mock
 
 import pytest
 
-from sprawl.admin.operations.configs import alter_settings
-from sprawl.admin.operations.topics.topics import create_topic
 from sprawl.admin.session import Session, Target
 from sprawl.base.contract.topics import NewTopic
 from sprawl.broker.groups.coordinator import retention_waits
+from sprawl.operations.configs import alter_settings
+from sprawl.operations.topics.topics import create_topic
 from sprawl_protocol.errors import ApiError, ErrorCode
 from tests.node.collectors.watched import Watched, watched
 

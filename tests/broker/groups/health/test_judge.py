@@ -10,7 +10,6 @@ from types import SimpleNamespace
 
 import pytest
 
-from sprawl.admin.operations.doctor.lag import check_verdicts
 from sprawl.base.contract.diagnosis import (
     DoctorCheck,
     Level,
@@ -28,6 +27,7 @@ from sprawl.broker.groups.health.facts import (
     PartitionLag,
 )
 from sprawl.broker.groups.health.judge import GroupJudge
+from sprawl.operations.doctor.lag import check_verdicts
 from tests.broker.groups.health.application import DAY, HOUR, MINUTE, Application
 from tests.node.alerts.staged import holding, verdict_of
 from tools.docs.alerts import RULES

@@ -9,16 +9,16 @@ from pathlib import Path
 
 import pytest
 
-from sprawl.admin.operations.groups import cures
-from sprawl.admin.operations.records.record_lines import RecordLine
-from sprawl.admin.operations.records.record_reading import Reader
-from sprawl.admin.operations.records.record_writing import Writer
 from sprawl.admin.session import Session, Target
 from sprawl.base.contract.cures import SkippedOffsets
 from sprawl.base.contract.diagnosis import Level
 from sprawl.base.contract.unread import TombstoneFacts, TombstoneSpan
 from sprawl.base.contract.verdicts import Verdict, VerdictKind
 from sprawl.broker.groups.coordinator import retention_waits
+from sprawl.operations.groups import cures
+from sprawl.operations.records.record_lines import RecordLine
+from sprawl.operations.records.record_reading import Reader
+from sprawl.operations.records.record_writing import Writer
 from sprawl.storage.cleanup.cleaner import due
 from sprawl.storage.files.tombstones import TombstoneTally
 from sprawl_protocol.compression import Codec
