@@ -16,7 +16,6 @@ if TYPE_CHECKING:
 TABLES_FILE: Final = "tables.json"
 """File in the data directory that lists the tables that are deleted together with their topics."""
 TABLE_MODE: Final = "sprawl.table.mode"
-CONNECT_TYPES: Final = "sprawl.table.connect.types"
 SNAPSHOT_ADVICE: Final = "take a snapshot into a new topic"
 """The remedy for an upsert table that no longer equals its source."""
 OTHER_TABLES: Final = ("automq.table.topic.", "redpanda.iceberg.")

@@ -18,9 +18,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from abc import ABC, abstractmethod
 from collections.abc import Callable
-from typing import Final
+from typing import Final, Protocol
 
 from sprawl.base.config.topics import FOREVER, Durability, TopicConfig
 from sprawl.base.runtime.interface import is_full
@@ -55,14 +54,12 @@ def _may_use_wal(topic: str, config: TopicConfig) -> bool:
     return config.durability is Durability.FSYNC
 
 
-class FlusherQueue(ABC):
+class FlusherQueue(Protocol):
     """The write-ahead log, as a flusher uses it."""
 
     @property
-    @abstractmethod
     def is_open(self) -> bool: ...
 
-    @abstractmethod
     def add(self, flusher: LogFlusher, batch_size: int) -> None: ...
 
 

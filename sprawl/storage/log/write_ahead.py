@@ -35,7 +35,7 @@ from sprawl.storage.files.directories import DELETED, PartitionDirectory
 from sprawl.storage.files.disk_work import DiskWork
 from sprawl.storage.files.index import log_id
 from sprawl.storage.files.volume import REQUEST_BYTES, SLICE_BYTES, Volume
-from sprawl.storage.log.flusher import FlusherQueue, LogFlusher
+from sprawl.storage.log.flusher import LogFlusher
 from sprawl.storage.log.gathering import MEDIUM_BATCH, Gathering
 from sprawl.storage.log.round import Round
 from sprawl.storage.log.tail import MemoryBudget
@@ -149,7 +149,7 @@ class _FrameEntry:
         self.end_offset = flusher.log.log_end_offset
 
 
-class WriteAheadLog(FlusherQueue):
+class WriteAheadLog:
     def __init__(
         self,
         runtime: Runtime,
