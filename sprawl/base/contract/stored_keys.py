@@ -89,10 +89,6 @@ class StoredKeyQuery(Struct):
     def is_check(self) -> bool:
         return not (self.only_table or self.only_other_topics or self.set_aside or self.erase)
 
-    @property
-    def has_json_key(self) -> bool:
-        return self.key.startswith(b"{")
-
 
 class KeySearchStep(StrEnum):
     JOURNAL = "journal"
