@@ -14,6 +14,7 @@ from sprawl.base.config.share_groups import (
     MAX_RELEASE_BACKOFF,
     RELEASE_BACKOFF_MODE,
 )
+from sprawl.base.config.topics import WAIT_GROUPS
 from sprawl.base.contract.diagnosis import counted
 from sprawl.base.contract.job_queues import JobQueue, NewQueue, PurgedQueue
 from sprawl.base.contract.topics import NewTopic
@@ -58,8 +59,8 @@ async def create_queue(cluster: ClusterQueries, queue: NewQueue) -> JobQueue:
     if queue.partitions not in (-1, partitions):
         raise ClusterRefusedError(f"topic {name} already exists with {counted(partitions, 'partition')}", CONFLICT)
 
-    letters = NewTopic(wanted[DEAD_LETTER_QUEUE], 1, queue.replicas, _LETTER_SETTINGS)
-    jobs = NewTopic(name, partitions, queue.replicas)
+    letters = NewTopic(wanted[DEAD_LETTER_QUEUE], 1, queue.replicas, {**_LETTER_SETTINGS, "retention.ms": "-1"})
+    jobs = NewTopic(name, partitions, queue.replicas, {WAIT_GROUPS: name})
     delayed = NewTopic(delay_topic_of(name), partitions, queue.replicas, {DELIVER_TO: name, _POLICY: "compact,delete"})
     existing = await own_settings(cluster, "topic", [letters.name, name, delayed.name])
     _check_existing(name, existing, letters.name)

@@ -280,7 +280,7 @@ class TopicConfig(_Derives):
     sprawl_retention_wait_groups: tuple[str, ...] = setting(
         LIST,
         (),
-        "Consumer groups that retention waits for. Their offsets do not expire, and their unread records and "
+        "Consumer or share groups that retention waits for. Their offsets do not expire, and their unread records and "
         "tombstones are kept, unless `sprawl.retention.wait.bytes` is exceeded or less than 10% of the disk is free.",
     )
     sprawl_retention_wait_bytes: int = setting(

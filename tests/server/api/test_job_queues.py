@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from sprawl.base.contract.client_facts import ClientFactKind
+from sprawl.broker.groups.coordinator import retention_waits
 from sprawl.operations import job_queues
 from sprawl.operations.errors import ClusterRefusedError
 from tests.features.delays.delay_topics import FAR, until
@@ -49,6 +50,31 @@ async def test_a_new_queue_has_a_lag_without_workers_and_keeps_its_dead_letters(
         (letter,) = (await api.get(f"/v1/topics/dlq.mails/partitions/0/records?wait_ms={LONG_MS}"))["records"]
         assert letter["value"] == "a0"
         await eventually(lambda: holding("SprawlNewDeadLetters", api.world.watch), 60)
+
+
+async def test_retention_deletes_finished_jobs_but_neither_unfinished_ones_nor_dead_letters(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def start_after_a_year(topic: str) -> int:
+        services = api.world.built[0]
+        log = services.records.partitions.find(topic, 0).log
+        await services.groups.retention_waits.poll()
+        await services.logs.retention.apply(log, api.world.runtime.clock.wall_ms() + 365 * 86_400_000)
+        return log.log_start_offset
+
+    monkeypatch.setattr(retention_waits, "_SUSPEND_FREE_FRACTION", 0.0)  # ignore the real disk
+    async with asyncio.timeout(120), broker(tmp_path) as api:
+        await create(api)
+        for key in "ab":
+            await produce(api, key, "mails")
+            api.world.built[0].records.partitions.find("mails", 0).log.roll()
+        assert await start_after_a_year("mails") == 0
+
+        first, *_ = await receive(api)
+        await api.ask("POST", "/v1/groups/mails/acknowledge", {"reject": [first["receipt"]]})
+        await until(api, "/v1/groups/mails/lag", lambda rows: [row["lag"] for row in rows] == [1])
+        assert await start_after_a_year("mails") == 1
+        assert await start_after_a_year("dlq.mails") == 0
 
 
 async def test_metrics_count_the_jobs_that_can_run_without_any_worker(tmp_path: Path) -> None:

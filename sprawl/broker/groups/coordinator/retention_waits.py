@@ -22,7 +22,14 @@ from sprawl.broker.partitions.partition import Partition
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.cluster.metadata.own_settings import topic_settings, topics_that_set
 from sprawl_protocol.errors import ApiError
-from sprawl_protocol.messages import OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchResponse
+from sprawl_protocol.messages import (
+    DescribeShareGroupOffsetsRequest,
+    DescribeShareGroupOffsetsRequestGroup,
+    DescribeShareGroupOffsetsResponse,
+    OffsetFetchRequest,
+    OffsetFetchRequestGroup,
+    OffsetFetchResponse,
+)
 
 log: Final = logging.getLogger(__name__)
 
@@ -114,15 +121,30 @@ class RetentionWaits:
         node, previous = self._coordinator_of(group), self._positions.get(group, {})
         if node is None or node < 0:
             return previous
-        request = OffsetFetchRequest(groups=[OffsetFetchRequestGroup(group_id=group, topics=None)])
         try:
-            (response,) = (await self._cluster.ask(request, OffsetFetchResponse, node)).groups
-            check(response.error_code, f"group {group}")
+            return await self._committed_offsets(group, node) or await self._share_start_offsets(group, node)
         except (ApiError, ClientError) as problem:
             log.debug("group %s: cannot read its offsets, so retention uses the last known ones: %s", group, problem)
             return previous
+
+    async def _committed_offsets(self, group: str, coordinator: int) -> GroupPositions:
+        request = OffsetFetchRequest(groups=[OffsetFetchRequestGroup(group_id=group, topics=None)])
+        (response,) = (await self._cluster.ask(request, OffsetFetchResponse, coordinator)).groups
+        check(response.error_code, f"group {group}")
         return {
             (topic.topic_id, partition.partition_index): max(partition.committed_offset, 0)
+            for topic in response.topics
+            for partition in topic.partitions
+        }
+
+    async def _share_start_offsets(self, group: str, coordinator: int) -> GroupPositions:
+        """Returns a share group's first unfinished offsets. Other groups have none."""
+        wanted = DescribeShareGroupOffsetsRequestGroup(group_id=group, topics=None)
+        request = DescribeShareGroupOffsetsRequest(groups=[wanted])
+        (response,) = (await self._cluster.ask(request, DescribeShareGroupOffsetsResponse, coordinator)).groups
+        check(response.error_code, f"share group {group}")
+        return {
+            (topic.topic_id, partition.partition_index): max(partition.start_offset, 0)
             for topic in response.topics
             for partition in topic.partitions
         }
