@@ -2,7 +2,7 @@
 
 Each program gets the bootstrap servers and group IDs. An ID selects a client, which reads the topic `feed`. The suffix
 `-sync` makes it commit synchronously, and `-848` selects the consumer protocol. It prints `GROUP record NUMBER`,
-`GROUP rebalance` and `GROUP error TEXT`. With `pytest -s`, the test prints the table of docs/leader-moves.md.
+`GROUP rebalance` and `GROUP error TEXT`. With `pytest -s`, the test prints their totals for each client.
 """
 
 import re

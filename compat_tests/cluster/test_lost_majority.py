@@ -1,4 +1,4 @@
-"""Two of three machines are lost under load. An operator follows docs/operations.md."""
+"""Two of three machines are lost under load. An operator follows docs/disaster-recovery.md."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Breaks a cluster of a released version with one request, and recovers it as docs/operations.md describes."""
+"""Breaks a cluster of a released version with one request, and recovers it as docs/upgrade-notes.md says."""
 
 import json
 import socket

@@ -25,8 +25,10 @@ OLD, NEW = Authority("Old CA"), Authority("New CA")
 SECRET = base64.b64encode(bytes(range(32))).decode()
 
 
-def blocks_of(page):
-    return re.findall(r"```sh\n(.*?)```", (Path(__file__).parents[2] / "docs/how-to" / page).read_text(), re.DOTALL)
+def blocks_of(heading):
+    page = (Path(__file__).parents[2] / "docs/how-to/rotation.md").read_text()
+    section = page.partition(f"\n## {heading}\n")[2].partition("\n## ")[0]
+    return re.findall(r"```sh\n(.*?)```", section, re.DOTALL)
 
 
 class SecuredNode(RealNode):
@@ -132,7 +134,8 @@ def connected_producer(cluster, user, password="first"):
 
 
 def test_revoked_users_lose_their_open_connections(secured):
-    alter, delete, deny, *_ = blocks_of("leaked-credential.md")
+    alter, delete = blocks_of("A password")
+    (deny,) = blocks_of("A certificate or a bearer token")
     for user, commands in (("billing", alter), ("intern", delete)):
         is_refused = connected_producer(secured, user)
         secured.run(commands)
@@ -143,7 +146,7 @@ def test_revoked_users_lose_their_open_connections(secured):
 
 
 def test_doctor_guides_each_step_of_a_cluster_secret_rotation(secured):
-    *_, create, add, doctor, remove = blocks_of("leaked-credential.md")
+    create, add, doctor, remove = blocks_of("The cluster's secret")
 
     def until_doctor_says(words):
         until(words, lambda: words in secured.run(f"{doctor.strip()} -o table", exit_codes=(0, 7)), pause=2)
@@ -162,7 +165,7 @@ def test_doctor_guides_each_step_of_a_cluster_secret_rotation(secured):
 
 
 def test_ca_rotation_succeeds_although_one_node_drops_the_old_ca_early(secured):
-    trust_both, renew, drop_old = blocks_of("new-authority.md")
+    trust_both, renew, drop_old = blocks_of("The certificate authority")
     hasty, *others = secured.nodes
 
     def renewals(node):

@@ -252,7 +252,8 @@ def test_the_tool_in_a_pod_logs_in_as_the_super_user(tmp_path: Path, settings: A
 
 
 def test_the_values_of_the_manual_close_the_cluster(tmp_path: Path) -> None:
-    example = (DEPLOY.parent / "docs/packaging.md").read_text().partition("```yaml")[2].partition("```")[0]
+    section = (DEPLOY.parent / "docs/containers.md").read_text().partition("\n## Kubernetes\n")[2]
+    example = section.partition("```yaml")[2].partition("```")[0]
     config = config_of(render(tmp_path, **yaml.safe_load(example)))
     assert (config.exposed, config.any_node_listeners) == ((), {"OUTSIDE"})
     assert config.authorizer_class_name == "StandardAuthorizer"

@@ -34,7 +34,7 @@ kafka_topic_partition_oldest_offset kafka_topic_partition_replicas kafka_topic_p
 kafka_topic_partitions process_open_fds
 """
 """Metrics in the queries of Strimzi's dashboards (Kafka, KRaft, kafka_exporter) and of kafka_exporter's own one.
-Leaves out JVM metrics, and those that docs/inside/metrics.md names as missing."""
+Leaves out JVM metrics, and those that docs/monitoring.md names as missing."""
 
 
 def metrics_in(expression: str) -> set[str]:

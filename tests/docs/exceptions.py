@@ -33,8 +33,7 @@ NOT_RUN = {
 ELSEWHERE = {
     "docs/testing.md": "tests/testing/test_plugin.py runs this page",
     "docs/how-to/pause-a-group.md": "takes running consumers: compat_tests/programs/test_pauses.py",
-    "docs/how-to/leaked-credential.md": "compat_tests/cluster/test_rotations.py runs this page",
-    "docs/how-to/new-authority.md": "compat_tests/cluster/test_rotations.py runs this page",
+    "docs/how-to/rotation.md": "compat_tests/cluster/test_rotations.py runs this page",
 }
 """Whole pages."""
 
@@ -66,7 +65,6 @@ ON_THE_TOURS_BROKER = (
 )
 IN_TURN = (
     "README.md",
-    "docs/how-to/tls-and-users.md",
     "docs/tour.md",
     *ON_THE_TOURS_BROKER,
     "docs/how-to/cloud-tier.md",
@@ -77,12 +75,9 @@ IN_TURN = (
 
 NOT_IN_TURN = {
     "docs/how-to/pause-a-group.md": "takes running consumers",
-    "docs/how-to/compose.md": "takes containers",
     "docs/how-to/from-kafka.md": "takes another Kafka cluster",
     "docs/how-to/load-balancer.md": "sets up other machines",
-    "docs/how-to/leaked-credential.md": "takes three machines with TLS",
-    "docs/how-to/new-addresses.md": "takes three machines with TLS",
-    "docs/how-to/new-authority.md": "takes three machines with TLS",
+    "docs/how-to/rotation.md": "takes three machines with TLS",
     "docs/how-to/scale-consumers.md": "takes Kubernetes with KEDA",
     "docs/how-to/three-nodes.md": "sets up other machines",
 }
@@ -111,13 +106,9 @@ BEFORE = {
     ("docs/monitoring.md", "sprawl-admin client-metrics"): ["sprawl start"],
     ("docs/transactions.md", ""): ["sprawl start"],
     ("docs/alerts.md", ""): [_CLUSTER, "sprawl-admin topic create orders --replicas 3"],
-    ("docs/operations.md", ""): [
-        *_a_stopped_kafka("orders"),
-        "cp -r /var/lib/kafka/data survivor",
-        _CLUSTER,
-        "sprawl-admin topic create orders --replicas 3",
-        _BILLING,
-    ],
+    ("docs/operations.md", ""): [_CLUSTER, "sprawl-admin topic create orders --replicas 3", _BILLING],
+    ("docs/disaster-recovery.md", ""): [*_a_stopped_kafka("orders"), "cp -r /var/lib/kafka/data survivor"],
+    ("docs/upgrades.md", ""): ["sprawl start"],
 }
 """Set-up that a page assumes when it is run alone, before the first command that begins with the given words."""
 

@@ -58,7 +58,7 @@ def follow(pages: Sequence[str], tmp_path: Path) -> None:
     [
         pytest.param(page, marks=[pytest.mark.release] * (page in IN_TURN))  # the next test runs their commands in CI
         for page in TO_RUN
-        if page not in IN_TURN[:2]  # these two begin the next test
+        if page != IN_TURN[0]  # it begins the next test
     ],
 )
 def test_commands_of_documentation_page_work(page: str, tmp_path: Path) -> None:

@@ -25,9 +25,9 @@ from tools.docs.alerts import RULES
 USUAL_TERMS = {
     "mTLS": "security.html",
     "CDC": "how-to/cdc.html",
-    "StatefulSet": "packaging.html",
+    "StatefulSet": "containers.html",
     "Decommission": "operations.html",
-    "Disaster recovery": "operations.html",
+    "Disaster recovery": "disaster-recovery.html",
     "poison pill": "how-to/consumer-behind.html",
     "ZooKeeper": "differences.html",
 }
@@ -37,7 +37,7 @@ TERMS_IN_HEADINGS = {
     "failover": "cluster.md",
     "replication factor": "cluster.md",
     "authentication": "security.md",
-    "disaster recovery": "operations.md",
+    "disaster recovery": "disaster-recovery.md",
     "consumer lag": "how-to/consumer-behind.md",
 }
 

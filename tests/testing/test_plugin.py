@@ -41,7 +41,7 @@ def test_the_pieces_of_code_in_the_documentation_pass(tmp_path: Path) -> None:
 
 
 def test_the_documentation_has_every_setting_that_differs() -> None:
-    text = (DOCS / "inside" / "test-clusters.md").read_text()
+    text = (DOCS / "testing.md").read_text()
     for key, value in QUICK.items():
         row = next((line for line in text.splitlines() if line.startswith(f"| `{key}` |")), "")
         assert row.split("|")[2].strip().strip("`") == value, key

@@ -66,9 +66,9 @@ class KubernetesRig:
         execute("helm", "upgrade", RELEASE, self.image(version) / "chart", *flags, stdin=json.dumps(values))
 
     def follow_manual(self, heading: str) -> None:
-        """Runs the commands of a section of docs/inside/containers.md, word for word."""
+        """Runs the commands of a section of docs/containers.md, word for word."""
         image = self.image(CHECKOUT)
-        page = (image / "source/docs/inside/containers.md").read_text()
+        page = (image / "source/docs/containers.md").read_text()
         section = page.split(f"\n## {heading}\n")[1].partition("\n## ")[0]
         for line in re.findall(r"(?m)^    (\S.*)", section):
             report(line)

@@ -73,7 +73,7 @@ def grow_and_drain(rig: KubernetesRig, values: Manifest) -> None:
 
 
 def replace_volume(rig: KubernetesRig, _: Manifest) -> None:
-    rig.follow_manual("A machine with a local volume")
+    rig.follow_manual("A host with a local volume")
 
 
 def recover(rig: KubernetesRig, _: Manifest) -> None:
