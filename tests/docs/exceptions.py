@@ -107,7 +107,11 @@ BEFORE = {
     ("docs/transactions.md", ""): ["sprawl start"],
     ("docs/alerts.md", ""): [_CLUSTER, "sprawl-admin topic create orders --replicas 3"],
     ("docs/operations.md", ""): [_CLUSTER, "sprawl-admin topic create orders --replicas 3", _BILLING],
-    ("docs/disaster-recovery.md", ""): [*_a_stopped_kafka("orders"), "cp -r /var/lib/kafka/data survivor"],
+    ("docs/disaster-recovery.md", ""): [
+        "sprawl start --data-dir survivor",
+        "sprawl-admin topic create orders",
+        "sprawl start",  # stops the first broker, whose port it needs
+    ],
     ("docs/upgrades.md", ""): ["sprawl start"],
 }
 """Set-up that a page assumes when it is run alone, before the first command that begins with the given words."""
