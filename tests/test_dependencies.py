@@ -1,4 +1,4 @@
-"""The shipped code imports only public modules of declared libraries (docs/decisions/0064-library-interfaces.md)."""
+"""The shipped code imports only public modules of declared libraries (docs/inside/libraries.md)."""
 
 from __future__ import annotations
 

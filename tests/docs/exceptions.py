@@ -94,7 +94,6 @@ BEFORE = {
     ("docs/balancer.md", ""): ["sprawl start --http 127.0.0.1:9644"],
     ("docs/hotspots.md", ""): ["sprawl start --http 127.0.0.1:9644"],
     ("docs/cluster.md", "sprawl-admin"): [_CLUSTER, "sprawl-admin topic create orders --replicas 2"],
-    ("docs/inside/forecast.md", ""): ["sprawl start --http 127.0.0.1:9644"],
     ("docs/how-to/diskless.md", ""): [
         "minio server --address 127.0.0.1:9000 minio-data",
         "export AWS_ENDPOINT_URL=http://127.0.0.1:9000 AWS_REGION=us-east-1",

@@ -93,9 +93,3 @@ def test_doctor_links_to_existing_manual_sections(place: str) -> None:
     text = (DOCS.parent / page).read_text("utf-8")
     headings = re.findall(r'^(?:<a id="(.+)"></a>\n\n)?#+ (.+)$', text, re.MULTILINE)
     assert anchor in [id_ or re.sub(r"[^\w -]", "", title).lower().replace(" ", "-") for id_, title in headings]
-
-
-def test_index_lists_every_decision():
-    index = DOCS / "decisions/README.md"
-    pages = set(index.parent.glob("*.md")) - {index}
-    assert pages and [page.name for page in pages if f"({page.name})" not in index.read_text()] == []

@@ -7,7 +7,7 @@ from tools.docs import DOCS
 
 
 async def test_the_example_alert_works_in_the_core_and_in_each_optional_feature(tmp_path):
-    section = (DOCS / "architecture.md").read_text("utf-8").partition("## Adding an alert")[2]
+    section = (DOCS.parent / "CONTRIBUTING.md").read_text("utf-8").partition("## Adding an alert")[2]
     example = re.search(r"```python\n(.*?)```", section, re.DOTALL)[1]
     module = {}
     exec(example.replace("> 1000", "> 0"), module)

@@ -1,7 +1,7 @@
 """A hook of mkdocs: what the site shows in another way than the repository.
 
-- Decisions, and pages that mkdocs.yml does not name, come into the navigation by themselves.
-- The search ranks the pages for users before those on internals and decisions.
+- Pages that mkdocs.yml does not name come into the navigation by themselves.
+- The search ranks the pages for users before those on internals.
 - A block of commands with remarks becomes a list that fits any width.
 - Pages with diagrams load Mermaid from the site itself. The theme would load it from the internet.
 """
@@ -16,9 +16,8 @@ from typing import Any, Final
 
 from mkdocs.utils import get_relative_url
 
-DECISIONS = "decisions"
 MERMAID: Final = "site/mermaid.tiny.js"
-_SEARCH_BOOSTS: Final = {"inside": 0.3, DECISIONS: 0.1}
+_SEARCH_BOOSTS: Final = {"inside": 0.3}
 _BLOCK: Final = re.compile(r"(?<=\n\n)(?: {4}\S.*\n)+")
 _REMARK: Final = re.compile(r"^ {4}(\S.*?)(?:\s+# (.*))?$")
 
@@ -27,11 +26,8 @@ def on_config(config: Any) -> None:
     docs = Path(config.docs_dir)
     named = set(_pages(config.nav))
     there = sorted(path.relative_to(docs).as_posix() for path in docs.rglob("*.md"))
-    rest = [page for page in there if page not in named]
-    decisions = [page for page in rest if page.startswith(DECISIONS)]
     sections = {title: pages for entry in config.nav for title, pages in entry.items()}
-    sections["Decisions"] += decisions
-    sections["Inside"] += [page for page in rest if page not in decisions]
+    sections["Inside"] += [page for page in there if page not in named]
 
 
 def on_page_markdown(markdown: str, page: Any, **_: Any) -> str:
