@@ -58,7 +58,6 @@ ON_THE_TOURS_BROKER = (
     "docs/how-to/tables.md",
     "docs/how-to/consumer-behind.md",
     "docs/how-to/topics-in-git.md",
-    "docs/how-to/cdc.md",
     "docs/undo.md",
     "docs/erasure.md",
     "docs/http-api.md",
@@ -69,7 +68,7 @@ IN_TURN = (
     *ON_THE_TOURS_BROKER,
     "docs/how-to/cloud-tier.md",
     "docs/how-to/diskless.md",
-    "docs/how-to/connect.md",
+    "docs/how-to/cdc.md",
 )
 """Pages that a reader follows one after the other, with one data directory and without any other set-up."""
 

@@ -55,7 +55,7 @@ class Postgres:
 
 
 class DebeziumWorker(Server):
-    """A worker with the configuration of docs/how-to/connect.md."""
+    """A worker with the configuration of docs/how-to/cdc.md."""
 
     start_seconds = 600.0
 
