@@ -1,4 +1,8 @@
-"""Samples a node's stacks with `perf`, and sorts its CPU time by kind and by the nearest compiled function."""
+"""Samples a node's stacks with `perf`, and sorts its CPU time by kind and by the nearest compiled function.
+
+The kinds are compiled code with `librt`, generic calls into Python's objects and C libraries, the interpreter with the
+generic calls that it makes, and the kernel.
+"""
 
 from __future__ import annotations
 

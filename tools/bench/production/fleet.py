@@ -1,4 +1,8 @@
-"""Runs hundreds of small clients beside a probe, which is an unrelated application with 20 records/s."""
+"""Runs hundreds of small clients beside a probe, which is an unrelated application with 20 records/s.
+
+The clients have the timers of Java and librdkafka, and use the classic group protocol. One Kafka process serves all
+scenarios in their order, so later ones find it warmer.
+"""
 
 from __future__ import annotations
 

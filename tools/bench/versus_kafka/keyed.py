@@ -2,6 +2,10 @@
 
 Brokers and clients keep their default settings. So Sprawl syncs each record before it acknowledges it, and Kafka does
 not. Progress goes to the standard error, and tables in Markdown to the standard output. Needs Linux.
+
+Latency counts from the time at which a record was due, so a lagging broker cannot hide it. Kafka warms up once for all
+loads, until its compilers take less than 3% of its CPU time. CPU time includes a broker's catching up after a round.
+A saturated load shows capacity rather than latency, because its records wait in the producers and their sockets.
 """
 
 from __future__ import annotations
