@@ -18,67 +18,64 @@ plugins:
 hooks: [tools/docs/site.py]
 nav:
   - Home: [index.md]
-  - Getting started:
-      - demo.md
+  - Start:
       - tour.md
       - differences.md
-      - packaging.md
-      - how-to/compose.md
       - testing.md
-  - Guides:
-      - Migration:
-          - how-to/from-kafka.md
-          - import.md
-      - Cluster setup:
-          - how-to/three-nodes.md
-          - how-to/tls-and-users.md
-          - how-to/load-balancer.md
-          - how-to/cloud-tier.md
-          - how-to/diskless.md
-          - how-to/topics-in-git.md
-      - Consumers:
-          - how-to/consumer-behind.md
-          - how-to/pause-a-group.md
-          - how-to/scale-consumers.md
-          - how-to/work-queue.md
-      - Data integration:
-          - how-to/connect.md
-          - how-to/cdc.md
-          - how-to/sql.md
-          - how-to/tables.md
-      - Tools:
-          - admin.md
-          - tui.md
-          - console.md
-          - http-api.md
-  - Concepts:
+      - glossary.md
+  - Deploy:
+      - packaging.md
+      - how-to/three-nodes.md
+      - containers.md
+      - planning.md
+      - how-to/load-balancer.md
+  - Guarantees:
       - cluster.md
-      - leader-moves.md
       - storage.md
+      - leader-moves.md
+      - transactions.md
+  - Applications:
+      - how-to/work-queue.md
+      - share-groups.md
+      - how-to/consumer-behind.md
+      - how-to/pause-a-group.md
+      - how-to/scale-consumers.md
+      - schema-registry.md
+      - http-api.md
+      - streams-groups.md
+  - Data:
+      - how-to/sql.md
+      - how-to/tables.md
+      - how-to/cdc.md
+      - keys.md
+  - Migrate:
+      - how-to/from-kafka.md
+      - import.md
+  - Secure:
+      - security.md
+      - how-to/rotation.md
+      - erasure.md
+  - Back up:
       - tiers.md
+      - how-to/cloud-tier.md
+      - object-stores.md
+      - bucket.md
+      - undo.md
+      - how-to/diskless.md
+  - Operate:
+      - operations.md
+      - disaster-recovery.md
+      - upgrades.md
+      - upgrade-notes.md
+      - monitoring.md
       - hotspots.md
       - balancer.md
-      - transactions.md
-      - share-groups.md
-      - streams-groups.md
-      - schema-registry.md
-  - Operations:
-      - Running a cluster:
-          - planning.md
-          - monitoring.md
-          - operations.md
-          - upgrade-notes.md
-          - how-to/new-addresses.md
-      - Security:
-          - security.md
-          - how-to/leaked-credential.md
-          - how-to/new-authority.md
-          - erasure.md
-      - Backup and recovery:
-          - undo.md
-          - bucket.md
-          - audits.md
-          - snapshots.md
+      - how-to/topics-in-git.md
+  - Tools:
+      - admin.md
+      - formats.md
+      - tui.md
+      - console.md
   - Reference:
       - configuration.md
       - commands.md
@@ -86,49 +83,30 @@ nav:
       - http-routes.md
       - protocol.md
       - compatibility.md
+      - client-limits.md
       - performance.md
       - evidence.md
-      - glossary.md
   - Inside:
       - architecture.md
-      - inside/replication.md
+      - inside/wire.md
+      - inside/flow-control.md
+      - inside/runtime.md
       - inside/storage-design.md
       - inside/storage-files.md
+      - inside/replication.md
+      - inside/metadata.md
+      - inside/gossip.md
+      - inside/groups.md
+      - inside/transactions.md
+      - inside/queues.md
       - inside/tiers-design.md
       - inside/tiers-files.md
-      - inside/metadata.md
-      - inside/groups.md
-      - inside/queues.md
-      - inside/transactions.md
+      - inside/tables-design.md
       - inside/links.md
-      - inside/moving.md
-      - inside/queue-limits.md
-      - inside/access.md
-      - inside/console.md
-      - inside/screens.md
-      - inside/containers.md
-      - inside/object-stores.md
-      - inside/second-region.md
-      - inside/sql.md
-      - inside/undo.md
-      - inside/tables.md
-      - inside/schema-registry.md
-      - inside/client-limits.md
-      - inside/flow-control.md
-      - inside/metrics.md
-      - inside/admin-formats.md
-      - inside/kafka-shims.md
-      - inside/test-clusters.md
-      - inside/gossip.md
-      - inside/placement.md
       - inside/forecast.md
-      - inside/forecast-quality.md
-      - inside/benchmarks.md
-      - inside/simulation.md
-      - inside/chaos.md
-      - inside/corruption.md
-  - Decisions:
-      - decisions/README.md
+      - inside/security-design.md
+      - inside/libraries.md
+      - inside/tests.md
 markdown_extensions:
   - admonition
   - attr_list

@@ -4,7 +4,7 @@ A build is a copy of both packages in `build/compiled`, with an extension module
 use it through `PYTHONPATH`. Its name is a hash of all files in the copy, so an edit leads to another build, and the
 checkout itself never holds a compiled file. Nothing is printed if there is no C compiler, or with `SPRAWL_COMPILE=0`.
 With `SPRAWL_COMPILE=trained`, GCC compiles twice, and optimizes by a profile of `tools.bench.lockstep`.
-See docs/decisions/0029-compiled-data-path.md.
+See docs/inside/runtime.md#the-compiled-data-path.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 Run it uncompiled, after a change to the declarations of these messages. The output is committed, because mypy checks
 the broker against it. One function serves all versions of a struct. Its conditions come from the layouts of
-Construct, so the rules on versions have one home. See docs/decisions/0029-compiled-data-path.md.
+Construct, so the rules on versions have one home. See docs/inside/runtime.md#the-compiled-data-path.
 """
 
 from __future__ import annotations

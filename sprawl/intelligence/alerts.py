@@ -57,7 +57,7 @@ def partition_hot(feature: IntelligenceFeature) -> Conditions:
 )
 def size_advised(feature: IntelligenceFeature) -> Conditions:
     """The predicted load needs more brokers, although nothing is wrong yet. The alert shows the recommended number
-    and the reason, and [the balancer](balancer.md#how-many-nodes) explains the calculation. [Add a
+    and the reason, and [the balancer](balancer.md#recommended-number-of-brokers) explains the calculation. [Add a
     broker](how-to/three-nodes.md)."""
     scaling = feature.scaling
     if (advice := scaling.advice) is not None and scaling.nodes + scaling.offline_nodes < advice.nodes:

@@ -1,7 +1,7 @@
 """Builds the broker settings of a test cluster.
 
 Tests pass settings by their Kafka names, with dots or underscores. The defaults are tuned for fast tests, and
-`docs/inside/test-clusters.md` lists them.
+`docs/testing.md#defaults` lists them.
 """
 
 from __future__ import annotations

@@ -407,7 +407,7 @@ def test_a_terminal_shows_an_effect_once_below_its_cause(capsys: pytest.CaptureF
         f"          - {thin.cause} (t-0)",
         f"          - {voter.cause} (broker 3)",
         f"          Fix: {broker.step}",
-        "          See: docs/operations.md#a-node-died",
+        "          See: docs/operations.md#a-broker-is-down",
     ]
 
 

@@ -51,7 +51,7 @@ def test_wording_never_says_to_start_a_hung_broker() -> None:
     assert len(steps) == 4
     assert all(step.startswith("investigate broker 2") for step in steps)
     incident, _ = incidents(hung)
-    assert (incident.docs, len(incident.effects)) == ("docs/operations.md#a-node-hangs", 3)
+    assert (incident.docs, len(incident.effects)) == ("docs/operations.md#a-broker-hangs", 3)
 
 
 def test_a_hung_and_a_stopped_broker_explain_a_finding_together_and_show_it_once() -> None:

@@ -1,6 +1,6 @@
 """Chaos tests: injects faults into real brokers under real clients, and checks the clients' histories.
 
-Read `course.py` first, which runs one test. `docs/inside/chaos.md` explains the options and the output.
+Read `course.py` first, which runs one test. `docs/inside/tests.md#chaos-tests` explains the options and the output.
 
 - `isolation` creates namespaces, `switch` forwards packets between them, and `links` decides which are dropped.
 - `nodes` and `cluster` start, kill, pause and wipe brokers.

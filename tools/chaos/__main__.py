@@ -1,4 +1,4 @@
-"""`python -m tools.chaos --nodes 3 --minutes 10`: real nodes, real clients, real faults; see `docs/inside/chaos.md`."""
+"""`python -m tools.chaos --nodes 3 --minutes 10`: real brokers, clients and faults (docs/inside/tests.md)."""
 
 from __future__ import annotations
 

@@ -2,7 +2,7 @@
 
 Each fault gets a new cluster, and stays for a minute. The trial fails if a partition or coordinator stalls after the
 first 30 s, if the doctor misses the fault, if a healthy host is demoted, or if a record is lost. See
-`docs/inside/chaos.md`.
+`docs/inside/tests.md#chaos-tests`.
 """
 
 from __future__ import annotations

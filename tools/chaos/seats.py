@@ -1,6 +1,6 @@
 """The librdkafka clients of a chaos test: one program with the producers, and one for each group member.
 
-librdkafka 2.16 can deadlock while a broker leaves (`docs/inside/chaos.md`). A member is therefore replaced if the
+librdkafka 2.16 can deadlock while a broker leaves. A member is therefore replaced if the
 library's main thread has not run for a while. A member that stops consuming for any other reason fails the round.
 """
 

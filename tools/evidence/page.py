@@ -10,8 +10,8 @@ from tools.evidence.results import RESULTS, TrialResult, stored_results
 _HEAD = """# Evidence
 
 This page lists the results of Sprawl's long-running tests, such as crash, failover and power-failure tests, which take
-too long for `make test`. Each result applies to the commit in its row. [Simulation](inside/simulation.md) and
-[chaos tests](inside/chaos.md) describe what the tests check.
+too long for `make test`. Each result applies to the commit in its row. [Simulation](inside/tests.md#simulation) and
+[chaos tests](inside/tests.md#chaos-tests) describe what the tests check.
 
     make evidence                      # run the rows that this release lacks, with new seeds; takes hours
     make evidence ARGS=--list          # show which rows are due, and how long each trial takes

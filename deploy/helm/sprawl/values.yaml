@@ -34,7 +34,7 @@ listeners:
 
 # A Secret with the cluster secret under the key `secret`; generate one with `head -c 32 /dev/urandom | base64`. If empty, the
 # first pod creates it, so the pods get permission to create Secrets in their namespace. To rotate it, see
-# docs/how-to/leaked-credential.md.
+# docs/how-to/rotation.md.
 existingSecret: ""
 
 # TLS for the listeners and the HTTP API: a Secret with tls.key and tls.crt, for example from cert-manager. The certificate
@@ -82,7 +82,7 @@ stopWaitSeconds: 900
 leaveSeconds: 21600
 
 # For quorum recovery: the name of a surviving pod. Adds the pod RELEASE-recovery, which mounts that pod's volume
-# (docs/inside/containers.md#a-lost-majority).
+# (docs/containers.md#a-lost-majority).
 recoveryOf: ""
 
 # Enables tiered storage for new topics, and the cluster's backup (docs/tiers.md). Example: s3://bucket/prefix

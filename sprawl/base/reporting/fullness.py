@@ -8,7 +8,7 @@ into a batch, so a busy broker may sustain many times its traffic. The load is t
 - the time spent on producers that send one request per batch, whose latency stays low until the broker is nearly
   saturated.
 
-docs/decisions/0048-busy-time.md has the measurements behind the constants.
+docs/inside/forecast.md#busy-time-and-load states its accuracy.
 """
 
 from __future__ import annotations

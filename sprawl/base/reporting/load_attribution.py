@@ -2,7 +2,7 @@
 
 Traffic is priced in the limiting resource, and each share is a fraction of the total. Followers and consumers that keep
 up only read what was written, so their cost counts toward the producers. A consumer is responsible only for the bytes
-by which it alone outruns the writes. See docs/decisions/0081-load-attribution.md.
+by which it alone outruns the writes. See docs/inside/forecast.md#load-attribution.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Imports a module in a thread, so that the event loop keeps serving clients (decision 36)."""
+"""Imports a module in a thread, so that the event loop keeps serving clients."""
 
 from __future__ import annotations
 

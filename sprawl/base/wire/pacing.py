@@ -7,7 +7,7 @@ until a request starts, so slow disks, replicas and object stores do not trigger
 Java producers before 4.4 honor `throttle_time_ms` silently (KIP-219), and get evenly spaced slots in a round. Other
 clients are only measured.
 
-docs/decisions/0061-pacing.md explains the constants.
+docs/inside/flow-control.md#pacing explains the design.
 """
 
 from __future__ import annotations

@@ -12,7 +12,7 @@ The window is sized like that of TCP Vegas. It shrinks while light producers are
 clearly longer than they do without a queue. Otherwise it grows, so it adapts to distant followers and fast disks. A
 leader reports the state of its light producers to its followers, whose own imports load the same disks.
 
-docs/decisions/0080-produce-window.md explains the constants.
+docs/inside/flow-control.md#the-produce-window explains the design.
 """
 
 from __future__ import annotations

@@ -11,7 +11,7 @@ runs one turn of it. Replication, Raft and gossip bypass the scheduler, so they 
     a fetch that has timed out        IDLE_FETCH    none             broker/pending/pending_fetch.py
     a JoinGroup or SyncGroup response its API key   the group        broker/handlers/groups.py
 
-docs/decisions/0099-scheduler.md explains the constants.
+docs/inside/flow-control.md#the-scheduler explains the design.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """The server side of TLS, between a socket's transport and a Kafka connection.
 
 The event loop's own TLS transport allocates 256 KiB per connection, whereas this channel decrypts into the connection's
-buffer (docs/decisions/0091-tls-channel.md).
+buffer (docs/inside/wire.md#connections).
 
 Encrypting a whole 55 MiB fetch response would block the event loop for tens of milliseconds, and the encrypted copy
 would escape the memory budget. The channel encrypts at most `TURN_BYTES` per iteration, and only while the client is

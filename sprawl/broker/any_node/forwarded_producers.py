@@ -2,7 +2,7 @@
 
 A broker cannot see whether a client retries. It therefore rejects batches only if a client is known to retry in order.
 Most other clients refresh their metadata after a disconnect, which must not hit a request that they would lose. See
-docs/decisions/0088-ending-forwarding.md. The classes have no I/O or clock; they take `now` in seconds.
+docs/inside/replication.md#planned-leader-moves. The classes have no I/O or clock; they take `now` in seconds.
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@
         result = await budget.in_thread(user, step)
 
 `admit` bounds the number of open requests and their duration, `slot` the number that run concurrently, and `in_thread`
-their CPU work. Each has a share per user. Cancelling a request's task frees all three (docs/decisions/0067).
+their CPU work. Each has a share per user. Cancelling a request's task frees all three.
 """
 
 from __future__ import annotations

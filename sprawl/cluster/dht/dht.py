@@ -5,7 +5,7 @@ its bounds. Both only propose: the metadata quorum commits the result, and commi
 randomness, clock or I/O, so all brokers compute the same result.
 
 `ring.py` orders the brokers, `placements.py` computes fair shares, and `rebalancing.py` corrects a placement.
-docs/inside/placement.md describes the algorithm.
+docs/inside/gossip.md#placement describes the algorithm.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Typed maps for Sprawl's own state in the metadata, such as slow disks, wanted replicas and deleted topics.
 
 An older broker stops at an unknown record type. Entries are therefore stored as `BROKER_LOGGER` settings, which every
-release preserves without reading them (decision 49). A module declares its map once:
+release preserves without reading them. A module declares its map once:
 
     SLOW = MetadataMap("slow disks", key_type=int, value_type=int)
 

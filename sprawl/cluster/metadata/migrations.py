@@ -35,7 +35,7 @@ from sprawl_protocol.text import MAX_TEXT_BYTES
 
 log = logging.getLogger(__name__)
 
-_ADVICE: Final = "See docs/operations.md#the-metadata-log-cannot-be-replayed"
+_ADVICE: Final = "See docs/upgrade-notes.md#the-metadata-log-cannot-be-replayed"
 _WITH_CLIENT_TEXT: Final = {
     kind.RECORD_KEY: kind.__name__
     for kind in (

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 @AlertKind("SprawlConnectorFailed", Level.WARNING, headline="Connector {name} has failed")
 def connector_failed(feature: ConnectFeature) -> Conditions:
-    """A [connector](how-to/connect.md) at `sprawl.connect.url`, or one of its tasks, is in the state `FAILED`. Connect
+    """A [connector](how-to/cdc.md) at `sprawl.connect.url`, or one of its tasks, is in the state `FAILED`. Connect
     does not restart it, so its topics or its target become stale. A failed Debezium connector also makes PostgreSQL
     retain its write-ahead log. Read the stack trace under *Connectors* in the console, fix the cause, and restart the
     connector there."""

@@ -68,7 +68,7 @@ def link_stopped(feature: LinksFeature) -> Conditions:
     summary="New records of $topic-$partition no longer reach the former source. See sprawl-admin link describe.",
 )
 def link_left_behind(feature: LinksFeature) -> Conditions:
-    """New records of a [promoted topic](how-to/from-kafka.md#the-way-back) no longer reach its former source.
+    """New records of a [promoted topic](how-to/from-kafka.md#roll-back) no longer reach its former source.
     Usually a forgotten producer has written there, so that the offsets differ. Clients of this cluster are not
     affected. Move the consumers that still read the former source, and stop the forgotten producer.
     `sprawl-admin link describe NAME` shows the command that copies that producer's records to this cluster."""

@@ -38,7 +38,7 @@ def table_late(feature: TablesFeature) -> Conditions:
     - **If the broker lacks CPU time**, write the table on another host. Set `sprawl.table.mode=off` on the topic, and
       run `sprawl-admin table run orders --to s3://bucket/prefix` there.
     - **If the table was written with other settings**, restore them, or
-      [rebuild the table](inside/tables.md#upsert-tables).
+      [rebuild the table](how-to/tables.md#rebuild-a-table).
     - **After an unclean election, a recovery or a restore**, the table may contain rows whose records the topic has
       lost. If so, the broker stops writing to the table. To delete those rows and resume writing, run
       `sprawl-admin topic accept-loss` for the topic.

@@ -26,7 +26,7 @@ def certificate_expiring(watch: WatchedNode) -> Conditions:
     """A listener's certificate expires in less than two weeks, after which clients reject it. Replace the file at
     `ssl.keystore.location`. The broker loads the new file within ten seconds without a restart, and logs the new expiry
     date ([renewal](security.md#certificates)). The alert also fires if the CA of that certificate, or of client
-    certificates, is expiring. In that case, [replace the CA](how-to/new-authority.md)."""
+    certificates, is expiring. In that case, [replace the CA](how-to/rotation.md#the-certificate-authority)."""
     for listener, seconds in watch.certificates().items():
         if (days := seconds / 86_400) < _CERTIFICATE_DAYS:
             state = f"expires in {days:.1f} days" if days > 0 else "has expired, so clients reject it"
@@ -34,7 +34,7 @@ def certificate_expiring(watch: WatchedNode) -> Conditions:
             step = "replace the file; no restart is needed"
             if authority := watch.earliest_expiring_cas().get(listener):
                 cause = f"the CA {authority} of listener {listener} {state}"
-                step = "renew or replace the CA in the key store and the trust store (how-to/new-authority.md)"
+                step = "renew or replace the CA in the key store and the trust store (how-to/rotation.md)"
             yield ActiveCondition(Subject(SubjectType.LISTENER, listener), days, cause, step)
 
 

@@ -63,28 +63,28 @@ def _warnings(watch: WatchedNode, kinds: Sequence[VerdictKind]) -> Conditions:
 @_of_verdicts("SprawlLagGrowing", _GROWING, "is lagging on")
 def lag_growing(watch: WatchedNode) -> Conditions:
     """The group's consumer lag, measured as the age of its oldest unread record, exceeds
-    [its limit](how-to/consumer-behind.md#the-limit). [The diagnosis](how-to/consumer-behind.md#verdicts) shows whether
-    more consumers would help."""
+    [its limit](how-to/consumer-behind.md#the-delay-limit). [The diagnosis](how-to/consumer-behind.md#diagnoses) shows
+    whether more consumers would help."""
     return _warnings(watch, _GROWING)
 
 
 @_of_verdicts("SprawlConsumerStuck", _STUCK, "is stuck on")
 def consumer_stuck(watch: WatchedNode) -> Conditions:
-    """The group's lag exceeds [its limit](how-to/consumer-behind.md#the-limit), and its consumers have stopped, are
-    failing, hang, or are denied access. [The diagnosis](how-to/consumer-behind.md#verdicts) shows the cause."""
+    """The group's lag exceeds [its limit](how-to/consumer-behind.md#the-delay-limit), and its consumers have stopped,
+    are failing, hang, or are denied access. [The diagnosis](how-to/consumer-behind.md#diagnoses) shows the cause."""
     return _warnings(watch, _STUCK)
 
 
 @_of_verdicts("SprawlUnreadRecordsExpiring", _EXPIRING, "will soon lose records of")
 def unread_records_expiring(watch: WatchedNode) -> Conditions:
     """The group will soon lose unread records to retention or compaction, or because its offsets expire. Start its
-    consumers, [extend the retention](how-to/consumer-behind.md#cures), or delete the group if it is unused."""
+    consumers, [extend the retention](how-to/consumer-behind.md#apply-a-fix), or delete the group if it is unused."""
     return _warnings(watch, _EXPIRING)
 
 
 @_of_verdicts("SprawlUnreadRecordsLost", _LOST, "has lost records of")
 def unread_records_lost(watch: WatchedNode) -> Conditions:
     """Records were deleted before the group read them, or the group skipped to the end of the log. `sprawl-admin event
-    list` shows the offsets, and the diagnosis offers [a fix](how-to/consumer-behind.md#cures). Share groups also raise
-    this alert when they keep archiving records without dead letters."""
+    list` shows the offsets, and the diagnosis offers [a fix](how-to/consumer-behind.md#apply-a-fix). Share groups also
+    raise this alert when they keep archiving records without dead letters."""
     return _warnings(watch, _LOST)

@@ -86,7 +86,7 @@ def under_replicated(watch: WatchedNode) -> Conditions:
     """Replicas have been offline or out of the ISR for more than five minutes. Clients are not affected by these
     under-replicated partitions (URP).
 
-    - If `broker list` shows a fenced broker, see [a broker is down](operations.md#a-node-died).
+    - If `broker list` shows a fenced broker, see [a broker is down](operations.md#a-broker-is-down).
     - If all brokers are active, find the broker that these partitions have in common. Its disk or network is slow, or
       it is still catching up after a restart.
     - The alert is normal while the cluster reassigns or rebuilds replicas (`sprawl-admin partition moves`).
@@ -165,7 +165,7 @@ def records_missing(watch: WatchedNode) -> Conditions:
 )
 def too_few_replicas(watch: WatchedNode) -> Conditions:
     """A topic's `min.insync.replicas` exceeds its replication factor, so producers with `acks=all` are rejected as
-    soon as one broker is offline. See [risky settings](operations.md#a-setting-is-at-risk)."""
+    soon as one broker is offline. See [risky settings](operations.md#risky-settings)."""
     for topic, (min_isr, replicas) in watch.cluster.too_few_replicas().items():
         cause = f"topic {topic} has min.insync.replicas={min_isr}, but {counted(replicas, 'replica')}"
         yield ActiveCondition(Subject.topic(topic), min_isr, cause, "lower min.insync.replicas, or add replicas")

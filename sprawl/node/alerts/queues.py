@@ -79,7 +79,7 @@ def dead_letters_blocked(watch: WatchedNode) -> Conditions:
 def share_group_stuck(watch: WatchedNode) -> Conditions:
     """9,000 records of a partition are waiting for earlier records with the same key. One key is stuck, or receives
     records faster than one consumer can process them. Other keys continue, up to [a
-    limit](inside/queue-limits.md#a-busy-key). The alert also fires once more than 100,000 records are in backoff.
+    limit](share-groups.md#a-busy-key). The alert also fires once more than 100,000 records are in backoff.
     It shows the offset that blocks most records. To see its key
     and its consumer, run:
 

@@ -55,7 +55,7 @@ class TierLagging(_CopyLag):
     summary="$value bytes on $instance are waiting for replication to the second region. Check the broker's log.",
 )
 class SecondRegionLagging(_CopyLag):
-    """The backlog of segments to copy to the [second region](tiers.md#a-second-region) is not shrinking. Clients are
+    """The backlog of segments to copy to the [second region](bucket.md#a-second-region) is not shrinking. Clients are
     not affected, but these segments would be lost with the first region. The broker's log has the store's error."""
 
     def __call__(self, watch: WatchedNode) -> Conditions:
@@ -97,8 +97,8 @@ def backup_old(watch: WatchedNode) -> Conditions:
 
 @AlertKind("SprawlBackupAtRisk", Level.WARNING, headline="A restore is at risk", check=DoctorCheck.BACKUP)
 def backup_at_risk(watch: WatchedNode) -> Conditions:
-    """An [audit](audits.md) has found missing, damaged or archived objects, or a lifecycle rule that will delete some.
-    The alert also fires while the object store fails the broker's startup probe.
+    """An [audit](object-stores.md#audits) has found missing, damaged or archived objects, or a lifecycle rule that
+    will delete some. The alert also fires while the object store fails the broker's startup probe.
 
     If a replica still has the records, the leader uploads them again, and the alert resolves within six minutes.
     Otherwise follow the fix in the alert. The alert then resolves within an hour after you restore the object. If
@@ -127,7 +127,7 @@ def bucket_missing(watch: WatchedNode) -> Conditions:
 def defaults_unconfirmed(watch: WatchedNode) -> Conditions:
     """The cluster was restored or recovered from a backup without the brokers' defaults. Compaction and default
     retention are suspended, so disks and bucket grow until you [confirm
-    the defaults](tiers.md#the-defaults-of-brokers)."""
+    the defaults](tiers.md#broker-defaults)."""
     if watch.services.quorum.leading and watch.services.present().sprawl_defaults_unconfirmed:
         cause = "the backup did not record the former cluster's defaults"
         step = "start all brokers with the former log.retention.* and log.clean* settings, then confirm them"
@@ -138,7 +138,7 @@ def defaults_unconfirmed(watch: WatchedNode) -> Conditions:
     "SprawlBrokersDiffer", Level.WARNING, headline="Brokers have different retention defaults or stores", after=1800
 )
 def brokers_differ(watch: WatchedNode) -> Conditions:
-    """The brokers have different stores or different [retention defaults](tiers.md#the-defaults-of-brokers), so what a
+    """The brokers have different stores or different [retention defaults](tiers.md#broker-defaults), so what a
     partition retains depends on its leader. That is normal only during a rolling change of a setting."""
     if watch.services.quorum.leading and (differing := differing_settings(watch.services.image())):
         values = (

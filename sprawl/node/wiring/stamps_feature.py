@@ -31,7 +31,8 @@ def stale_directory(evidence: str) -> str:
         f"this data directory is an old copy, such as a disk snapshot or a clone: {evidence}. The broker stops, "
         "because it would destroy newer records. If the original is still running, remove this copy. If the cluster "
         "still runs on other brokers, move the directory away, and join with an empty one. Otherwise run `sprawl "
-        "recover-quorum` here, which adds the bucket's records, or `sprawl-admin cluster restore` (docs/snapshots.md)"
+        "recover-quorum` here, which adds the bucket's records, or `sprawl-admin cluster restore` "
+        "(docs/undo.md#disk-snapshots)"
     )
 
 

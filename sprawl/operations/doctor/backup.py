@@ -28,7 +28,11 @@ BACKUP_AGE: Final = ProblemKind(
     "backup-age", DoctorCheck.BACKUP, Level.UNKNOWN, "tiers.md#the-age-of-the-backup", "Backup age is unknown"
 )
 BACKUP_AT_RISK: Final = ProblemKind(
-    "backup-at-risk", DoctorCheck.BACKUP, Level.WARNING, "audits.md#findings", "A restore from the bucket is at risk"
+    "backup-at-risk",
+    DoctorCheck.BACKUP,
+    Level.WARNING,
+    "object-stores.md#findings",
+    "A restore from the bucket is at risk",
 )
 NOT_BACKED_UP: Final = ProblemKind(
     "not-backed-up", DoctorCheck.BACKUP, Level.ADVICE, BACKUP_AGE.page, "No backup of {title}"
@@ -37,7 +41,7 @@ STORE_SETTINGS: Final = ProblemKind(
     "store-settings",
     DoctorCheck.BACKUP,
     Level.ADVICE,
-    "inside/object-stores.md#versioning-soft-delete-and-object-lock",
+    "object-stores.md#versioning-soft-delete-and-object-lock",
     "Erased records can remain in the bucket",
 )
 NO_BUCKET: Final = ProblemKind(

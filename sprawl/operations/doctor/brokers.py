@@ -21,13 +21,13 @@ from sprawl.operations.doctor.kinds import (
 from sprawl.operations.doctor.network import network_causes
 
 BROKER_DOWN: Final = ProblemKind(
-    "broker-down", DoctorCheck.BROKERS, Level.CRITICAL, "operations.md#a-node-died", "Broker {names} is offline"
+    "broker-down", DoctorCheck.BROKERS, Level.CRITICAL, "operations.md#a-broker-is-down", "Broker {names} is offline"
 )
 BROKER_SILENT: Final = ProblemKind(
     "broker-silent",
     DoctorCheck.BROKERS,
     Level.CRITICAL,
-    "operations.md#a-node-hangs",
+    "operations.md#a-broker-hangs",
     "Broker {names} is not responding",
 )
 BROKER_UNTRUSTED: Final = ProblemKind(

@@ -21,7 +21,7 @@ from sprawl.operations.doctor.kinds import (
     ProblemKind,
 )
 
-_PAGE: Final = "how-to/consumer-behind.md#verdicts"
+_PAGE: Final = "how-to/consumer-behind.md#diagnoses"
 FAR_BEHIND: Final = ProblemKind("far-behind", DoctorCheck.LAG, Level.WARNING, _PAGE, "Group {names} is lagging")
 DESERTED: Final = ProblemKind(
     "deserted", DoctorCheck.LAG, Level.ADVICE, _PAGE, "Groups without members have a backlog: {names}"

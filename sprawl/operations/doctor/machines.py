@@ -29,13 +29,17 @@ from sprawl.operations.doctor.settings import GROW_COMMAND, INTERNAL_GROWTH, gro
 
 _SAFE_REPLICAS: Final = 3
 PLACE_AWAY: Final = ProblemKind(
-    "place-away", DoctorCheck.MACHINES, Level.WARNING, "operations.md#a-node-died", "All brokers of {names} are offline"
+    "place-away",
+    DoctorCheck.MACHINES,
+    Level.WARNING,
+    "operations.md#a-broker-is-down",
+    "All brokers of {names} are offline",
 )
 PLACE_NEEDED: Final = ProblemKind(
     "place-needed",
     DoctorCheck.MACHINES,
     Level.WARNING,
-    "operations.md#a-machine-or-rack-must-not-fail",
+    "operations.md#a-host-or-rack-is-a-single-point-of-failure",
     "Cluster cannot tolerate the failure of {names}",
 )
 STILL_FORWARDING: Final = ProblemKind(

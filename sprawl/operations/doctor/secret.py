@@ -9,7 +9,7 @@ from sprawl.base.contract.diagnosis import DoctorCheck, Finding, Level, Subject,
 from sprawl.base.contract.secret_rotation import NodeSecrets, SecretRotation
 from sprawl.operations.doctor.kinds import ProblemKind, listed
 
-_PAGE: Final = "how-to/leaked-credential.md#the-clusters-secret"
+_PAGE: Final = "how-to/rotation.md#the-clusters-secret"
 SECRET_UNUSABLE: Final = ProblemKind(
     "secret-unusable", DoctorCheck.SETTINGS, Level.WARNING, _PAGE, "Secret file is unusable on {title}"
 )

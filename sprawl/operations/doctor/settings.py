@@ -29,7 +29,7 @@ GROW_COMMAND: Final = "sprawl-admin topic grow --yes"
 INTERNAL_GROWTH: Final = (
     "the cluster adds replicas to internal topics automatically, up to their configured replication factor"
 )
-_PAGE: Final = "operations.md#a-setting-is-at-risk"
+_PAGE: Final = "operations.md#risky-settings"
 ONE_REPLICA: Final = ProblemKind(
     "one-replica", DoctorCheck.SETTINGS, Level.ADVICE, _PAGE, "Topics have only one replica: {names}"
 )

@@ -5,7 +5,7 @@ everything that was submitted before it. All background I/O of a broker therefor
 requests, one slice at a time. While producers are active, a pause follows each slice. The pause grows with the
 slice's duration, which also reflects other brokers on the same volume.
 
-docs/decisions/0079-volume-budget.md explains the constants.
+docs/inside/storage-design.md#background-io explains the design.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Keeps garbage collections short in a broker, and returns freed memory to the system (docs/decisions/0092-heap.md)."""
+"""Keeps garbage collections short in a broker, and returns freed memory to the system (docs/inside/runtime.md)."""
 
 from __future__ import annotations
 

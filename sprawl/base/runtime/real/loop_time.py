@@ -3,7 +3,7 @@
 CPU time is not sufficient, because a loop that waits for a core, a disk or the GIL is busy too. libuv measures the time
 spent in its poll, as it does for Node.js. That time includes the wait for a core after a wake-up, which only the
 kernel's scheduler measures. Each source misses something, so the larger result is used
-(docs/decisions/0048-busy-time.md).
+(docs/inside/forecast.md#busy-time-and-load).
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Detects long iterations of the event loop, and finds the code that ran in them.
 
 A timer on the loop measures the busy time since its previous run. Each run postpones SIGALRM, so the signal arrives
-only while the timer is overdue, and its handler samples the stack (docs/decisions/0090-stall-watch.md).
+only while the timer is overdue, and its handler samples the stack (docs/inside/runtime.md#stalls).
 """
 
 from __future__ import annotations

@@ -112,7 +112,7 @@ export function Verdicts({ id }) {
   return html`${live.data?.length
       ? html`<${Panel} title="Diagnosis">
           <ul class="findings">${live.data.toSorted(byGravity).map((verdict) => html`<${Verdict} key=${verdict.topic} verdict=${verdict} choose=${setCure} />`)}</ul>
-          <p class="below"><a href="#/help/verdicts">About lag diagnoses</a></p>
+          <p class="below"><a href="#/help/diagnoses">About lag diagnoses</a></p>
         <//>`
       : html`<p class="muted">No diagnosis: ${visible(live.error?.message ?? "the coordinator has not seen the group read a topic that you are authorized to describe.")}</p>`}
     ${cure && html`<${CureDialog} id=${id} cure=${cure} close=${() => setCure(null)} />`}`;
