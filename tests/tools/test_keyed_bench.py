@@ -6,8 +6,8 @@ import math
 
 import pytest
 
-from tools.bench.versus_kafka.keyed import HIGHEST, KeyedCase, highest_rate, parse_cases
-from tools.bench.versus_kafka.keyed_report import KeyedReport
+from tools.bench.keyed.__main__ import HIGHEST, KeyedCase, highest_rate, parse_cases
+from tools.bench.keyed.report import KeyedReport
 from tools.keyed.load import KeyedLoad, KeyedResult
 from tools.keyed.overload import consumer_delays
 

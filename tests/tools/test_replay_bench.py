@@ -4,10 +4,10 @@ from dataclasses import replace
 
 import pytest
 
+from tools.bench import contenders
 from tools.bench.replay.client import ReplayError, log_ends, replay
 from tools.bench.replay.scenarios import SMALL_BATCHES
 from tools.bench.replay.volume import VolumeLimits
-from tools.bench.versus_kafka import contenders
 
 
 @pytest.mark.long

@@ -22,7 +22,7 @@ from typing import Final
 from confluent_kafka import Message, Producer
 from kafka import KafkaAdminClient, TopicPartition
 
-from tools.bench.versus_kafka.contenders import Contender, both
+from tools.bench.contenders import Contender, both
 
 _PARTITION_COUNTS: Final = (1, 100)
 _INTERVAL: Final = 0.02

@@ -6,5 +6,5 @@
 - `kills`: kills a node under the load, again and again.
 - `overload`: offers more than a cluster takes, and times everything else.
 
-`tools.bench.versus_kafka.keyed` compares Sprawl and Apache Kafka under these loads.
+`tools.bench.keyed` compares Sprawl and Apache Kafka under these loads.
 """

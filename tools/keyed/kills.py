@@ -18,8 +18,8 @@ from typing import Final
 
 from confluent_kafka.cimpl import NewTopic
 
+from tools.bench.contenders import Contender
 from tools.bench.kafka_dist import obtain
-from tools.bench.versus_kafka.contenders import Contender
 from tools.harness.sprawl_server import SprawlServer
 from tools.keyed.load import KeyedClients, KeyedLoad
 

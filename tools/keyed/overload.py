@@ -29,7 +29,7 @@ from typing import Final
 import psutil
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 
-from tools.bench.versus_kafka.contenders import Contender
+from tools.bench.contenders import Contender
 from tools.harness.server import call, family, memory_bytes
 from tools.harness.sprawl_server import SprawlServer
 from tools.keyed.librdkafka import end_offsets

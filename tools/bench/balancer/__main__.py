@@ -17,7 +17,7 @@ from pathlib import Path
 from tools.bench.balancer.scenarios import SCENARIOS, BalancerVariant
 from tools.bench.balancer.table import markdown
 from tools.bench.balancer.trial import BalancerRunResult, ScenarioTrials
-from tools.bench.capacity.quotas import QuotasUnavailableError
+from tools.bench.cpu_quotas import QuotasUnavailableError
 
 
 def main() -> None:

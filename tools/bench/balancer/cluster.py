@@ -13,7 +13,7 @@ from confluent_kafka import TopicCollection
 from confluent_kafka.admin import AdminClient
 from confluent_kafka.cimpl import NewTopic
 
-from tools.bench.capacity.quotas import CpuQuotas
+from tools.bench.cpu_quotas import CpuQuotas
 from tools.harness.cluster import RealCluster
 from tools.harness.server import call, family
 from tools.harness.sprawl_server import NO_UNDELETE, SprawlServer

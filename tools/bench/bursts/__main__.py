@@ -27,7 +27,7 @@ import psutil
 from tools.bench.bursts.bursts import AT_REST, BURSTS, Burst, BurstRound
 from tools.bench.bursts.bystander import TOPIC, Bystander
 from tools.bench.bursts.report import HEADER, BurstResult, summarize, table_row
-from tools.bench.capacity.quotas import CpuQuotas
+from tools.bench.cpu_quotas import CpuQuotas
 from tools.bench.production.clusters import PREFIX, BenchmarkCluster, ClusterSecurity, SaslSslKafka, sprawl_server
 from tools.bench.production.fleet import FLEET_TOPICS
 from tools.bench.production.load import UsageMeter

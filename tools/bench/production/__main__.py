@@ -14,11 +14,11 @@ from functools import partial
 from pathlib import Path
 from typing import Final, TypeVar
 
+from tools.bench.jvm import FINISHED_PART, CompilerWatch
 from tools.bench.production.clusters import BenchmarkCluster, ClusterSecurity, SaslSslKafka, sprawl_server
 from tools.bench.production.fleet import FLEET_LOADS, FLEET_TOPICS, FleetLoad, measure_fleet, running_fleet
 from tools.bench.production.load import ProductionLoad, measure
 from tools.bench.production.report import FLEET_HEADER, HEADER, fleet_row, table_row
-from tools.bench.versus_kafka.jvm import FINISHED_PART, CompilerWatch
 from tools.harness.server import Server
 
 R = TypeVar("R")

@@ -22,8 +22,8 @@ from confluent_kafka.admin import (
 )
 from confluent_kafka.cimpl import NewTopic, TopicPartition
 
+from tools.bench.kafka_cluster import KafkaCluster
 from tools.bench.kafka_dist import answers_kafka, obtain
-from tools.bench.versus_kafka.kafka_cluster import KafkaCluster
 from tools.harness.certificates import Authority
 from tools.harness.server import Server
 from tools.harness.sprawl_server import NO_UNDELETE, SprawlServer

@@ -14,8 +14,8 @@ from typing import Final
 
 import psutil
 
+from tools.bench.jvm import CompilerWatch
 from tools.bench.production.clusters import PASSWORD, USER, BenchmarkCluster
-from tools.bench.versus_kafka.jvm import CompilerWatch
 from tools.harness.built_once import built_once
 from tools.harness.server import cpu_seconds, family
 

@@ -6,9 +6,9 @@ from collections.abc import Sequence
 from statistics import median
 from typing import Final
 
+from tools.bench.jvm import FINISHED_PART
 from tools.bench.production.fleet import FleetLoad, FleetRound
 from tools.bench.production.load import BenchmarkUsage, ProductionLoad, ProductionRound
-from tools.bench.versus_kafka.jvm import FINISHED_PART
 
 HEADER: Final = (
     "| load | broker | p50, ms | p99, ms | CPU µs per record | cores | MB per broker | note |\n" + "|---" * 8 + "|"

@@ -18,12 +18,12 @@ from pathlib import Path
 from statistics import median
 from typing import Final
 
+from tools.bench.contenders import Contender
+from tools.bench.jvm import FINISHED_PART, CompilerWatch
+from tools.bench.kafka_cluster import KafkaCluster
 from tools.bench.kafka_dist import obtain
 from tools.bench.replay.scenarios import SCENARIOS, SMALL_BATCHES, ReplayTarget
 from tools.bench.replay.volume import MKFS_OPTIONS, VolumeLimits, emulated_volume
-from tools.bench.versus_kafka.contenders import Contender
-from tools.bench.versus_kafka.jvm import FINISHED_PART, CompilerWatch
-from tools.bench.versus_kafka.kafka_cluster import KafkaCluster
 from tools.harness.sprawl_server import NO_UNDELETE, SprawlServer
 
 _FREQUENT_CLEANUP: Final = {"log.retention.check.interval.ms": "2000", "log.cleaner.backoff.ms": "2000"}

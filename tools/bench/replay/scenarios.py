@@ -14,11 +14,10 @@ from functools import partial
 from typing import Final
 
 from sprawl.base.wire.produce_window import ACTIVITY_SECONDS
+from tools.bench.contenders import Contender
+from tools.bench.jvm import CompilerWatch
 from tools.bench.replay.client import ReplayLoad, ReplayResult, replay
 from tools.bench.replay.volume import disk_writes
-from tools.bench.versus_kafka.contenders import Contender
-from tools.bench.versus_kafka.jvm import CompilerWatch
-from tools.bench.versus_kafka.meter import percentiles
 from tools.harness.server import family
 
 Figures = dict[str, float]
@@ -95,7 +94,8 @@ class ReplayTarget:
 
 
 def _latency(result: ReplayResult, label: str = "") -> Figures:
-    return {f"{label}{name.replace('_', ' ')}": value for name, value in percentiles(result.latencies).items()}
+    ascending = sorted(result.latencies)
+    return {f"{label}p{percent} ms": ascending[len(ascending) * percent // 100] * 1000 for percent in (50, 99)}
 
 
 @contextmanager

@@ -8,8 +8,6 @@ from pathlib import Path
 from typing import Final
 
 _PERIOD_MICROSECONDS: Final = 20_000
-SMALLEST_QUOTA: Final = 1000 / _PERIOD_MICROSECONDS
-"""Cores. The kernel refuses less than a millisecond."""
 
 
 class QuotasUnavailableError(Exception):
@@ -32,7 +30,7 @@ class CpuQuotas:
 
     def limit(self, pid: int, cores: float) -> None:
         """Limits all threads of the process."""
-        group = self._top / f"sprawl-capacity-{pid}"
+        group = self._top / f"sprawl-bench-{pid}"
         group.mkdir()
         self._groups.append(group)
         quota = round(cores * _PERIOD_MICROSECONDS)

@@ -12,7 +12,7 @@ from statistics import median
 from typing import Final
 
 from tools.bench.chart import Point, log_charts
-from tools.bench.versus_kafka.jvm import FINISHED_PART
+from tools.bench.jvm import FINISHED_PART
 from tools.keyed.load import KeyedLoad, KeyedResult
 
 SPRAWL: Final = "Sprawl"

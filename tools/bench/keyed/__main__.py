@@ -1,4 +1,4 @@
-"""Compares Sprawl and Apache Kafka under keyed traffic: `python -m tools.bench.versus_kafka.keyed`.
+"""Compares Sprawl and Apache Kafka under keyed traffic: `python -m tools.bench.keyed`.
 
 Brokers and clients keep their default settings. So Sprawl syncs each record before it acknowledges it, and Kafka does
 not. Progress goes to the standard error, and tables in Markdown to the standard output. Needs Linux.
@@ -23,10 +23,10 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+from tools.bench.contenders import Contender
+from tools.bench.jvm import FINISHED_PART, CompilerWatch
 from tools.bench.kafka_dist import KafkaDist, KafkaServer, obtain
-from tools.bench.versus_kafka.contenders import Contender
-from tools.bench.versus_kafka.jvm import FINISHED_PART, CompilerWatch
-from tools.bench.versus_kafka.keyed_report import BESIDE, CONSUMED_WITHIN_MS, SPRAWL, KeyedReport
+from tools.bench.keyed.report import BESIDE, CONSUMED_WITHIN_MS, SPRAWL, KeyedReport
 from tools.harness.sprawl_server import NO_UNDELETE, SprawlServer
 from tools.keyed.load import JAVA, LIBRDKAFKA, KeyedClients, KeyedLoad, KeyedResult
 
@@ -236,7 +236,7 @@ def _progress(text: str) -> None:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(prog="versus_kafka.keyed", description=__doc__)
+    parser = argparse.ArgumentParser(prog="python -m tools.bench.keyed", description=__doc__)
     parser.add_argument(
         "loads",
         nargs="*",
