@@ -152,7 +152,7 @@ spec:
           value: "40000"
         - name: XDG_CONFIG_HOME
           value: /tmp
-        image: sprawl:0.10.0
+        image: sprawl:0.11.0
         imagePullPolicy: IfNotPresent
         lifecycle:
           preStop:
