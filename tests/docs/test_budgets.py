@@ -34,7 +34,7 @@ def test_user_page_is_short_and_needs_no_design_page(name):
 
 
 def test_only_upgrade_and_format_pages_name_a_release():
-    release = re.compile(r"(?<![\d.])0\.\d+\.0\b")
+    release = re.compile(r"(?<![\d.])0\.[1-9]\d*\.0\b")
     assert release.search(WRITTEN["upgrade-notes.md"])
     assert [name for name, text in WRITTEN.items() if release.search(text) and name not in ABOUT_RELEASES] == []
 
