@@ -118,6 +118,8 @@ class Watch:
         self._gossip = gossip
         self._installed = False
         self._rests = False
+        self._judged_at = 0.0
+        """Monotonic time at which the latest completed diagnosis of the groups began."""
         self._judging = asyncio.Lock()
         self._next_judgement = asyncio.Event()
         """Is set at the end of the next poll of groups that starts."""
@@ -297,6 +299,7 @@ class Watch:
         async with self._judging:
             judged = self._next_judgement
             self._next_judgement = asyncio.Event()
+            began_at = self._runtime.clock.monotonic()
             lags = await self.lag.measure()
             await self.health.judge([group for group, _ in self.lag.members], lags, self.lag.unknown, self.lag.resting)
         self._unread.wanted_keys = self.health.wanted_keys
@@ -307,17 +310,19 @@ class Watch:
             {group: len(partitions) for group, partitions in self.lag.unknown.items()},
             self.lag.resting,
         )
+        self._judged_at = began_at
         judged.set()
 
     async def _diagnose_on_demand(self, group_id: str) -> None:
-        """Waits for a poll that includes the group, unless the group is monitored already."""
+        """Waits for a poll that includes the group, unless the latest poll did, and no offsets were reset since."""
         groups = self.services.groups
-        if groups.consumer_lag.monitored.request(group_id, self._runtime.clock.agreed_ms()):
+        is_omitted = groups.consumer_lag.monitored.request(group_id, self._runtime.clock.agreed_ms())
+        if is_omitted or groups.service.coordinator.activity.reset_at >= self._judged_at:
             groups.pauses.changed.set()
             await wait_for_event(self._next_judgement, _ON_DEMAND_SECONDS)
 
     async def _judge_on_demand(self) -> None:
-        """Diagnoses groups between two polls, after a pause, a resume, or a request about an unmonitored group."""
+        """Diagnoses groups between two polls, after a pause or a resume, or for `_diagnose_on_demand`."""
         changed = self.services.groups.pauses.changed
         while True:
             await changed.wait()

@@ -36,7 +36,7 @@ class DiagnosisFeature(NodeFeature):
         self.verdicts: Sequence[Verdict] = ()
         self.member_changes: Callable[[str], list[GroupMemberChange]] = lambda _: []
         self.diagnose_on_demand: Callable[[str], Awaitable[None]] | None = None
-        """Adds a group to `verdicts` if it is not monitored."""
+        """Updates `verdicts` if a group is not monitored, or if offsets were reset since the latest poll."""
         metadata.calls.serve(MEMBER_CHANGES, self._member_changes)
         metadata.calls.serve(ALERTS, self._firing)
         metadata.calls.serve(VERDICTS, self._visible_verdicts)

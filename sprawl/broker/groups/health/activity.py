@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from math import inf
 from typing import Final
 
 from sprawl.base.contract.client_facts import ClientName
@@ -42,6 +43,8 @@ class GroupActivity:
         self._committers: dict[tuple[str, str, str], None] = {}
         self.counters = ClientCounters(self._now)
         """Counts rejected members and commits."""
+        self.reset_at = -inf
+        """Monotonic time of the latest offset reset of any group."""
 
     def watch(self, now: Callable[[], float], counters: ClientCounters) -> None:
         self.counters = counters
@@ -73,7 +76,8 @@ class GroupActivity:
         self._events.append((group_id, OffsetsFetched(self._now(), connection)))
 
     def reset_offsets(self, group_id: str) -> None:
-        self._events.append((group_id, OffsetsReset(self._now())))
+        self.reset_at = self._now()
+        self._events.append((group_id, OffsetsReset(self.reset_at)))
 
     def committed_without_member(self, group_id: str, client: str, host: str) -> None:
         if len(self._committers) < (self._events.maxlen or 0):
