@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
+from sprawl.node.collectors import watch
 from tests.server.api.asked import asked
 
 
@@ -101,3 +104,50 @@ async def test_a_missing_dead_letter_topic_is_rejected(tmp_path: Path) -> None:
         plan = {"action": "configure-group", "name": "mailer", "settings": settings}
         assert (await api.ask("POST", "/v1/plans", plan))[0] == 409
         assert (await api.ask("PATCH", "/v1/groups/mailer/configs", settings))[0] == 409
+
+
+@pytest.mark.parametrize(
+    ("resource", "setting"),
+    [("topics/orders", "retention.ms"), ("brokers/1", "log.retention.ms"), ("cluster", "log.retention.ms")],
+)
+async def test_a_shorter_retention_deletes_records_only_with_a_confirmation(
+    tmp_path: Path, resource: str, setting: str
+) -> None:
+    async with asked(tmp_path) as api:
+
+        async def retention() -> str:
+            [row] = [row for row in await api.get("/v1/topics/orders/configs") if row["name"] == "retention.ms"]
+            return str(row["value"])
+
+        path = f"/v1/{resource}/configs"
+        await api.world.create("orders")
+        assert (await api.ask("PATCH", path, {setting: "7200000"}))[0] == 204, "there is no record to delete"
+        await api.world.produce("orders", 7)
+        status, problem = await api.ask("PATCH", path, {setting: "3"})
+        assert (status, await retention()) == (409, "7200000")
+        assert "7 records of orders" in problem["detail"]
+        assert (await api.ask("PATCH", path, {setting: "3", "min.insync.replicas": "many"}))[0] == 400
+        assert (await api.ask("PATCH", f"{path}?delete_records=true", {setting: "3"}))[0] == 204
+        assert await retention() == "3"
+
+
+async def test_a_diagnosis_follows_an_offset_reset_before_the_next_poll(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(watch, "POLL_SECONDS", 3600.0)
+    monkeypatch.setattr(watch, "_ON_DEMAND_SECONDS", 60.0)
+    async with asked(tmp_path) as api:
+        await api.world.create("orders")
+        await api.world.produce("orders", 7)
+        await api.world.coordinated("billing")
+        await api.world.commit("billing", "orders", 0)
+        await api.world.watch.measure()
+        [before] = await api.get("/v1/verdicts?group=billing")
+        assert before["behind_seconds"] > 0
+        api.world.watch.start()
+        try:
+            assert (await api.ask("POST", "/v1/groups/billing/seek", {"to": "latest"}))[0] == 200
+            [after] = await api.get("/v1/verdicts?group=billing")
+            assert (after["behind_seconds"], (await api.get("/v1/lags"))[0]["records"]) == (0, 0)
+        finally:
+            await api.world.watch.stop()

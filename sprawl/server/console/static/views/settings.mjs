@@ -7,7 +7,7 @@ import { html, useState } from "../html.mjs";
 import { durationMs, Input, sizeBytes, sizeText, useInput } from "../inputs.mjs";
 import { useLive } from "../live.mjs";
 import { Badge, Loaded, NoMatch, Panel, Search, Under } from "../parts.mjs";
-import { Plan } from "../plan.mjs";
+import { PlanText, usePlan } from "../plan.mjs";
 import { Table } from "../table.mjs";
 import { bytes, exactDuration, plural, visible } from "../text.mjs";
 
@@ -58,7 +58,10 @@ function Edit({ setting, path, kind, name, close }) {
   const isReset = wantsReset && canReset;
   const changes = { [setting.name]: isReset ? null : input.value };
   const isForAll = level === "cluster";
-  const save = () => ask("PATCH", isForAll ? "/v1/cluster/configs" : path, changes);
+  const isValid = isReset || !input.problem;
+  const planned = usePlan(isValid && "/v1/plans", { action: `configure-${kind}`, name: isForAll ? "" : name, settings: changes });
+  const isConfirmed = planned.plan ? planned.plan.deletes_records : kind !== "group"; // `PlanText` holds the form until then
+  const save = () => ask("PATCH", `${isForAll ? "/v1/cluster/configs" : path}${isConfirmed ? "?delete_records=true" : ""}`, changes);
   const isUntouchedSecret = setting.sensitive && !isReset && input.text === "";
   return html`<${FormDialog} title=${`Change ${setting.name}`} verb="Save" act=${save} close=${close} ready=${!isUntouchedSecret}>
     <p class="muted">In effect: <${Value} row=${setting} />. Source: ${SOURCES[setting.source] ?? setting.source}.</p>
@@ -72,7 +75,7 @@ function Edit({ setting, path, kind, name, close }) {
     ${!isReset && html`<${Input} label="Value" state=${input} type=${setting.sensitive ? "password" : "text"} explain=${(value) => inWords(setting.name, value)} />`}
     ${canReset &&
     html`<p><label><input type="checkbox" checked=${isReset} onInput=${(event) => setReset(event.target.checked)} /> Reset to the inherited value or the default</label></p>`}
-    ${(isReset || !input.problem) && html`<${Plan} action=${`configure-${kind}`} name=${isForAll ? "" : name} settings=${changes} />`}
+    ${isValid && html`<${PlanText} ...${planned} />`}
   <//>`;
 }
 
