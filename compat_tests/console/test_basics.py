@@ -115,3 +115,19 @@ def test_overview_labels_internal_partitions_and_latency_lower_bounds(
     cluster.answers["/v1/load"] = lambda: [{**load, "full": 1.2, "produce_p99_ms": 96.0}]
     page.open(f"{console}/")
     page.shows("3 + 5 internal", "5 of 8", "≥ 96 ms", "Clients see higher latencies")
+
+
+def test_a_long_name_hides_no_badge_of_its_topic(page: Browser, cluster: PretendedCluster, console: str) -> None:
+    cluster.topics[0] |= {"name": "payments.reminders.scheduled.for.later", "marks": ["delayed"]}
+    page.open(f"{console}/topics")
+    badge = page.find("td .badge", "delayed")
+    cell = page.find("td:has(.mark)", "delayed")
+    assert badge.rect["x"] + badge.rect["width"] <= cell.rect["x"] + cell.rect["width"]
+
+
+def test_wording_of_a_group_without_a_diagnosis(page: Browser, cluster: PretendedCluster, console: str) -> None:
+    cluster.answers["/v1/verdicts"] = lambda group="": []
+    page.open(f"{console}/groups/sprawl-table-orders.placed")
+    page.find("p:has(a[href='#/topics/orders.placed'])", "writes the table")
+    page.go("#/groups/billing")
+    page.shows("No diagnosis yet: the coordinator has not seen the group read a topic.")

@@ -15,6 +15,7 @@ from msgspec import UNSET
 from sprawl.base.contract.groups import ConsumedPartition, GroupDescription, MemberRow, SharedPartition, ShareGroupRow
 from sprawl.base.contract.verdicts import Verdict
 from sprawl.base.runtime.cooperative import cooperatively
+from sprawl.base.security.reserved_names import TABLE_GROUP
 from sprawl.broker.groups.subscription import (
     CONSUMER_PROTOCOL_TYPE,
     SUBSCRIBING_PROTOCOL_TYPES,
@@ -266,6 +267,8 @@ def marker_ends(verdicts: Iterable[Verdict]) -> MarkerEnds:
 
 async def _verdicts_on(cluster: ClusterQueries, name: str) -> tuple[list[Verdict], str]:
     """Returns the verdicts, or the reason why there are none."""
+    if name.startswith(TABLE_GROUP):
+        return [], f"the group writes the table of {name.removeprefix(TABLE_GROUP)}, which has its own alerts"
     try:
         verdicts = await cluster.verdicts(name)
     except ClusterRefusedError as problem:

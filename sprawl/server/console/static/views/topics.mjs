@@ -42,7 +42,7 @@ const COLUMNS = [
     title: "Topic",
     sort: "name",
     kind: "lead",
-    of: (row) => html`<a href=${at`#/topics/${row.name}`} title=${row.name}><${Name}>${row.name}<//></a><span class="marks"><${Marks} topic=${row} /></span><${Under}>${marksOf(row).join(", ")}<//>`,
+    of: (row) => html`<div class="marked"><a href=${at`#/topics/${row.name}`} title=${row.name}><${Name}>${row.name}<//></a><span class="marks"><${Marks} topic=${row} /></span></div><${Under}>${marksOf(row).join(", ")}<//>`,
   },
   { title: "Health", sort: "health", down: true, of: (row) => html`<${Health} topic=${row} />` },
   { title: "Partitions", sort: "partitions", kind: "number wide", of: (row) => count(row.partitions) },

@@ -18,6 +18,7 @@ const CURES = {
   rewind: "Read the skipped records",
   rejoin: "Make the member rejoin",
 };
+const TABLE_GROUP = "sprawl-table-"; // as in base/security/reserved_names.py
 const LABELS = { well: "keeping up", unknown: "cause unknown", "commits-refused": "commits rejected" };
 const DEPARTURES = { left: "closed cleanly", "timed-out": "stopped sending heartbeats", "stopped-polling": "stopped polling" };
 
@@ -92,16 +93,26 @@ const Departure = ({ change }) => html`<p class="muted">
 function Verdict({ verdict, choose }) {
   const causes = verdict.causes;
   const kinds = new Set([verdict.kind, ...causes.map((cause) => cause.kind)]);
+  const hasButton = verdict.kind === "paused-by-operator" || (verdict.cures?.[0]?.kind in CURES && verdict.command?.startsWith("sprawl-admin group cure "));
   return html`<li class="finding verdict ${TONES[verdict.level]}">
     <header>
       <strong><${Name}>${verdict.topic}<//></strong>
       ${[...kinds].map((kind) => html`<${Kind} verdict=${verdict} kind=${kind} />`)}
     </header>
-    <${Diagnosis} ...${verdict} cause=${verdict.message} step=${verdict.remedy}>
+    <${Diagnosis} ...${verdict} cause=${verdict.message} step=${verdict.remedy} command=${hasButton ? null : verdict.command}>
       ${verdict.last_departure && html`<${Departure} change=${verdict.last_departure} />`}
     <//>
     ${verdict.cures?.length > 0 && html`<${Cures} verdict=${verdict} choose=${choose} />`}
   </li>`;
+}
+
+function WhyNoVerdict({ id }) {
+  const may = useRights({ group: id });
+  if (!id.startsWith(TABLE_GROUP)) {
+    return `No diagnosis yet: the coordinator has not seen the group read a topic${may.seeAllTopics ? "" : " that you are permitted to see"}.`;
+  }
+  const topic = id.slice(TABLE_GROUP.length);
+  return html`This group writes the table of <a href=${path`#/topics/${topic}`}><${Name}>${topic}<//></a>. Tables have their own alerts instead of a lag diagnosis.`;
 }
 
 /** Shows the verdict on each topic of a group, the gravest first. */
@@ -114,6 +125,6 @@ export function Verdicts({ id }) {
           <ul class="findings">${live.data.toSorted(byGravity).map((verdict) => html`<${Verdict} key=${verdict.topic} verdict=${verdict} choose=${setCure} />`)}</ul>
           <p class="below"><a href="#/help/diagnoses">About lag diagnoses</a></p>
         <//>`
-      : html`<p class="muted">No diagnosis: ${visible(live.error?.message ?? "the coordinator has not seen the group read a topic that you are authorized to describe.")}</p>`}
+      : html`<p class="muted">${live.error ? `No diagnosis: ${visible(live.error.message)}` : html`<${WhyNoVerdict} id=${id} />`}</p>`}
     ${cure && html`<${CureDialog} id=${id} cure=${cure} close=${() => setCure(null)} />`}`;
 }
