@@ -8,6 +8,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
+from sprawl.testing import Cluster
+from tests.server.api.connect_worker import connect
 from tools.harness.cluster import REPLICATED, RealCluster
 from tools.harness.ports import leased_port
 from tools.harness.server import call
@@ -30,6 +32,8 @@ _SETTINGS: Final = {
     "offsets.topic.num.partitions": "3",
     "share.coordinator.state.topic.num.partitions": "1",
 }
+_VARIANTS: Final = ("#/topics/orders.later", "#/groups/packers")
+"""A delay topic and a share group, which have tabs that other topics and groups lack."""
 _LINKS: Final = "return [...document.querySelectorAll('a[href^=\"#/\"]')].map((link) => link.getAttribute('href'))"
 _VISIT: Final = """
     const frame = () => new Promise(requestAnimationFrame);
@@ -62,7 +66,8 @@ class ConsoleCluster:
         [setting] = [row for row in self.get(f"/v1/{resource}/configs") if row["name"] == name]
         return setting["value"], setting["source"]
 
-    def fill(self) -> None:
+    def fill(self, source: str) -> None:
+        """Creates one of everything that has a view. `source` is the address of a cluster to mirror."""
         self.ask("POST", "/v1/topics", {"name": "orders", "partitions": 3})
         self.produce("orders", [{"value": {"json": {"total": 105}}, "partition": at % 3} for at in range(30)])
         self.ask("POST", "/v1/users", {"name": GUEST, "password": GUEST, "new": True})
@@ -71,6 +76,14 @@ class ConsoleCluster:
         self.ask("POST", "/v1/alerts/silence", {"name": "SprawlDiskFull", "minutes": 600})
         until("the registry answers", self._register_schema)
         self.brokers.admin("group", "seek", "billing", "--topic", "orders", "--to-earliest", "--yes")
+        self.brokers.admin("share", "seek", "packers", "--topic", "orders", "--to-earliest", "--yes")
+        delay = {"sprawl.deliver.to": "orders", "sprawl.deliver.after.ms": "86400000"}
+        self.ask("POST", "/v1/topics", {"name": "orders.later", "partitions": 3, "configs": delay})
+        self.produce("orders.later", [{"value": "tomorrow"}])
+        self.ask("POST", "/v1/topics", {"name": "mistake", "partitions": 1})
+        self.ask("DELETE", "/v1/topics/mistake")
+        self.ask("POST", "/v1/links", {"name": "old", "settings": {"bootstrap.servers": source}, "plan": False})
+        until("the link has a topic", lambda: self.get("/v1/links/old")["topics"])
 
     def _register_schema(self) -> bool:
         try:
@@ -82,13 +95,15 @@ class ConsoleCluster:
 
 @contextmanager
 def console_cluster(directory: Path) -> Iterator[ConsoleCluster]:
-    brokers = RealCluster(directory, _SETTINGS)
-    node = brokers.node(LOGIN_BROKER)
-    node.options += ["--listeners", f"PLAINTEXT://{node.bootstrap},SASL_PLAINTEXT://127.0.0.1:{leased_port()}"]
-    with brokers:
-        cluster = ConsoleCluster(brokers)
-        cluster.fill()
-        yield cluster
+    with connect() as (worker, _), Cluster(in_memory=True) as source:
+        source.create_topic("moving")
+        brokers = RealCluster(directory, {**_SETTINGS, "sprawl.connect.url": worker})
+        node = brokers.node(LOGIN_BROKER)
+        node.options += ["--listeners", f"PLAINTEXT://{node.bootstrap},SASL_PLAINTEXT://127.0.0.1:{leased_port()}"]
+        with brokers:
+            cluster = ConsoleCluster(brokers)
+            cluster.fill(source.bootstrap_servers)
+            yield cluster
 
 
 def visit(page: Browser, view: str) -> None:
@@ -108,8 +123,10 @@ def all_views(page: Browser) -> list[str]:
     while waiting:
         visit(page, waiting.pop(0))
         settle(page)
-        for link in sorted(page.run(_LINKS), key=lambda link: "?" in link):  # unfiltered views show more
-            shape = re.sub(r"^(#/(?:topics|brokers|groups|schemas|help))/[^/]+", r"\1/NAME", link.partition("?")[0])
+        for link in sorted(page.run(_LINKS), key=lambda link: ("?" in link, link)):  # unfiltered views show more
+            shape = link.partition("?")[0]
+            if shape not in _VARIANTS:
+                shape = re.sub(r"^(#/(?:topics|brokers|groups|schemas|help))/[^/]+", r"\1/NAME", shape)
             is_other_topic = link.startswith("#/topics/") and not link.startswith("#/topics/orders")
             if shape not in views and not is_other_topic:
                 views[shape] = link

@@ -5,6 +5,7 @@ from __future__ import annotations
 import csv
 import json
 import time
+from collections.abc import Iterator
 from datetime import datetime
 from decimal import Decimal
 from pathlib import Path
@@ -14,6 +15,7 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from compat_tests.console.real_cluster import BROWSER_ZONE, ConsoleCluster, settle, visit
+from sprawl.server import console
 from tools.harness.waiting import until
 
 pytestmark = [pytest.mark.needs("browser"), pytest.mark.timeout(900)]
@@ -28,6 +30,14 @@ BUTTONS = """
     const buttons = [...document.querySelectorAll(`main button:enabled:not(${others})`)];
     return [...new Set(buttons.map((button) => button.textContent))];
 """
+UNFOLD = """
+    const frame = () => new Promise(requestAnimationFrame);
+    const unfold = (details) => new Promise((done) => {
+        details.addEventListener("toggle", done);
+        details.open = true;
+    });
+    return Promise.all([...document.querySelectorAll("main > details:not([open])")].map(unfold)).then(frame);
+"""
 OPEN_DIALOG = """
     [...document.querySelectorAll("main button")].find((button) => button.textContent === arguments[0])?.click();
     const tick = () => new Promise((done) => setTimeout(done, 10));
@@ -41,24 +51,62 @@ CLOSE_DIALOG = """
     document.querySelector("dialog footer button").click();
     return new Promise((done) => setTimeout(done, 10, hasNumberField));
 """
-FIELDS = (
-    "return [...document.querySelectorAll('dialog form :is(textarea, input:is(:not([type]), [type=text])):enabled')]"
-)
+FIELDS = """
+    const inputs = "input:is(:not([type]), [type=text], [type=password])";
+    return [...document.querySelectorAll(`dialog form :is(textarea, ${inputs}):enabled`)];
+"""
 LABELED = """
     const fields = [...document.querySelectorAll("dialog[open] :is(input, select, textarea)")];
     const labelOf = (field) => field.ariaLabel ?? field.closest("label")?.innerText.trim();
     return fields.find((field) => labelOf(field)?.startsWith(arguments[0]));
 """
-RECORD_CHANGES = """
+INTERCEPT = """
     const fetch = window.fetch;
+    const respond = (body, status) => Promise.resolve(Response.json(body, { status }));
     window.changes = [];
     window.fetch = (url, options) => {
-        const isCheck = /plan|compatibility|search|v1.sql|subjects.[^/]*$/.test(url)
-            || /validate_only/.test(options?.body);
-        if (options && options.method !== "GET" && !isCheck) changes.push(url);
-        return fetch(url, options);
+        if (/(v1.plans|-plan|quotas.plan)([?]|$)/.test(url)) return respond({ effects: [], warnings: [], details: [] });
+        if (/compatibility/.test(url)) return respond({ is_compatible: true });
+        if (/validate_only/.test(options?.body)) return respond([]);
+        const isCheck = options?.method === "POST" && /(search|verify|compare)$|v1.sql|subjects.[^/]*$/.test(url);
+        if (!options || options.method === "GET" || isCheck) return fetch(url, options);
+        changes.push(`${decodeURIComponent(url)} ${options.body}`);
+        return respond({ detail: "intercepted" }, 409);
     };
+    window.drawnForms = new Set();
+    return import(new URL("vendor/preact.mjs", document.querySelector("[type=module]").src)).then(({ options }) => {
+        options.vnode = ({ type }) => {
+            if (/^(Form|Delete)Dialog$/.test(type?.name)) drawnForms.add(/\\w+[.]mjs:\\d+/.exec(
+                new Error().stack.split("\\n").find((frame) => /mjs/.test(frame) && !/vendor/.test(frame)))[0]);
+        };
+    });
 """
+"""Allows every plan, records and rejects every change, and records the file and line of each form that is drawn."""
+ENTER_NUMBER = """
+    const [field, numbers] = arguments;
+    const spellings = ["#", "# s", "# B", '{"n": "#"}', "name: #", "name subject #"];
+    return (async () => {
+        for (const number of numbers) for (const spelling of spellings) {
+            field.value = spelling.replace("#", number);
+            field.dispatchEvent(new Event("input"));
+            await new Promise((done) => setTimeout(done));
+            if (!document.querySelector("dialog .error")) return String(number);
+        }
+        throw new Error(`no spelling is valid for ${field.outerHTML}`);
+    })();
+"""
+"""Enters the first of the numbers that the field accepts in some spelling, and returns it."""
+NOT_IN_THE_TOUR = {
+    ("alerts.mjs", "Silence $"): "needs a firing alert",
+    ("balancer.mjs", "Apply the plan"): "needs an unbalanced cluster",
+    ("balancer.mjs", "Revert"): "needs a completed move",
+    ("brokers.mjs", "Raise"): "needs a cluster of an older release",
+    ("brokers.mjs", "Remove broker"): "needs a lost broker",
+    ("groups.mjs", "Resume the group"): "needs a paused group",
+    ("redrive.mjs", "Redrive"): "needs dead letters",
+    ("verdicts.mjs", "CURES"): "needs a stuck group",
+}
+"""Forms that `ConsoleCluster.fill` gives no reason to appear, by file and title. None of them has a text field."""
 
 
 @pytest.fixture
@@ -102,34 +150,89 @@ def places(page: Browser) -> list[str]:
     return list(page.run("return [...document.querySelectorAll('.record .place')].map((place) => place.textContent)"))
 
 
-def test_every_form_keeps_its_text_and_sends_nothing_invalid(
+def forms_in_source() -> dict[str, str]:
+    """Returns the line that begins each form, by its file and number."""
+    return {
+        f"{path.name}:{number}": line
+        for path in Path(console.__file__).with_name("static").rglob("*.mjs")
+        for number, line in enumerate(path.read_text().splitlines(), 1)
+        if "${FormDialog}" in line or "${DeleteDialog}" in line
+    }
+
+
+def text_fields(page: Browser) -> Iterator[Any]:
+    """Looks up each field anew, because the text of one may hide later ones."""
+    for index in range(len(page.run(FIELDS))):
+        yield from page.run(FIELDS)[index : index + 1]
+
+
+def check_invalid_text(page: Browser) -> int:
+    """Returns the number of fields that reject the text."""
+    invalid = 0
+    for element in text_fields(page):
+        page.type(element, "0,[")
+        assert element.get_property("value") == "0,["
+        if element.get_attribute("aria-invalid") == "true":
+            invalid += 1
+            assert is_held(page)
+            element.send_keys(ENTER, BACKSPACE * 3)
+    assert page.run("return changes") == []
+    return invalid
+
+
+def check_request(page: Browser) -> None:
+    """Fills and sends the open form, and finds the text of each field in the request."""
+    if name := page.run("return document.querySelector('dialog label bdi')?.innerText"):  # confirms a deletion
+        page.fill("dialog input", name)
+        typed = [name]
+    else:
+        typed = [
+            page.run(ENTER_NUMBER, element, [700_100 + at, 710 + at, 2]) for at, element in enumerate(text_fields(page))
+        ]
+    page.run("document.querySelector('dialog form > p > button')?.click()")  # a plan that is shown on request
+    page.click("dialog .primary")
+    page.find("dialog [role=alert]", "intercepted")
+    [request] = page.run("return changes.splice(0)")
+    assert [text for text in typed if text not in request] == [], request
+
+
+def test_every_form_sends_what_was_typed_and_nothing_invalid(
     page: Browser, real: ConsoleCluster, views: list[str]
 ) -> None:
-    page.run(RECORD_CHANGES)
-    forms = invalid = 0
+    page.run(INTERCEPT)
+    invalid = 0
     tried = set()
-    for view in views:
-        visit(page, view)
-        settle(page)
-        for button in page.run(BUTTONS):
-            place = (*view.split("/")[:3], button)  # tabs share the buttons of their heading
-            if place in tried or button in ("Copy", "Show more", "Try again"):
-                continue
-            tried.add(place)
-            if not page.run(OPEN_DIALOG, button):
-                continue
-            forms += 1
-            for index in range(len(page.run(FIELDS))):
-                for element in page.run(FIELDS)[index : index + 1]:  # a field may hide later ones
-                    page.type(element, "0,[")
-                    assert element.get_property("value") == "0,[", f"{view}: {button}"
-                    if element.get_attribute("aria-invalid") == "true":
-                        invalid += 1
-                        assert is_held(page), f"{view}: {button}"
-                        element.send_keys(ENTER, BACKSPACE * 3)
-            assert not page.run(CLOSE_DIALOG), "the browser's fields for numbers drop a comma silently"
-    assert page.run("return changes") == []
-    assert (forms >= 20, invalid >= 10) == (True, True), (forms, invalid)
+    try:
+        for view in views:
+            visit(page, view)
+            settle(page)
+            page.run(UNFOLD)
+            settle(page)
+            for button in page.run(BUTTONS):
+                place = (*view.split("/")[:3], button)  # tabs share the buttons of their heading
+                if place in tried or button in ("Copy", "Show more", "Try again"):
+                    continue
+                tried.add(place)
+                if page.run(OPEN_DIALOG, button):
+                    print(f"{view}: {button}")  # identifies the form of a failure
+                    has_fields = bool(page.run(FIELDS))
+                    invalid += check_invalid_text(page)
+                    assert not page.run(CLOSE_DIALOG), "the browser's fields for numbers drop a comma silently"
+                    if has_fields:
+                        assert page.run(OPEN_DIALOG, button)
+                        check_request(page)
+                        page.run(CLOSE_DIALOG)
+        drawn = page.run("return [...drawnForms]")
+    finally:
+        page.reset()
+
+    assert invalid >= 10
+    missed = [
+        place
+        for place, line in forms_in_source().items()
+        if place not in drawn and not any(place.startswith(file) and title in line for file, title in NOT_IN_THE_TOUR)
+    ]
+    assert missed == [], "the tour does not reach these forms: extend `ConsoleCluster.fill`"
 
 
 def test_an_edited_message_is_sent_as_shown(page: Browser, real: ConsoleCluster) -> None:

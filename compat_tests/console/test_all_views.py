@@ -56,7 +56,8 @@ def recover(page: Browser, real: ConsoleCluster) -> None:
 
 
 def test_the_tour_finds_views_behind_tabs_and_lists(views: list[str]) -> None:
-    assert {"#/topics/orders/settings", "#/groups/billing/members", "#/acls/quotas", "#/brokers/1"} <= set(views)
+    assert {"#/topics/orders/settings", "#/topics/orders.later/due", "#/groups/packers/waiting"} <= set(views)
+    assert {"#/acls/quotas", "#/brokers/1", "#/links/old", "#/connectors/to%20search"} <= set(views)
 
 
 def test_a_slow_response_marks_the_view_until_it_arrives(page: Browser, real: ConsoleCluster, views: list[str]) -> None:
