@@ -123,7 +123,7 @@ def test_topic_is_created_produced_to_and_deleted_in_the_console(page: Browser, 
 
     page.click("button", "Live: on")
     page.click("button", "Delete")
-    page.shows("Delete topic web-orders?", "1 partition with 2 records", "topic undelete web-orders")
+    page.shows("Delete topic web-orders?", "1 partition with 2 records", "undeleting web-orders undoes")
     assert page.run("return document.querySelector('dialog .primary').disabled")
     page.fill("dialog input", "web-orders")
     page.click("dialog .primary")

@@ -82,7 +82,7 @@ def test_the_next_step_leads_through_a_move() -> None:
     assert step(partition(5, 5), partition(5, 5, direct=3)).startswith("Move the producers of orders")
     assert step(partition(5, 5)) == "sprawl-admin link promote old --topics orders"
     assert step(partition(5, 5), stale={"orders": "why"}) == "sprawl-admin link refresh old --topics orders"
-    assert "link failover" in step(partition(5, 5), problem="no answer")
+    assert "fail over" in step(partition(5, 5), problem="no answer")
     assert step(topics={}, promoted=["orders"], at_source=True).startswith("Move the consumers of billing")
     assert step(topics={}, promoted=["orders"]) == "sprawl-admin link delete old"
     moved = {"promoted": ["orders"], "topics": {"x": "in any words"}}

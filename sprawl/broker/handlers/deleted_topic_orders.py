@@ -348,6 +348,6 @@ def _warnings(replaced: TopicImage | None, *, is_plan: bool) -> list[str]:
     if replaced is not None:
         warnings.append(
             f"the existing topic {replaced.name} {'will be' if is_plan else 'was'} deleted to free its name: "
-            f"`topic undelete {replaced.id} --as NAME` restores it with its records"
+            f"to restore it with its records, undelete it under another name (its ID is {replaced.id})"
         )
     return warnings

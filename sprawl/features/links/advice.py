@@ -72,7 +72,7 @@ def _advice(link: LinkSituation) -> LinkAdvice:
     if link.is_paused:
         return LinkAdvice("Resume the link.", LinkAction.RESUME)
     if link.has_problem and (link.following or not link.has_promoted):
-        lost = " If the source is lost permanently, use `link failover`." if link.following else ""
+        lost = " If the source is lost permanently, fail over the link." if link.following else ""
         return LinkAdvice(f"Remove the cause of the problem; the link continues automatically.{lost}")
     if stale := [mirror.topic for mirror in link.following if mirror.stale]:
         return LinkAdvice("Refresh the stale topics.", LinkAction.REFRESH, stale)
@@ -92,7 +92,7 @@ def _before_the_move(link: LinkSituation, findings: Sequence[LinkFinding]) -> Li
     elif mattering := [finding for finding in findings if finding.weight.matters]:
         text = f"Before you move consumers, review the findings: {summarize_findings(mattering)}."
     else:
-        text = "The records have not been compared yet. Run `link verify` before you move consumers."
+        text = "The records have not been compared yet. Verify the link before you move consumers."
     return LinkAdvice(f"{text} {_FORWARDING_ADVICE}", LinkAction.FORWARD)
 
 
@@ -128,7 +128,7 @@ def _after_the_move(link: LinkSituation, findings: Sequence[LinkFinding]) -> Lin
         return _advice_to_resolve(obstacles)
     if link.has_problem:
         return LinkAdvice(
-            "The source does not respond, so nothing is verified. If you have shut the source down, use `link delete`."
+            "The source does not respond, so nothing is verified. If you have shut the source down, delete the link."
         )
     return LinkAdvice(
         "Delete the link once you no longer need to roll back. Then shut down the source.", LinkAction.DELETE

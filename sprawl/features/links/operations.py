@@ -137,7 +137,8 @@ def obstacles_of(verification: LinkVerification, step: MoveStep, topics: Collect
 
 
 def refusal_of(obstacles: Sequence[LinkFinding], outcome: str) -> str:
-    return f"{outcome}. {summarize_findings(obstacles)}. `link verify` lists all findings, and --force overrides them."
+    step = "Verify the link to list all findings. `sprawl-admin` overrides them with --force"
+    return f"{outcome}. {summarize_findings(obstacles)}. {step}."
 
 
 def with_findings(

@@ -312,7 +312,7 @@ class SourceCluster:
             self.wrong_addresses.pop((host, port), None)
             if other := self._other_cluster(cluster_id):
                 description = self.wrong_addresses[host, port] = f"{listeners.address(host, port)} leads to {other}"
-                raise WrongClusterError(f"{description}: specify the source's own brokers with --from")
+                raise WrongClusterError(f"{description}: specify the source's own brokers as its address")
         except BaseException:
             client.abort()
             raise

@@ -219,7 +219,7 @@ def why_no_room(needed: int | None, room: int | None, settings: LinkSettings) ->
     return (
         f"the topics have {size_text(needed)}, but this cluster's disks have room for only "
         f"{size_text(room)}, so nothing is "
-        "copied: select fewer topics (--set topics.include=PATTERN), skip old records (--set start=latest), or store "
+        "copied: select fewer topics (topics.include=PATTERN), skip old records (start=latest), or store "
         "the topics in a bucket (log.diskless.enable=true)"
     )
 

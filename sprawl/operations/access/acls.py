@@ -156,7 +156,7 @@ def _problem_of_name(entry: AclEntry) -> str | None:
         return f"{name!r}: the name of a {word(entry.type)} is empty, or has leading or trailing whitespace"
     if ANY_NAME in name:
         prefix = name.partition(ANY_NAME)[0]
-        remedy = f"to match all names that begin with {prefix}, use {prefix} with --prefixed"
+        remedy = f"to match all names that begin with {prefix}, use {prefix} as a prefixed name"
         return f"{name}: * is not a wildcard inside a name; {remedy if prefix else 'ACLs match names and prefixes'}"
     if "," in name and entry.type is ResourceType.TOPIC:
         return f"{name}: topic names cannot contain commas; specify each topic separately"

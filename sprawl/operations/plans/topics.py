@@ -47,7 +47,8 @@ async def deletion_plan(cluster: ClusterQueries, topics: Sequence[PlannedDeletio
 
     names = [topic.name for topic in topics]
     unread = await topic_readers(cluster).before_deletion(*names)
-    return ActionPlan([*effects, *await undo_notes(cluster, names)], [warning.message for warning in unread])
+    effects += await undo_notes(cluster, names, with_command=False)
+    return ActionPlan(effects, [warning.message for warning in unread])
 
 
 async def _reject_if_deletion_is_disabled(cluster: ClusterQueries) -> None:

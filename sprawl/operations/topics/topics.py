@@ -89,21 +89,21 @@ async def plan_delete(cluster: ClusterQueries, names: Sequence[str]) -> list[Pla
     return rows
 
 
-async def undo_notes(cluster: ClusterQueries, names: Sequence[str]) -> list[str]:
-    """Returns a sentence for each topic: the command that undoes its deletion, or the reason why that is final."""
+async def undo_notes(cluster: ClusterQueries, names: Sequence[str], *, with_command: bool = True) -> list[str]:
+    """Returns a sentence for each topic: how to undo its deletion, or the reason why that is final."""
     try:
         brokers = await cluster.brokers()
         answering = sorted(set(brokers) - set(await cluster.silent(brokers)))
         kept_ms = min([int(await setting_of(cluster, "broker", node, _KEPT_MS) or 0) for node in answering], default=0)
-        return [await _undo_note(cluster, name, kept_ms) for name in names]
+        return [await _undo_note(cluster, name, kept_ms, with_command=with_command) for name in names]
     except ClusterRefusedError as problem:  # a user may have permission to delete a topic, but not to read settings
         return [
             f"the deletion may be permanent, because the settings for undeleting are unknown ({problem}); "
-            "`topic undelete NAME` works only if `topic list --deleted` shows the topic"
+            "a topic can be undeleted only if it is listed among the deleted topics"
         ]
 
 
-async def _undo_note(cluster: ClusterQueries, name: str, kept_ms: int) -> str:
+async def _undo_note(cluster: ClusterQueries, name: str, kept_ms: int, *, with_command: bool) -> str:
     if name in INTERNAL_TOPICS:
         return f"the deletion of {name} is permanent: internal topics cannot be undeleted"
     described = {setting.name: setting.value for setting in await settings_of(cluster, "topic", name) if setting.value}
@@ -120,7 +120,8 @@ async def _undo_note(cluster: ClusterQueries, name: str, kept_ms: int) -> str:
     if obstacle:
         return f"the deletion of {name} is permanent: {obstacle}{table}"
     hours = f"{kept_ms / 3_600_000:.3g} h"
-    return f"`sprawl-admin topic undelete {name} --yes` undoes the deletion, for up to {hours}{table}"
+    undo = f"`sprawl-admin topic undelete {name} --yes`" if with_command else f"undeleting {name}"
+    return f"{undo} undoes the deletion, for up to {hours}{table}"
 
 
 async def delete_topics(cluster: ClusterQueries, names: Sequence[str]) -> None:

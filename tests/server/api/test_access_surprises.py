@@ -23,11 +23,11 @@ ADMIN = Caller(ANONYMOUS, "127.0.0.1")
 
 async def test_names_that_would_match_nothing_are_refused(tmp_path: Path) -> None:
     grants: list[tuple[dict[str, Any], str]] = [
-        ({"read": ["ord*"]}, "use ord with --prefixed"),
+        ({"read": ["ord*"]}, "use ord as a prefixed name"),
         ({"write": ["orders", "a,b"]}, "specify each topic separately"),
         ({"read": ["orders "]}, "whitespace"),
         ({"read": ["orders"], "group": "g1,g2"}, "commas do not separate names"),
-        ({"read": ["orders"], "group": "billing-*"}, "with --prefixed"),
+        ({"read": ["orders"], "group": "billing-*"}, "as a prefixed name"),
         ({"write": ["orders"], "principal": "User:ann "}, "write User:ann"),
         ({"write": ["orders"], "principal": "user:ann"}, "write User:ann"),
         ({"write": ["orders"], "principal": "User:svc-*"}, "the only pattern"),

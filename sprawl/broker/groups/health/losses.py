@@ -219,7 +219,7 @@ class LossCase:
         if case.members or case.facts.is_share or case.has_moved:
             return self._build_verdict(VerdictKind.LOST, cause, "extend retention if the group needs these records")
         keep_fixes = self._keep_fixes(deleted[0])
-        step = "stop further losses with `group cure keep`. Then, " if keep_fixes else ""
+        step = "keep the group's unread records, to stop further losses. Then, " if keep_fixes else ""
         step += (
             "before you start its consumers, reset the group to the oldest record, so that auto.offset.reset does "
             "not skip more records"
