@@ -168,6 +168,7 @@ HELD = (Held("orders", 0, 7_000_000, 0), Held("__consumer_offsets", 0, 9_000_000
             "1: /d",
             "sprawl-admin topic trim orders",
         ),
+        (replace(WELL, disks={1: (Disk("/d", 10**10, 0, False, HELD),)}), "1: /d", "delete other files"),
         (
             replace(WELL, placed=(placed(away=1),), disks={3: (FULL,)}),
             "t-0",
@@ -186,6 +187,7 @@ HELD = (Held("orders", 0, 7_000_000, 0), Held("__consumer_offsets", 0, 9_000_000
         "a replica on a lost node",
         "a replica that lags behind",
         "a full disk",
+        "a disk that other files have filled",
         "a replica on a full disk",
         "a replica on a full disk and another",
         "a lagging group",

@@ -32,6 +32,8 @@ DISK_SLOW: Final = ProblemKind(
 )
 _FULL: Final = 0.05
 _FILLING: Final = 0.15
+_MIN_LOG_SHARE: Final = 0.01
+"""Fraction of a disk below which deleting records would not free enough space."""
 
 
 def check_disks(facts: Facts) -> Iterator[Finding]:
@@ -64,7 +66,7 @@ def _room(disk: Disk, internal: Container[str]) -> tuple[str, str | None]:
     for held in disk.held:
         sizes[held.topic] = sizes.get(held.topic, 0) + held.size
     largest = max((name for name in sizes if name not in internal), key=sizes.__getitem__, default=None)
-    if largest is None:
+    if largest is None or sum(sizes.values()) < _MIN_LOG_SHARE * disk.total:
         return "topics use little of the disk, so delete other files or enlarge the disk", None
     size = f"{sizes[largest] / 1_000_000:,.0f} MB"
     return f"shorten the retention of {largest} ({size}), or trim it", f"sprawl-admin topic trim {largest}"
