@@ -123,7 +123,7 @@ def all_views(page: Browser) -> list[str]:
     while waiting:
         visit(page, waiting.pop(0))
         settle(page)
-        for link in sorted(page.run(_LINKS), key=lambda link: ("?" in link, link)):  # unfiltered views show more
+        for link in sorted(page.run(_LINKS), key=lambda link: ("?" in link, len(link))):  # unfiltered views show more
             shape = link.partition("?")[0]
             if shape not in _VARIANTS:
                 shape = re.sub(r"^(#/(?:topics|brokers|groups|schemas|help))/[^/]+", r"\1/NAME", shape)

@@ -191,7 +191,7 @@ def check_request(page: Browser) -> None:
         ]
     page.run("document.querySelector('dialog form > p > button')?.click()")  # a plan that is shown on request
     page.click("dialog .primary")
-    page.find("dialog [role=alert]", "intercepted")
+    page.find("dialog [role=alert]:focus", "intercepted")
     [request] = page.run("return changes.splice(0)")
     assert [text for text in typed if text not in request] == [], request
 

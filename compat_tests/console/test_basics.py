@@ -131,3 +131,26 @@ def test_wording_of_a_group_without_a_diagnosis(page: Browser, cluster: Pretende
     page.find("p:has(a[href='#/topics/orders.placed'])", "writes the table")
     page.go("#/groups/billing")
     page.shows("No diagnosis yet: the coordinator has not seen the group read a topic.")
+
+
+def test_a_connector_with_a_failed_task_is_not_green_and_is_not_added_again(page: Browser, console: str) -> None:
+    page.open(f"{console}/connectors")
+    assert "warn" in str(page.find("td .badge", "running").get_attribute("class"))
+    page.click("button", "Add a connector")
+    page.fill("dialog input", "orders-to-search-2")
+    page.find("dialog .primary:enabled")
+    page.fill("dialog input", "orders-to-search")
+    page.find("dialog .primary:disabled")
+
+
+def test_a_critical_incident_of_a_slow_check_comes_first(
+    page: Browser, cluster: PretendedCluster, console: str
+) -> None:
+    def incident(check: str, level: str) -> dict[str, object]:
+        return {"check": check, "kind": check, "level": level, "headline": check, "effects": [], "docs": ""}
+
+    quick, slow = [incident("alerts", "warning")], [incident("disk", "critical")]
+    cluster.answers["/v1/incidents"] = lambda checks="all": quick if checks == "quick" else slow + quick
+    page.open(f"{console}/")
+    page.find(".finding", "disk")
+    assert texts(page, ".finding > .badge") == ["critical", "warning"]

@@ -59,12 +59,14 @@ export function FormDialog({ title, verb, act, close, children, tone = "", ready
     else forget(); // the next view loads its own data
     setTimeout(keepFocus);
   };
+  const alert = useRef(null);
+  useLayoutEffect(() => alert.current?.focus(), [state.error]); // the button lost the focus while it was disabled
   const isUnknown = state.error?.status === 0;
   return html`<${Dialog} title=${title} close=${close}>
     <form onSubmit=${submit}>
       <${Holds.Provider} value=${addHolds}>${children}<//>
       ${state.error &&
-      html`<p class="error" role="alert"><${Sentence} text=${state.error.message} />${isUnknown && " It may still apply the request, so check before you repeat it."}</p>`}
+      html`<p class="error" role="alert" tabindex="-1" ref=${alert}><${Sentence} text=${state.error.message} />${isUnknown && " It may still apply the request, so check before you repeat it."}</p>`}
       <footer>
         <button type="button" onClick=${close}>Cancel</button>
         <button class="primary ${tone}" disabled=${!isReady}>${state.busy ? "Please wait…" : verb}</button>

@@ -17,7 +17,9 @@ const EXAMPLE = `{
   "tasks.max": "1"
 }`;
 
-const State = ({ state }) => html`<${Badge} tone=${TONES[state]}>${visible(state.toLowerCase())}<//>`;
+/** Kafka Connect reports a connector as running even if its tasks have failed. */
+const State = ({ state, tasks = [] }) =>
+  html`<${Badge} tone=${state === "RUNNING" && tasks.some((task) => task.state === "FAILED") ? "warn" : TONES[state]}>${visible(state.toLowerCase())}<//>`;
 
 const failures = (row) => [row, ...row.tasks].filter((each) => each.trace).length;
 
@@ -28,7 +30,7 @@ const COLUMNS = [
     by: (row) => row.name,
     of: (row) => html`<a href=${path`#/connectors/${row.name}`}><${Name}>${row.name}<//></a><${Under}>${row.type}, ${plural(row.tasks.length, "task")}<//>`,
   },
-  { title: "State", by: (row) => row.state, of: (row) => html`<${State} state=${row.state} />` },
+  { title: "State", by: (row) => row.state, of: (row) => html`<${State} ...${row} />` },
   { title: "Kind", kind: "wide", by: (row) => row.type, of: (row) => row.type },
   { title: "Tasks", kind: "number wide", by: (row) => row.tasks.length, of: (row) => row.tasks.length },
   { title: "Errors", kind: "number", by: failures, of: (row) => (failures(row) ? html`<${Badge} tone="bad">${failures(row)}<//>` : "–") },
@@ -47,8 +49,16 @@ function configOf(text) {
   return Object.fromEntries(fields.map(([name, json]) => [name, json[0] === '"' || json === "null" ? JSON.parse(json) : json]));
 }
 
-function Configure({ connector, close }) {
-  const name = useInput(connector?.name ?? "", connector ? String : parseName);
+/** Kafka Connect would replace the configuration of a connector with the same name. */
+const newNameAmong = (connectors) => (text) => {
+  const name = parseName(text);
+  if (connectors.some((connector) => connector.name === name)) throw new Error("A connector with this name already exists.");
+  return name;
+};
+
+/** Changes a `connector`, or adds one to the `others`. */
+function Configure({ connector, others, close }) {
+  const name = useInput(connector?.name ?? "", connector ? String : newNameAmong(others));
   const config = useInput(connector ? JSON.stringify(connector.config, null, 2) : EXAMPLE, configOf);
   const save = () => ask("PUT", path`/v1/connectors/${name.value}/config`, config.value);
   return html`<${FormDialog} title=${connector ? "Change the configuration" : "Add a connector"} verb="Save" act=${save} close=${close} ready=${!config.problem}>
@@ -76,7 +86,7 @@ export function Connectors() {
           ? html`<${Panel}><${Table} columns=${COLUMNS} rows=${rows} label="Connectors" keyOf=${(row) => row.name} /><//>`
           : html`<${Empty} title="No connectors yet">Add one here, or send it to Kafka Connect.<//>`}
     <//>
-    ${adding && html`<${Configure} close=${() => setAdding(false)} />`}`;
+    ${adding && html`<${Configure} others=${live.data ?? []} close=${() => setAdding(false)} />`}`;
 }
 
 export function Connector({ at: [, name] }) {
@@ -102,7 +112,7 @@ export function Connector({ at: [, name] }) {
     <${Loaded} live=${live} what="the connector">
       ${() =>
         found
-          ? html`<p class="muted"><${State} state=${found.state} /> ${found.type} connector on ${visible(found.worker)}</p>
+          ? html`<p class="muted"><${State} ...${found} /> ${found.type} connector on ${visible(found.worker)}</p>
               ${broken.map(
                 (each) => html`<${Panel} title=${each.id === undefined ? "Error of the connector" : `Error of task ${each.id}`} tone="bad">
                   <div class="inside"><pre class="content" tabindex="0">${visible(each.trace)}</pre></div>

@@ -8,6 +8,7 @@ import { ago, time, visible } from "../text.mjs";
 import { manualAt } from "./manual.mjs";
 
 export const TONES = { critical: "bad", warning: "warn", unknown: "warn", advice: "quiet", ok: "good" };
+export const LEVELS = Object.keys(TONES); // the worst first
 const SLOW = ["damage", "disk"]; // checks that the quick ones leave out; they have the verdicts on groups
 const URGENT = ["critical", "warning"];
 
@@ -71,7 +72,8 @@ function joined(quick, all) {
   const known = new Set(quick.map(keyOf));
   const slow = all.filter((incident) => SLOW.includes(incident.check) && !known.has(keyOf(incident)));
   const explained = new Set(slow.flatMap((incident) => incident.explained ?? []).map(keyOf));
-  return [...quick.filter((incident) => !explained.has(keyOf(incident))), ...slow];
+  const incidents = [...quick.filter((incident) => !explained.has(keyOf(incident))), ...slow];
+  return incidents.sort((one, other) => LEVELS.indexOf(one.level) - LEVELS.indexOf(other.level));
 }
 
 export const urgent = (incidents) => (incidents ?? []).filter((each) => URGENT.includes(each.level));

@@ -9,9 +9,8 @@ import { usePlan } from "../plan.mjs";
 import { useRights } from "../rights.mjs";
 import { Table } from "../table.mjs";
 import { ago, count, plural, time, visible } from "../text.mjs";
-import { Diagnosis, TONES } from "./findings.mjs";
+import { Diagnosis, LEVELS, TONES } from "./findings.mjs";
 
-const LEVELS = ["critical", "warning", "unknown", "advice", "ok"];
 const CURES = {
   keep: "Keep its unread records",
   resume: "Resume at the oldest record",
