@@ -179,7 +179,7 @@ def test_balancer_plan_is_applied_only_after_confirmation(page: Browser) -> None
 def test_brokers_are_grouped_by_host(page: Browser) -> None:
     cluster = PretendedCluster()
     rows = [row | {"machine": f"<b>{row['id'] // 3}", "rack": "a"} for row in cluster.ask("/v1/brokers")]
-    rows[0] |= {"state": "fenced", "fenced": True}
+    rows[0] |= {"state": "fenced"}
     cluster.answers["/v1/brokers"] = lambda: rows
     with served(cluster) as url:
         page.open(f"{url}/console/#/brokers")
@@ -224,7 +224,7 @@ def test_console_shows_each_problem_with_its_fix(page: Browser) -> None:
     incidents: list[Any] = []
     cluster.answers["/v1/incidents"] = lambda checks="all": incidents
     brokers_now, health = cluster.ask("/v1/brokers"), cluster.ask("/v1/cluster")
-    brokers_now[3] |= {"state": "fenced", "fenced": True}
+    brokers_now[3] |= {"state": "fenced"}
     cluster.answers["/v1/brokers"] = lambda: brokers_now
     cluster.answers["/v1/cluster"] = lambda: health
     with served(cluster) as url:

@@ -289,11 +289,9 @@ class PretendedCluster:
                 "rack": "abc"[id_ % 3],
                 "machine": f"kafka-{id_}",
                 "state": "active",
-                "fenced": False,
                 "version": __version__,
                 "controller": id_ == 2,
                 "leaders": partitions // 5 + id_ - 3,
-                "leads": partitions // 5 + id_ - 3,
                 "replicas": partitions * 3 // 5 + 3 - id_,
             }
             for id_ in range(1, 6)
