@@ -31,7 +31,7 @@ export function Page({ session, onSession, children }) {
       : outdated &&
         html`<div class="banner warn freshness" role="status">
           ${outdated.since ? `Parts of this page are not up to date since ${time(outdated.since)}.` : "Parts of this page have not loaded yet."}
-          <span>Retrying. Another broker may be slow or offline.</span>
+          <span>Retrying. Another broker, or a service such as Kafka Connect, may be slow or offline.</span>
         </div>`}
     <${Unreachable.Provider} value=${silentSince !== null}>${children}<//>
   </main>`;

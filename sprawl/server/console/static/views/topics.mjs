@@ -18,7 +18,7 @@ export function Health({ topic }) {
   if (leaderless) return html`<${Badge} tone="bad">${count(leaderless)} offline<//>`;
   if (topic.records === null) return html`<${Badge} tone="warn">leader not responding<//>`;
   if (lacking) return html`<${Badge} tone="warn">${count(lacking)} under-replicated<//>`;
-  return html`<${Badge} tone="good">healthy<//>`;
+  return html`<${Badge} tone="good">in sync<//>`;
 }
 
 const MARKS = {
