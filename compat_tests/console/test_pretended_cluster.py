@@ -243,7 +243,7 @@ def test_console_shows_each_problem_with_its_fix(page: Browser) -> None:
             page.shows(alert.headline, alert.evidence[:30])
         page.click(".finding a", "Explanation and steps")
         page.shows("A broker is down", "Restart the broker with the same data directory")
-        page.click("#help-a-node-died", "A broker is down")
+        page.click("#help-a-broker-is-down", "A broker is down")
         page.shows("SprawlDiskFull", "The disk is full")
         page.click("a", "Alerts")
         page.click(".finding a", "stock.placed")
