@@ -15,12 +15,7 @@ TOP = Path(__file__).parents[2]
 PROGRAM = """
 import sys
 
-class Absent:
-    def find_spec(self, name, path=None, target=None):
-        if name.partition(".")[0] in sys.argv[1:]:
-            raise ModuleNotFoundError(f"No module named {name!r}", name=name)
-
-sys.meta_path.insert(0, Absent())
+sys.modules.update(dict.fromkeys(sys.argv[1:]))  # an import fails, and find_spec returns None
 from sprawl.testing import Cluster
 
 with Cluster(2, console=True) as cluster:
