@@ -27,6 +27,7 @@ from tools.simulate.cluster import DIRECTORY, SimulatedCluster, SimulatedMember
 from tools.simulate.planting import Mutant, planted
 
 SETTINGS = {"min.insync.replicas": "2", "sprawl.rebuild.bytes.per.second": "100000"}
+SMALL_FETCHES = SETTINGS | {"replica.fetch.max.bytes": "400"}
 
 
 @pytest.fixture(autouse=True)
@@ -44,7 +45,7 @@ def ask_to_leave(member: SimulatedMember) -> None:
     member.machine.runtime.files.write_atomic(f"{DIRECTORY}/{LEAVE_FILE}", b"")
 
 
-def play(deed: Deed, nodes: int, replicas: list[int], voters: int = 3) -> None:
+def play(deed: Deed, nodes: int, replicas: list[int], voters: int = 3, settings: dict[str, str] = SETTINGS) -> None:
     async def with_all_voters(operator: Operator, cluster: SimulatedCluster) -> None:
         while len(await operator.voters()) < voters:
             await asyncio.sleep(0.1)
@@ -53,13 +54,17 @@ def play(deed: Deed, nodes: int, replicas: list[int], voters: int = 3) -> None:
     run_cluster(
         lambda cluster: under_load(cluster, replicas, with_all_voters),
         nodes,
-        {**SETTINGS, "sprawl.quorum.voters.max": str(voters)},
+        {**settings, "sprawl.quorum.voters.max": str(voters)},
         seed=3,
         limit=80,
     )
 
 
 async def replace_all_disks(operator: Operator, cluster: SimulatedCluster) -> None:
+    """A throttle and small fetches make each copy take seconds, whatever the timing of the start."""
+    await operator.set(2, TOPIC, "follower.replication.throttled.replicas", "*")
+    await operator.set(4, "", "follower.replication.throttled.rate", "2000")
+    await asyncio.sleep(3)
     for member in cluster.members.values():
         await member.stop()
         member.machine.boot().files.remove_tree(DIRECTORY)
@@ -73,16 +78,16 @@ async def replace_all_disks(operator: Operator, cluster: SimulatedCluster) -> No
 
 @pytest.mark.long
 def test_a_node_with_an_empty_disk_is_available_once_the_next_may_stop() -> None:
-    play(replace_all_disks, 3, [1, 2, 3])
+    play(replace_all_disks, 3, [1, 2, 3], settings=SMALL_FETCHES)
 
 
 def test_a_probe_that_ignores_the_backlog_is_caught() -> None:
     where = "sprawl.cluster.controller.stops:StopSafety.availability_obstacle"
     with (
-        planted(Mutant("always available", where, "self._backlog(hosts[broker])", "''")),
+        planted(Mutant("always available", where, "self._backlog(hosts[broker])", "None")),
         pytest.raises(AssertionError, match="available too early"),
     ):
-        play(replace_all_disks, 3, [1, 2, 3])
+        play(replace_all_disks, 3, [1, 2, 3], settings=SMALL_FETCHES)
 
 
 def test_one_of_all_nodes_gets_the_grant_and_keeps_it_under_the_next_controller() -> None:
