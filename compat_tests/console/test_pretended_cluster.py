@@ -63,7 +63,7 @@ VIEWS = {
     "acls": "User:billing",
     "acls/users": "SCRAM-SHA-256",
     "acls/quotas": "throttled for 6 min",
-    "alerts": "Nothing to do",
+    "alerts": "No other issues",
 }
 """Words by view, which it shows once it is complete."""
 
@@ -262,6 +262,7 @@ def test_identical_alerts_of_several_brokers_are_merged(page: Browser) -> None:
         page.open(f"{url}/console/#/alerts")
         page.shows(f"{alert['local_problem']} on brokers 1, 3")
         assert page.text().count("Fix:") == 1
+        page.shows("No other issues")
 
 
 def test_lag_help_is_linked_and_its_tables_are_not_clipped(page: Browser) -> None:

@@ -86,7 +86,7 @@ export function Findings({ live, quiet = false, links = true }) {
       ${(found) =>
         found.length
           ? html`<ul class="findings">${found.map((each) => html`<${Incident} incident=${each} links=${links} />`)}</ul>`
-          : html`<${Empty} title="Nothing to do">All checks of the cluster passed.<//>`}
+          : html`<${Empty} title="No other issues">The checks found nothing apart from any alerts above.<//>`}
     <//>
   <//>`;
 }
