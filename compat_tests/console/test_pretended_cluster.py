@@ -265,6 +265,26 @@ def test_identical_alerts_of_several_brokers_are_merged(page: Browser) -> None:
         page.shows("No other issues")
 
 
+@pytest.mark.parametrize(("choice", "subject"), [(None, "invoices"), ("jobs", "jobs"), ("All subjects", "")])
+def test_silence_covers_the_subject_that_its_form_shows(page: Browser, choice: str | None, subject: str) -> None:
+    cluster = PretendedCluster()
+    [alert] = msgspec.to_builtins(list(holding("SprawlDiskFull", FULL_DISK)))
+    cluster.answers["/v1/alerts"] = lambda of="node": [alert | {"subject": name} for name in ("invoices", "jobs")]
+    with served(cluster) as url:
+        page.open(f"{url}/console/#/alerts")
+        page.click("button", "Silence")
+        page.shows("action=silence-alert")
+        if choice:
+            page.find("dialog select").send_keys(choice)
+        assert page.run("return document.querySelector('dialog select').value") == subject
+        page.click("dialog button:enabled", "Silence it")
+        page.lacks("Silence it")
+        assert cluster.changes[-1][1:] == (
+            "/v1/alerts/silence",
+            {"name": alert["name"], "subject": subject, "minutes": 60},
+        )
+
+
 def test_lag_help_is_linked_and_its_tables_are_not_clipped(page: Browser) -> None:
     with served(PretendedCluster()) as url:
         page.resize(1440, 900)

@@ -8,7 +8,7 @@ import { Badge, Empty, Heading, Loaded, Name, Panel, Sentence } from "../parts.m
 import { Plan } from "../plan.mjs";
 import { useRights } from "../rights.mjs";
 import { Table } from "../table.mjs";
-import { duration, time } from "../text.mjs";
+import { duration, time, visible } from "../text.mjs";
 import { Diagnosis, Findings, useIncidents } from "./findings.mjs";
 import { manualAt } from "./manual.mjs";
 
@@ -56,13 +56,17 @@ const toneOf = (alert) => (alert.severity === "critical" ? "bad" : "warn");
 function Silence({ alerts, close }) {
   const [alert] = alerts;
   const [minutes, setMinutes] = useState(LENGTHS[0][0]);
-  const silence = async () => {
-    const subjects = new Set(alerts.map((each) => each.subject)); // without a subject, all of them
-    const about = subjects.size === 1 ? { subject: alert.subject } : {};
-    await ask("POST", "/v1/alerts/silence", { name: alert.name, ...about, minutes: Number(minutes) });
-  };
+  const [subject, setSubject] = useState(alert.subject);
+  const subjects = [...new Set(alerts.map((each) => each.subject))].filter(Boolean);
+  const silence = () => ask("POST", "/v1/alerts/silence", { name: alert.name, subject, minutes: Number(minutes) });
   return html`<${FormDialog} title="Silence ${alert.name}?" verb="Silence it" act=${silence} close=${close}>
     <${Plan} action="silence-alert" name=${alert.name} minutes=${Number(minutes)} />
+    <${Field} label="Subject">
+      <select value=${subject} onInput=${(event) => setSubject(event.target.value)}>
+        ${subjects.map((each) => html`<option value=${each}>${visible(each)}</option>`)}
+        <option value="">All subjects, including new ones</option>
+      </select>
+    <//>
     <${Field} label="For">
       <select value=${minutes} onInput=${(event) => setMinutes(event.target.value)}>
         ${LENGTHS.map(([value, label]) => html`<option value=${value}>${label}</option>`)}
