@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 from click.testing import CliRunner
@@ -12,11 +13,14 @@ from confluent_kafka import Producer
 
 from sprawl.admin import cli
 from sprawl.admin.commands import letters as letter_commands
-from sprawl.operations.errors import NOT_FOUND, PARTIAL, USAGE
+from sprawl.operations.errors import NOT_FOUND, PARTIAL, USAGE, ClusterRefusedError
 from sprawl.operations.records.dead_letters import letter_of
+from sprawl.operations.records.transactional_producer import OffsetCommittingProducer
 from sprawl.testing import Cluster
+from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.records import Record
 from tests.admin.session import run_topic_command
+from tools.harness.waiting import until
 
 SHARE = [
     ("__dlq.errors.topic", b"orders"),
@@ -124,6 +128,27 @@ def test_dead_letters_are_redriven_only_with_yes(cluster: Cluster) -> None:
     assert whole["headers"] == [{"name": "trace", "value": "1"}], "why it was a dead letter is not told again"
     assert "0 of 2 were written" in run_topic_command(cluster, "redrive", "dlq", "--yes").stderr
     assert len(orders(cluster)) == 3
+
+
+def test_redriven_letters_are_marked_if_the_user_may_read_the_progress(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def marks() -> list[bool | None]:
+        return [row["redriven"] for row in json.loads(run_topic_command(cluster, "letters", "marked").stdout)]
+
+    for topic in ("marked", "retried"):
+        cluster.create_topic(topic, partitions=1)
+    producer = Producer({"bootstrap.servers": cluster.bootstrap_servers})
+    for value in (b"a", b"b"):
+        producer.produce("marked", value, headers=CONNECT)
+    assert producer.flush(60) == 0
+    assert marks() == [False, False]
+    assert run_topic_command(cluster, "redrive", "marked", "0@1", "--into", "retried", "--yes").exit_code == 0
+    until("the redrive's commit", lambda: marks() == [False, True])
+
+    denial = ClusterRefusedError.of("group", ErrorCode.GROUP_AUTHORIZATION_FAILED, "denied")
+    monkeypatch.setattr(OffsetCommittingProducer, "committed", AsyncMock(side_effect=denial))
+    assert marks() == [None, None]
 
 
 def test_dead_letter_is_selected_by_partition_and_offset(cluster: Cluster) -> None:

@@ -24,7 +24,7 @@ from sprawl.admin.times import utc
 from sprawl.base.contract.deliveries import ListedLetter, ReturnedLetter
 from sprawl.base.contract.plans import ActionPlan
 from sprawl.operations.access.renaming import check_new_name
-from sprawl.operations.errors import PARTIAL, USAGE
+from sprawl.operations.errors import PARTIAL, USAGE, ClusterRefusedError
 from sprawl.operations.records.dead_letters import Letter, LetterSource, read_letters
 from sprawl.operations.records.record_reading import StartPosition
 from sprawl.operations.records.redrives import Redrive
@@ -46,7 +46,7 @@ def topic_letters(
     partition: Partition = None,
     output: OutputOption = None,
 ) -> None:
-    """List dead letters with origin, group and reason.
+    """List dead letters with origin, group and reason, and whether they were redriven.
 
     Supports dead letters of share groups, Kafka Connect, Kafka Streams and Spring.
 
@@ -54,11 +54,10 @@ def topic_letters(
     """
 
     async def work(session: Session) -> list[ListedLetter]:
+        letters = await read_letters(session, topic, StartPosition(tail=limit), partition)
         return [
-            ListedLetter(
-                letter.id, utc(letter.record.timestamp), letter.came_from, letter.who, letter.tries, letter.why
-            )
-            for letter in await read_letters(session, topic, StartPosition(tail=limit), partition)
+            ListedLetter(each.id, utc(each.record.timestamp), each.came_from, each.who, each.tries, mark, each.why)
+            for each, mark in zip(letters, await _redriven(session, topic, letters), strict=True)
         ]
 
     listed(where, work, output)
@@ -128,6 +127,18 @@ def topic_redrive(
     click.echo(f"{done} of {len(rows)} were written" if rows else "no new dead letters to redrive", err=True)
     if done < len(rows):
         raise CommandExit(PARTIAL)
+
+
+async def _redriven(session: Session, topic: str, letters: list[Letter]) -> list[bool | None]:
+    """Returns whether each letter was redriven, or None, because listing requires no access to the redrive's group."""
+    if not letters:
+        return []
+    redrive = Redrive(session, topic)
+    try:
+        await redrive.begin(execute=False)
+    except ClusterRefusedError:
+        return [None] * len(letters)
+    return [redrive.is_redriven(letter) for letter in letters]
 
 
 def _place(text: str) -> tuple[int, int]:

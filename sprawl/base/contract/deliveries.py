@@ -68,6 +68,7 @@ class ListedLetter(Struct):
     origin: str = field(name="from")
     by: str
     tries: int | None
+    redriven: Annotated[bool | None, "Null if the progress of redrives cannot be read."]
     why: str
 
 

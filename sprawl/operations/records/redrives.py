@@ -94,6 +94,9 @@ class Redrive:
             self._redriven[part] = RedrivenOffsets(*commits.get(part, (0, "")))
             self._redriven[part].add(0, start)
 
+    def is_redriven(self, letter: Letter) -> bool:
+        return letter.record.offset in self._redriven[letter.part]
+
     def redriven(self) -> list[RedrivenRange]:
         return [
             RedrivenRange(partition, max(start, 0), end)
@@ -136,7 +139,7 @@ class Redrive:
         returns = []
         for letter in letters:
             planned = await plan_return(source, letter, into)
-            if not self._again and letter.record.offset in self._redriven[letter.part]:
+            if not self._again and self.is_redriven(letter):
                 planned = replace(planned, line=None, problem="it was already redriven")
             self._senders.add(letter.who)
             returns.append(planned)
