@@ -191,6 +191,12 @@ def test_wording_fits_the_case(name, values, words):
     assert words in alert.text
 
 
+def test_wording_of_new_dead_letters_stays_true_after_a_redrive():
+    recent = {"services.shares.dead_letters.recent()": [RecentLetters("jobs", "dlq", 2, 0)]}
+    [alert] = holding("SprawlNewDeadLetters", recent)
+    assert "not redriven yet" in alert.step
+
+
 def test_reason_of_a_stopped_link_is_its_cause_and_not_its_step():
     (alert,) = holding("SprawlLinkStopped", STOPPED)
     assert ("at the source" in alert.cause, "at the source" in alert.step) == (True, False)
