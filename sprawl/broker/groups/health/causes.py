@@ -103,6 +103,7 @@ class TopicCase:
         may_read = bool(self.members) or facts.uses_manual_assignment or self.now - stays.changed_at < BEHIND_SECONDS
         self.is_moving = may_read and any(part.is_moving(self.now) for part in self.partitions)
         self.rates = progress.rates() if self.behind and self.is_moving else None
+        self.is_measuring = bool(self.behind) and self.is_moving and progress.is_measuring
         self._records = sum(part.lag.records for part in self.partitions)
         self.age = (self.behind[0].lag.seconds or 0.0) if self.behind else 0.0
         self._known = KnownCauses(group, topic, facts, self._stalled_seconds()) if facts.counters else None
@@ -233,8 +234,8 @@ class TopicCase:
             cause = f"is catching up on {self.topic} (about {duration_text(seconds)} left): {self._backlog_text()}"
             return with_fields(self.build_verdict(VerdictKind.CATCHING_UP, Level.OK, cause), done_in_seconds=seconds)
         cause = f"is lagging on {self.topic} for an unknown reason"
-        if self.is_moving and self.rates is None:
-            cause = f"is consuming {self.topic}, and its rate is not measured yet"
+        if self.is_measuring:
+            cause = f"is lagging on {self.topic}, and the cause is still being measured (about two minutes)"
         elif self.rates is not None and self.rates.total_read > self.rates.total_arrived:
             cause = f"consumes {self.topic} barely faster than producers write"
         return self.build_verdict(VerdictKind.UNKNOWN, Level.OK, f"{cause}: {self._backlog_text()}")

@@ -116,11 +116,12 @@ class ConsumerDemand:
         if facts.now >= self._hold_until or (self.wanted is not None and wanted > self.wanted):
             self.wanted = wanted
 
-    def added_to(self, verdict: Verdict, facts: GroupFacts) -> Verdict:
+    def added_to(self, verdict: Verdict, facts: GroupFacts, *, is_measuring: bool) -> Verdict:
         """Returns the verdict with the numbers of present and wanted consumers."""
         members, cause = len(facts.members), verdict.cause
         is_relevant = verdict.topic in facts.subscribed and not _has_other_cause(verdict)
-        if self.wanted is not None and self.pace is not None and is_relevant:
+        is_premature = is_measuring and verdict.kind is VerdictKind.UNKNOWN
+        if self.wanted is not None and self.pace is not None and is_relevant and not is_premature:
             cause += f". Consumers needed: {self.wanted} (the group has {members}; "
             cause += f"a busy consumer reads {self.pace.rate:,.10g} records/s)"
         return with_fields(verdict, cause=cause, members=members, consumers_wanted=self.wanted)

@@ -99,7 +99,10 @@ class GroupJudge:
             judgement.losses += loss_case.losses
             judgement.wanted_keys += case.wanted_keys
         # The field must match the number in the steps' text. A new estimate appears at the next poll.
-        judgement.verdicts = [self.demand.added_to(verdict, facts) for verdict in judgement.verdicts]
+        judgement.verdicts = [
+            self.demand.added_to(verdict, facts, is_measuring=case.is_measuring)
+            for case, verdict in zip(cases, judgement.verdicts, strict=True)
+        ]
         self.demand.observe(facts, cases, judgement.verdicts)
         # A group without commits has no topics between two of its members.
         self._topics = {

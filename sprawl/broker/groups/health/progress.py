@@ -204,6 +204,13 @@ class TopicProgress:
         """Returns the age of the next record after the latest commits."""
         return self._samples[-1].age if self._samples else 0.0
 
+    @property
+    def is_measuring(self) -> bool:
+        """Returns True while the lag is too recent for the samples to show whether it keeps growing."""
+        samples = self._samples
+        is_recent = len(samples) < _MAX_SAMPLES or self.age < BEHIND_SECONDS or _has_grown(samples[-2], samples[-1])
+        return is_recent and self.growing_since is None
+
     def rates(self) -> ReadingRates | None:
         """Returns the rates of the last minutes; None before the group has read for a minute."""
         return _rates(self._samples[0], self._samples[-1]) if len(self._samples) > 1 else None

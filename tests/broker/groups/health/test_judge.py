@@ -519,3 +519,17 @@ def test_falling_lag_never_has_an_unknown_reason(speed: float, last_text: str) -
     causes = [app.run(10).cause for _ in range(60)]
     assert [cause for cause in causes[3:] if "unknown reason" in cause] == []
     assert last_text in causes[-1]
+
+
+@pytest.mark.parametrize("healthy_seconds", [0, 600, 620, 640])
+def test_wording_while_the_cause_of_new_lag_is_being_measured(healthy_seconds: int) -> None:
+    app = running(55, 0, 0)
+    app.logs[0].keys = KeySample("hot", 1.0)
+    if healthy_seconds:
+        app.run(healthy_seconds)
+    app.members[0].speed = 10
+    verdicts = [app.run(10) for _ in range(30)]
+    early = [verdict.cause for verdict in verdicts if verdict.kind is VerdictKind.UNKNOWN]
+    assert early
+    assert [cause for cause in early if "still being measured" not in cause or "Consumers needed" in cause] == []
+    assert verdicts[-1].kind is VerdictKind.HOT_KEY
