@@ -243,7 +243,7 @@ async def group_progress(
     begins, ends = await asyncio.gather(
         known_offsets(cluster, place_leaders, EARLIEST), known_offsets(cluster, place_leaders, LATEST)
     )
-    verdicts, unjudged = await _verdicts_on(cluster, name) if judged else ([], "")
+    verdicts, unjudged = await _verdicts_on(cluster, name, has_topics=bool(ends)) if judged else ([], "")
     behind_markers = marker_ends(verdicts)
     positions = {}
     async for part in cooperatively(sorted(places)):
@@ -265,8 +265,8 @@ def marker_ends(verdicts: Iterable[Verdict]) -> MarkerEnds:
     }
 
 
-async def _verdicts_on(cluster: ClusterQueries, name: str) -> tuple[list[Verdict], str]:
-    """Returns the verdicts, or the reason why there are none."""
+async def _verdicts_on(cluster: ClusterQueries, name: str, *, has_topics: bool) -> tuple[list[Verdict], str]:
+    """Returns the verdicts, or the reason why there are none, which does not reveal whether topics are hidden."""
     if name.startswith(TABLE_GROUP):
         return [], f"the group writes the table of {name.removeprefix(TABLE_GROUP)}, which has its own alerts"
     try:
@@ -277,7 +277,9 @@ async def _verdicts_on(cluster: ClusterQueries, name: str) -> tuple[list[Verdict
         return [], "no broker is reachable over HTTP from this host"
     if verdicts:
         return verdicts, ""
-    return [], "the group has not consumed any topic that you are authorized to describe, or has not been measured yet"
+    if has_topics:
+        return [], "the group has not been measured yet, which is normal for a new group"
+    return [], "the group has probably not started consuming, because none of its topics was found"
 
 
 async def _places(
