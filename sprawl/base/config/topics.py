@@ -48,8 +48,6 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 
 log = logging.getLogger(__name__)
 
-WAIT_FREE_PART: Final = 0.10
-"""Fraction of free disk space below which retention stops waiting for groups."""
 TRAFFIC_DROP_LEVEL: Final = "sprawl.traffic.drop.level"
 WAIT_BYTES: Final = "sprawl.retention.wait.bytes"
 WAIT_GROUPS: Final = "sprawl.retention.wait.groups"
@@ -281,13 +279,13 @@ class TopicConfig(_Derives):
         LIST,
         (),
         "Consumer or share groups that retention waits for. Their offsets do not expire, and their unread records and "
-        "tombstones are kept, unless `sprawl.retention.wait.bytes` is exceeded or less than 10% of the disk is free.",
+        "tombstones are kept, unless `sprawl.retention.wait.bytes` is exceeded.",
     )
     sprawl_retention_wait_bytes: int = setting(
         LONG,
         FOREVER,
         "Partition size, in bytes, up to which retention waits for the groups in `sprawl.retention.wait.groups`. By "
-        "default, only the free disk space limits it.",
+        "default, unread records can fill the disk, which then rejects writes.",
         at_least(0),
     )
     sprawl_accepted_loss: tuple[str, ...] = setting(

@@ -80,7 +80,6 @@ LOSSES: Final = frozenset(
 RECORDS_SKIPPED: Final = "records-skipped"
 UNREAD_DELETED: Final = "unread-records-deleted"
 UNREAD_EXPIRED: Final = "offsets-expired"
-STOPS_WAITING: Final = "retention-stops-waiting"
 FILE_REPAIRED: Final = "file-repaired"
 STRAY_REMOVED: Final = "stray-removed"
 _GRAVE: Final = LOSSES | {
@@ -88,7 +87,6 @@ _GRAVE: Final = LOSSES | {
     RECORDS_SKIPPED,
     UNREAD_DELETED,
     UNREAD_EXPIRED,
-    STOPS_WAITING,
     FILE_REPAIRED,
     STRAY_REMOVED,
 }

@@ -8,7 +8,6 @@ from collections.abc import Callable
 from typing import Final
 from uuid import UUID
 
-from sprawl.base.config.topics import WAIT_FREE_PART
 from sprawl.base.wire.client import ClientError
 from sprawl.cluster.metadata.image import TopicImage
 from sprawl.features.tables.writer.node_requests import GROUP, NodeRequests, topics_with_tables
@@ -19,6 +18,8 @@ from sprawl_protocol.messages import OffsetFetchRequest, OffsetFetchRequestGroup
 log = logging.getLogger(__name__)
 
 _POLL_SECONDS: Final = 60.0
+_MIN_FREE_FRACTION: Final = 0.10
+"""Fraction of free disk space below which retention stops waiting for tables."""
 
 
 async def follow_table_offsets(
@@ -27,7 +28,7 @@ async def follow_table_offsets(
     """Runs until the broker stops. `free_fraction` returns the free part of the disk, or raises `OSError`."""
     while True:
         try:
-            unwritten.is_disk_low = free_fraction() < WAIT_FREE_PART
+            unwritten.is_disk_low = free_fraction() < _MIN_FREE_FRACTION
         except OSError as problem:
             log.warning("free disk space is unknown, so retention keeps waiting for tables: %s", problem)
             unwritten.is_disk_low = False

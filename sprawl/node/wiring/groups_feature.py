@@ -79,13 +79,10 @@ class GroupsFeature(NodeFeature):
             metadata.topic_dependencies,
             runtime.clock,
         )
-        files, directory = runtime.files, node.logs.directory
         self.retention_waits = RetentionWaits(
             NodeChannel(metadata.topic_dependencies, "retention", _NODE_SECONDS),
             self.service.topic.leader_of,
             records.partitions.find,
-            lambda: 0.0 if node.logs.full else files.free_bytes(directory) / max(files.total_bytes(directory), 1),
-            metadata.events.record,
         )
         metadata.calls.serve(COMMIT_TIMES, self._commit_times)
         metadata.calls.serve(REBALANCES, self._rebalances)

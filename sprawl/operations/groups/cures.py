@@ -12,7 +12,7 @@ from functools import partial
 from typing import Final
 
 from sprawl.base.config.definitions import split_list
-from sprawl.base.config.topics import FOREVER, WAIT_BYTES, WAIT_FREE_PART, WAIT_GROUPS
+from sprawl.base.config.topics import FOREVER, WAIT_BYTES, WAIT_GROUPS
 from sprawl.base.contract.cures import Cure, CuredPartition, CureKind, CurePlan
 from sprawl.cluster.metadata.own_settings import OwnTopicSettings
 from sprawl.operations.cluster_queries import ClusterQueries
@@ -127,7 +127,7 @@ class _CurePlanner:
                 f"{topic} follows the retention of its link's source: set retention.ms on the mirror first"
             )
         limit = int(settings[WAIT_BYTES])
-        until = f"a partition reaches {limit:,} bytes ({WAIT_BYTES})" if limit < FOREVER else "a disk is nearly full"
+        until = f"a partition reaches {limit:,} bytes ({WAIT_BYTES})" if limit < FOREVER else "the group reads them"
         effects = [
             "no record is skipped, repeated or reordered",
             f"the group's offsets in {topic} no longer expire",
@@ -135,7 +135,7 @@ class _CurePlanner:
         ]
         obstacle = None
         try:
-            obstacle = await self._lack_of_room(limit, is_tiered=settings["remote.storage.enable"] == "true")
+            obstacle = await self._lack_of_room(limit)
         except ClusterRefusedError as refusal:
             if refusal.exit_code != DENIED:
                 raise
@@ -144,7 +144,7 @@ class _CurePlanner:
         names = {WAIT_GROUPS: group}
         return plan, partial(alter_settings, self._cluster, "topic", topic, names, only_check=False, append=True)
 
-    async def _lack_of_room(self, limit: int, *, is_tiered: bool) -> str | None:
+    async def _lack_of_room(self, limit: int) -> str | None:
         """Returns the reason why retention would not wait. Assumes that a partition's records are equal in size."""
         cluster, topic = self._cluster, self._cure.topic
         leaders = {part: node for part, node in (await leaders_of(cluster, [topic])).items() if node >= 0}
@@ -152,11 +152,6 @@ class _CurePlanner:
         max_unread = 0
         for node in sorted(set(leaders.values())):
             for disk in await disks_of(cluster, node):
-                if not is_tiered and 0 <= disk.usable < WAIT_FREE_PART * disk.total:
-                    return (
-                        f"free disk space on broker {node} first, because retention does not wait for groups while "
-                        "the disk is nearly full"
-                    )
                 for replica in disk.held:
                     if (part := (replica.topic, replica.partition)) in leaders and starts[part] < ends[part]:
                         unread = ends[part] - max(self._commits.get(part, 0), starts[part])

@@ -315,7 +315,7 @@ class RetentionHold:
 
 def retention_hold_of(log: Log) -> RetentionHold | None:
     """Returns the log's retention hold, or None if retention is not waiting for any consumer group."""
-    if not log.config.sprawl_retention_wait_groups or log.retention_hold_offset is None:
+    if not log.config.sprawl_retention_wait_groups:
         return None
     return RetentionHold(log.retention_hold_offset, log.config.sprawl_retention_wait_bytes)
 

@@ -103,8 +103,8 @@ class LogCore:
         self.segments = segments
         self.index = state.index
         self.epochs = state.epochs
-        self.retention_hold_offset: int | None = 0
-        """First offset that a group in `sprawl.retention.wait.groups` has not consumed; None if disk space is low."""
+        self.retention_hold_offset = 0
+        """First offset that a group in `sprawl.retention.wait.groups` has not consumed."""
         self.producers = state.producers
         self.aborted = state.aborted
         self.log_start_offset = min(bounds.start, segments.active.next_offset)  # a damaged log may end earlier

@@ -10,7 +10,6 @@ from typing import Any
 import pytest
 
 from sprawl.base.contract.client_facts import ClientFactKind
-from sprawl.broker.groups.coordinator import retention_waits
 from sprawl.operations import job_queues
 from sprawl.operations.errors import ClusterRefusedError
 from tests.features.delays.delay_topics import FAR, until
@@ -52,9 +51,7 @@ async def test_a_new_queue_has_a_lag_without_workers_and_keeps_its_dead_letters(
         await eventually(lambda: holding("SprawlNewDeadLetters", api.world.watch), 60)
 
 
-async def test_retention_deletes_finished_jobs_but_neither_unfinished_ones_nor_dead_letters(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_retention_deletes_finished_jobs_but_neither_unfinished_ones_nor_dead_letters(tmp_path: Path) -> None:
     async def start_after_a_year(topic: str) -> int:
         services = api.world.built[0]
         log = services.records.partitions.find(topic, 0).log
@@ -62,7 +59,6 @@ async def test_retention_deletes_finished_jobs_but_neither_unfinished_ones_nor_d
         await services.logs.retention.apply(log, api.world.runtime.clock.wall_ms() + 365 * 86_400_000)
         return log.log_start_offset
 
-    monkeypatch.setattr(retention_waits, "_SUSPEND_FREE_FRACTION", 0.0)  # ignore the real disk
     async with asyncio.timeout(120), broker(tmp_path) as api:
         await create(api)
         for key in "ab":

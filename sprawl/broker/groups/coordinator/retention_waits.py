@@ -1,7 +1,7 @@
 """Makes retention wait for the groups that a topic lists in `sprawl.retention.wait.groups`.
 
 Each broker fetches the offsets of these groups from their coordinators, and passes the first unread offset to its
-replicas. An unknown offset counts as 0. While the broker's disk is nearly full, retention does not wait.
+replicas. An unknown offset counts as 0. A full disk changes nothing, because the records may be unfinished jobs.
 """
 
 from __future__ import annotations
@@ -13,10 +13,9 @@ from typing import Final
 from uuid import UUID
 
 from sprawl.base.client.topic_client import check
-from sprawl.base.config.topics import WAIT_FREE_PART, WAIT_GROUPS
+from sprawl.base.config.topics import WAIT_GROUPS
 from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.wire.client import ClientError
-from sprawl.broker.events.event_log import STOPS_WAITING
 from sprawl.broker.internal_topics.common_topic import NodeChannel
 from sprawl.broker.partitions.partition import Partition
 from sprawl.cluster.metadata.image import MetadataImage
@@ -34,10 +33,6 @@ from sprawl_protocol.messages import (
 log: Final = logging.getLogger(__name__)
 
 _POLL_SECONDS: Final = 10.0
-_MAX_LISTED_TOPICS: Final = 10
-_SUSPEND_FREE_FRACTION: Final = WAIT_FREE_PART
-_RESUME_FREE_FRACTION: Final = 0.15
-"""Free disk fractions at which retention stops waiting, and at which it resumes waiting."""
 
 GroupPositions = Mapping[tuple[UUID, int], int]
 
@@ -52,22 +47,12 @@ class RetentionWaits:
         cluster: NodeChannel,
         coordinator_of: Callable[[str], int | None],
         find: Callable[[str, int], Partition | None],
-        free_fraction: Callable[[], float],
-        record_event: Callable[[str, str, str], None],
     ) -> None:
-        """Starts with no group positions.
-
-        `free_fraction` returns the fraction of the disk that is free, or raises `OSError`. `record_event` writes an
-        event.
-        """
         self._cluster = cluster
         self._coordinator_of = coordinator_of
         self._find = find
-        self._free_fraction = free_fraction
-        self._record_event = record_event
         self._positions: dict[str, GroupPositions] = {}
         self._waiting: Sequence[Partition] = ()
-        self._is_disk_low = False
 
     async def run(self) -> None:
         while True:
@@ -82,39 +67,17 @@ class RetentionWaits:
         for partition in set(previous).difference(self._waiting):
             partition.log.retention_hold_offset = 0  # for the next setting, which may name other groups
         groups = {group for partition in self._waiting for group in partition.config.sprawl_retention_wait_groups}
-        self._check_disk()
         self._positions = {group: await self._positions_of(group) for group in sorted(groups)}
         async for partition in cooperatively(self._waiting):
             key, config = (partition.topic_id, partition.index), partition.config
             offsets = [self._positions.get(group, {}).get(key, 0) for group in config.sprawl_retention_wait_groups]
-            is_suspended = self._is_disk_low and not config.remote_storage_enable
-            partition.log.retention_hold_offset = None if is_suspended else min(offsets, default=0)
+            partition.log.retention_hold_offset = min(offsets, default=0)
 
     def _configured_partitions(self) -> Iterator[Partition]:
         image: MetadataImage = self._cluster.image
         for topic, settings in topics_that_set(image, WAIT_GROUPS):
             if settings.awaited_groups:
                 yield from filter(None, (self._find(topic.name, part.index) for part in topic.partitions))
-
-    def _check_disk(self) -> None:
-        """Suspends waiting while the disk is nearly full. Tiered topics keep waiting, because that uses no disk."""
-        topics = sorted({partition.topic for partition in self._waiting if not partition.config.remote_storage_enable})
-        try:
-            free = self._free_fraction() if topics else 1.0
-        except OSError as problem:
-            log.warning("free disk space is unknown, so retention keeps waiting for groups: %s", problem)
-            return
-        was_disk_low, self._is_disk_low = (
-            self._is_disk_low,
-            free < (_RESUME_FREE_FRACTION if self._is_disk_low else _SUSPEND_FREE_FRACTION),
-        )
-        if self._is_disk_low and not was_disk_low:
-            names = ", ".join(topics[:_MAX_LISTED_TOPICS]) + (" and others" if len(topics) > _MAX_LISTED_TOPICS else "")
-            reason = (
-                f"only {free:.0%} of the disk is free, so retention no longer waits for consumer groups in these "
-                f"topics: {names}"
-            )
-            self._record_event(STOPS_WAITING, f"node {self._cluster.node_id}", f"{reason}: free or add disk space")
 
     async def _positions_of(self, group: str) -> GroupPositions:
         """Fetches a group's offsets, or returns the previous ones if the coordinator does not respond."""

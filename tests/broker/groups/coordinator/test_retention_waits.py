@@ -12,7 +12,6 @@ import pytest
 
 from sprawl.admin.session import Session, Target
 from sprawl.base.contract.topics import NewTopic
-from sprawl.broker.groups.coordinator import retention_waits
 from sprawl.operations.configs import alter_settings
 from sprawl.operations.topics.topics import create_topic
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -35,8 +34,7 @@ class Stage:
 
 
 @asynccontextmanager
-async def staged(directory: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Stage]:
-    monkeypatch.setattr(retention_waits, "_SUSPEND_FREE_FRACTION", 0.0)  # ignore the real disk
+async def staged(directory: Path) -> AsyncIterator[Stage]:
     async with watched(directory, node_id="0") as world:  # the ID that is easiest to mistake for "no coordinator"
         stage = Stage(world)
         await create_topic(
@@ -49,8 +47,8 @@ async def staged(directory: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncItera
         yield stage
 
 
-async def test_retention_waits_for_the_slowest_named_group(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async with staged(tmp_path, monkeypatch) as stage:
+async def test_retention_waits_for_the_slowest_named_group(tmp_path: Path) -> None:
+    async with staged(tmp_path) as stage:
         await stage.world.commit("billing", "orders", 25)
         await stage.world.commit("unnamed", "orders", 0)
         assert await stage.start_after_retention() == 0, "audit has not begun"
@@ -60,8 +58,8 @@ async def test_retention_waits_for_the_slowest_named_group(tmp_path: Path, monke
         assert await stage.start_after_retention() == 20
 
 
-async def test_retention_waits_up_to_its_limit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async with staged(tmp_path, monkeypatch) as stage:
+async def test_retention_waits_up_to_its_limit(tmp_path: Path) -> None:
+    async with staged(tmp_path) as stage:
         log = stage.services.records.partitions.find("orders", 0).log
         limit = log.size_bytes - 1
         await alter_settings(
@@ -72,23 +70,16 @@ async def test_retention_waits_up_to_its_limit(tmp_path: Path, monkeypatch: pyte
         assert await stage.start_after_retention() == 10
 
 
-async def test_low_disk_space_overrides_the_retention_wait_and_emits_one_event(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    async with staged(tmp_path, monkeypatch) as stage:
-        monkeypatch.setattr(retention_waits, "_SUSPEND_FREE_FRACTION", 1.1)
-        monkeypatch.setattr(retention_waits, "_RESUME_FREE_FRACTION", 1.1)
-        assert [await stage.start_after_retention() for _ in range(2)] == [30, 30]
-        events = stage.services.metadata.events
-        while events.due:
-            await asyncio.sleep(0.01)
-        assert [event["kind"] for event in await events.past(100)].count("retention-stops-waiting") == 1
+async def test_a_full_disk_deletes_no_unread_record(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with staged(tmp_path) as stage:
+        monkeypatch.setattr(type(stage.world.runtime.files), "free_bytes", lambda *_: 0)
+        assert await stage.start_after_retention() == 0
 
 
-async def test_retention_keeps_waiting_while_offsets_or_free_space_are_unknown(
+async def test_retention_keeps_waiting_while_offsets_are_unknown(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with staged(tmp_path, monkeypatch) as stage:
+    async with staged(tmp_path) as stage:
         for group in ("billing", "audit"):
             await stage.world.commit(group, "orders", 15)
         waits = stage.services.groups.retention_waits
@@ -96,7 +87,6 @@ async def test_retention_keeps_waiting_while_offsets_or_free_space_are_unknown(
 
         loading = ApiError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, "loading")
         monkeypatch.setattr(waits._cluster, "ask", Mock(side_effect=loading))
-        monkeypatch.setattr(waits, "_free_fraction", Mock(side_effect=OSError("I/O error")))
         await waits.poll()
         monkeypatch.setattr(waits, "_coordinator_of", lambda group: -1)
         assert await stage.start_after_retention() == 10

@@ -14,8 +14,6 @@ from sprawl.base.contract.cures import SkippedOffsets
 from sprawl.base.contract.diagnosis import Level
 from sprawl.base.contract.unread import TombstoneFacts, TombstoneSpan
 from sprawl.base.contract.verdicts import Verdict, VerdictKind
-from sprawl.broker.groups.coordinator import retention_waits
-from sprawl.operations.groups import cures
 from sprawl.operations.records.record_lines import RecordLine
 from sprawl.operations.records.record_reading import Reader
 from sprawl.operations.records.record_writing import Writer
@@ -72,8 +70,6 @@ class StoppedGroup:
 
 @asynccontextmanager
 async def stopped(directory: Path, monkeypatch: pytest.MonkeyPatch, policy: str) -> AsyncIterator[StoppedGroup]:
-    monkeypatch.setattr(retention_waits, "_SUSPEND_FREE_FRACTION", 0.0)  # ignore the real disk
-    monkeypatch.setattr(cures, "WAIT_FREE_PART", 0.0)
     async with asked(directory, log_cleaner_enable="false") as api:
         group, clock = StoppedGroup(api), type(api.world.runtime.clock)
         wall_ms = clock.wall_ms
