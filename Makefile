@@ -174,7 +174,7 @@ docs: $(TOOLS) ## regenerate the reference pages in docs/, and build the site in
 	NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build --strict --quiet
 
 lock: $(TOOLS) ## pin the libraries for tests, the container and releases; ARGS=--upgrade upgrades them
-	$(BIN)/uv pip compile --quiet $(INDEX) pyproject.toml --all-extras --universal --python-version 3.11 \
+	$(BIN)/uv pip compile --quiet $(INDEX) pyproject.toml --all-extras --universal --python-version $(file <.python-version) \
 		--no-header --no-annotate --no-emit-package sprawl-broker --output-file $(LOCK) $(ARGS)
 
 release: $(TOOLS) ## build wheels, source archive, chart, SBOM and checksums in dist/

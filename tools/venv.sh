@@ -1,19 +1,17 @@
 #!/bin/sh
 # Ensures that a virtual environment has a Python that Sprawl supports: tools/venv.sh DIRECTORY [PYTHON]
 #
-# Without PYTHON, it takes an installed Python, or else downloads one with uv into .cache. The supported versions are
-# those of `requires-python` in pyproject.toml. This is a shell script because it must run without any Python.
+# Without PYTHON, it takes an installed Python, or else downloads one with uv into .cache. The supported version is the
+# one in .python-version. This is a shell script because it must run without any Python.
 set -eu
 
 venv=$1
 requested=${2:-}
-bounds=$(sed -n 's/^requires-python = ">=3\.\([0-9]*\),<3\.\([0-9]*\)"$/\1 \2/p' pyproject.toml)
-oldest=${bounds% *}
-newest=$((${bounds#* } - 1))
-supported="Python 3.$oldest to 3.$newest"
+read -r version < .python-version
+supported="Python $version"
 # The system's Python comes first, because pyenv compiles its own without profile-guided optimization, which costs 30%
 # more CPU time.
-candidates="${SYSTEM_PYTHON-/usr/bin/python3} python3 $(seq -f 'python3.%g' "$newest" -1 "$oldest")"
+candidates="${SYSTEM_PYTHON-/usr/bin/python3} python3 python$version"
 
 fail() {
     printf '%s\n' "$@" >&2
@@ -23,7 +21,7 @@ fail() {
 # Several dependencies have no wheels for the free-threaded build.
 is_supported() {
     "$1" -c "import sys, sysconfig
-sys.exit(not (3, $oldest) <= sys.version_info[:2] <= (3, $newest) or bool(sysconfig.get_config_var('Py_GIL_DISABLED')))" 2>/dev/null
+sys.exit('%d.%d' % sys.version_info[:2] != '$version' or bool(sysconfig.get_config_var('Py_GIL_DISABLED')))" 2>/dev/null
 }
 
 has_venv() {
@@ -53,12 +51,12 @@ find_uv() {
 
 downloaded_python() {
     remedy="Install $supported with its venv module (python3-venv on Debian and Ubuntu), and run make again."
-    echo "Found no $supported that can create virtual environments. Getting Python 3.$newest with uv..." >&2
+    echo "Found no $supported that can create virtual environments. Getting it with uv..." >&2
     uv=$(find_uv) || fail "Error: uv is not installed or too old, and pip could not install it." "$remedy"
 
     export UV_PYTHON_INSTALL_DIR="$PWD/.cache/python"
-    "$uv" python install --no-bin "3.$newest" >&2 || fail "Error: uv could not download Python; see its output above." "$remedy"
-    "$uv" python find --no-project --managed-python "3.$newest" || fail "Error: uv's Python does not run here." "$remedy"
+    "$uv" python install --no-bin "$version" >&2 || fail "Error: uv could not download Python; see its output above." "$remedy"
+    "$uv" python find --no-project --managed-python "$version" || fail "Error: uv's Python does not run here." "$remedy"
 }
 
 if is_supported "$venv/bin/python"; then

@@ -1,6 +1,6 @@
 # Build from the repository root: `docker build -f deploy/docker/Dockerfile -t sprawl .`
 # The image accepts the KAFKA_* variables of Apache Kafka's image; see docs/packaging.md for the differences.
-FROM python:3.12-slim-bookworm AS build
+FROM python:3.14-slim-bookworm AS build
 # `--build-arg SPRAWL_COMPILE=0` leaves the data path uncompiled, and 1 compiles it without a training run.
 # The final image does not include the compiler.
 ARG SPRAWL_COMPILE=trained
@@ -29,7 +29,7 @@ RUN python -m venv /opt/sprawl \
     && /opt/sprawl/bin/pip install --no-cache-dir --constraint deploy/constraints.txt "$(echo /wheels/*.whl)[$EXTRAS]" \
     && /opt/sprawl/bin/sprawl --version
 
-FROM python:3.12-slim-bookworm
+FROM python:3.14-slim-bookworm
 # LightGBM's wheel needs the system's OpenMP runtime. It is not pinned, because Debian keeps only one version.
 # hadolint ignore=DL3008
 RUN apt-get update \

@@ -1,4 +1,4 @@
-"""`make` creates its environment with a supported Python, and all documents state the same supported versions."""
+"""`make` creates its environment with a supported Python, and all documents state the same version."""
 
 import re
 import shutil
@@ -11,17 +11,20 @@ import pytest
 
 TOP = Path(__file__).parents[2]
 REQUIRED = tomllib.loads((TOP / "pyproject.toml").read_text())["project"]["requires-python"]
-OLDEST, TOO_NEW = map(int, re.fullmatch(r">=3\.(\d+),<3\.(\d+)", REQUIRED).groups())
-SUPPORTED = f"Python 3.{OLDEST} to 3.{TOO_NEW - 1}"
+VERSION = (TOP / ".python-version").read_text().strip()
+MINOR = int(VERSION.removeprefix("3."))
+TOO_NEW = MINOR + 1
+SUPPORTED = f"Python {VERSION}"
 
 
 @pytest.mark.parametrize("page", ["README.md", "CONTRIBUTING.md", "docs/packaging.md", "docs/tour.md"])
-def test_pages_state_the_range_of_the_metadata(page):
+def test_pages_state_the_supported_version(page):
     text = " ".join((TOP / page).read_text().split())
-    assert set(re.findall(r"Python 3\.\d+ (?:to 3\.\d+|or \w+)", text)) == {SUPPORTED}
+    assert set(re.findall(r"Python 3\.\d+", text)) == {SUPPORTED}
 
 
-def test_both_distributions_require_the_same_python():
+def test_both_distributions_require_the_supported_python():
+    assert f">={VERSION},<3.{TOO_NEW}" == REQUIRED
     assert tomllib.loads((TOP / "deploy/testing/pyproject.toml").read_text())["project"]["requires-python"] == REQUIRED
 
 
@@ -33,8 +36,8 @@ class Host:
         self.venv = directory / ".venv"
         self.bin = directory / "bin"
         self.bin.mkdir()
-        shutil.copy(TOP / "pyproject.toml", directory)
-        for program in ("sed", "seq", "rm", "head"):
+        shutil.copy(TOP / ".python-version", directory)
+        for program in ("rm", "head"):
             (self.bin / program).symlink_to(shutil.which(program))
 
     def add(self, name, script, directory=None):
@@ -71,7 +74,7 @@ def host(tmp_path):
 
 
 def test_supported_python_is_preferred_to_a_newer_default(host):
-    host.add_python(f"python3.{OLDEST}", OLDEST)
+    host.add_python(f"python3.{MINOR}", MINOR)
     result = host.run()
     assert (result.returncode, result.stderr) == (0, "")
     assert host.has_environment
@@ -81,8 +84,8 @@ def test_uv_provides_a_python_if_none_is_supported(host):
     host.add("uv", f'echo "$@" >> calls; [ "$2" = install ] || echo {sys.executable}')
     result = host.run()
     assert result.returncode == 0
-    assert f"Getting Python 3.{TOO_NEW - 1} with uv" in result.stderr
-    assert f"python install --no-bin 3.{TOO_NEW - 1}" in (host.directory / "calls").read_text()
+    assert f"Found no {SUPPORTED}" in result.stderr
+    assert f"python install --no-bin {VERSION}" in (host.directory / "calls").read_text()
     assert host.has_environment
 
 
@@ -104,12 +107,12 @@ def test_failure_states_cause_and_next_step_and_allows_another_attempt(host, has
     assert f"Install {SUPPORTED}" in result.stderr
     assert not host.venv.exists()
 
-    host.add_python(f"python3.{OLDEST}", OLDEST)
+    host.add_python(f"python3.{MINOR}", MINOR)
     assert host.run().returncode == 0
 
 
-@pytest.mark.parametrize("minor", [OLDEST - 1, TOO_NEW])
-def test_requested_python_outside_the_range_is_rejected(host, minor):
+@pytest.mark.parametrize("minor", [MINOR - 1, TOO_NEW])
+def test_requested_python_of_another_version_is_rejected(host, minor):
     host.add_python("chosen", minor)
     result = host.run("chosen")
     assert result.returncode == 1
@@ -121,7 +124,7 @@ def test_environment_with_an_unsupported_python_is_replaced_and_a_valid_one_is_k
     (host.venv / "bin").mkdir(parents=True)
     (host.venv / "pyvenv.cfg").touch()
     host.add_python("python", TOO_NEW, host.venv / "bin")
-    host.add_python(f"python3.{OLDEST}", OLDEST)
+    host.add_python(f"python3.{MINOR}", MINOR)
     assert "Replacing .venv" in host.run().stderr
     assert host.has_environment
 
