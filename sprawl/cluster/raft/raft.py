@@ -415,9 +415,13 @@ class Raft:
         self._slow_followers.record_response_gap(seconds, now)
 
     def resign(self, reason: str, now: float) -> None:
-        """Steps down voluntarily, because this broker is stopping, is no longer a voter, or cannot write its log."""
+        """Steps down voluntarily, because this broker is stopping, is no longer a voter, or cannot write its log.
+
+        It stands for election again only after each successor has had its turn.
+        """
         if self.role is Role.LEADER:
             self._stop_leading(reason, now)
+            self.deadline += len(self._voters().keys - {self.me}) * self._timeouts.election
 
     def successors(self) -> list[ReplicaKey]:
         """Returns the other voters, longest log first."""

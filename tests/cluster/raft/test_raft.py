@@ -36,6 +36,17 @@ def test_a_dead_leader_is_replaced_within_two_fetch_timeouts() -> None:
     assert world.leader() != old
 
 
+def test_a_leader_that_resigned_lets_slow_successors_stand_first() -> None:
+    world = World(3)
+    world.settle(5)
+    raft = world.replicas[world.leader()].raft
+    raft.resign("another voter reaches more hosts", world.now)
+    raft.tick(world.now + 1.4)  # the second successor begins after 0.5 s, and may need a new connection
+    assert raft.role is Role.UNATTACHED
+    raft.tick(world.now + 2)
+    assert raft.role is Role.PROSPECTIVE
+
+
 def test_isolated_voter_returns_without_forcing_election() -> None:
     """Without pre-votes it would return in a much higher epoch, and the leader would have to step down."""
     world = World(3)
