@@ -7,6 +7,7 @@ import shutil
 from tempfile import TemporaryFile, gettempdir
 from typing import BinaryIO, Final
 
+from sprawl.base.runtime.real.libc import create_memory_file
 from sprawl_protocol.primitives import Buffer
 
 _DISK_SHARE: Final = 0.25
@@ -35,7 +36,7 @@ class TemporaryFiles:
         self._files: dict[str, BinaryIO] = {}
 
     def in_memory(self, content: Buffer) -> str:
-        return self._fill(os.fdopen(os.memfd_create("table"), "wb"), content)
+        return self._fill(os.fdopen(create_memory_file(), "wb"), content)
 
     def on_disk(self, content: Buffer) -> str:
         """Raises `NoTemporarySpace`."""

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-import os
+import contextlib
 import sys
+
+import psutil
 
 from sprawl.base.runtime.real import run
 
@@ -15,14 +17,12 @@ def ends_with_its_asker(code: str) -> None:
     async def story() -> None:
         asker = await asyncio.create_subprocess_exec(sys.executable, "-c", code, stdout=asyncio.subprocess.PIPE)
         assert asker.stdout is not None
-        gone = os.pidfd_open(int(await asker.stdout.readline()))
+        child = psutil.Process(int(await asker.stdout.readline()))
         asker.kill()
         await asker.wait()
-        ended = asyncio.Event()
-        asyncio.get_running_loop().add_reader(gone, ended.set)
         async with asyncio.timeout(60):
-            await ended.wait()
-        asyncio.get_running_loop().remove_reader(gone)
-        os.close(gone)
+            with contextlib.suppress(psutil.NoSuchProcess):
+                while child.status() != psutil.STATUS_ZOMBIE:
+                    await asyncio.sleep(0.02)
 
     run(story())

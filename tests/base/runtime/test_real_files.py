@@ -13,7 +13,8 @@ from pathlib import Path
 import pytest
 
 from sprawl.base.runtime import Buffer
-from sprawl.base.runtime.real import RealRuntime, run
+from sprawl.base.runtime.real import RealRuntime, libc, run
+from sprawl.base.runtime.real.files import readable_path
 
 
 @pytest.fixture
@@ -87,13 +88,25 @@ def test_cutting_back_is_tried_again_if_it_failed(
     assert (tmp_path / "log").read_bytes() == b"kept!"
 
 
+def test_cached_bytes_beyond_4_gib_are_read_at_once(runtime: RealRuntime, tmp_path: Path) -> None:
+    file = runtime.files.open(str(tmp_path / "log"), create=True)
+    file.write_at(5 << 30, b"hello")
+    assert file.read_now((5 << 30) + 1, 4) == b"ello"
+    file.close()
+
+
+def test_secrets_for_libraries_reach_no_disk() -> None:
+    with readable_path(b"key") as path:
+        assert (Path(path).read_bytes(), os.readlink(path)) == (b"key", "/memfd:sprawl (deleted)")
+
+
 def test_file_systems_without_nowait_are_read_in_a_thread(
     runtime: RealRuntime, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def unsupported(fd: int, buffers: Sequence[Buffer], offset: int, flags: int) -> int:
+    def unsupported(fd: int, buffer: bytearray, offset: int) -> int:
         raise OSError(errno.EOPNOTSUPP, os.strerror(errno.EOPNOTSUPP))
 
-    monkeypatch.setattr(os, "preadv", unsupported)
+    monkeypatch.setattr(libc, "read_cached", unsupported)
     file = runtime.files.open(str(tmp_path / "log"), create=True)
     file.append([b"hello"])
     assert file.read_now(0, 5) is None
@@ -104,7 +117,7 @@ def test_file_systems_without_nowait_are_read_in_a_thread(
 def test_what_the_page_cache_has_in_part_is_not_given_in_part(
     runtime: RealRuntime, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(os, "preadv", lambda fd, buffers, offset, flags: len(buffers[0]) // 2)
+    monkeypatch.setattr(libc, "read_cached", lambda fd, buffer, offset: len(buffer) // 2)
     file = runtime.files.open(str(tmp_path / "log"), create=True)
     file.append([b"hello"])
     assert file.read_now(0, 5) is None

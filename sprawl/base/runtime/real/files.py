@@ -18,16 +18,15 @@ from contextlib import contextmanager
 from functools import partial
 from itertools import islice
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from sprawl.base.runtime.interface import Buffer
+from sprawl.base.runtime.real import libc
 from sprawl.base.runtime.real.file_parts import RealFilePart
 from sprawl.base.runtime.real.freeing import FileFreer
 from sprawl.base.runtime.real.kernel_syncs import KernelSyncs
 from sprawl.base.runtime.real.threads import WorkThreads
 from sprawl.base.runtime.sync_meter import SyncMeter
-
-R = TypeVar("R")
 
 _REWRITE_CHUNK: Final = 4 * 1024 * 1024
 _MAX_INLINE_READ_BYTES: Final = 4 * 1024 * 1024
@@ -35,7 +34,6 @@ _MAX_INLINE_READ_BYTES: Final = 4 * 1024 * 1024
 _EVICTION_NANOSECONDS: Final = 15 * 10**9
 """The idle time after which a file's last block may have been evicted. Busy logs write more often than this."""
 _IOV_MAX: Final = os.sysconf("SC_IOV_MAX") if hasattr(os, "sysconf") else 1024
-_NOWAIT: Final[int | None] = getattr(os, "RWF_NOWAIT", None)
 _ONE_BYTE: Final = bytearray(1)
 _NOWAIT_UNSUPPORTED: Final = frozenset({errno.EOPNOTSUPP, errno.ENOTSUP, errno.EINVAL, errno.ENOSYS})
 
@@ -45,11 +43,11 @@ class RealFile:
         "_closed",
         "_fd",
         "_freer",
+        "_has_cached_reads",
         "_kernel",
         "_lock",
         "_meter",
         "_needs_rollback",
-        "_nowait",
         "_readers",
         "_references",
         "_size",
@@ -80,7 +78,7 @@ class RealFile:
         self._kernel = kernel
         self._meter = meter
         self._freer = freer
-        self._nowait = _NOWAIT
+        self._has_cached_reads = libc.HAS_CACHED_READS
         self._needs_rollback = False  # an append failed, and its bytes could not be truncated yet
         self.truncations = 0
 
@@ -141,24 +139,24 @@ class RealFile:
         size = min(size, self._size - offset)
         if size <= 0:
             return b""
-        if self._nowait is None:
+        if not self._has_cached_reads:
             return None
 
         buffer = bytearray(size)
         try:
-            bytes_read = os.preadv(self._fd, [buffer], offset, self._nowait)
+            bytes_read = libc.read_cached(self._fd, buffer, offset)
         except BlockingIOError:
             return None
         except OSError as error:
             if error.errno not in _NOWAIT_UNSUPPORTED:
                 raise
-            self._nowait = None  # not on this file system
+            self._has_cached_reads = False  # not on this file system
             return None
         return buffer if bytes_read == size else None
 
     def part(self, offset: int, size: int) -> RealFilePart | None:
         self._check_open()
-        if self._nowait is None or not hasattr(os, "sendfile"):
+        if not self._has_cached_reads or not hasattr(os, "sendfile"):
             return None
         if not (0 < size <= self._size - offset and self.is_cached(offset) and self.is_cached(offset + size - 1)):
             return None
@@ -241,9 +239,9 @@ class RealFile:
 
     def is_cached(self, offset: int) -> bool:
         """Returns True if the page cache has the byte at `offset`."""
-        assert self._nowait is not None, "the file system can say so"
+        assert self._has_cached_reads, "the file system can say so"
         try:
-            return os.preadv(self._fd, [_ONE_BYTE], offset, self._nowait) == 1
+            return libc.read_cached(self._fd, _ONE_BYTE, offset) == 1
         except OSError:
             return False
 
@@ -285,7 +283,7 @@ class RealFile:
         except OSError:
             self._needs_rollback = True  # tried again before the next append
 
-    def _in_thread(self, threads: WorkThreads, work: Callable[[], R]) -> asyncio.Future[R]:
+    def _in_thread[R](self, threads: WorkThreads, work: Callable[[], R]) -> asyncio.Future[R]:
         self.hold()
         try:
             return threads.run(work, self.release)
@@ -356,8 +354,8 @@ def readable_path(content: bytes) -> Iterator[str]:
 
     The path exists only within the block. Systems without memfd get a temporary file that only its owner can read.
     """
-    if hasattr(os, "memfd_create"):
-        descriptor = os.memfd_create("sprawl", os.MFD_CLOEXEC)
+    if libc.HAS_MEMORY_FILES:
+        descriptor = libc.create_memory_file()
         path = f"/proc/self/fd/{descriptor}"
     else:
         descriptor, path = tempfile.mkstemp(prefix="sprawl-")
