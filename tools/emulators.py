@@ -27,8 +27,7 @@ KEY: Final = base64.b64encode(b"an invented key for Azurite only").decode()
 QUICK_GO_BUILD: Final = ("-gcflags=all=-N -l -dwarf=false", "-ldflags=-s -w")
 """Turns off optimization and debug information. All Go programs of the tests use it, so they share Go's build cache."""
 _FAKE_GCS: Final = "github.com/fsouza/fake-gcs-server@v1.56.1"
-_AZURITE: Final = "azurite@3.35.0"
-"""Later versions need Node.js 22."""
+_AZURITE: Final = "azurite@3.38.0"
 _START_SECONDS: Final = 120
 
 

@@ -23,7 +23,7 @@ def post(port: int, path: str, body: Mapping[str, Any]) -> tuple[int, dict[str, 
             connection.request("POST", path, json.dumps(body))
             answer = connection.getresponse()
             return answer.status, json.load(answer)
-        except (OSError, ValueError, http.client.HTTPException):
+        except OSError, ValueError, http.client.HTTPException:
             return 0, {}
 
 
