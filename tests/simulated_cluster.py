@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 from tools.simulate.cluster import SimulatedCluster
 from tools.simulated_runtime import Simulation
 
-T = TypeVar("T")
 
-
-def run_cluster(
+def run_cluster[T](
     scenario: Callable[[SimulatedCluster], Awaitable[T]],
     nodes: int = 3,
     settings: Mapping[str, str] | None = None,

@@ -44,7 +44,7 @@ def built(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Path]:
     build = "import sys; from hatchling.build import {0}; print({0}(sys.argv[1]))"
     name = run(sys.executable, "-c", build.format("build_sdist"), out, cwd=TOP).split()[-1]
     with tarfile.open(out / name) as archive:
-        archive.extractall(out)  # the sdist is our own, and Python 3.11.2 knows no filters
+        archive.extractall(out)
     source = out / name.removesuffix(".tar.gz")
     wheel = run(sys.executable, "-c", build.format("build_wheel"), out, cwd=source, CC="/no/compiler").split()[-1]
     return {"sdist": out / name, "source": source, "wheel": out / wheel}

@@ -8,9 +8,6 @@ import sys
 from argparse import ArgumentDefaultsHelpFormatter, ArgumentParser, ArgumentTypeError, RawDescriptionHelpFormatter
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import TypeVar
-
-Number = TypeVar("Number", int, float)
 
 
 class UsageError(Exception):
@@ -31,7 +28,9 @@ def program_parser(module: str, description: str | None, *, epilog: str | None =
     )
 
 
-def bounded(kind: type[Number], minimum: float, maximum: float = math.inf) -> Callable[[str], Number]:
+def bounded[Number: (int, float)](
+    kind: type[Number], minimum: float, maximum: float = math.inf
+) -> Callable[[str], Number]:
     def number(text: str) -> Number:
         if not minimum <= (value := kind(text)) <= maximum:
             limits = f"at least {minimum}" if maximum == math.inf else f"between {minimum} and {maximum}"

@@ -126,7 +126,7 @@ class Minio:
         try:
             with urllib.request.urlopen(f"{self.endpoint}/minio/health/ready", timeout=1) as answer:
                 return answer.status == 200
-        except (urllib.error.URLError, OSError):
+        except urllib.error.URLError, OSError:
             return False
 
 

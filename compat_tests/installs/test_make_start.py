@@ -46,7 +46,17 @@ def clone(tmp_path):
     """A copy of the sources, without an environment or a compiled build."""
     clone = tmp_path / "clone"
     clone.mkdir()
-    for name in (".python-version", "Makefile", "pyproject.toml", "README.md", "LICENSE", "deploy", "protocol", "sprawl", "tools"):
+    for name in (
+        ".python-version",
+        "Makefile",
+        "pyproject.toml",
+        "README.md",
+        "LICENSE",
+        "deploy",
+        "protocol",
+        "sprawl",
+        "tools",
+    ):
         (shutil.copytree if (TOP / name).is_dir() else shutil.copy)(TOP / name, clone / name)
     return clone
 

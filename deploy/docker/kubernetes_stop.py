@@ -58,7 +58,7 @@ def is_unexpired(token: str) -> bool:
         return bool(
             json.loads(base64.urlsafe_b64decode(token.split(".")[1] + "=="))["exp"] > time.time() + CLOCK_MARGIN
         )
-    except (ValueError, LookupError):
+    except ValueError, LookupError:
         return False
 
 

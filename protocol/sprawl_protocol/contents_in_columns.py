@@ -6,14 +6,14 @@ Only the start positions of the records are found sequentially. The module is im
 
 from __future__ import annotations
 
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
 
 from sprawl_protocol.primitives import MIN_RECORD_BYTES, Buffer
 
-Column: TypeAlias = NDArray[np.int64]
+type Column = NDArray[np.int64]
 Bytes = NDArray[np.uint8]
 
 _AT_ONCE: Final = 4096

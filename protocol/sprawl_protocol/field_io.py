@@ -272,25 +272,25 @@ class FieldWriter:
     def int8(self, value: int) -> None:
         try:
             write_i8(self._out, value)
-        except (OverflowError, ValueError):
+        except OverflowError, ValueError:
             _out_of_range(value, 8)
 
     def int16(self, value: int) -> None:
         try:
             write_i16_be(self._out, value)
-        except (OverflowError, ValueError):
+        except OverflowError, ValueError:
             _out_of_range(value, 16)
 
     def int32(self, value: int) -> None:
         try:
             write_i32_be(self._out, value)
-        except (OverflowError, ValueError):
+        except OverflowError, ValueError:
             _out_of_range(value, 32)
 
     def int64(self, value: int) -> None:
         try:
             write_i64_be(self._out, value)
-        except (OverflowError, ValueError):
+        except OverflowError, ValueError:
             _out_of_range(value, 64)
 
     def varint(self, value: int) -> None:

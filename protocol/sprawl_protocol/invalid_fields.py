@@ -28,7 +28,7 @@ def naming_invalid_field(message: Struct) -> Iterator[None]:
     """
     try:
         yield
-    except (ValueError, OverflowError, struct.error):
+    except ValueError, OverflowError, struct.error:
         _check_fields(message, type(message).__name__.removesuffix("Request"))
         raise
 

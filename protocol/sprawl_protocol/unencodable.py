@@ -8,12 +8,8 @@ from __future__ import annotations
 import struct
 from collections.abc import Callable
 from functools import wraps
-from typing import ParamSpec, TypeVar
 
 from sprawl_protocol.errors import ApiError, ErrorCode
-
-P = ParamSpec("P")
-R = TypeVar("R")
 
 
 class UnencodableError(ApiError):
@@ -23,7 +19,7 @@ class UnencodableError(ApiError):
         super().__init__(ErrorCode.INVALID_REQUEST, f"The change cannot be stored, and was not applied: {reason}.")
 
 
-def rejects_unencodable(encode: Callable[P, R]) -> Callable[P, R]:
+def rejects_unencodable[**P, R](encode: Callable[P, R]) -> Callable[P, R]:
     """Decorates an encoder of stored records, so that it raises `UnencodableError` for values that do not fit."""
 
     @wraps(encode)

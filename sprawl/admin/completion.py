@@ -83,7 +83,7 @@ def _names(work: Callable[[Session], Awaitable[Rows]], incomplete: str) -> list[
     try:
         with redirect_stderr(io.StringIO()):
             return _beginning_with(incomplete, run(where, work))
-    except (CommandExit, OSError):
+    except CommandExit, OSError:
         return []
 
 
@@ -92,7 +92,7 @@ def _target() -> Target | None:
     try:
         with redirect_stderr(io.StringIO()):
             return target(typed_address(), _REQUEST_TIMEOUT)
-    except (CommandExit, OSError):
+    except CommandExit, OSError:
         return None
 
 

@@ -14,7 +14,7 @@ import zipfile
 from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from uuid import UUID
 
 import msgspec
@@ -37,8 +37,6 @@ from sprawl.operations.groups.group_lags import group_lags
 from sprawl.operations.layout import layout
 from sprawl.operations.listings import describe_cluster, list_brokers
 from sprawl_protocol.api import ApiKey
-
-T = TypeVar("T")
 
 ERRORS: Final = "errors.txt"
 MAX_BYTES_OF_FILE: Final = 8 * 1024 * 1024
@@ -159,7 +157,7 @@ class BundleContents:
             self._file("events.json", partial(self._persistently, self._events)),
         )
 
-    async def _persistently(self, read: Callable[[], Awaitable[T]]) -> T:
+    async def _persistently[T](self, read: Callable[[], Awaitable[T]]) -> T:
         """Reads up to three times. A broker that hangs gets fenced meanwhile, and others take over."""
         for _ in range(_ATTEMPTS - 1):
             try:
@@ -168,7 +166,7 @@ class BundleContents:
                 await sleep(_PAUSE)
         return await read()
 
-    async def _file(self, name: str, read: Callable[[], Awaitable[T]]) -> T | None:
+    async def _file[T](self, name: str, read: Callable[[], Awaitable[T]]) -> T | None:
         """Adds what `read` returns to the bundle. Returns None if it fails."""
         try:
             async with asyncio.timeout_at(self._deadline):

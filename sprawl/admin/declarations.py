@@ -19,11 +19,10 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from pathlib import Path
 from types import NoneType, UnionType
-from typing import Annotated, Any, Final, TypeVar, Union, get_args, get_origin
+from typing import Annotated, Any, Final, get_args, get_origin
 
 import click
 
-CommandFunction = TypeVar("CommandFunction", bound=Callable[..., None])
 _PLAIN_WORD: Final = re.compile(r"[\w.][\w@%+=:./-]*")
 """Names that are safe to complete. Clients choose them, and Click's scripts do not quote them."""
 Completer = Callable[[click.Context, str], list[str]]
@@ -78,7 +77,9 @@ class CommandSet:
 
     declared: dict[str, DeclaredCommand] = field(default_factory=dict)
 
-    def command(self, name: str, *, help: str | None = None) -> Callable[[CommandFunction], CommandFunction]:
+    def command[CommandFunction: Callable[..., None]](
+        self, name: str, *, help: str | None = None
+    ) -> Callable[[CommandFunction], CommandFunction]:
         """Returns a decorator that declares a command. `help` defaults to the function's docstring."""
 
         def declare(function: CommandFunction) -> CommandFunction:
@@ -96,7 +97,7 @@ def _parameter(declared: inspect.Parameter) -> click.Parameter:
     value_type, description = declared.annotation, Argument()
     if get_origin(value_type) is Annotated:
         value_type, description = get_args(value_type)
-    if get_origin(value_type) in (Union, UnionType):
+    if get_origin(value_type) is UnionType:
         (value_type,) = (member for member in get_args(value_type) if member is not NoneType)
     is_list = get_origin(value_type) is list
     if is_list:

@@ -77,7 +77,7 @@ class GroupReader:
         self._committed = committed
         self._member = ""
 
-    async def records(self) -> AsyncGenerator[tuple[Partition, Record], None]:
+    async def records(self) -> AsyncGenerator[tuple[Partition, Record]]:
         """Yields records without end. Raises `ClusterRefusedError`."""
         while True:
             place = await self._session.with_retries(self._join)

@@ -14,7 +14,7 @@ import socket
 import ssl
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from msgspec import ValidationError, convert, to_builtins
 
@@ -30,7 +30,6 @@ if TYPE_CHECKING:
     from sprawl.admin.session import Session
 
 
-A = TypeVar("A")
 _LISTENER: Final = "sprawl.http.listener"
 _NO_SUCH_PATH: Final = "no such path;"
 """Tells an unknown operation from an unknown topic or group, which has the same status."""
@@ -42,7 +41,7 @@ class OlderNodeError(ClusterRefusedError):
     """The node has no such operation, and has done nothing."""
 
 
-def request(
+def request[A](
     where: Target,
     address: str,
     method: str,
@@ -151,7 +150,7 @@ def _is_this_machine(host: str) -> bool:
     """Checks whether an address is local by binding it, which sends nothing to the host."""
     try:
         addresses = socket.getaddrinfo(host, 0, type=socket.SOCK_DGRAM)
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         return False
     for family, kind, _, _, address in addresses:
         with suppress(OSError), socket.socket(family, kind) as probe:

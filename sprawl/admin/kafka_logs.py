@@ -410,5 +410,5 @@ def _checkpoint(path: Path) -> dict[tuple[str, int], int]:
         if lines[0] != _CHECKPOINT_VERSION or len(lines) - 2 != int(lines[1]):
             raise ValueError
         return {(topic, int(index)): int(offset) for topic, index, offset in (line.split() for line in lines[2:])}
-    except (ValueError, IndexError):
+    except ValueError, IndexError:
         raise ClusterRefusedError(f"{path} is damaged: start a broker on this directory to rewrite it") from None

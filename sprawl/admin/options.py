@@ -10,7 +10,7 @@ from dataclasses import replace
 from functools import partial, wraps
 from inspect import Parameter, Signature, signature
 from os import environ
-from typing import TYPE_CHECKING, Annotated, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import click
 from msgspec import Struct
@@ -18,7 +18,7 @@ from msgspec import Struct
 from sprawl.admin.client_settings import ClientSettings
 from sprawl.admin.declarations import Option
 from sprawl.admin.errors import CommandExit, fail
-from sprawl.admin.output import Columns, R
+from sprawl.admin.output import Columns
 from sprawl.admin.output import Output as Output
 from sprawl.admin.output import chosen as chosen
 from sprawl.admin.output import for_people as for_people
@@ -33,8 +33,6 @@ from sprawl.operations.errors import USAGE
 if TYPE_CHECKING:
     from sprawl.admin.session import Session
 
-T = TypeVar("T")
-S = TypeVar("S", bound=Struct)
 Bootstrap = Annotated[
     str,
     Option(
@@ -144,7 +142,7 @@ def numbers_in(text: str, wrong: str) -> list[int]:
     return [int(part) for part in parts]
 
 
-def listed(
+def listed[R](
     where: Target,
     work: Callable[[Session], Awaitable[Sequence[R]]],
     output: Output | None,
@@ -157,7 +155,7 @@ def listed(
     shown_again(where, work, lambda rows: show_rows(rows, output, columns=columns, narrow=narrow), every)
 
 
-def described(
+def described[R, S: Struct](
     where: Target,
     work: Callable[[Session], Awaitable[S]],
     output: Output | None,
@@ -176,7 +174,7 @@ def described(
     )
 
 
-def report(message: str, rows: Sequence[R], output: Output | None) -> None:
+def report[R](message: str, rows: Sequence[R], output: Output | None) -> None:
     """Reports that a command is done. Machine-readable formats get the rows, and the message separately."""
     plain = output in (None, Output.TABLE, Output.WIDE)
     if not plain:
@@ -184,7 +182,7 @@ def report(message: str, rows: Sequence[R], output: Output | None) -> None:
     click.echo(message, err=not plain)
 
 
-def shown_again(
+def shown_again[T](
     where: Target, work: Callable[[Session], Awaitable[T]], print_it: Callable[[T], None], every: float | None
 ) -> None:
     """Repeats the work every few seconds, on a terminal in the same place."""

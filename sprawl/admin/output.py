@@ -14,7 +14,7 @@ import re
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from os import environ
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 from msgspec import UNSET, Struct, structs, to_builtins
@@ -22,10 +22,9 @@ from msgspec import UNSET, Struct, structs, to_builtins
 from sprawl.admin.standard_streams import replace_closed_streams
 from sprawl.records.schemas.exact_json import has_spelled_number, read_json, write_json
 
-R = TypeVar("R")
 Cells = Mapping[str, object]
 """The values of a table's row, by the titles of their columns."""
-Columns = Callable[[R], Cells] | None
+type Columns[R] = Callable[[R], Cells] | None
 
 _FORMULA_START: Final = re.compile(r"(?:^|(?<=;))\s*([=+@-])")
 
@@ -39,7 +38,7 @@ class Output(enum.StrEnum):
     NAME = "name"
 
 
-def show_rows(
+def show_rows[R](
     rows: Sequence[R], output: Output | None, *, columns: Columns[R] = None, narrow: Columns[R] = None
 ) -> None:
     """Prints rows. Tables have the `columns`, or all fields. With `narrow`, only `-o wide` has all of these."""
@@ -58,7 +57,7 @@ def show_rows(
             print_table([_joined((narrow or columns or all_cells)(row)) for row in rows])
 
 
-def show(
+def show[R](
     thing: Struct,
     output: Output | None,
     rows: Sequence[R],
@@ -82,7 +81,7 @@ def show(
     show_rows(rows, output, columns=columns, narrow=narrow)
 
 
-def show_one(thing: R, output: Output | None, *, columns: Columns[R] = None) -> None:
+def show_one[R](thing: R, output: Output | None, *, columns: Columns[R] = None) -> None:
     """Prints a single thing. JSON and YAML have an object rather than a list of one."""
     match chosen(output):
         case Output.JSON:
@@ -99,7 +98,7 @@ def all_cells(row: object) -> Cells:
     return cells
 
 
-def flat_rows(rows: Sequence[R], output: Output | None, cells: Callable[[R], Cells]) -> Sequence[object]:
+def flat_rows[R](rows: Sequence[R], output: Output | None, cells: Callable[[R], Cells]) -> Sequence[object]:
     """Returns the structs for JSON and YAML, and their cells otherwise. Scripts rely on the order of CSV's columns."""
     return rows if chosen(output) in (Output.JSON, Output.YAML) else list(map(cells, rows))
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import Sequence
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from urllib.parse import quote
 
 from msgspec import ValidationError, convert, to_builtins
@@ -21,7 +21,6 @@ from sprawl.records.schemas.errors import RegistryError
 from sprawl.records.schemas.registry import RegistryUrl, ask_first
 from sprawl.records.schemas.settings import RegistrySettings
 
-A = TypeVar("A")
 _EXITS: Final = {401: DENIED, 403: DENIED, 404: NOT_FOUND, 409: CONFLICT}
 _OF_NODES: Final = "/v1/schema-registry"
 _AT_ONCE: Final = 1000
@@ -34,7 +33,7 @@ class RegistryClient:
         self._other = registry_for(options, bootstrap)
         self._where = target(bootstrap, timeout, http)
 
-    def ask(
+    def ask[A](
         self, method: str, path: str, body: SchemaDraft | None = None, *, answer: type[A], missing: A | None = None
     ) -> A:
         """Returns the registry's response; `missing`, if it is given and the registry does not have the subject."""

@@ -13,11 +13,11 @@ from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, suppress
 from dataclasses import replace
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 from urllib.parse import urlencode
 
 from sprawl.admin.errors import fail, fail_by
-from sprawl.admin.http_api import A, OlderNodeError, address_at, request
+from sprawl.admin.http_api import OlderNodeError, address_at, request
 from sprawl.admin.target import Target as Target
 from sprawl.admin.target import bootstrap_address
 from sprawl.admin.vantage import addresses_for_clients, first_with_controller, serving_brokers
@@ -72,9 +72,6 @@ from sprawl_protocol.messages import (
 )
 from sprawl_protocol.primitives import INT32_MAX
 from sprawl_protocol.text import InvalidFieldError
-
-R = TypeVar("R", bound=Response)
-T = TypeVar("T")
 
 _VERDICT_SECONDS: Final = 5.0
 """Timeout after which a group is described without its diagnosis, as when a firewall blocks the HTTP port."""
@@ -143,7 +140,7 @@ class Session:
         """By the target broker and the address that was connected to."""
         self.timeout_ms = int(min(timeout * 1000, INT32_MAX))
 
-    async def ask(
+    async def ask[R: Response](
         self,
         message: Request,
         answer: type[R],
@@ -177,7 +174,7 @@ class Session:
         self._addresses = {broker.node_id: (broker.host, broker.port) for broker in answer.brokers}
         return sorted(self._addresses)
 
-    async def with_retries(self, work: Callable[[], Awaitable[T]], *, only_reads: bool = False) -> T:
+    async def with_retries[T](self, work: Callable[[], Awaitable[T]], *, only_reads: bool = False) -> T:
         return await with_retries(work, self._timeout, only_reads=only_reads)
 
     async def silent(self, brokers: Sequence[int]) -> list[int]:
@@ -187,7 +184,7 @@ class Session:
             try:
                 async with asyncio.timeout(_DIRECT_SECONDS + _SILENCE):
                     await self.ask(ApiVersionsRequest(), ApiVersionsResponse, broker, timeout=_SILENCE)
-            except (ClusterRefusedError, TimeoutError):
+            except ClusterRefusedError, TimeoutError:
                 return False
             return True
 
@@ -320,7 +317,7 @@ class Session:
         query = "" if group is None else f"?{urlencode({'group': group})}"
         return await self.get_if_served(f"/v1/verdicts{query}", list[Verdict], seconds)
 
-    async def get_if_served(self, path: str, answer: type[A], seconds: float | None = None) -> A | None:
+    async def get_if_served[A](self, path: str, answer: type[A], seconds: float | None = None) -> A | None:
         """Sends a GET request.
 
         Returns None if no broker serves HTTP, or all are of an earlier release. Raises `ClusterRefusedError`.
@@ -356,7 +353,7 @@ class Session:
         await client.close()
         return False
 
-    async def http(
+    async def http[A](
         self,
         method: str,
         path: str,
@@ -532,7 +529,7 @@ class Session:
         return client
 
 
-def run(target: Target, work: Callable[[Session], Awaitable[T]], *, once: bool = False) -> T:
+def run[T](target: Target, work: Callable[[Session], Awaitable[T]], *, once: bool = False) -> T:
     """Connects, does the work and disconnects. Ends the command with a message if that fails.
 
     Retries the work after retriable errors, unless it may run only `once` because it prints or reads as it goes.
@@ -547,7 +544,7 @@ def run(target: Target, work: Callable[[Session], Awaitable[T]], *, once: bool =
         fail(f"a number is out of range for the Kafka protocol: {problem}", USAGE)
 
 
-def run_or_raise(target: Target, work: Callable[[Session], Awaitable[T]], *, once: bool = False) -> T:
+def run_or_raise[T](target: Target, work: Callable[[Session], Awaitable[T]], *, once: bool = False) -> T:
     """Like `run`, but raises `ClusterRefusedError` instead of ending the command."""
 
     async def whole() -> T:
@@ -600,7 +597,7 @@ async def _connect(runtime: Runtime, target: Target, host: str, port: int) -> Ka
         raise ClusterRefusedError(f"{listeners.address(host, port)}: {problem}", DENIED) from None
 
 
-def ask(
+def ask[A](
     where: Target,
     method: str,
     path: str,

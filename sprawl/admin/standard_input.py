@@ -28,7 +28,7 @@ _COMPRESSED: Final = {
 _LONGEST_MARK: Final = max(map(len, _COMPRESSED))
 
 
-async def input_lines(wanted: Callable[[], int] = lambda: _READ) -> AsyncGenerator[list[bytes], None]:
+async def input_lines(wanted: Callable[[], int] = lambda: _READ) -> AsyncGenerator[list[bytes]]:
     """Yields lines, and leaves any further input for the next program, as `head` does with a file.
 
     `wanted` returns the number of lines that are still due. Raises `EncodingError`.
@@ -46,7 +46,7 @@ async def input_lines(wanted: Callable[[], int] = lambda: _READ) -> AsyncGenerat
         yield [rest.removesuffix(b"\r")]
 
 
-async def _as_utf8(pieces: AsyncGenerator[bytes, None]) -> AsyncGenerator[bytes, None]:
+async def _as_utf8(pieces: AsyncGenerator[bytes]) -> AsyncGenerator[bytes]:
     """Converts input that has a byte-order mark. All other input stays bytes. Raises `EncodingError`."""
     beginning = b""
     async for piece in pieces:
@@ -85,11 +85,11 @@ def first_line() -> str:
         raise EncodingError("is not UTF-8") from None
 
 
-async def _pieces(wanted: Callable[[], int]) -> AsyncGenerator[bytes, None]:
+async def _pieces(wanted: Callable[[], int]) -> AsyncGenerator[bytes]:
     """Yields chunks of input. A line has at least one byte, so reading one byte per wanted line never reads too far."""
     try:
         source = sys.stdin.fileno()
-    except (OSError, ValueError):  # it is kept in memory
+    except OSError, ValueError:  # it is kept in memory
         yield sys.stdin.buffer.read()
         return
     if was_read(source):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Final, TypeVar
+from typing import Final
 
 from sprawl.admin.errors import fail, fail_by
 from sprawl.base.runtime import Runtime
@@ -33,8 +33,6 @@ from sprawl.tiers.objects.store import ObjectStore
 from sprawl.tiers.objects.urls import BadUrl, DirectoryAt, parse_url, typed_url
 from sprawl_protocol.errors import ApiError
 
-T = TypeVar("T")
-
 _EXITS: Final = (
     ((AccessDenied, WrongCredentials), DENIED),
     ((NoSuchBucket, NotFound), NOT_FOUND),
@@ -43,7 +41,7 @@ _EXITS: Final = (
 )
 
 
-def in_store(place: str, work: Callable[[ObjectStore, Runtime], Awaitable[T]]) -> T:
+def in_store[T](place: str, work: Callable[[ObjectStore, Runtime], Awaitable[T]]) -> T:
     """Runs `work` on the store at `place`, a URL or a directory. Exits with a message if it fails."""
     url = typed_url(place)
 

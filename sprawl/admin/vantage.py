@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import suppress
-from typing import Final, TypeVar
+from typing import Final
 
 from sprawl.base.wire.client import ClientError, KafkaClient
 from sprawl.operations.cluster.quorum import quorum_request
@@ -14,7 +14,6 @@ from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.message import Request, Response
 from sprawl_protocol.messages import DescribeQuorumResponse, MetadataRequest, MetadataResponse
 
-R = TypeVar("R", bound=Response)
 Address = tuple[str, int]
 Connect = Callable[[str, int], Awaitable[KafkaClient]]
 """Connects and authenticates. Raises `ClientError`, `ClusterRefusedError`."""
@@ -54,7 +53,7 @@ async def serving_brokers(connect: Connect, addresses: Mapping[int, Address]) ->
     return {broker for broker, answer in zip(addresses, answers, strict=True) if answer is not None}
 
 
-async def _ask(connect: Connect, address: Address, request: Request, expect: type[R]) -> R | None:
+async def _ask[R: Response](connect: Connect, address: Address, request: Request, expect: type[R]) -> R | None:
     """Returns None if there is no response, which is a finding for the caller."""
     with suppress(ClientError, ClusterRefusedError, TimeoutError):
         async with asyncio.timeout(_ANSWER_SECONDS):

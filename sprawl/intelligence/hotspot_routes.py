@@ -71,7 +71,7 @@ class HotspotRoutes(HttpRoutes):
         query = SamplesQuery([(hotspot.topic, hotspot.partition) for hotspot in hotspots])
         try:
             samples = await self._cluster.calls.ask_node(leader, HOT_SAMPLES, query)
-        except (ApiError, ClientError):
+        except ApiError, ClientError:
             for hotspot in hotspots:
                 hotspot.no_cause = f"broker {leader} did not respond"
             return

@@ -38,7 +38,7 @@ class SustainedTraffic:
                 continue
             try:
                 reports = [parse(bytes(record.value or b"")) for record in records_of(batches, position)]
-            except (ProtocolError, ValueError):
+            except ProtocolError, ValueError:
                 continue  # `ClusterLoad` logs the same batch
             self._minutes.update(report.minute for report in reports if _has_clients(report, image))
             self._minutes = {minute for minute in self._minutes if minute >= oldest}

@@ -6,7 +6,7 @@ from collections.abc import Callable, Container, Coroutine, Iterable, Mapping, S
 from dataclasses import dataclass
 from functools import cache, partial
 from pkgutil import resolve_name
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from sprawl.base.contract.manifests import FeatureManifest
 from sprawl.base.reporting.metrics import Registry
@@ -63,9 +63,6 @@ class OptionalFeature(NodeFeature):
     def monitoring_tasks(self) -> Mapping[str, Callable[[], Coroutine[Any, Any, None]]]:
         """Returns tasks by name that run if the broker is monitored. Unlike `tasks`, they restart after a failure."""
         return {}
-
-
-F = TypeVar("F", bound=OptionalFeature)
 
 
 @dataclass(eq=False, kw_only=True)
@@ -130,7 +127,7 @@ class Services(NodeParts):
             *monitoring.handlers(),
         )
 
-    def feature(self, kind: type[F]) -> F:
+    def feature[F: OptionalFeature](self, kind: type[F]) -> F:
         """Returns an installed optional feature."""
         (feature,) = (feature for feature in self.optional.values() if isinstance(feature, kind))
         return feature

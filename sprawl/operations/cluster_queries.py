@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from sprawl.base.contract.alerts import Alert
 from sprawl.base.contract.brokers import BrokerRow
@@ -19,9 +19,6 @@ from sprawl.base.contract.secret_rotation import SecretRotation
 from sprawl.base.contract.traffic_drops import TrafficDrop
 from sprawl.base.contract.verdicts import Verdict
 from sprawl_protocol.message import Request, Response
-
-R = TypeVar("R", bound=Response)
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,7 +38,7 @@ class Vantage:
 class ClusterQueries(Protocol):
     """Sends requests to the brokers of a cluster."""
 
-    async def ask(
+    async def ask[R: Response](
         self,
         message: Request,
         answer: type[R],
@@ -95,7 +92,7 @@ class ClusterQueries(Protocol):
 
     async def coordinator_of_transaction(self, name: str) -> int: ...
 
-    async def with_retries(self, work: Callable[[], Awaitable[T]], *, only_reads: bool = False) -> T:
+    async def with_retries[T](self, work: Callable[[], Awaitable[T]], *, only_reads: bool = False) -> T:
         """Retries work after retriable errors, until the timeout. Raises the exceptions of the work."""
         ...
 
@@ -165,5 +162,5 @@ class ClusterQueries(Protocol):
 
 
 class HttpQueries(ClusterQueries, Protocol):
-    async def http(self, method: str, path: str, body: object = None, *, answer: type[T]) -> T:
+    async def http[T](self, method: str, path: str, body: object = None, *, answer: type[T]) -> T:
         """Asks the HTTP API of any node."""

@@ -5,13 +5,11 @@ from __future__ import annotations
 import asyncio
 from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable
-from typing import Final, TypeVar
+from typing import Final
 
 from sprawl.base.wire.client import ClientError, ConnectionLostError, UnsupportedError
 from sprawl.operations.errors import USAGE, ClusterRefusedError, NoAnswerError
 from sprawl_protocol.errors import ErrorCode
-
-T = TypeVar("T")
 
 _AGAIN_AFTER: Final = 0.2
 
@@ -25,7 +23,7 @@ def refusal_of(problem: ClientError) -> ClusterRefusedError:
     return NoAnswerError(str(problem), not_done=problem.not_done, lost=isinstance(problem, ConnectionLostError))
 
 
-async def with_retries(work: Callable[[], Awaitable[T]], seconds: float, *, only_reads: bool = False) -> T:
+async def with_retries[T](work: Callable[[], Awaitable[T]], seconds: float, *, only_reads: bool = False) -> T:
     """Retries the work for a few seconds after retriable errors.
 
     If a response was lost, the broker may have acted, so only reads are retried. Raises the exceptions of the work.

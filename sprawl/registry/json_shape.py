@@ -146,7 +146,7 @@ class JsonDocument:
             name = unquote(step).replace("~1", "/").replace("~0", "~")
             try:
                 target = target[int(name)] if isinstance(target, list) else target[name]
-            except (KeyError, IndexError, ValueError, TypeError):
+            except KeyError, IndexError, ValueError, TypeError:
                 raise SchemaError(f"$ref {reference} does not resolve to a schema") from None
         return document, target
 

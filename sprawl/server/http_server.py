@@ -266,7 +266,7 @@ class HttpServer:
 
             try:
                 export = self._watch.client_metrics_export = ClientMetricsExport(left_out, self._environment)
-            except (ImportError, ValueError):  # `start` logs it
+            except ImportError, ValueError:  # `start` logs it
                 return
             telemetry.add_receiver(export)
 

@@ -18,7 +18,7 @@ from contextlib import closing, suppress
 from http import HTTPStatus
 from http.client import HTTPConnection, HTTPException
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from urllib.parse import quote
 from uuid import UUID
 
@@ -39,8 +39,6 @@ from sprawl.testing.records import RecordHeaders, RecordView, new_records, read_
 from sprawl.testing.settings import HOST, ReservedPort, given, members
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.identifiers import new_uuid, text_of
-
-R = TypeVar("R")
 
 _ASK_TIMEOUT: Final = 15.0
 _POLL_SECONDS: Final = 0.01
@@ -475,7 +473,7 @@ class Cluster:
 
     # -- requests to the nodes ----------------------------------------------------------------------------------------
 
-    def _ask(self, question: Callable[[Control], Coroutine[Any, Any, R]], node: ClusterNode | None = None) -> R:
+    def _ask[R](self, question: Callable[[Control], Coroutine[Any, Any, R]], node: ClusterNode | None = None) -> R:
         """Asks a node, or any running one. Raises `RefusedError`, `NotReadyError`."""
         candidates = [node] if node is not None else self._connected()
         if not candidates:

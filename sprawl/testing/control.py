@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 from uuid import UUID
 
 from sprawl.base.client.topic_client import Leader, check
@@ -41,8 +41,6 @@ from sprawl_protocol.messages import (
     ReassignableTopic,
     TopicPartition,
 )
-
-R = TypeVar("R", bound=Response)
 
 _TIMEOUT_MS = 10_000
 _PREFERRED = 0
@@ -111,7 +109,9 @@ class Control:
             partition.partition_index: Leader(partition.leader_id) for partition in described.partitions
         }
 
-    async def ask(self, message: Request, answer: type[R], broker: int, /, *, version: int | None = None) -> R:
+    async def ask[R: Response](
+        self, message: Request, answer: type[R], broker: int, /, *, version: int | None = None
+    ) -> R:
         """Asks a leader over a new connection, for a `TopicClient`. Raises `ClientError`."""
         if broker not in self._brokers:
             raise NotConnectedError(f"broker {broker} is not running")

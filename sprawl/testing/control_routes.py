@@ -12,7 +12,7 @@ import json
 import os
 from collections.abc import Callable, Mapping
 from dataclasses import asdict
-from typing import Annotated, Any, Final, TypeVar
+from typing import Annotated, Any, Final
 from urllib.parse import unquote
 
 import msgspec
@@ -24,8 +24,6 @@ from sprawl.testing.cluster import Cluster
 from sprawl.testing.control import ClusterError, RefusedError
 from sprawl.testing.faults import Fault
 from sprawl.testing.member import ClusterNode
-
-B = TypeVar("B", bound=msgspec.Struct)
 
 _NODE_ACTIONS: Final[Mapping[str, Callable[[ClusterNode], object]]] = {
     "kill": ClusterNode.kill,
@@ -197,7 +195,7 @@ def _described_node(node: ClusterNode) -> dict[str, object]:
     return {"id": node.id, "address": node.address, "http_url": node.http_url, "state": state}
 
 
-def _parsed(body: bytes, kind: type[B]) -> B:
+def _parsed[B: msgspec.Struct](body: bytes, kind: type[B]) -> B:
     return msgspec.json.decode(body or b"{}", type=kind)
 
 

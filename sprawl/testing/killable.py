@@ -17,7 +17,7 @@ import threading
 import time
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any, Final, Protocol, TypeVar, runtime_checkable
+from typing import Any, Final, Protocol, runtime_checkable
 from weakref import WeakSet
 
 from sprawl.base.runtime import Datagram, KeyValueStore, ListeningSocket, SmallState
@@ -29,8 +29,6 @@ from sprawl.base.runtime.real.keyvalue import SqliteState
 from sprawl.base.runtime.real.network import RealNetwork
 from sprawl.base.runtime.real.runtime import RealClock
 from sprawl.base.wire.connection import Connection
-
-P = TypeVar("P", bound=asyncio.BaseProtocol)
 
 _of_thread: Final = threading.local()
 """Has a `life` on the thread of a node."""
@@ -155,7 +153,7 @@ class KillableNetwork(RealNetwork):
         self._listeners.append(listener)
         return listener
 
-    async def connect(
+    async def connect[P: asyncio.BaseProtocol](
         self, factory: Callable[[], P], host: str, port: int, *, tls: ssl.SSLContext | None = None
     ) -> tuple[asyncio.Transport, P]:
         self._life.check()

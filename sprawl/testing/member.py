@@ -17,7 +17,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from http import HTTPStatus
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import quote
 
 from sprawl.base.config.broker import BrokerConfig
@@ -45,7 +45,6 @@ if TYPE_CHECKING:
     from sprawl.base.reporting.status_server import StatusServer
 
 log = logging.getLogger(__name__)
-R = TypeVar("R")
 
 _STOP_GRACE: Final = 20.0
 """Seconds to wait for a broker's thread, in addition to the drain time."""
@@ -204,7 +203,7 @@ class ClusterNode:
                 return self._started_run().drop_connections(_STOP_GRACE)
         return 0
 
-    def ask(self, question: Callable[[Control], Coroutine[Any, Any, R]], timeout: float) -> R:
+    def ask[R](self, question: Callable[[Control], Coroutine[Any, Any, R]], timeout: float) -> R:
         """Runs `question` with a connection to this node.
 
         Raises `TimeoutError`, `ClientError`, `NotReadyError` if the node does not run, and the errors of `question`.
@@ -337,7 +336,7 @@ class _NodeRun:
             with suppress(NotReadyError):  # it has ended, and so have its connections
                 self._wait_for(close(), timeout)
 
-    def ask(self, question: Callable[[Control], Coroutine[Any, Any, R]], host: str, port: int, timeout: float) -> R:
+    def ask[R](self, question: Callable[[Control], Coroutine[Any, Any, R]], host: str, port: int, timeout: float) -> R:
         async def asked() -> R:
             async with Control(self._runtime, host, port) as control:
                 return await question(control)
@@ -356,7 +355,7 @@ class _NodeRun:
             raise NotReadyError(f"broker {self._config.node_id} is still starting")
         return self._services
 
-    def _wait_for(self, work: Coroutine[Any, Any, R], timeout: float) -> R:
+    def _wait_for[R](self, work: Coroutine[Any, Any, R], timeout: float) -> R:
         """Runs `work` on the node's thread. Raises `TimeoutError`, and `NotReadyError` if the node ends meanwhile."""
         ended = NotReadyError(f"broker {self._config.node_id} has exited")
         try:

@@ -2,15 +2,11 @@
 
 from __future__ import annotations
 
-from typing import TypeVar
-
 from click.testing import CliRunner, Result
 
 from sprawl.admin import cli
 from sprawl.testing import Cluster
 from sprawl_protocol.message import Request, Response
-
-R = TypeVar("R", bound=Response)
 
 
 class Session:
@@ -22,7 +18,7 @@ class Session:
         self._answers = {type(answer): answer for answer in answers}
         self.asked: list[Request] = []
 
-    async def ask(self, message: Request, answer: type[R]) -> R:
+    async def ask[R: Response](self, message: Request, answer: type[R]) -> R:
         self.asked.append(message)
         found = self._answers[answer]
         assert isinstance(found, answer)

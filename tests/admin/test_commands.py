@@ -44,7 +44,7 @@ from sprawl_protocol.messages import (
     MetadataResponsePartition,
     MetadataResponseTopic,
 )
-from tests.admin.session import R, Session
+from tests.admin.session import Session
 
 ID = UUID("00000000-0000-0000-0000-00000000002a")
 
@@ -104,7 +104,7 @@ async def test_a_topic_is_described_with_its_own_settings_only() -> None:
 
 async def test_a_topic_is_described_by_metadata_if_the_broker_is_older() -> None:
     class OlderSession(Session):
-        async def ask(self, message: Request, answer: type[R]) -> R:
+        async def ask[R](self, message: Request, answer: type[R]) -> R:
             if answer is DescribeTopicPartitionsResponse:
                 raise refusal_of(UnsupportedError("the broker does not support DescribeTopicPartitions"))
             return await super().ask(message, answer)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
-from typing import Any, TypeVar
+from typing import Any
 from uuid import UUID
 
 import pytest
@@ -18,7 +18,6 @@ from sprawl_protocol.messages import (
     IncrementalAlterConfigsResponse,
 )
 
-T = TypeVar("T")
 MB = 1_000_000
 
 
@@ -57,7 +56,7 @@ async def test_the_reason_is_looked_for_when_no_replica_moves(monkeypatch: pytes
         async def ask(self, *_: Any) -> IncrementalAlterConfigsResponse:
             return IncrementalAlterConfigsResponse(responses=[AlterConfigsResourceResponse()])
 
-        async def with_retries(self, work: Callable[[], Awaitable[T]], **_: Any) -> T:
+        async def with_retries[T](self, work: Callable[[], Awaitable[T]], **_: Any) -> T:
             return await work()
 
     async def layout(*_: Any) -> list[Placed]:

@@ -71,7 +71,7 @@ class Consumed:
     def __init__(self, *words: Any, committed: bool) -> None:
         Consumed.groups = (words[1], committed)
 
-    async def records(self, **_: bool) -> AsyncGenerator[tuple[tuple[str, int], Record], None]:
+    async def records(self, **_: bool) -> AsyncGenerator[tuple[tuple[str, int], Record]]:
         yield ("t", 0), self.record
 
 

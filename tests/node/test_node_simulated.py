@@ -68,7 +68,7 @@ async def connected(runtime: SimulatedRuntime) -> KafkaClient:
         client = KafkaClient(runtime)
         try:
             return await client.connect("broker", PORT)
-        except (ClientError, OSError):
+        except ClientError, OSError:
             await asyncio.sleep(0.05)
 
 
@@ -91,7 +91,7 @@ async def produce_all(runtime: SimulatedRuntime, load: Load, count: int) -> None
                 continue
             await send_next(client, runtime, load)
             await asyncio.sleep(0.02)  # so that the load outlives several lives of the broker
-        except (ClientError, OSError):
+        except ClientError, OSError:
             await client.close()
             client = await connected(runtime)
 

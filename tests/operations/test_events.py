@@ -19,7 +19,7 @@ class StoredEvents:
 
     def __init__(self, *_: Any, **__: Any) -> None: ...
 
-    async def records(self, *, follow: bool) -> AsyncGenerator[tuple[Any, Record], None]:
+    async def records(self, *, follow: bool) -> AsyncGenerator[tuple[Any, Record]]:
         for each in (AGAIN, AGAIN, {**AGAIN, "id": ["b"]}, {"time": 2}, {"time": 3}, "no event"):
             yield ("t", 0), Record(0, 0, None, json.dumps(each).encode())
 

@@ -56,7 +56,7 @@ class Table:
                 answer = await self.operator.ask_of(self._name(leader), request, ProduceResponse)
                 if not answer.responses[0].partition_responses[0].error_code:
                     return
-            except (ClientError, OSError, KeyError):
+            except ClientError, OSError, KeyError:
                 pass
             await asyncio.sleep(0.1)
 
@@ -76,7 +76,7 @@ class Table:
             try:
                 answer = await self.operator.ask_of(self._name(topic.partitions[0].leader_id), request, FetchResponse)
                 data = answer.responses[0].partitions[0]
-            except (ClientError, OSError, KeyError, IndexError):
+            except ClientError, OSError, KeyError, IndexError:
                 await asyncio.sleep(0.1)
                 continue
             if data.error_code:

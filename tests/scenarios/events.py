@@ -34,7 +34,7 @@ async def told(operator: Operator) -> ShimOutput:
             if not data:
                 return found
             found += [json.loads(bytes(each.value or b"")) for at, _ in headers(data) for each in records_of(data, at)]
-    except (ClientError, OSError, KeyError):
+    except ClientError, OSError, KeyError:
         return []
 
 

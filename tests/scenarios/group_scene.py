@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.coordinators.led_partitions import partition_of
@@ -57,7 +57,6 @@ _ELSEWHERE = {
 }
 _JOIN_AGAIN = {ErrorCode.REBALANCE_IN_PROGRESS, ErrorCode.ILLEGAL_GENERATION, ErrorCode.UNKNOWN_MEMBER_ID}
 _WAIT_LIMIT_SECONDS = 0.5
-R = TypeVar("R", bound=Response)
 
 
 class Consumer:
@@ -72,7 +71,7 @@ class Consumer:
         self.assignment = b""
         self.joins = 0
 
-    async def ask(self, request: Request, expect: type[R], version: int) -> R:
+    async def ask[R: Response](self, request: Request, expect: type[R], version: int) -> R:
         """Sends a request to the present coordinator."""
         while True:
             try:
@@ -88,7 +87,7 @@ class Consumer:
                     answer = await coordinator.request(request, version=version, expect=expect)
                     if error_of(answer) not in _ELSEWHERE:
                         return answer
-            except (ClientError, OSError, TimeoutError):
+            except ClientError, OSError, TimeoutError:
                 pass
             await asyncio.sleep(0.1)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 from sprawl.base.wire.client import ClientError
 from sprawl_protocol.errors import ErrorCode
@@ -46,8 +46,6 @@ from tools.simulate.clients import TOPIC, ClientLinks, ProducerHistory, Simulate
 from tools.simulate.cluster import SimulatedCluster
 from tools.simulated_runtime import Simulation
 
-R = TypeVar("R", bound=Response)
-
 
 class Operator:
     """Asks any node, again if it goes away."""
@@ -58,15 +56,15 @@ class Operator:
         self.rng = world.driver.runtime.rng
         self._clock = world.driver.runtime.clock
 
-    async def ask(self, request: Request, expect: type[R], version: int | None = None) -> R:
+    async def ask[R: Response](self, request: Request, expect: type[R], version: int | None = None) -> R:
         while True:
             try:
                 client = await self.links.any()
                 return await client.request(request, expect=expect, version=version)
-            except (ClientError, OSError):
+            except ClientError, OSError:
                 await asyncio.sleep(0.05)
 
-    async def ask_of(self, name: str, request: Request, expect: type[R]) -> R:
+    async def ask_of[R: Response](self, name: str, request: Request, expect: type[R]) -> R:
         return await (await self.links.to(name)).request(request, expect=expect)
 
     async def make_topic(self, *replicas: int) -> None:

@@ -124,7 +124,7 @@ class Rolling:
                     )
                     if error_of(answer) not in MOVED:
                         return answer
-            except (ClientError, OSError):
+            except ClientError, OSError:
                 pass
             await asyncio.sleep(PAUSE)
 

@@ -63,7 +63,7 @@ async def connected(runtime: SimulatedRuntime) -> KafkaClient:
     while True:
         try:
             return await KafkaClient(runtime, client_id="__admin_client").connect("broker", 9092)
-        except (ClientError, OSError):
+        except ClientError, OSError:
             await asyncio.sleep(0.05)
 
 

@@ -51,7 +51,7 @@ async def produce(operator: Operator) -> None:
         try:
             leader = await operator.links.to((await operator.links.leaders(TOPIC))[0])
             await leader.request(ProduceRequest(acks=-1, topic_data=[data]), version=8, expect=ProduceResponse)
-        except (ClientError, OSError, KeyError):
+        except ClientError, OSError, KeyError:
             continue
 
 

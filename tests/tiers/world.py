@@ -174,7 +174,7 @@ class TieredWorld:
             try:
                 client = await self.operator.links.to((await self.operator.links.leaders(TOPIC))[0])
                 found = (await client.request(request, expect=ListOffsetsResponse)).topics[0].partitions[0]
-            except (ClientError, KeyError):
+            except ClientError, KeyError:
                 await asyncio.sleep(0.1)
                 continue
             if found.error_code == 0:
@@ -291,7 +291,7 @@ class TieredWorld:
             try:
                 client = await self.operator.links.to((await self.operator.links.leaders(TOPIC))[0])
                 data = (await client.request(request, version=12, expect=FetchResponse)).responses[0].partitions[0]
-            except (ClientError, KeyError):
+            except ClientError, KeyError:
                 continue
             records = bytes(data.records or b"")
             for position, _ in headers(records):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from sprawl.base.wire.client import ClientError, KafkaClient
 from sprawl_protocol import messages
@@ -14,7 +14,6 @@ from sprawl_protocol.records import check_crc, headers, records_of
 from sprawl_protocol.transaction_markers import ReadCommitted
 from tools.corruption.site import VICTIM, DamageSite
 
-T = TypeVar("T")
 Records = dict[int, tuple[bytes, bytes]]
 """Keys and values by offset."""
 
@@ -33,7 +32,7 @@ class WrongDataError(Exception):
     """The cluster has lost, changed or exposed data. It is never retried."""
 
 
-async def retried(attempt: Callable[[], Awaitable[T]], seconds: float = _DEADLINE_SECONDS) -> T:
+async def retried[T](attempt: Callable[[], Awaitable[T]], seconds: float = _DEADLINE_SECONDS) -> T:
     """Repeats `attempt` until it succeeds. Raises its last error as a `NotHealedError` after `seconds`."""
     clock = asyncio.get_running_loop().time
     deadline = clock() + seconds
@@ -110,7 +109,7 @@ class MatrixClient:
         self._leaders = {name: partition.leader_id for name, partition in partitions.items()}
         return partitions
 
-    async def ask_leader(
+    async def ask_leader[T](
         self, topic: str, request: Any, version: int, result_of: Callable[[Any], T], index: int = 0
     ) -> T:
         """Returns the part of the response that `result_of` selects, once its error code is 0."""

@@ -15,7 +15,6 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 from tools.corruption.advice import OperatorAction
 from tools.corruption.bucket import BUCKET_CASES, damage_bucket
@@ -36,8 +35,6 @@ from tools.corruption.site import REPLICATED, VICTIM, ClusterShape
 from tools.corruption.trial import DamageTrial, RoundResult
 from tools.simulate.http_api import serving_http
 from tools.simulated_runtime import Simulation
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,7 +68,7 @@ def simulated_matrix(seed: int, shape: ClusterShape = REPLICATED) -> Iterator[Si
         yield SimulatedMatrix(simulation, site, trial)
 
 
-def in_fork(work: Callable[..., T], *arguments: object) -> T:
+def in_fork[T](work: Callable[..., T], *arguments: object) -> T:
     """Runs `work` in a copy of this process. Preparing a cluster costs more than a round, so rounds share one."""
 
     def child() -> None:

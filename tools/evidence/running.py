@@ -93,7 +93,7 @@ def _copy_lines(source: TextIO, output: TextIO, lines: list[str]) -> None:
 def _summary(trial: EvidenceTrial, lines: Sequence[str], code: int) -> str:
     try:
         return trial.summarize(lines)
-    except (LookupError, StopIteration, ValueError):
+    except LookupError, StopIteration, ValueError:
         return f"The trial exited with code {code} before it printed a result."
 
 

@@ -94,7 +94,7 @@ def _rows(file: Path, form: TraceForm) -> tuple[dict[str, Array], int, str]:
                     continue
                 try:
                     series, at, counted = form.point(row)
-                except (ValueError, IndexError):
+                except ValueError, IndexError:
                     bad += 1
                     continue
                 if not (0 <= at < math.inf and 0 <= counted < math.inf):

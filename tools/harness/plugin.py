@@ -8,7 +8,7 @@ import random
 import sys
 from collections.abc import Generator
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 import pytest
 
@@ -18,7 +18,6 @@ from tools.harness.needs import why_missing
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 sys.dont_write_bytecode = False
 
-Report = TypeVar("Report", pytest.TestReport, pytest.CollectReport)
 _QUICK_LIST: Final = Path(__file__).parents[2] / "tests/quick.txt"
 QUICK_PATHS: Final = tuple(line for line in _QUICK_LIST.read_text("utf-8").splitlines() if line[:1].islower())
 _QUICK_PREFIXES: Final = tuple(path + separator for path in QUICK_PATHS for separator in ("/", "::", "["))
@@ -91,7 +90,7 @@ def pytest_make_collect_report() -> Generator[None, pytest.CollectReport, pytest
     return _with_strict_skips((yield))
 
 
-def _with_strict_skips(report: Report) -> Report:
+def _with_strict_skips[Report: (pytest.TestReport, pytest.CollectReport)](report: Report) -> Report:
     """Turns a skip into a failure if `STRICT_SKIPS` is set, so that CI loses no test to a missing program."""
     if report.skipped and not hasattr(report, "wasxfail") and os.environ.get("STRICT_SKIPS"):
         assert isinstance(report.longrepr, tuple), "a skip is reported as path, line and reason"

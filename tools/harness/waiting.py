@@ -6,9 +6,8 @@ import asyncio
 import inspect
 import time
 from collections.abc import Awaitable, Callable
-from typing import Final, TypeVar
+from typing import Final
 
-T = TypeVar("T")
 SECONDS: Final = 60.0
 """Only a failing test waits this long, so the limit leaves room for a busy machine."""
 
@@ -28,7 +27,7 @@ class Deadline:
         return self.left <= 0.0
 
 
-def until(goal: str, ask: Callable[[], T | None], seconds: float = SECONDS, pause: float = 0.02) -> T:
+def until[T](goal: str, ask: Callable[[], T | None], seconds: float = SECONDS, pause: float = 0.02) -> T:
     """Returns the first true answer of `ask`. Raises `TimeoutError`."""
     deadline = Deadline(seconds)
     while not (answer := ask()):
@@ -38,7 +37,7 @@ def until(goal: str, ask: Callable[[], T | None], seconds: float = SECONDS, paus
     return answer
 
 
-async def eventually(
+async def eventually[T](
     ask: Callable[[], T | Awaitable[T | None] | None], seconds: float | None = None, pause: float = 0.1
 ) -> T:
     """Returns the first true answer of `ask`, which may be a coroutine function. Raises `TimeoutError`.

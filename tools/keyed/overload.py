@@ -87,7 +87,7 @@ def flood(bootstrap: str, topic: str, count: int, seconds: float) -> float:
 def consumer_delays(ends: Sequence[Offsets], positions: Sequence[Offsets]) -> Iterator[float]:
     """Yields, for each sample of high watermarks, the seconds until the consumer had passed them in all partitions."""
     for sampled_at, offsets in ends:
-        first = bisect_left(positions, True, key=lambda read: all(map(int.__ge__, read[1], offsets)))
+        first = bisect_left(positions, True, key=lambda read: all(map(int.__ge__, read[1], offsets, strict=False)))
         yield max(positions[first][0] - sampled_at, 0.0) if first < len(positions) else math.inf
 
 

@@ -95,7 +95,7 @@ class ClientLinks:
             for name in self._runtime.rng.sample(self._names, len(self._names)):
                 try:
                     return await self.to(name)
-                except (ClientError, OSError):
+                except ClientError, OSError:
                     await asyncio.sleep(PAUSE)
 
     async def leaders(self, topic: str) -> dict[int, str]:
@@ -148,7 +148,7 @@ async def create(
             )
             if answer.topics[0].error_code in (0, int(ErrorCode.TOPIC_ALREADY_EXISTS)):
                 return
-        except (ClientError, OSError):
+        except ClientError, OSError:
             pass
         await asyncio.sleep(PAUSE)
 
@@ -193,7 +193,7 @@ class SimulatedProducer:
         while True:
             try:
                 await self._step()
-            except (ClientError, OSError):
+            except ClientError, OSError:
                 self._leader = ""
                 await asyncio.sleep(PAUSE)
             if self._interval:
@@ -272,7 +272,7 @@ async def read_whole(links: ClientLinks, partition: int, until: int, *, topic: s
             request = FetchRequest(max_wait_ms=500, min_bytes=1, topics=[FetchTopic(topic=topic, partitions=[wanted])])
             client = await links.to(leader)
             answer = await client.request(request, version=12, expect=FetchResponse)
-        except (ClientError, OSError):
+        except ClientError, OSError:
             await asyncio.sleep(PAUSE)
             continue
         if answer.error_code:

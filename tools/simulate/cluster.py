@@ -260,5 +260,5 @@ async def connected(runtime: SimulatedRuntime, names: list[str]) -> KafkaClient:
             client = KafkaClient(runtime, timeout=5.0)
             try:
                 return await client.connect(name, PORT)
-            except (ClientError, OSError, NodeDownError):
+            except ClientError, OSError, NodeDownError:
                 await asyncio.sleep(0.05)

@@ -80,7 +80,7 @@ class SimulatedReader:
         while True:
             try:
                 await self._poll_once()
-            except (ClientError, OSError):
+            except ClientError, OSError:
                 self._leader = self._preferred_replica = ""
                 await asyncio.sleep(_BACKOFF_SECONDS)
             if self._interval and self._leader:
@@ -196,7 +196,7 @@ class SimulatedCommitter:
         while True:
             try:
                 await self._poll_once()
-            except (ClientError, OSError):
+            except ClientError, OSError:
                 self._coordinator = ""
             await asyncio.sleep(self._interval * (0.5 + self._runtime.rng.random()))
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from sprawl.base.wire.client import ClientError
 from sprawl_protocol.errors import ErrorCode
@@ -24,7 +24,6 @@ _REDISCOVERY_ERRORS: Final = frozenset(
         ErrorCode.REQUEST_TIMED_OUT,
     }
 )
-R = TypeVar("R", bound=Response)
 
 
 class GroupLink:
@@ -37,7 +36,9 @@ class GroupLink:
         """Marks the coordinator as unknown, so that the next request rediscovers it."""
         self._coordinator = ""
 
-    async def ask(self, request: Request, expect: type[R], version: int, timeout: float | None = None) -> R | None:
+    async def ask[R: Response](
+        self, request: Request, expect: type[R], version: int, timeout: float | None = None
+    ) -> R | None:
         """Sends a request to the coordinator. Backs off and returns None if it is unreachable or has moved."""
         try:
             if not self._coordinator:
@@ -51,7 +52,7 @@ class GroupLink:
                 self._coordinator = found.host
             client = await self._links.to(self._coordinator)
             answer = await client.request(request, version=version, expect=expect, timeout=timeout)
-        except (ClientError, OSError):
+        except ClientError, OSError:
             self.forget()
             await asyncio.sleep(PAUSE)
             return None

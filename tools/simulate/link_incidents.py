@@ -10,7 +10,7 @@ import json
 import random
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from sprawl.base.wire.client import ClientError
 from sprawl_protocol.message import Request, Response
@@ -35,15 +35,15 @@ from tools.simulate.group_link import GroupLink, error_of
 from tools.simulate.links import delete_records, log_bounds, order_until_done, replicas_of, send, stored_batches
 from tools.simulate.transactions import TransactionWriter
 
-T = TypeVar("T")
-R = TypeVar("R", bound=Response)
 _WAIT_LIMIT_SECONDS: Final = 120.0
 THREE_POLLS_SECONDS: Final = 16.0
 """Seconds in which a link polls the source three times."""
 _EVENTS: Final = "__sprawl_events"
 
 
-async def eventually(what: str, poll: Callable[[], Awaitable[T]], holds: Callable[[T], object] = lambda _: True) -> T:
+async def eventually[T](
+    what: str, poll: Callable[[], Awaitable[T]], holds: Callable[[T], object] = lambda _: True
+) -> T:
     """Repeats `poll` until it succeeds and its result satisfies `holds`."""
     loop, found = asyncio.get_running_loop(), None
     until = loop.time() + _WAIT_LIMIT_SECONDS
@@ -82,7 +82,7 @@ class MovingGroup:
         (group_offsets,) = (await self._ask(request, OffsetFetchResponse, 8)).groups
         return next((each.partitions[0].committed_offset for each in group_offsets.topics), None)
 
-    async def _ask(self, request: Request, expect: type[R], version: int) -> R:
+    async def _ask[R: Response](self, request: Request, expect: type[R], version: int) -> R:
         while (answer := await self._link.ask(request, expect, version)) is None:
             continue
         assert not error_of(answer), f"{type(request).__name__}: {error_of(answer).name}"

@@ -192,7 +192,7 @@ async def stored_batches(links: ClientLinks, partition: int, until: int, *, topi
                 max_wait_ms=500, min_bytes=1, session_epoch=-1, topics=[FetchTopic(topic=topic, partitions=[wanted])]
             )
             answer = await (await links.to(leader)).request(request, version=12, expect=FetchResponse)
-        except (ClientError, OSError):
+        except ClientError, OSError:
             await asyncio.sleep(PAUSE)
             continue
         data = answer.responses[0].partitions[0] if answer.responses else None
@@ -271,7 +271,7 @@ class LinkedGroups:
                 )
                 client = await self._coordinator(self._at_source)
                 await client.request(request, version=8, expect=OffsetCommitResponse)
-            except (ClientError, OSError, KeyError):
+            except ClientError, OSError, KeyError:
                 continue
 
     async def watch(self, topic: str) -> None:
@@ -285,7 +285,7 @@ class LinkedGroups:
                 for told in (each for one in answer.topics if one.name == topic for each in one.partitions):
                     end = (await log_bounds(self._at_copy, topic, told.partition_index))[1]
                     assert told.committed_offset <= end, f"offset {told.committed_offset} is above the end, {end}"
-            except (ClientError, OSError, KeyError):
+            except ClientError, OSError, KeyError:
                 continue
 
     async def _coordinator(self, links: ClientLinks) -> KafkaClient:
@@ -325,7 +325,7 @@ class EpochReader:
                 self._epoch = max(epoch, self._epoch)
                 while await self._fetch(client):
                     pass
-            except (ClientError, OSError, KeyError):
+            except ClientError, OSError, KeyError:
                 pass
             await asyncio.sleep(PAUSE)
 

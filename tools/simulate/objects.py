@@ -13,7 +13,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Final, TypeVar
+from typing import Final
 
 from crc32c import crc32c as checksum
 
@@ -39,8 +39,6 @@ from sprawl.tiers.objects.errors import (
     PreconditionFailed,
     StoreUnavailable,
 )
-
-R = TypeVar("R")
 
 _HANG_SECONDS: Final = 1e6
 _TOKEN: Final = "?"
@@ -336,11 +334,11 @@ class Faulty:
             task.cancel()
         await self._backend.close()
 
-    async def _change(self, name: str, key: str, act: Callable[[], Awaitable[R]]) -> R:
+    async def _change[R](self, name: str, key: str, act: Callable[[], Awaitable[R]]) -> R:
         await self._record_previous_version(key)
         return await self._request(name, act, changes=True)
 
-    async def _request(self, name: str, act: Callable[[], Awaitable[R]], *, changes: bool = False) -> R:
+    async def _request[R](self, name: str, act: Callable[[], Awaitable[R]], *, changes: bool = False) -> R:
         faults, rng = self._faults, self._runtime.rng
         if faults.down or (faults.cut_off and self._runtime.boot_id.startswith(f"{faults.cut_off}-")):
             await asyncio.sleep(_HANG_SECONDS)
@@ -366,7 +364,7 @@ class Faulty:
         await asyncio.sleep(self._runtime.rng.random() * self._faults.late_seconds)
         try:
             await act()
-        except (NotFound, PreconditionFailed, StoreUnavailable):
+        except NotFound, PreconditionFailed, StoreUnavailable:
             return  # the caller has already received an error
 
     def _should_inject(self, fault: str, name: str) -> bool:

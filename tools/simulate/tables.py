@@ -13,7 +13,7 @@ import json
 import logging
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 from uuid import UUID
 
 from pyarrow import parquet
@@ -58,7 +58,6 @@ from tools.arguments import bounded, program_parser, run_program
 from tools.simulate.objects import Bucket, Faulty, InMemory, StoreFaults
 from tools.simulated_runtime import Simulation
 
-R = TypeVar("R", bound=Response)
 Place = tuple[int, int]
 """Partition and offset."""
 
@@ -169,7 +168,7 @@ class SimulatedTopic:
         self.id = UUID(int=7)
         self._rng = runtime.rng
 
-    async def ask(
+    async def ask[R: Response](
         self, message: Request, answer: type[R], broker: int | None = None, *, version: int | None = None
     ) -> R:
         await asyncio.sleep(0.001 + self._rng.random() * 0.01)

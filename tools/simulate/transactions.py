@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any
 
 from sprawl.base.wire.client import ClientError, KafkaClient
 from sprawl_protocol.errors import ErrorCode
@@ -52,7 +52,6 @@ _GROUP, _TRANSACTION = 0, 1
 """Key types of FindCoordinator."""
 _READ_COMMITTED = 1
 _REQUEST_TIMEOUT_SECONDS = 1.0
-R = TypeVar("R", bound=Response)
 
 
 class TransactionError(Exception):
@@ -115,7 +114,7 @@ class TransactionWriter:
                     return int(result.base_offset)
                 if not code.retriable:
                     raise TransactionError(code)
-            except (ClientError, OSError, TimeoutError, KeyError):
+            except ClientError, OSError, TimeoutError, KeyError:
                 pass
             await asyncio.sleep(PAUSE)
 
@@ -230,11 +229,13 @@ class TransactionWriter:
         await self._ask(request, AddPartitionsToTxnResponse, 3, error_of)
         self._added_partitions.add(partition)
 
-    async def _ask(self, request: Request, expect: type[R], version: int, error_of: Callable[[Any], int]) -> R:
+    async def _ask[R: Response](
+        self, request: Request, expect: type[R], version: int, error_of: Callable[[Any], int]
+    ) -> R:
         return await ask_coordinator(self._links, self._id, request, expect, version, error_of)
 
 
-async def ask_coordinator(
+async def ask_coordinator[R: Response](
     links: ClientLinks,
     key: str,
     request: Request,
@@ -263,7 +264,7 @@ async def ask_coordinator(
                         return answer
                     if not code.retriable:
                         raise TransactionError(code)
-        except (ClientError, OSError, TimeoutError):
+        except ClientError, OSError, TimeoutError:
             pass
         await asyncio.sleep(PAUSE)
 
@@ -302,7 +303,7 @@ async def read_committed(
             leader = await links.to((await links.leaders(topic))[partition])
             answer = await leader.request(request, version=12, expect=FetchResponse)
             data = answer.responses[0].partitions[0]
-        except (ClientError, OSError, KeyError, IndexError):
+        except ClientError, OSError, KeyError, IndexError:
             await asyncio.sleep(PAUSE)
             continue
         if data.error_code:

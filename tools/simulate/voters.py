@@ -53,7 +53,7 @@ class VoterFaults:
             return False
         try:
             await leader.machine.run(self._change(leader, quorums[leader], quorums[removed], quorums[added]))
-        except (ApiError, NodeDownError, TimeoutError):
+        except ApiError, NodeDownError, TimeoutError:
             return False
         finally:
             self._cut(leader, removed, blocked=False)

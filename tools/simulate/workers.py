@@ -9,15 +9,13 @@ import logging
 import multiprocessing
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ProcessPoolExecutor, wait
-from typing import Final, TypeVar
-
-T = TypeVar("T")
+from typing import Final
 
 _WORLDS_PER_PROCESS: Final = 100
 """Average number of worlds per process. Processes are replaced then, so that nothing accumulates."""
 
 
-def results(work: Sequence[Callable[[], T]], jobs: int) -> Iterator[T]:
+def results[T](work: Sequence[Callable[[], T]], jobs: int) -> Iterator[T]:
     if jobs == 1:
         for each in work:
             yield each()
@@ -27,7 +25,7 @@ def results(work: Sequence[Callable[[], T]], jobs: int) -> Iterator[T]:
         yield from _pooled(work[first : first + jobs * _WORLDS_PER_PROCESS], jobs)
 
 
-def _pooled(work: Sequence[Callable[[], T]], jobs: int) -> Iterator[T]:
+def _pooled[T](work: Sequence[Callable[[], T]], jobs: int) -> Iterator[T]:
     with ProcessPoolExecutor(
         jobs, mp_context=multiprocessing.get_context("spawn"), initializer=_disable_logging
     ) as pool:

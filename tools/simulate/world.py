@@ -6,9 +6,8 @@ import random
 from collections import Counter
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, fields, replace
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
-T = TypeVar("T")
 _START_SETTINGS: Final = {
     "log.roll.ms": (1_000, 10_000, 604_800_000),
     "log.retention.check.interval.ms": (2_000, 5_000, 300_000),
@@ -51,14 +50,14 @@ class WorldChoices:
         """Returns a separate generator for each subject, so that adding a choice changes no other."""
         return random.Random(f"{subject} {self.plan.seed}")
 
-    def option(self, name: str, drawn: T) -> T:
+    def option[T](self, name: str, drawn: T) -> T:
         self.unused_options.discard(name)
         return self.plan.options.get(name, drawn)
 
     def chance(self, name: str, share: float) -> bool:
         return self.option(name, self.rng(name).random() < share)
 
-    def with_options(self, drawn: T) -> T:
+    def with_options[T](self, drawn: T) -> T:
         """Returns a copy of a dataclass in which options replace the fields of their names."""
         return replace(
             drawn, **{each.name: self.option(each.name, getattr(drawn, each.name)) for each in fields(drawn)}

@@ -200,7 +200,7 @@ class _LogDriver:
             (act,) = [self._append] if only_appends else self._rng.choices(list(acts), list(acts.values()))
             try:
                 await act()
-            except (ApiError, OSError):
+            except ApiError, OSError:
                 self._counts["refusals"] += 1
                 if act not in (self._append, self._look_up, self._roll):
                     return  # only the next start shows how far the change got

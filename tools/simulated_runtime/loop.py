@@ -18,13 +18,11 @@ from collections.abc import Callable, Coroutine
 from contextvars import Context, copy_context
 from inspect import iscoroutine
 from operator import call
-from typing import Any, Final, TypeVar, TypeVarTuple, cast
+from typing import Any, Final, cast
 from weakref import ref
 
 from tools.simulated_runtime.scheduler import MAX_CANCELLED_TIMERS, Event, Scheduler
 
-T = TypeVar("T")
-Ts = TypeVarTuple("Ts")
 ErrorHandler = Callable[[asyncio.AbstractEventLoop, dict[str, Any]], object]
 
 log = logging.getLogger(__name__)
@@ -37,7 +35,7 @@ _END_OF_SLEEP: Final[Callable[..., None]] = asyncio.futures._set_result_unless_c
 """Callback of `asyncio.sleep`."""
 
 
-class NumberedFuture(asyncio.Future[T]):
+class NumberedFuture[T](asyncio.Future[T]):
     """A future that is hashed by a sequence number, because asyncio iterates over sets of futures in hash order."""
 
     number: int
@@ -47,7 +45,7 @@ class NumberedFuture(asyncio.Future[T]):
         return self.number
 
 
-class NumberedTask(asyncio.Task[T]):
+class NumberedTask[T](asyncio.Task[T]):
     def __init__(
         self, work: Coroutine[Any, Any, T], loop: SimulatedLoop, name: str | None, context: Context | None
     ) -> None:
@@ -120,7 +118,7 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
     def time(self) -> float:
         return self._scheduler.now + self._offset
 
-    def call_soon(
+    def call_soon[*Ts](
         self, callback: Callable[[*Ts], object], *args: *Ts, context: Context | None = None
     ) -> asyncio.Handle:
         handle = _SimulatedHandle((callback, args, copy_context() if context is None else context))
@@ -129,12 +127,12 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
             self._schedule_iteration()
         return cast("asyncio.Handle", handle)
 
-    def call_soon_threadsafe(
+    def call_soon_threadsafe[*Ts](
         self, callback: Callable[[*Ts], object], *args: *Ts, context: Context | None = None
     ) -> asyncio.Handle:
         return self.call_soon(callback, *args, context=context)
 
-    def call_later(
+    def call_later[*Ts](
         self,
         delay: float,
         callback: Callable[[*Ts], object],
@@ -148,7 +146,7 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
             scheduler.at(when - self._offset, self._timer_due, handle)
         return cast("asyncio.TimerHandle", handle)
 
-    def call_at(
+    def call_at[*Ts](
         self,
         when: float,
         callback: Callable[[*Ts], object],
@@ -165,7 +163,7 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
         future.number = self._last_number = self._last_number + 1
         return future
 
-    def create_task(  # type: ignore[override]  # generator-based coroutines are unsupported
+    def create_task[T](
         self,
         coro: Coroutine[Any, Any, T],
         *,
@@ -183,18 +181,18 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
             _discard(coro)
         return task
 
-    def run_in_executor(  # type: ignore[override]
+    def run_in_executor[T](  # type: ignore[override]
         self, executor: object, func: Callable[..., T], *args: Any
     ) -> asyncio.Future[T]:
         raise NotImplementedError("threads do not exist here: use Runtime.in_thread")
 
-    def run_until_complete(  # type: ignore[override]  # generators are no coroutines here
+    def run_until_complete[T](  # type: ignore[override]  # generators are no coroutines here
         self, future: Coroutine[Any, Any, T] | asyncio.Future[T]
     ) -> T:
         """Runs the whole simulation until `future` is done, for at most one virtual hour."""
         return self.run_for(future, 3600.0)
 
-    def run_for(self, future: Coroutine[Any, Any, T] | asyncio.Future[T], limit: float) -> T:
+    def run_for[T](self, future: Coroutine[Any, Any, T] | asyncio.Future[T], limit: float) -> T:
         awaited = asyncio.ensure_future(future, loop=self)
         if awaited.done():
             return awaited.result()
@@ -361,7 +359,7 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
                     continue
                 try:
                     handle[2].run(callback, *handle[1])
-                except (SystemExit, KeyboardInterrupt):
+                except SystemExit, KeyboardInterrupt:
                     raise
                 except BaseException as error:  # noqa: BLE001 - asyncio reports errors of callbacks, and goes on
                     context = {"message": f"Exception in callback {callback!r}", "exception": error}

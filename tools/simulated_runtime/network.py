@@ -13,7 +13,7 @@ import ssl
 import zlib
 from collections import deque
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final, TypeVar, cast
+from typing import TYPE_CHECKING, Final, cast
 
 from sprawl.base.runtime.interface import Datagram, ListeningSocket, Preamble
 from sprawl.base.runtime.resolver import HostResolver
@@ -23,8 +23,6 @@ from tools.simulated_runtime.scheduler import Event
 if TYPE_CHECKING:
     from tools.simulated_runtime.node import Process, SimulatedNode
 
-
-P = TypeVar("P", bound=asyncio.BaseProtocol)
 
 _FIRST_RETRY: Final = 1.0
 
@@ -84,7 +82,7 @@ class SimulatedNetwork:
         self._fabric.listening[key] = server
         return SimulatedListener(self._fabric, key, server)
 
-    async def connect(
+    async def connect[P: asyncio.BaseProtocol](
         self, factory: Callable[[], P], host: str, port: int, *, tls: ssl.SSLContext | None = None
     ) -> tuple[asyncio.Transport, P]:
         self._process.check()
@@ -92,7 +90,7 @@ class SimulatedNetwork:
             return await self._connect(factory, host, port, tls)
         return await self.resolver.connect(host, lambda address: self._connect(factory, address, port, tls))
 
-    async def _connect(
+    async def _connect[P: asyncio.BaseProtocol](
         self, factory: Callable[[], P], host: str, port: int, tls: ssl.SSLContext | None
     ) -> tuple[asyncio.Transport, P]:
         target = self._fabric.resolve(host, self._process.node)

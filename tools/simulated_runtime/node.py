@@ -10,7 +10,7 @@ import asyncio
 import errno
 import random
 from collections.abc import Callable, Coroutine, Sequence
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from tools.simulated_runtime.disk import SimulatedDisk
 from tools.simulated_runtime.fabric import Fabric
@@ -22,7 +22,6 @@ if TYPE_CHECKING:
     from tools.simulated_runtime.connections import SimulatedTransport
     from tools.simulated_runtime.keyvalue import StoreContents
 
-T = TypeVar("T")
 
 _FIRST_EPHEMERAL_PORT: Final = 32768
 
@@ -58,7 +57,7 @@ class Process:
     def trace(self, event: Event, a: int, b: int) -> None:
         self._fabric.trace(event, self.node.index, a, b)
 
-    def later(self, seconds: float, work: Callable[[], T]) -> asyncio.Future[T]:
+    def later[T](self, seconds: float, work: Callable[[], T]) -> asyncio.Future[T]:
         """Runs `work` after a delay, like a thread: even if its caller is cancelled, but not if the process dies."""
         future: asyncio.Future[T] = self.loop.create_future()
 
@@ -128,7 +127,7 @@ class SimulatedNode:
     def loop(self) -> SimulatedLoop:
         return self.process.loop
 
-    def run(self, work: Coroutine[Any, Any, T]) -> asyncio.Future[T]:
+    def run[T](self, work: Coroutine[Any, Any, T]) -> asyncio.Future[T]:
         """Runs `work` on this host, for a caller on any loop. The future raises `NodeDownError` if the process dies."""
         self.process.check()
         caller = asyncio.get_running_loop()

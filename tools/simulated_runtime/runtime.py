@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 from collections.abc import Callable, Sequence
 from importlib import import_module
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from sprawl.base.runtime.clock import Clock
 from sprawl.base.runtime.interface import Buffer, KeyValueStore, SmallState, Worker
@@ -18,8 +18,6 @@ from tools.simulated_runtime.scheduler import Scheduler
 if TYPE_CHECKING:
     from tools.simulated_runtime.node import Process
 
-
-R = TypeVar("R")
 
 _MIN_THREAD_SECONDS: Final = 50e-6
 _THREAD_JITTER_SECONDS: Final = 2e-3
@@ -48,7 +46,7 @@ class SimulatedRuntime:
     def open_state(self, path: str) -> SmallState:
         return SimulatedState(self._process, path)
 
-    async def in_thread(self, work: Callable[[], R]) -> R:
+    async def in_thread[R](self, work: Callable[[], R]) -> R:
         self._process.check()
         disk, sync_delays = self._process.node.disk, list[float]()
 
@@ -66,10 +64,10 @@ class SimulatedRuntime:
             await self._process.later(sum(sync_delays), lambda: None)
         return result
 
-    async def in_disk_thread(self, work: Callable[[], R]) -> R:
+    async def in_disk_thread[R](self, work: Callable[[], R]) -> R:
         return await self.in_thread(work)
 
-    async def in_long_request_thread(self, work: Callable[[], R]) -> R:
+    async def in_long_request_thread[R](self, work: Callable[[], R]) -> R:
         return await self.in_thread(work)
 
     async def run_command(self, arguments: Sequence[str], stdin: bytes, timeout: float) -> int:

@@ -14,14 +14,12 @@ import contextlib
 import sys
 from collections.abc import AsyncGenerator, Callable, Coroutine
 from types import TracebackType
-from typing import Any, Final, Self, TypeVar
+from typing import Any, Final, Self
 
 from tools.simulated_runtime.fabric import Fabric, Links
 from tools.simulated_runtime.loop import SimulatedLoop
 from tools.simulated_runtime.node import SimulatedNode
 from tools.simulated_runtime.scheduler import DeadlockError, Event, Scheduler, TimeLimitError, Trace
-
-T = TypeVar("T")
 
 DRIVER: Final = "driver"
 
@@ -72,7 +70,7 @@ class Simulation:
         """Adds a text to the trace."""
         self.trace.text(self.now, Event.NOTE, 0, text)
 
-    def run(self, main: Coroutine[Any, Any, T], *, on: SimulatedNode | None = None, limit: float = 3600.0) -> T:
+    def run[T](self, main: Coroutine[Any, Any, T], *, on: SimulatedNode | None = None, limit: float = 3600.0) -> T:
         """Runs the simulation until `main` is done, for at most `limit` virtual seconds. Other tasks stay pending."""
         node = self.driver if on is None else on
         hooks = sys.get_asyncgen_hooks()

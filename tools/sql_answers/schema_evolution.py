@@ -390,7 +390,7 @@ def is_same(cell: Any, judged: Any) -> bool:
     if isinstance(judged, dict):
         return isinstance(cell, dict) and all(is_same(cell.get(name), part) for name, part in judged.items())
     if isinstance(judged, list):
-        return isinstance(cell, list) and len(cell) == len(judged) and all(map(is_same, cell, judged))
+        return isinstance(cell, list) and len(cell) == len(judged) and all(map(is_same, cell, judged, strict=False))
     if isinstance(cell, dict) and "base64" in cell:
         return bool(base64.b64decode(cell["base64"]) == judged)
     if isinstance(cell, dict):  # a union

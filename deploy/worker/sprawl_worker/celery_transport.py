@@ -286,7 +286,7 @@ class SprawlTransport(virtual.Transport):
         reader.settimeout(seconds)
         try:
             return bool(reader.recv(4096))
-        except (BlockingIOError, TimeoutError):
+        except BlockingIOError, TimeoutError:
             return False
 
     def _deliver_next(self) -> None:

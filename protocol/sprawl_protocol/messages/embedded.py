@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from struct import Struct as Packing
-from typing import Final, TypeVar
+from typing import Final
 from uuid import UUID
 
 from sprawl_protocol.errors import ProtocolError
@@ -23,7 +23,6 @@ from sprawl_protocol.message import (
 from sprawl_protocol.messages.parts import KRaftVersionFeature, Listener, TopicPartition
 from sprawl_protocol.primitives import NO_ID, Buffer
 
-S = TypeVar("S", bound=Struct)
 _VERSION: Final = Packing(">h")
 
 
@@ -40,7 +39,7 @@ class ConsumerProtocolAssignment(Struct, versions="0-3", flexible="none"):
     user_data: Buffer | None = field(binary, default=None, nullable="0+")
 
 
-def read_embedded(data: bytes, schema: type[S]) -> tuple[int, S]:
+def read_embedded[S: Struct](data: bytes, schema: type[S]) -> tuple[int, S]:
     """Returns the version and the struct. Reads a newer version as the newest known one. Raises `ProtocolError`."""
     if len(data) < _VERSION.size:
         raise ProtocolError(f"{len(data)} bytes are too few for {schema.__name__}")

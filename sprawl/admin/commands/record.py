@@ -248,7 +248,7 @@ class _ProducedRecords:
 
 async def _input(
     single: RecordLine | None, source: RecordSource, defaults: _RecordDefaults, tally: _ProducedRecords
-) -> AsyncGenerator[list[RecordLine], None]:
+) -> AsyncGenerator[list[RecordLine]]:
     """Yields the record that the options give, or else those of standard input."""
     if single is not None:
         yield [defaults.complete(single)]
@@ -259,8 +259,8 @@ async def _input(
 
 
 async def _with_retention_warning(
-    session: Session, topic: str, batches: AsyncGenerator[list[RecordLine], None]
-) -> AsyncGenerator[list[RecordLine], None]:
+    session: Session, topic: str, batches: AsyncGenerator[list[RecordLine]]
+) -> AsyncGenerator[list[RecordLine]]:
     """Warns once if the input has times that are older than the topic's retention."""
     settings: Mapping[str, str] | None = None
     has_warned = False
@@ -284,8 +284,8 @@ def reader_of(topic: str, schemas: RecordSchemas | None) -> RecordReader:
 
 
 async def _minding_partitions(
-    session: Session, reader: RecordReader, batches: AsyncGenerator[list[RecordLine], None], *, may_add: bool
-) -> AsyncGenerator[list[RecordLine], None]:
+    session: Session, reader: RecordReader, batches: AsyncGenerator[list[RecordLine]], *, may_add: bool
+) -> AsyncGenerator[list[RecordLine]]:
     """Warns if one of the first keys exists in other partitions. With `may_add`, a single tombstone also goes there."""
     checks_left = _CHECKED_KEYS
     async with aclosing(batches):
@@ -309,7 +309,7 @@ def _is_expired(age_ms: int, settings: Mapping[str, str]) -> bool:
     return keeps_times and deletes and 0 <= int(settings.get("retention.ms") or -1) < age_ms
 
 
-async def _write_all(writer: Writer, batches: AsyncGenerator[list[RecordLine], None], tally: _ProducedRecords) -> None:
+async def _write_all(writer: Writer, batches: AsyncGenerator[list[RecordLine]], tally: _ProducedRecords) -> None:
     async with aclosing(batches):
         async for batch in batches:
             for written in await _written(writer, batch[: tally.left], tally.count):

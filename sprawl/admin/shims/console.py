@@ -36,7 +36,7 @@ from sprawl_protocol.messages import MetadataRequest, MetadataRequestTopic, Meta
 from sprawl_protocol.primitives import Buffer
 from sprawl_protocol.records import Record
 
-Records = AsyncGenerator[tuple[Partition, Record], None]
+Records = AsyncGenerator[tuple[Partition, Record]]
 
 _FORMATTER: Final = "org.apache.kafka.tools.consumer.DefaultMessageFormatter"
 _READ_AS: Final = ("key.deserializer", "value.deserializer")
@@ -164,7 +164,7 @@ async def _until_quiet(records: Records, milliseconds: int | None) -> Records:
         while True:
             try:
                 yield await asyncio.wait_for(anext(records), milliseconds and milliseconds / 1000)
-            except (TimeoutError, StopAsyncIteration):
+            except TimeoutError, StopAsyncIteration:
                 return
 
 

@@ -307,7 +307,7 @@ def read_plan(path: Path) -> ByGroup:
         fail(f"{path}: {problem.strerror or problem}", USAGE)
     except EncodingError as problem:
         fail(f"{path}: {problem}", USAGE)
-    except (ValueError, csv.Error):
+    except ValueError, csv.Error:
         fail(f"{path}: each line must be topic,partition,offset or group,topic,partition,offset", USAGE)
     if not found:
         fail(f"{path}: is empty", USAGE)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from sprawl.admin.session import Session, Target, connected
 from sprawl.admin.tui.survey import Survey
@@ -15,8 +14,6 @@ from sprawl.operations.errors import NoAnswerError
 from sprawl.operations.records.record_schemas import RecordSchemas
 from sprawl.operations.records.topic_registry import schemas_of
 from sprawl.records.schemas.settings import RegistrySettings
-
-T = TypeVar("T")
 
 
 class TuiConnection:
@@ -36,7 +33,7 @@ class TuiConnection:
             return self.survey.paths is None or requirement in self.survey.paths
         return self._session is None or requirement in self._session.apis
 
-    async def ask(self, work: Callable[[ClusterAccess], Awaitable[T]], *, reconnects: bool = False) -> T:
+    async def ask[T](self, work: Callable[[ClusterAccess], Awaitable[T]], *, reconnects: bool = False) -> T:
         """Runs `work` in the connection's thread. Raises `ClusterRefusedError` if no broker can be reached.
 
         With `reconnects`, a request without a response closes the session. Only the health check uses that, because
@@ -53,7 +50,7 @@ class TuiConnection:
             await self._thread
         self._loop.close()
 
-    async def _ask(self, work: Callable[[ClusterAccess], Awaitable[T]], reconnects: bool) -> T:
+    async def _ask[T](self, work: Callable[[ClusterAccess], Awaitable[T]], reconnects: bool) -> T:
         session = await self._open()
         try:
             return await work(ClusterAccess(session, self.survey, self._schemas))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import ClassVar, Final, TypeVar
+from typing import ClassVar, Final
 
 from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
@@ -16,7 +16,6 @@ from textual.widgets import Input, Static
 from sprawl.admin.output import visible
 from sprawl.admin.tui.view import FormEntry, Plan
 
-T = TypeVar("T")
 _GENERAL_KEYS: Final = (
     ("1-8", "switch tabs"),
     ("[ ]", "previous or next view in the tab"),
@@ -33,7 +32,7 @@ _GENERAL_KEYS: Final = (
 )
 
 
-class Dialog(ModalScreen[T]):
+class Dialog[T](ModalScreen[T]):
     def box(self, title: str, keys: str, *children: Widget) -> Vertical:
         box = Vertical(*children)
         box.border_title, box.border_subtitle = Content(visible(title)), Content(keys)

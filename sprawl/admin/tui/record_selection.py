@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from threading import Event
-from typing import Final, TypeVar
+from typing import Final
 
 from sprawl.admin.tui.view import ClusterAccess
 from sprawl.base.contract.records import SearchOrder
@@ -21,8 +21,6 @@ from sprawl.records.reading.budget import ANY_SIZE
 from sprawl.records.reading.reader import RecordReader
 from sprawl.records.reading.record_matching import RecordMatcher
 from sprawl.records.schemas.record_filter import ROOTS, RecordFilter
-
-T = TypeVar("T")
 
 PAGE_SIZE: Final = 500
 STEP_SECONDS: Final = 0.25
@@ -99,7 +97,7 @@ class RecordSelection:
         )
 
 
-async def _in_background(work: Callable[[], T]) -> T:
+async def _in_background[T](work: Callable[[], T]) -> T:
     """Runs a step of a search in a thread, which ends early if the caller is canceled.
 
     Parsing a large value holds the GIL, so the thread then pauses long enough for the screen to draw a frame.

@@ -97,7 +97,7 @@ def _text(raw: bytes, *, whole: bool) -> str | None:
 def _is_json(text: str) -> bool:
     try:
         json.loads(text, parse_int=str)  # Python limits the digits of an integer
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return False
     return True
 

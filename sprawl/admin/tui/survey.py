@@ -14,7 +14,7 @@ from collections import defaultdict, deque
 from collections.abc import Awaitable, Callable, Container, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from msgspec import Struct
 
@@ -42,8 +42,6 @@ from sprawl.operations.offsets import EARLIEST, LATEST, Partition, by_topic, kno
 from sprawl.operations.topics.tiered import topic_activity
 from sprawl_protocol.messages import DescribeClusterBroker
 
-T = TypeVar("T")
-
 WAIT_LIMIT_SECONDS: Final = 0.05
 """Seconds for which a view waits for a refresh if it has older data to show."""
 DRAWN: Final = 0.25
@@ -64,7 +62,7 @@ _RATE_SAMPLES: Final = 120
 _RECENT_EVENTS: Final = 40
 
 
-class CachedQuery(Generic[T]):
+class CachedQuery[T]:
     def __init__(
         self, fetch: Callable[[Session], Awaitable[T]], interval: float = 1.0, pace: Callable[[], float] = float
     ) -> None:
@@ -145,7 +143,7 @@ class _OpenApiDocument(Struct):
     paths: dict[str, object]
 
 
-def _route(path: str, answer: type[T]) -> Callable[[Session], Awaitable[T]]:
+def _route[T](path: str, answer: type[T]) -> Callable[[Session], Awaitable[T]]:
     return lambda session: session.http("GET", path, answer=answer)
 
 

@@ -11,7 +11,6 @@ from dataclasses import dataclass, field
 from time import monotonic
 from typing import TYPE_CHECKING, ClassVar
 
-from sprawl.admin.http_api import A
 from sprawl.admin.session import Session
 from sprawl.admin.tui.cells import BLANK, Graphic, Samples, Styled, Tone, compact, text_of
 from sprawl.admin.tui.listing import Column, CursorPlace, Row
@@ -53,10 +52,10 @@ class ClusterAccess:
     async def group_lags(self) -> list[GroupLagSummary]:
         return await self.survey.group_lags(self.session)
 
-    async def get(self, path: str, *, answer: type[A], broker: int | None = None) -> A:
+    async def get[A](self, path: str, *, answer: type[A], broker: int | None = None) -> A:
         return await self.session.http("GET", path, answer=answer, broker=broker)
 
-    async def get_optional(self, path: str, *, answer: type[A]) -> A | None:
+    async def get_optional[A](self, path: str, *, answer: type[A]) -> A | None:
         """Returns None instead of an error, for extras such as charts that not every cluster or user can provide."""
         if not self.survey.paths:
             return None
@@ -65,7 +64,7 @@ class ClusterAccess:
         except ClusterRefusedError:
             return None
 
-    async def post(self, path: str, body: object = None, *, answer: type[A], timeout: float | None = None) -> A:
+    async def post[A](self, path: str, body: object = None, *, answer: type[A], timeout: float | None = None) -> A:
         return await self.session.http("POST", path, body, answer=answer, timeout=timeout)
 
 

@@ -10,7 +10,7 @@ import asyncio
 from asyncio.tasks import sleep
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Mapping
-from typing import Final, NamedTuple, Protocol, TypeVar
+from typing import Final, NamedTuple, Protocol
 from uuid import UUID
 
 from sprawl_protocol.batches import end_of_whole
@@ -34,9 +34,6 @@ from sprawl_protocol.messages import (
     TopicProduceData,
 )
 from sprawl_protocol.primitives import NO_ID, Buffer
-
-R = TypeVar("R", bound=Response)
-A = TypeVar("A")
 
 EARLIEST: Final = -2
 LATEST: Final = -1
@@ -81,7 +78,9 @@ _NO_LEADER: Final = Leader(-1)
 class BrokerRequests(Protocol):
     """Sends requests to individual brokers."""
 
-    async def ask(self, message: Request, answer: type[R], broker: int, /, *, version: int | None = None) -> R:
+    async def ask[R: Response](
+        self, message: Request, answer: type[R], broker: int, /, *, version: int | None = None
+    ) -> R:
         """Sends a request to a broker, with this version or an older one. Raises `ClientError`, `ApiError`."""
 
 
@@ -337,7 +336,7 @@ def _drop_cut_batches(partitions: list[PartitionData]) -> None:
                 partition.records = memoryview(partition.records)[:end]
 
 
-async def _ask_leaders(
+async def _ask_leaders[A](
     leaders: Mapping[Place, Leader],
     ask: Callable[[int, Mapping[str, list[int]]], Awaitable[dict[Place, A]]],
     unless: tuple[type[Exception], ...],

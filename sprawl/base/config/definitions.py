@@ -73,7 +73,7 @@ def parses(parse: Callable[[str], object], *texts: str) -> bool:
     try:
         for text in texts:
             parse(text)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return False
     return True
 

@@ -298,7 +298,7 @@ def _read(name: str, copy: SmallState) -> dict[str, Any] | None:
     """Returns a row, or None if it is missing or damaged. Rows of old versions have no checksum, and rank lowest."""
     try:
         value = copy[name]
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         return None
     if not isinstance(value, dict) or value.keys() != _ROW:
         return _row(name, value, 0)

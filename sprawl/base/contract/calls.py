@@ -7,17 +7,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import KW_ONLY, dataclass
 from enum import Enum, auto
-from typing import Any, Final, Generic, TypeVar, get_args
+from typing import Any, Final, get_args
 
 import msgspec
-
-Q = TypeVar("Q")
-A = TypeVar("A")
-A_co = TypeVar("A_co", covariant=True)
-Row = TypeVar("Row")
 
 
 class AnsweredBy(Enum):
@@ -34,7 +29,7 @@ class NoQuery(msgspec.Struct, frozen=True):
 
 
 @dataclass(eq=False)
-class NodeCall(Generic[Q, A]):
+class NodeCall[Q, A]:
     """One call between nodes. Its type arguments are required, because they decode the JSON."""
 
     name: str
@@ -76,11 +71,11 @@ class NodeCall(Generic[Q, A]):
 
 
 @dataclass(frozen=True)
-class NodeAnswers(Generic[A_co]):
-    by_node: dict[int, A_co]
+class NodeAnswers[A]:
+    by_node: Mapping[int, A]
     silent: list[int]
     """Brokers that did not respond, because they are offline, overloaded, or too old for the call."""
 
-    def rows(self: NodeAnswers[Iterable[Row]]) -> list[Row]:
+    def rows[Row](self: NodeAnswers[Iterable[Row]]) -> list[Row]:
         """Concatenates the responses, which must be lists."""
         return [row for answer in self.by_node.values() for row in answer]

@@ -8,7 +8,7 @@ The string is the description in the OpenAPI document. The HTTP API rejects requ
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Annotated, Final, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Annotated, Final
 
 from msgspec import UNSET, UnsetType
 
@@ -31,7 +31,6 @@ __all__ = [
     "with_fields",
 ]
 
-T = TypeVar("T")
 
 INT16: Final = 2**15 - 1
 INT32: Final = 2**31 - 1
@@ -61,7 +60,7 @@ class Spec:
     """True: the text is part of a user's record, so the route's conversion to bytes validates it."""
 
 
-Omittable: TypeAlias = T | UnsetType
+type Omittable[T] = T | UnsetType
 """A field that JSON leaves out while its value is `msgspec.UNSET`."""
 LongText = Annotated[str, Spec(is_long=True)]
 RecordText = Annotated[str, Spec(is_record_data=True)]
@@ -69,5 +68,5 @@ OnlyPlan = Annotated[bool, "If true, only return what would change."]
 Live = Annotated[bool, "Pause the running members during the reset. The request may take up to a minute."]
 
 
-def or_none(value: Omittable[T]) -> T | None:
+def or_none[T](value: Omittable[T]) -> T | None:
     return None if value is UNSET else value

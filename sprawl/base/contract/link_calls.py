@@ -6,7 +6,7 @@ Brokers of version 0.1 use the same fields, so a new field needs a default.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final, Literal, TypeVar
+from typing import Final, Literal
 from uuid import UUID
 
 import msgspec
@@ -146,9 +146,6 @@ class WayBackOpen(Struct, frozen=True):
     problem: Literal[""] = ""
 
 
-Ready = TypeVar("Ready", ReadyToPromote, ReadyToReturn, WayBackOpen)
-
-
 class LowProducer(Struct, frozen=True):
     """A producer whose ID another cluster may also allocate (`features/links/producer_ids.py`)."""
 
@@ -173,7 +170,9 @@ LOW_PRODUCERS: Final = NodeCall[NoQuery, list[LowProducer]](_LEADERS, variant=("
 WRITTEN_ENDS: Final = NodeCall[LinkQuery, list[WrittenEnd]](_LEADERS, variant=("question", "written"), seconds=15)
 
 
-def parse_readiness(item: object, ready: type[Ready]) -> Ready | NotReady:
+def parse_readiness[Ready: (ReadyToPromote, ReadyToReturn, WayBackOpen)](
+    item: object, ready: type[Ready]
+) -> Ready | NotReady:
     """Parses a leader's response for one partition. Raises `msgspec.ValidationError`."""
     refusal = msgspec.convert(item, NotReady)
     return refusal if refusal.problem else msgspec.convert(item, ready)

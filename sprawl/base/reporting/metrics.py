@@ -11,7 +11,7 @@ from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import chain
 from math import isfinite, isnan
-from typing import Any, Final, Generic, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 LATENCY_BUCKETS: Final = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
 """Upper bounds in seconds."""
@@ -86,10 +86,7 @@ class _Metric(Protocol):
         """Yields None where a reader may let other tasks run."""
 
 
-M = TypeVar("M", bound=_Metric)
-
-
-class Family(Generic[M]):
+class Family[M: _Metric]:
     """One metric name with labels: a series per combination of label values, up to a limit."""
 
     def __init__(self, make: Callable[[], M], labels: tuple[str, ...], max_series: int) -> None:
@@ -244,7 +241,7 @@ class Registry:
             text = "Metric series beyond the cardinality limit, which are aggregated under `other`."
             yield FOLDED, (Gauge.KIND, text, MetricTable(("metric",), lambda: folded, len(folded)))
 
-    def _add(self, name: str, kind: str, text: str, metric: M) -> M:
+    def _add[M: _Metric](self, name: str, kind: str, text: str, metric: M) -> M:
         assert name not in self._metrics, f"metric {name} is registered twice"
         self._metrics[name] = (kind, text, metric)
         return metric

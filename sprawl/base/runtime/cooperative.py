@@ -10,10 +10,8 @@ import time
 from asyncio.tasks import sleep
 from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Iterable
 from contextvars import ContextVar
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
-T = TypeVar("T")
-R = TypeVar("R")
 InThread = Callable[[Callable[[], Any]], Awaitable[Any]]
 """The type of a function that runs blocking work: `Runtime.in_thread` or `without_thread`."""
 
@@ -27,7 +25,7 @@ class StepInterrupted(Exception):
     """Ends work in a thread after its caller was cancelled."""
 
 
-async def without_thread(work: Callable[[], R]) -> R:
+async def without_thread[R](work: Callable[[], R]) -> R:
     return work()
 
 
@@ -42,7 +40,7 @@ def rest() -> None:
         raise StepInterrupted
 
 
-def run_interruptibly(work: Callable[[], R], is_interrupted: Callable[[], bool]) -> R:
+def run_interruptibly[R](work: Callable[[], R], is_interrupted: Callable[[], bool]) -> R:
     """Runs `work` in the current thread. Once `is_interrupted` returns True, its next call of `rest` ends it."""
     token = _is_interrupted.set(is_interrupted)
     try:
@@ -51,7 +49,7 @@ def run_interruptibly(work: Callable[[], R], is_interrupted: Callable[[], bool])
         _is_interrupted.reset(token)
 
 
-async def cooperatively(items: Iterable[T], size: int = ITEMS_PER_ITERATION) -> AsyncIterator[T]:
+async def cooperatively[T](items: Iterable[T], size: int = ITEMS_PER_ITERATION) -> AsyncIterator[T]:
     """Yields the items, and lets other tasks run after every `size` of them.
 
     Other tasks must not change what `items` iterates over: pass a copy, or an image.
@@ -62,7 +60,7 @@ async def cooperatively(items: Iterable[T], size: int = ITEMS_PER_ITERATION) -> 
             await sleep(0)
 
 
-async def finish_cooperatively(work: Generator[None, None, R]) -> R:
+async def finish_cooperatively[R](work: Generator[None, None, R]) -> R:
     """Runs a generator to its end and returns its result. Other tasks run wherever it yields."""
     while True:
         try:
@@ -73,7 +71,7 @@ async def finish_cooperatively(work: Generator[None, None, R]) -> R:
         await sleep(0)
 
 
-def finish(work: Generator[None, None, R]) -> R:
+def finish[R](work: Generator[None, None, R]) -> R:
     """Runs a generator to its end without yielding to the event loop, and returns its result."""
     while True:
         try:

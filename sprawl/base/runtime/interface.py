@@ -8,15 +8,13 @@ import random
 import ssl
 from abc import abstractmethod
 from collections.abc import Awaitable, Callable, Iterator, MutableMapping, Sequence
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 from sprawl.base.runtime.clock import Clock
 from sprawl.base.runtime.resolver import HostResolver
 from sprawl.base.runtime.sync_meter import SyncMeter
 
 Buffer = bytes | bytearray | memoryview
-P = TypeVar("P", bound=asyncio.BaseProtocol)
-R = TypeVar("R")
 
 LONG_REQUEST_THREADS: Final = 2
 
@@ -113,7 +111,7 @@ class Network(Protocol):
     ) -> ListeningSocket:
         """Serves TCP. An empty host means all addresses of IPv4 and IPv6, and port 0 a free port. Raises `OSError`."""
 
-    async def connect(
+    async def connect[P: asyncio.BaseProtocol](
         self, factory: Callable[[], P], host: str, port: int, *, tls: ssl.SSLContext | None = None
     ) -> tuple[asyncio.Transport, P]:
         """Connects. Raises `OSError`, or `ConnectionRefusedError` if nothing listens at that address."""
@@ -350,17 +348,17 @@ class Runtime(Protocol):
 
     def open_state(self, path: str) -> SmallState: ...
 
-    async def in_thread(self, work: Callable[[], R]) -> R:
+    async def in_thread[R](self, work: Callable[[], R]) -> R:
         """Runs blocking or CPU-heavy work off the event loop."""
 
-    async def in_disk_thread(self, work: Callable[[], R]) -> R:
+    async def in_disk_thread[R](self, work: Callable[[], R]) -> R:
         """Runs work that mostly waits for the disk.
 
         It uses a large separate pool, because a disk serves many syncs with one flush, and a slow disk must not delay
         `in_thread`.
         """
 
-    async def in_long_request_thread(self, work: Callable[[], R]) -> R:
+    async def in_long_request_thread[R](self, work: Callable[[], R]) -> R:
         """Runs a step of a long request, on threads that Produce and Fetch never wait for. Only `LongRequestBudget`
         calls this, because it divides the threads among users."""
 
@@ -395,7 +393,7 @@ _ERRNO_BY_MESSAGE: Final = {
 def is_directory(files: FileSystem, path: str) -> bool:
     try:
         files.list(path)
-    except (NotADirectoryError, FileNotFoundError):
+    except NotADirectoryError, FileNotFoundError:
         return False
     return True
 

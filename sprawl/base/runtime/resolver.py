@@ -16,11 +16,9 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from functools import lru_cache, partial
 from ipaddress import ip_address
-from typing import Final, TypeVar
+from typing import Final
 
 from sprawl.base.runtime.tasks import shielded
-
-T = TypeVar("T")
 
 _SLOW_LOOKUP_SECONDS: Final = 1.0
 _CURRENT_SECONDS: Final = 1.0
@@ -82,7 +80,7 @@ class HostResolver:
         self._slow_lookups: dict[str, tuple[SlowLookup, float]] = {}
         """The hosts whose latest lookup was slow or failed, with the time at which it ended."""
 
-    async def connect(self, host: str, connect_to: Callable[[str], Awaitable[T]]) -> T:
+    async def connect[T](self, host: str, connect_to: Callable[[str], Awaitable[T]]) -> T:
         """Tries a host's addresses in turn, starting with the one that last worked. Raises `OSError`.
 
         Callers take `ConnectionRefusedError` as proof that nothing listens on the host. It is therefore raised only if

@@ -5,11 +5,10 @@ from __future__ import annotations
 import asyncio
 from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from sprawl.base.runtime.cooperative import cooperatively
 
-T = TypeVar("T")
 _RESTART_DELAY_SECONDS: Final = 5.0
 
 
@@ -35,11 +34,11 @@ def restarting(work: Callable[[], Coroutine[Any, Any, object]], name: str) -> as
     return task
 
 
-def shielded(work: Awaitable[T]) -> asyncio.Future[T]:
+def shielded[T](work: Awaitable[T]) -> asyncio.Future[T]:
     """Returns a future for the outcome of `work`. Canceling that future leaves the work running.
 
-    From Python 3.14 on, `asyncio.shield` logs a traceback if abandoned work fails. Here that is routine, and the work's
-    owner handles the failure.
+    `asyncio.shield` logs a traceback if abandoned work fails. Here that is routine, and the work's owner handles the
+    failure.
     """
     inner = asyncio.ensure_future(work)
     if inner.done():
@@ -82,7 +81,9 @@ async def cancel_all(tasks: Iterable[asyncio.Future[Any] | None]) -> None:
         await asyncio.gather(*started, return_exceptions=True)
 
 
-async def for_each_concurrently(items: Iterable[T], work: Callable[[T], Awaitable[None]], max_concurrency: int) -> None:
+async def for_each_concurrently[T](
+    items: Iterable[T], work: Callable[[T], Awaitable[None]], max_concurrency: int
+) -> None:
     """Runs `work` for each item, `max_concurrency` at a time. The first error cancels the rest, and is raised."""
     remaining = iter(items)
 

@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Generator
-from typing import Any, Generic, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 
-class TimedWork(Generic[T]):
+class TimedWork[T]:
     """Awaits a result, and counts the time that the event loop spends on it, without the time of waiting."""
 
     def __init__(self, work: Awaitable[T], now: Callable[[], float]) -> None:

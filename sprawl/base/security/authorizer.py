@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from typing import Final, TypeVar
+from typing import Final
 from uuid import UUID
 
 from sprawl.base.security.access import (
@@ -52,7 +52,6 @@ Denied = Callable[[Requester, Operation, Resource], None]
 """Called for each denial of an explicit request."""
 _DecisionKey = tuple[str, str, frozenset[str], str, Operation, ResourceType, str | None]
 """Kind, name and groups of the principal, its host, the operation, and the type and name of the resource."""
-K = TypeVar("K")
 _NO_ENTRIES: Final[Mapping[UUID, AclEntry]] = {}
 
 
@@ -327,7 +326,7 @@ def _covered(entry: AclEntry, forbids: set[tuple[Pattern, str]]) -> bool:
     return any((Pattern.PREFIXED, entry.name[:size]) in forbids for size in range(1, len(entry.name) + 1))
 
 
-def _drop(groups: dict[K, dict[UUID, AclEntry]], key: K, acl_id: UUID) -> None:
+def _drop[K](groups: dict[K, dict[UUID, AclEntry]], key: K, acl_id: UUID) -> None:
     group = groups[key]
     del group[acl_id]
     if not group:

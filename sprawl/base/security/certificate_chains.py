@@ -49,6 +49,6 @@ def _has_issued(issuer: Certificate, certificate: Certificate) -> bool:
         certificate.verify_directly_issued_by(issuer)
     except InvalidSignature:
         return False
-    except (ValueError, TypeError, UnsupportedAlgorithm):  # another name, or an algorithm that only OpenSSL knows
+    except ValueError, TypeError, UnsupportedAlgorithm:  # another name, or an algorithm that only OpenSSL knows
         return issuer.subject == certificate.issuer
     return True

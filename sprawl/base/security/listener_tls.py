@@ -15,7 +15,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from datetime import datetime
 from functools import cached_property
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
@@ -32,7 +32,6 @@ from sprawl.base.security.key_stores import KeyStore, KeyStoreError, read_key_st
 
 log = logging.getLogger(__name__)
 
-R = TypeVar("R")
 
 _LOCATIONS: Final = ("ssl.keystore.location", "ssl.truststore.location")
 _ROUND_TRIPS: Final = 3
@@ -57,7 +56,7 @@ class _TlsHandshake(ssl.SSLObject):
     def do_handshake(self) -> None:
         try:
             super().do_handshake()
-        except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
+        except ssl.SSLWantReadError, ssl.SSLWantWriteError:
             raise
         except ssl.SSLError as problem:
             context = self.context
@@ -304,7 +303,7 @@ class ListenerTls:
         except OSError as problem:
             raise self._error(key, f"cannot be read: {problem.strerror}.") from None
 
-    def _used(self, key: str, read: Callable[[], R]) -> R:
+    def _used[R](self, key: str, read: Callable[[], R]) -> R:
         try:
             return read()
         except KeyStoreError as problem:

@@ -238,7 +238,7 @@ class OpenIdProvider:
             raise ProviderUnavailable(f"{url}: {str(problem) or type(problem).__name__}") from problem
         try:
             content = json.loads(answer.body)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             if answer.status == 200:
                 raise ProviderUnavailable(f"{url} returned something other than JSON") from None
             content = {}

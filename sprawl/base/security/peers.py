@@ -26,7 +26,7 @@ import hashlib
 import hmac
 from collections.abc import Container
 from dataclasses import dataclass
-from typing import Final, TypeVar
+from typing import Final
 
 from sprawl.base.security.cluster_secrets import ClusterSecrets
 from sprawl_protocol.errors import ProtocolError
@@ -103,9 +103,6 @@ class _Challenge(Struct, versions="0", flexible="none"):
     cluster_id: str = field(string, default="")
     nonce: Buffer = field(binary, default=b"")
     proof: Buffer = field(binary, default=b"")
-
-
-S = TypeVar("S", _Hello, _Challenge)
 
 
 class PeerClientHandshake:
@@ -232,7 +229,7 @@ def _check(me: PeerIdentity, other: PeerIdentity) -> None:
     raise PeerRefused(f"two brokers have node.id {me.node_id}: change it on one of them")
 
 
-def _parsed(kind: type[S], data: Buffer) -> S:
+def _parsed[S: (_Hello, _Challenge)](kind: type[S], data: Buffer) -> S:
     if len(data) > MAX_MESSAGE_BYTES:
         raise PeerRefused(f"handshake of {len(data)} bytes; the limit is {MAX_MESSAGE_BYTES}")
     try:

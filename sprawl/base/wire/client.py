@@ -16,7 +16,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from functools import lru_cache, partial
 from math import inf
-from typing import Final, TypeVar, cast
+from typing import Final, cast
 
 from sprawl import __version__
 from sprawl.base.config.listeners import address
@@ -28,8 +28,6 @@ from sprawl_protocol.framing import FrameReader
 from sprawl_protocol.message import Request, Response
 from sprawl_protocol.messages import ApiVersionsRequest, ApiVersionsResponse, BrokerHeartbeatRequest, FetchRequest
 from sprawl_protocol.primitives import Buffer
-
-R = TypeVar("R", bound=Response)
 
 MAX_IN_FLIGHT: Final = 100
 """Limit on requests without a response. Further requests are queued."""
@@ -266,7 +264,7 @@ class KafkaClient:
         self._negotiated[request] = version
         return version
 
-    async def request(
+    async def request[R: Response](
         self,
         message: Request,
         version: int | None = None,

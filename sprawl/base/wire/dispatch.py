@@ -431,7 +431,7 @@ class Dispatcher:
                 result = self._throttle.handle(handler, context, request, len(frame))
         except ApiError as error:
             result = _error_response(request, version, error)
-        except (Hangup, Postponed, ProtocolError):
+        except Hangup, Postponed, ProtocolError:
             raise
         except Exception:  # noqa: BLE001 - all are logged
             client = f"client {address(connection.client_host, connection.client_port)}"

@@ -17,7 +17,7 @@ import ssl
 from collections.abc import Awaitable, Callable, Container, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
-from typing import Final, TypeVar
+from typing import Final
 
 from sprawl.base.config import listeners
 from sprawl.base.runtime import Clock, Runtime
@@ -42,7 +42,6 @@ from sprawl_protocol.messages import (
     SaslHandshakeResponse,
 )
 
-R = TypeVar("R", bound=Response)
 Address = tuple[str, int]
 CONNECT_SECONDS: Final = 2.0
 """Timeout for connecting, including authentication and version negotiation."""
@@ -100,7 +99,9 @@ class PeerConnections:
         """Callback that receives the ID of each broker to which a request has failed, or that responds slowly."""
         self._failed_to_connect: set[int] = set()
 
-    async def request(self, node_id: int, message: Request, *, expect: type[R], timeout: float, channel: str = "") -> R:
+    async def request[R: Response](
+        self, node_id: int, message: Request, *, expect: type[R], timeout: float, channel: str = ""
+    ) -> R:
         """Sends a request to a broker, and returns the response. Raises `ClientError`."""
         address = self._address_of(node_id)
         if address is None:
@@ -154,7 +155,7 @@ class PeerConnections:
         if found is not None:
             found.prepare(message)
 
-    async def request_at(
+    async def request_at[R: Response](
         self, host: str, port: int, message: Request, *, expect: type[R], timeout: float, channel: str = ""
     ) -> R:
         """Sends a request to an address whose broker ID is unknown. Raises `ClientError`."""
@@ -223,7 +224,7 @@ class PeerConnections:
             self._channels[to, name] = found
         return found
 
-    async def _request_on(
+    async def _request_on[R: Response](
         self, channel: _Channel, address: Address, message: Request, expect: type[R], timeout: float
     ) -> R:
         clock = self._runtime.clock

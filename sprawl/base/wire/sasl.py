@@ -84,7 +84,7 @@ class Scram:
             nonce = attributes["r"]
             salt = base64.b64decode(attributes["s"], validate=True)
             iterations = int(attributes["i"])
-        except (KeyError, ValueError):
+        except KeyError, ValueError:
             raise SaslError("the broker's SCRAM challenge cannot be read") from None
         if not nonce.startswith(self._nonce) or len(nonce) == len(self._nonce):
             raise SaslError("the broker's SCRAM challenge has the wrong nonce")

@@ -14,10 +14,10 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import lru_cache, partial
 from itertools import count
-from typing import Final, Generic
+from typing import Final
 
 from sprawl.base.runtime.tasks import restarting
-from sprawl.broker.coordinators.shard import MakeShard, ShardT
+from sprawl.broker.coordinators.shard import CoordinatorShard, MakeShard
 from sprawl.broker.coordinators.writer import REPLAY_COST, CoordinatorWriter, client_error
 from sprawl.broker.internal_topics.keyed_log import KeyedLog
 from sprawl.broker.partitions.leader_proof import LeaderProof
@@ -30,7 +30,7 @@ LOAD_HOLD_SECONDS: Final = 3.0
 
 
 @dataclass(frozen=True, slots=True)
-class Sweep(Generic[ShardT]):
+class Sweep[ShardT: CoordinatorShard]:
     """Periodic work on every loaded shard, such as the expiry of offsets."""
 
     name: str
@@ -41,7 +41,7 @@ class Sweep(Generic[ShardT]):
     """True if the sweep deletes old state. Such a sweep waits while the node's clock is in doubt."""
 
 
-class LedPartitions(Generic[ShardT]):
+class LedPartitions[ShardT: CoordinatorShard]:
     def __init__(
         self,
         settings: CoordinatorTopicSettings,
@@ -254,7 +254,7 @@ _STEP_BYTES: Final = 16 * 1024
 """Replay cost of one loading step, which takes about a millisecond."""
 
 
-class LedPartition(Generic[ShardT]):
+class LedPartition[ShardT: CoordinatorShard]:
     """One partition that this node leads in one leader epoch: loads its shard, then runs its writer.
 
     Loading replays the log from its latest snapshot in short steps, so that other requests are served meanwhile.

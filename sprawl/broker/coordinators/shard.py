@@ -8,7 +8,7 @@ reaches the same state by replaying them.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from sprawl.broker.coordinators.snapshot import SnapshotParts
 from sprawl.broker.coordinators.writer import CoordinatorWriter
@@ -44,5 +44,4 @@ class CoordinatorShard(Protocol):
         """
 
 
-ShardT = TypeVar("ShardT", bound=CoordinatorShard)
-MakeShard = Callable[[CoordinatorWriter], ShardT]
+type MakeShard[ShardT: CoordinatorShard] = Callable[[CoordinatorWriter], ShardT]

@@ -285,7 +285,7 @@ def event_in(value: bytes) -> dict[str, Any]:
     """Returns an empty event for other records, because any client may write to the topic."""
     try:
         event = json.loads(value)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return {}
     return event if isinstance(event, dict) else {}
 

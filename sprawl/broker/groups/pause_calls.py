@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 from uuid import UUID
 
 from sprawl.base.contract.diagnosis import some_names
@@ -38,8 +38,6 @@ from sprawl.broker.groups.share.group import ShareGroup
 from sprawl.cluster.calls.node_calls import NodeCalls
 from sprawl.cluster.metadata.image import MetadataImage, TopicIdPartition
 from sprawl_protocol.errors import ApiError, ErrorCode
-
-Q = TypeVar("Q", bound=OneGroup)
 
 
 class GroupPauseCalls:
@@ -75,7 +73,7 @@ class GroupPauseCalls:
         calls.serve(MOVE_PAUSED, partial(self._with_proof, self._move))
         calls.serve(RELOAD_SHARES, self._reload)
 
-    async def _with_proof(
+    async def _with_proof[Q: OneGroup](
         self, answer: Callable[[Requester, Q], Awaitable[PauseStatus]], requester: Requester, query: Q
     ) -> PauseStatus:
         """Adds a proof of leadership, because a replaced coordinator would find no pause to end, and report success."""

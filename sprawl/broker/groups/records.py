@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from functools import lru_cache
 from sys import intern
-from typing import Final, TypeVar
+from typing import Final
 from uuid import UUID
 
 import msgspec
@@ -44,7 +44,6 @@ from sprawl_protocol.message import (
 from sprawl_protocol.primitives import Buffer
 from sprawl_protocol.unencodable import rejects_unencodable
 
-T = TypeVar("T")
 TOPIC: Final = "__consumer_offsets"
 
 
@@ -261,7 +260,7 @@ def is_obsolete(key: bytes) -> bool:
     return kind == _MEMBER_STARTS_KEY
 
 
-def _decode_json(value: bytes | None, kind: type[T], noun: str) -> T | None:
+def _decode_json[T](value: bytes | None, kind: type[T], noun: str) -> T | None:
     try:
         return None if value is None else msgspec.json.decode(value, type=kind)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as problem:

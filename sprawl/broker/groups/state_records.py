@@ -9,16 +9,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, MutableMapping
 from dataclasses import dataclass, fields
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from sprawl.broker.internal_topics.keyed_log import KeyValue
 from sprawl_protocol.message import StoredRecord, field, int32, int64, string
 from sprawl_protocol.primitives import Buffer
-
-K = TypeVar("K")
-R = TypeVar("R")
-S = TypeVar("S", bound=StoredRecord)
-V = TypeVar("V")
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,7 +31,7 @@ class TargetEpoch:
 
 
 @dataclass(frozen=True, slots=True)
-class GroupPart(Generic[V]):
+class GroupPart[V]:
     """A record with one part of a group's state."""
 
     group_id: str
@@ -44,7 +39,7 @@ class GroupPart(Generic[V]):
 
 
 @dataclass(frozen=True, slots=True)
-class MemberPart(Generic[V]):
+class MemberPart[V]:
     """A record with one part of the state of a member."""
 
     group_id: str
@@ -68,7 +63,7 @@ class TargetAssignmentMetadataValue(StoredRecord, versions="0", flexible="0+"):
 
 
 @dataclass(frozen=True, slots=True)
-class RecordFormat(Generic[V, S]):
+class RecordFormat[V, S: StoredRecord]:
     key_type: int
     """Kafka's number for this kind of record. The key begins with it."""
     record: type[Any]
@@ -101,7 +96,7 @@ def target_epoch_format(key_type: int, record: type[Any]) -> RecordFormat[Target
     )
 
 
-class RecordFormats(Generic[R]):
+class RecordFormats[R]:
     def __init__(self, *formats: RecordFormat[Any, Any]) -> None:
         named = [(record_format, _part_name(record_format.record)) for record_format in formats]
         self._by_record = {record_format.record: (record_format, part_name) for record_format, part_name in named}
@@ -139,7 +134,7 @@ def _part_name(record: type[Any]) -> str | None:
     return None if name == "value" else name
 
 
-def put_or_delete(entries: MutableMapping[K, V], key: K, value: V | None) -> None:
+def put_or_delete[K, V](entries: MutableMapping[K, V], key: K, value: V | None) -> None:
     """Stores the value, or deletes the key if the value is None (a tombstone)."""
     if value is None:
         entries.pop(key, None)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from enum import IntEnum
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.access import AllowAll, Authorizer, Operation, ResourceType
@@ -38,7 +38,6 @@ from sprawl_protocol.messages import (
 
 _ENTRIES_AT_ONCE: Final = 1000
 """Number of entries that are compared per event loop iteration."""
-T = TypeVar("T", bound=IntEnum)
 
 
 def _made_acls(request: Any, answer: Any) -> Iterator[str]:
@@ -158,7 +157,7 @@ def entry_of(asked: AclCreation | DeleteAclsMatchingAcl) -> AclEntry:
     )
 
 
-def _member(kind: type[T], number: int) -> T:
+def _member[T: IntEnum](kind: type[T], number: int) -> T:
     try:
         return kind(number)
     except ValueError:

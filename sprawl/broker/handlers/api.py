@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from enum import Enum, auto
 from functools import cache
-from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from sprawl.base.security.access import CLUSTER, NODE, Authorizer, Operation, check_access
 from sprawl.base.wire.dispatch import Handler, RequestContext, response_of
@@ -27,9 +27,6 @@ from sprawl_protocol.message import Request, Response
 
 if TYPE_CHECKING:
     from sprawl.broker.handlers.forwarder import Forwarder
-
-
-M = TypeVar("M", bound=Callable[..., Any])
 
 
 class Callers(Enum):
@@ -97,7 +94,7 @@ _BY_METHOD: Final[dict[object, Api]] = {}
 """Declarations by method, because attributes cannot be set on a compiled method."""
 
 
-def api(
+def api[M: Callable[..., Any]](
     key: ApiKey,
     *,
     callers: Callers = Callers.CLIENTS,

@@ -9,7 +9,7 @@ from __future__ import annotations
 import logging
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from sprawl.base.config.definitions import ConfigType
 from sprawl.base.config.delays import target_of
@@ -71,7 +71,6 @@ _DESCRIBED_AT_ONCE: Final = 10
 _KINDS: Final[list[ConfigKind]] = [kind for kind in ConfigKind if kind is not ConfigKind.LINK]
 """Resources whose settings clients see and change."""
 
-W = TypeVar("W")
 _THROTTLE_BYTES: Final = 4
 
 
@@ -228,7 +227,7 @@ class ConfigHandlers(ApiHandlers):
             )
         return IncrementalAlterConfigsResponse(responses=_outcomes(request.resources, refusals))
 
-    async def _judge(
+    async def _judge[W](
         self,
         context: RequestContext,
         request: AlterConfigsRequest | IncrementalAlterConfigsRequest,
@@ -312,7 +311,7 @@ def _check_once(names: Iterable[str]) -> None:
         raise ApiError(ErrorCode.INVALID_REQUEST, f"These keys occur twice: {', '.join(twice)}.")
 
 
-def _refused(alterations: dict[int, W], results: Sequence[object]) -> dict[int, ApiError]:
+def _refused[W](alterations: dict[int, W], results: Sequence[object]) -> dict[int, ApiError]:
     return {place: result for place, result in zip(alterations, results, strict=True) if isinstance(result, ApiError)}
 
 

@@ -10,7 +10,7 @@ import asyncio
 from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 from uuid import UUID
 
 from sprawl.base.runtime import Clock
@@ -39,8 +39,6 @@ _ELECTION_SECONDS: Final = 10.0
 timeouts."""
 _LENGTH_BYTES: Final = 4
 _CORRELATION_ID: Final = 0
-P = TypeVar("P")
-A = TypeVar("A")
 NOBODY: Final = -1
 RETRY_PAUSE: Final = 0.03
 LEADER_SECONDS: Final = 0.5
@@ -204,7 +202,7 @@ class EnvelopeHandlers(ApiHandlers):
             kind = REQUESTS[ApiKey(header.api_key)]
             inner = kind.parse(frame, header.api_version, header.body)
             handler = self._routes[ApiKey(header.api_key)]
-        except (ProtocolError, KeyError, ValueError):
+        except ProtocolError, KeyError, ValueError:
             return EnvelopeResponse(error_code=int(ErrorCode.INVALID_REQUEST))
         if self._quorum is not None and self._quorum.image.offset < 0:
             await self._quorum.until(lambda image: image.offset >= 0)
@@ -247,7 +245,7 @@ FENCED_LEADER_EPOCH is excluded: it means that the client's metadata is stale, s
 
 
 @dataclass(frozen=True, slots=True)
-class SplitRequest(Generic[P, A]):
+class SplitRequest[P, A]:
     """Forwards the parts of one request to the brokers that serve them, and merges the responses.
 
     A part that was definitely not processed is retried at the currently responsible broker, until the deadline. A part

@@ -52,7 +52,7 @@ class AllLogDirs:
         ) -> DescribeLogDirsResponse:
             try:
                 answer = await forwarder.ask(node, handler, context, request, _TIMEOUT)
-            except (ClientError, ApiError):
+            except ClientError, ApiError:
                 away = DescribeLogDirsResult(error_code=int(ErrorCode.BROKER_NOT_AVAILABLE))
                 answer = DescribeLogDirsResponse(results=[away])
             assert isinstance(answer, DescribeLogDirsResponse), "a request is answered by its response"
@@ -81,7 +81,7 @@ class LogDirOwners:
         ) -> list[AlterReplicaLogDirTopicResult]:
             try:
                 answer = await forwarder.ask(node, handler, context, request, _TIMEOUT)
-            except (ClientError, ApiError):
+            except ClientError, ApiError:
                 answer = request.error_response(context.api_version, ErrorCode.BROKER_NOT_AVAILABLE)
             assert isinstance(answer, AlterReplicaLogDirsResponse), "a request is answered by its response"
             return answer.results

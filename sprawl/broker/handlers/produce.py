@@ -198,7 +198,9 @@ class ProduceHandlers(ApiHandlers):
         connection = context.connection
         producer = _producer_of(connection)
         answer = PendingProduce(context, request, self._request_timeouts, self._read_scheduler, self._hints, is_routed)
-        appending = self._append_all(context, request, producer.budget, answer, self._request_timeouts.now(), unserved)
+        appending = self._append_all(
+            context, request, producer.budget, answer, asyncio.get_running_loop().time(), unserved
+        )
 
         queue = producer.queue
         step = None
@@ -239,7 +241,7 @@ class ProduceHandlers(ApiHandlers):
         answer: PendingProduce,
         started_at: float,
         unserved: UnservedPartitions | None,
-    ) -> Generator[Step, Any, None]:
+    ) -> Generator[Step, Any]:
         """Appends all batches, yielding thread work and anything to wait for.
 
         `started_at` is the request's arrival time.
@@ -405,7 +407,7 @@ class ProduceHandlers(ApiHandlers):
             raise
 
 
-def _await_handover(partition: Partition) -> Generator[Step, Any, None]:
+def _await_handover(partition: Partition) -> Generator[Step, Any]:
     """Holds a batch until a handover has ended. Raises `ApiError` if the leadership has moved."""
     while (hold := partition.replica.hold) is not None:
         yield Wait(hold.wait)

@@ -25,7 +25,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Container, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 from sprawl.base.wire.client import ClientError
 from sprawl.base.wire.dispatch import Handler, RequestContext, response_of
@@ -44,8 +44,6 @@ from sprawl_protocol.text import whole_number
 _TIMEOUT: Final = 5.0
 """Timeout in seconds for requests that do not specify one."""
 _REBALANCE_TIMEOUT: Final = 1800.0
-K = TypeVar("K")
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -467,7 +465,7 @@ class NamedBrokers:
         return handle
 
 
-async def _in_shares(request: Any, keys: Sequence[K], ask: Callable[[K, Any], Awaitable[list[Any]]]) -> Any:
+async def _in_shares[K](request: Any, keys: Sequence[K], ask: Callable[[K, Any], Awaitable[list[Any]]]) -> Any:
     """Sends one request per group of resources with the same key. Returns all results in request order."""
     places: dict[K, list[int]] = {}
     for place, key in enumerate(keys):
@@ -551,7 +549,7 @@ def for_all_nodes(own: Handler, of_all: Handler, forwarder: Forwarder) -> Handle
     return lambda context, request: (own if context.is_forwarded else of_all)(context, request)
 
 
-def _as_many(answers: Sequence[T], questions: Sequence[Any]) -> Sequence[T]:
+def _as_many[T](answers: Sequence[T], questions: Sequence[Any]) -> Sequence[T]:
     if len(answers) != len(questions):
         raise ApiError(
             ErrorCode.UNKNOWN_SERVER_ERROR,

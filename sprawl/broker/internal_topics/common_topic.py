@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final, TypeVar
+from typing import Final
 from uuid import UUID
 
 from sprawl.base.client.topic_client import Leader, TopicClient, check
@@ -24,8 +24,6 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.message import Request, Response
 from sprawl_protocol.messages import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from sprawl_protocol.records import Record, build_batch
-
-R = TypeVar("R", bound=Response)
 
 _TIMEOUT: Final = 5.0
 _READ_BYTES: Final = 1 << 18
@@ -43,7 +41,7 @@ class TopicDependencies:
     """Answers a request on this node."""
     clock: Clock
 
-    async def ask(self, node: int, request: Request, expect: type[R], timeout: float, channel: str) -> R:
+    async def ask[R: Response](self, node: int, request: Request, expect: type[R], timeout: float, channel: str) -> R:
         """Sends a request to any node, including this one. Raises `ApiError`, `ClientError`."""
         if node != self.quorum.node_id:
             return await self.peers.request(node, request, expect=expect, timeout=timeout, channel=channel)
@@ -78,7 +76,7 @@ class NodeChannel:
     def image(self) -> MetadataImage:
         return self._dependencies.quorum.image
 
-    async def ask(
+    async def ask[R: Response](
         self, message: Request, answer: type[R], broker: int | None = None, *, version: int | None = None
     ) -> R:
         """Sends a request to a broker, by default the local one.

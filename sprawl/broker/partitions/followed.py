@@ -8,15 +8,13 @@ from __future__ import annotations
 import asyncio
 from collections import OrderedDict
 from collections.abc import Iterator
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from sprawl.base.runtime import Clock
 from sprawl.base.runtime.pauses import wait_for_event
 from sprawl.broker.partitions.fetch_requests import FetchKey, FetchRequests, fetch_key
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import FetchPartition, FetchResponse, PartitionData
-
-P = TypeVar("P")
 
 SESSION_LOST: Final = frozenset(
     {
@@ -30,7 +28,7 @@ _BACKOFF_PER_PARTITION: Final = 0.001
 """Additional backoff in seconds for each partition that is already paused. A retry costs a tenth of that."""
 
 
-class FollowedPartitions(Generic[P]):
+class FollowedPartitions[P]:
     def __init__(self, requests: FetchRequests, clock: Clock, backoff: float) -> None:
         """Creates an empty set. `backoff` is the delay in seconds after a failure."""
         self._requests = requests

@@ -14,7 +14,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import suppress
 from functools import partial
 from itertools import zip_longest
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 from uuid import UUID
 
 from sprawl.base.config.topics import TopicConfig
@@ -43,7 +43,6 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import BatchHeader
 
 log_ = logging.getLogger(__name__)
-T = TypeVar("T")
 _Assignments = dict[TopicIdPartition, tuple[TopicImage, PartitionImage]]
 
 _RETRY_SECONDS: Final = 5.0
@@ -311,7 +310,7 @@ class PartitionManager:
         async with self._settled:
             await self._settled.wait_for(lambda: self._applied is not None and self._applied.offset >= offset)
 
-    async def until_in_image(self, find: Callable[[], T | None], seconds: float) -> T | None:
+    async def until_in_image[T](self, find: Callable[[], T | None], seconds: float) -> T | None:
         """Returns the result of `find` for this or a later image, or None after `seconds`."""
         with suppress(TimeoutError):
             async with asyncio.timeout(seconds):

@@ -29,7 +29,7 @@ _REQUESTS_PER_ITERATION: Final = 8
 
 
 class _QueuedRequest(NamedTuple):
-    appending: Generator[Step, Any, None]
+    appending: Generator[Step, Any]
     step: Step | None
     """The first step to await, if the request has begun."""
     done: asyncio.Future[None]
@@ -55,7 +55,7 @@ class AppendQueue:
         """Returns True if a new request must wait."""
         return self._task is not None and not self._task.done()
 
-    def add(self, appending: Generator[Step, Any, None], step: Step | None = None) -> asyncio.Future[None]:
+    def add(self, appending: Generator[Step, Any], step: Step | None = None) -> asyncio.Future[None]:
         """Queues a request, and returns a future for its completion. Cancelling the future drops the records."""
         done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._waiting.append(_QueuedRequest(appending, step, done))

@@ -40,13 +40,6 @@ class RequestTimeouts:
     def __init__(self) -> None:
         self._queues: dict[float, dict[RequestTimeout, None]] = {}
         """The queue of pending timeouts for each duration."""
-        self._loop: asyncio.AbstractEventLoop | None = None
-
-    def now(self) -> float:
-        """Returns the event loop's time. Before Python 3.12, looking up the running loop costs a system call."""
-        if self._loop is None:
-            self._loop = asyncio.get_running_loop()
-        return self._loop.time()
 
     def start(self, seconds: float, on_expiry: Callable[[], None]) -> RequestTimeout:
         """Calls `on_expiry` after `seconds`, unless the timeout is cancelled."""
@@ -54,7 +47,7 @@ class RequestTimeouts:
         if queue is None:
             queue = self._queues[seconds] = {}
             asyncio.get_running_loop().call_later(min(seconds, _MAX_SCAN_SECONDS), self._scan, seconds)
-        timeout = RequestTimeout(on_expiry, self.now() + seconds, queue)
+        timeout = RequestTimeout(on_expiry, asyncio.get_running_loop().time() + seconds, queue)
         queue[timeout] = None
         return timeout
 

@@ -10,7 +10,7 @@ import math
 from collections import OrderedDict
 from collections.abc import Callable, Hashable, Iterator, Mapping
 from dataclasses import dataclass
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from sprawl.base.config.quotas import usual_address
 from sprawl.base.runtime import Clock
@@ -19,9 +19,6 @@ from sprawl.broker.quotas.rates import TokenBucket, WindowedRate, Windows
 from sprawl.cluster.controller.security_changes import CLIENT_ID, IP, USER, QuotaKey
 from sprawl.cluster.metadata.security_image import QuotaEntity
 from sprawl_protocol.errors import ApiError, ErrorCode
-
-K = TypeVar("K", bound=Hashable)
-V = TypeVar("V")
 
 _MAX_MEASURED: Final = 10_000
 _CALM_SECONDS: Final = 60.0
@@ -183,7 +180,7 @@ def _use(key: QuotaKey, shared_by: tuple[str | None, str | None], meter: _QuotaM
     return QuotaUse(key, *shared_by, meter.limit, used, meter.throttle_seconds, over, wait)
 
 
-class _Measured(Generic[K, V]):
+class _Measured[K: Hashable, V]:
     """Measurements by client. A new client evicts the least recently used client."""
 
     def __init__(self, new: Callable[[], V]) -> None:

@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 from collections import Counter
-from typing import Generic, TypeVar
-
-Ticket = TypeVar("Ticket")
 
 
-class FairSlots(Generic[Ticket]):
+class FairSlots[Ticket]:
     """A free slot goes to the waiting user who holds the fewest, round-robin among equals. Each user's tickets are
     served in order of arrival."""
 

@@ -15,7 +15,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from enum import StrEnum
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from sprawl.base.runtime import Runtime
 from sprawl.base.runtime.cooperative import run_interruptibly
@@ -25,7 +25,6 @@ from sprawl.base.security.access import ANONYMOUS, Requester
 from sprawl.broker.quotas.fair_slots import FairSlots
 from sprawl_protocol.errors import ApiError, ErrorCode
 
-R = TypeVar("R")
 _Slots = FairSlots[asyncio.Future[None]]
 
 MAX_OPEN: Final = 2400
@@ -144,7 +143,7 @@ class LongRequestBudget:
         finally:
             _release(slots, owner)
 
-    async def in_thread(self, user: Requester, step: Callable[[], R]) -> R:
+    async def in_thread[R](self, user: Requester, step: Callable[[], R]) -> R:
         """Runs one step of CPU work on the threads for long requests, of which a user occupies at most one.
 
         After a cancellation, a queued step never starts, and a running step ends at its next call of `rest`.

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 from uuid import UUID
 
 from sprawl.base.wire.dispatch import Handler, Hangup, Outcome, RequestContext
@@ -24,7 +24,6 @@ from sprawl.cluster.metadata.image import TopicIdPartition, TopicImage
 from sprawl.cluster.metadata.records import NO_LEADER
 from sprawl_protocol.message import Request, Response
 
-R = TypeVar("R", bound=Response)
 _ASKING_SECONDS: Final = 2.0
 """How long an isolated broker serves a connection's metadata requests. A tool's single query needs less."""
 _AWAY_SECONDS: Final = 10.0
@@ -67,7 +66,7 @@ class Isolation:
                 raise Hangup(_ASK_ANOTHER_NODE)
         return handler(context, request)
 
-    def send_on(self, context: RequestContext, answer: R) -> R:
+    def send_on[R: Response](self, context: RequestContext, answer: R) -> R:
         """Returns the response to a leader or coordinator lookup.
 
         Raises `Hangup` with the response if the client should switch to another broker.

@@ -8,19 +8,17 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator
 from itertools import compress, count
-from typing import Generic, NamedTuple, TypeVar
-
-V = TypeVar("V")
+from typing import NamedTuple
 
 
-class OffsetRange(NamedTuple, Generic[V]):
+class OffsetRange[V](NamedTuple):
     first: int
     end: int
     """The offset after the last one."""
     value: V
 
 
-class OffsetRanges(Generic[V]):
+class OffsetRanges[V]:
     """Covers all offsets from `start` up to, but not including, `end`."""
 
     __slots__ = ("_end", "_firsts", "_values")

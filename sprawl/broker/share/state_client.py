@@ -10,7 +10,7 @@ import asyncio
 from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Mapping, Sequence
 from dataclasses import replace
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 from uuid import UUID
 
 from sprawl.base.wire.client import ClientError
@@ -36,8 +36,6 @@ from sprawl_protocol.messages.share_state import (
     WriteShareGroupStateRequestPartitionData,
     WriteStateData,
 )
-
-T = TypeVar("T")
 
 _RETRY_DELAYS: Final = (0.02, 0.05, 0.1, 0.2, 0.5, *(1.0,) * 14)
 """Seconds before each further attempt. Together they outlast the session of a dead coordinator, as in Kafka."""
@@ -210,7 +208,7 @@ class ShareStateClient:
         return {target: result.get(target, missing) for target in requested}
 
 
-async def all_of(work: Sequence[Coroutine[Any, Any, T]]) -> Sequence[T]:
+async def all_of[T](work: Sequence[Coroutine[Any, Any, T]]) -> Sequence[T]:
     """Returns all results, as `asyncio.gather`. A single coroutine needs no task, and no extra event loop iteration."""
     return [await work[0]] if len(work) == 1 else await asyncio.gather(*work)
 

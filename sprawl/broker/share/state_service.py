@@ -11,7 +11,7 @@ import logging
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence, Set
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 from uuid import UUID
 
 from sprawl.base.runtime import Clock
@@ -53,7 +53,6 @@ from sprawl_protocol.primitives import NO_ID, Buffer
 from sprawl_protocol.unencodable import rejects_unencodable
 
 log: Final = logging.getLogger(__name__)
-T = TypeVar("T")
 
 
 class ShareStateCoordinator:
@@ -95,7 +94,7 @@ class ShareStateCoordinator:
     def _shard(self, key: SharePartitionKey) -> ShareStateShard:
         return self._led.shard_of(str(key))
 
-    async def _with_timeout(self, done: Awaitable[T]) -> T:
+    async def _with_timeout[T](self, done: Awaitable[T]) -> T:
         try:
             async with asyncio.timeout(self._write_timeout_ms / 1000):
                 return await done

@@ -8,20 +8,18 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from sprawl.base.runtime.tasks import cancel_all
-
-ItemT = TypeVar("ItemT")
 
 _CHANNELS: Final = 4
 """Maximum batches in flight per broker. One that waits for slow replicas must not delay all others."""
 
-SendBatch = Callable[[int, str, list[ItemT]], Awaitable[None]]
+type SendBatch[ItemT] = Callable[[int, str, list[ItemT]], Awaitable[None]]
 """Sends items to a broker over a channel, whose responses arrive in order. Must not raise."""
 
 
-class NodeBatches(Generic[ItemT]):
+class NodeBatches[ItemT]:
     def __init__(self, name: str, send: SendBatch[ItemT], max_batch_size: int) -> None:
         """Sends batches of at most `max_batch_size` items through `send`."""
         self._name = name

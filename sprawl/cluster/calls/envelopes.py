@@ -13,7 +13,7 @@ from typing import Final
 
 import msgspec
 
-from sprawl.base.contract.calls import A, NodeCall, Q
+from sprawl.base.contract.calls import NodeCall
 from sprawl.base.security.access import Principal
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.message import Struct, array, boolean, field, string
@@ -62,7 +62,7 @@ def call_json(value: object) -> bytes:
     return json.dumps(msgspec.to_builtins(value)).encode()
 
 
-def call_envelope(call: NodeCall[Q, A], query: Q, principal: Principal, host: str = "") -> EnvelopeRequest:
+def call_envelope[Q, A](call: NodeCall[Q, A], query: Q, principal: Principal, host: str = "") -> EnvelopeRequest:
     name = call.name.encode()
     return EnvelopeRequest(
         request_data=_HEADER.pack(CALL_API_KEY, 0, 0, len(name)) + name + call_json(call.query_json(query)),
@@ -79,7 +79,7 @@ def refusal_envelope(code: ErrorCode, message: str) -> EnvelopeResponse:
     return EnvelopeResponse(response_data=call_json({"error": int(code), "message": message}))
 
 
-def opened_answer(call: NodeCall[Q, A], envelope: EnvelopeResponse) -> A:
+def opened_answer[Q, A](call: NodeCall[Q, A], envelope: EnvelopeResponse) -> A:
     """Returns the response in an envelope. Raises `ApiError` for an error or an unexpected response type."""
     if envelope.error_code:
         code = ErrorCode(envelope.error_code)

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 import msgspec
 
-from sprawl.base.contract.calls import CONTROLLER, A, NodeAnswers, NodeCall, Q
+from sprawl.base.contract.calls import CONTROLLER, NodeAnswers, NodeCall
 from sprawl.base.security.access import NODE, Principal, Requester
 from sprawl.base.wire.client import ClientError
 from sprawl.base.wire.peers import PeerConnections
@@ -52,7 +52,7 @@ class NodeCalls:
         self._methods: dict[str, Callable[[Requester, Any], Awaitable[object]]] = {}
         self.served: dict[str, NodeCall[Any, Any]] = {}
 
-    def serve(self, call: NodeCall[Q, A], method: Callable[[Requester, Q], Awaitable[A]]) -> None:
+    def serve[Q, A](self, call: NodeCall[Q, A], method: Callable[[Requester, Q], Awaitable[A]]) -> None:
         """Registers the method that serves a call. The method checks access, and raises `ApiError`, `ClientError`."""
         assert call.full_name not in self.served, f"two features serve the call {call.full_name!r}"
         self.served[call.full_name] = call
@@ -85,7 +85,7 @@ class NodeCalls:
         except ApiError as refusal:
             return refusal_envelope(refusal.code, refusal.message)
 
-    async def ask(
+    async def ask[Q, A](
         self, call: NodeCall[Q, A], query: Q, user: Requester | None = None, *, nodes: Sequence[int] | None = None
     ) -> NodeAnswers[A]:
         """Asks the given nodes, or all that are not fenced.
@@ -95,24 +95,25 @@ class NodeCalls:
         if nodes is None:
             nodes = sorted(broker.id for broker in self._quorum.image.brokers.values() if not broker.fenced)
         asking = (self._ask(node, call, query, user, call.seconds or _SEVERAL_SECONDS, call.channel) for node in nodes)
-        answers: NodeAnswers[A] = NodeAnswers({}, [])
+        by_node: dict[int, A] = {}
+        silent: list[int] = []
         for node, outcome in zip(nodes, await asyncio.gather(*asking, return_exceptions=True), strict=True):
             is_unable = isinstance(outcome, ApiError) and outcome.code not in _DENIALS and node != self._quorum.node_id
             if is_unable or isinstance(outcome, ClientError):
-                answers.silent.append(node)
+                silent.append(node)
             elif isinstance(outcome, BaseException):
                 raise outcome
             else:
-                answers.by_node[node] = outcome
-        return answers
+                by_node[node] = outcome
+        return NodeAnswers(by_node, silent)
 
-    async def ask_node(
+    async def ask_node[Q, A](
         self, node: int, call: NodeCall[Q, A], query: Q, user: Requester | None = None, *, channel: str = ""
     ) -> A:
         """Asks one node, which may be this one. Raises `ApiError`, `ClientError`."""
         return await self._ask(node, call, query, user, call.seconds or _NODE_SECONDS, channel or call.channel)
 
-    async def ask_controller(
+    async def ask_controller[Q, A](
         self, call: NodeCall[Q, A], query: Q, user: Requester | None = None, *, channel: str = ""
     ) -> A:
         """Asks the active controller, after an election if necessary. Raises `ApiError`, `ClientError`."""
@@ -127,10 +128,10 @@ class NodeCalls:
             )
         return opened_answer(call, envelope)
 
-    def _channel_for(self, call: NodeCall[Q, A], shared_channel: str) -> AbstractContextManager[str]:
+    def _channel_for[Q, A](self, call: NodeCall[Q, A], shared_channel: str) -> AbstractContextManager[str]:
         return self._peers.cancellable_channel() if call.cancellable else nullcontext(shared_channel)
 
-    async def _ask(
+    async def _ask[Q, A](
         self, node: int, call: NodeCall[Q, A], query: Q, user: Requester | None, seconds: float, channel: str
     ) -> A:
         """Asks one node. This node gets JSON too, so that a single node behaves like a cluster."""

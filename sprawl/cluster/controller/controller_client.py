@@ -10,7 +10,7 @@ import asyncio
 from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
-from typing import Final, TypeVar, cast
+from typing import Final, cast
 
 from sprawl.base.runtime import Clock
 from sprawl.base.wire.client import ClientError
@@ -35,7 +35,6 @@ from sprawl_protocol.messages import (
     CreateTopicsResponse,
 )
 
-R = TypeVar("R", bound=Response)
 CHANNEL: Final = "controller"
 _MIN_BACKOFF: Final = 0.05
 _BACKOFF_FRACTION: Final = 1 / 8
@@ -56,7 +55,7 @@ class ControllerClient:
         self._serve_here = serve_here
         self._clock = clock
 
-    async def ask(
+    async def ask[R: Response](
         self,
         message: Request,
         *,
@@ -100,7 +99,9 @@ class ControllerClient:
         """Sends AssignReplicasToDirs to the controller. Raises the same errors as `ask`."""
         return await self.ask(request, expect=AssignReplicasToDirsResponse, timeout=_ISR_TIMEOUT)
 
-    async def _send_once(self, message: Request, expect: type[R], timeout: float, channel: str) -> R | None:
+    async def _send_once[R: Response](
+        self, message: Request, expect: type[R], timeout: float, channel: str
+    ) -> R | None:
         """Sends a request once. Returns None if no leader is known."""
         leader = self._quorum.leader_id
         if self._quorum.leading:

@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Final, TypeVar
+from typing import Final
 from uuid import UUID
 
 from sprawl.cluster.dht.placements import Bounds, Placements, bounds, floor_share
@@ -32,7 +32,6 @@ __all__ = [
     "rebalance",
 ]
 
-T = TypeVar("T", int, float)
 Assignments = Mapping[tuple[UUID, int], tuple[int, ...]]
 
 NODE_LEFT: Final = "node left"
@@ -267,7 +266,7 @@ def _topic_bounds(cluster: Bounds, topic: Sequence[float], existing: Sequence[in
     minimum = [count + floor_share(share) for count, share in zip(existing, topic, strict=True)]
     maximum = [count + share for count, share in zip(existing, bounds(topic).target, strict=True)]
 
-    def clamp(limits: Sequence[T]) -> list[T | int]:
+    def clamp[T: (int, float)](limits: Sequence[T]) -> list[T | int]:
         return [max(low, min(limit, high)) for low, limit, high in zip(minimum, limits, maximum, strict=True)]
 
     return Bounds(clamp(cluster.fair), clamp(cluster.low), clamp(cluster.target), clamp(cluster.high))

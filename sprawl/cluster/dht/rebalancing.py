@@ -96,7 +96,7 @@ class Rebalancing:
         passes = ((bounds.high, goal), (fair_counts, goal), (bounds.low, bounds.low[broker]))
         for donor_limits, required in passes:
             missing = required - placements.counts[broker]
-            if missing > 0 and any(map(int.__gt__, placements.counts, donor_limits)):
+            if missing > 0 and any(map(int.__gt__, placements.counts, donor_limits, strict=False)):
                 preferred_slots = preferred_slots or placements.ring.preferred_slots(broker, self._partitions_by_slot())
                 self._take_replicas(broker, missing, donor_limits, preferred_slots, reason)
 
@@ -149,7 +149,7 @@ class Rebalancing:
         placements = self._placements
         counts = self._placements.counts
         bounds = self._placements.bounds
-        if all(map(int.__ge__, counts, bounds.high)):
+        if all(map(int.__ge__, counts, bounds.high, strict=False)):
             return
 
         # Moved replicas come first, because they need no further copy.

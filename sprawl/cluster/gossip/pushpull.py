@@ -22,7 +22,7 @@ import ssl
 from collections.abc import Awaitable, Callable, Coroutine
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
@@ -57,7 +57,6 @@ from sprawl_protocol.messages import (
 )
 
 log = logging.getLogger(__name__)
-T = TypeVar("T")
 TlsTo = Callable[[str, int], Awaitable[ssl.SSLContext | None]]
 """Returns the TLS context for a listener; None if it speaks plain text. Push-pulls are encrypted in either case."""
 _REQUEST_TIMEOUT: Final = 5.0
@@ -171,7 +170,7 @@ class Exchanges:
             )
         self._on_change()
 
-    async def _run_session(self, host: str, port: int, session: Callable[[SendFrame], Awaitable[T]]) -> T:
+    async def _run_session[T](self, host: str, port: int, session: Callable[[SendFrame], Awaitable[T]]) -> T:
         client = KafkaClient(
             self._runtime,
             client_id=f"gossip-{self._credentials.identity.node_id}",

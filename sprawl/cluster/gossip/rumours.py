@@ -9,13 +9,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from math import ceil, log10
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from sprawl.cluster.gossip.lifeguard import SwimSettings
 from sprawl.cluster.gossip.members import GossipMember
 from sprawl.cluster.gossip.packets import MemberDigest, digest_bytes
-
-T = TypeVar("T")
 
 _MAX_RETRANSMITS: Final = 64
 _MAX_SKIPPED: Final = 3
@@ -31,7 +29,7 @@ def retransmit_limit(multiplier: int, nodes: int) -> int:
     return min(_MAX_RETRANSMITS, ceil(multiplier * (1 + log10(nodes))))
 
 
-class GossipQueue(Generic[T]):
+class GossipQueue[T]:
     """Holds one item per member, bucketed by the number of times it was sent."""
 
     __slots__ = ("_bucket_of", "_buckets", "_size_of")

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from uuid import UUID
 
 from sprawl.cluster.metadata.image import (
@@ -42,8 +42,6 @@ from sprawl.cluster.metadata.records import (
     UnregisterBrokerRecord,
 )
 from sprawl.cluster.metadata.security_image import CopyOnWrite, SecurityDelta
-
-V = TypeVar("V")
 
 
 class DeltaError(Exception):
@@ -300,7 +298,7 @@ class ImageDelta:
         return configs.current
 
 
-def _updated(value: list[V] | None, before: tuple[V, ...]) -> tuple[V, ...]:
+def _updated[V](value: list[V] | None, before: tuple[V, ...]) -> tuple[V, ...]:
     return before if value is None else tuple(value)
 
 

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator, KeysView, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import IntEnum
 from types import MappingProxyType
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 from uuid import UUID
 
 from sprawl.cluster.metadata.security_image import NO_SECURITY, SecurityImage
@@ -38,7 +38,6 @@ CLUSTER_WIDE: Final = ""
 """The resource name of cluster-wide broker settings."""
 TopicIdPartition = tuple[UUID, int]
 """A partition: the id of its topic, and its index."""
-T = TypeVar("T")
 
 
 class StoredSettings(dict[str, str]):
@@ -50,7 +49,7 @@ class StoredSettings(dict[str, str]):
         super().__init__(texts)
         self._parsed: dict[object, Any] = {}
 
-    def parsed(self, parse: Callable[[Mapping[str, str]], T]) -> T:
+    def parsed[T](self, parse: Callable[[Mapping[str, str]], T]) -> T:
         """Returns the result of `parse`, which runs only once."""
         if parse not in self._parsed:
             self._parsed[parse] = parse(dict(self))  # a copy, so that no cycle keeps replaced settings alive

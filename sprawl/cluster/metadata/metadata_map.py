@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Final, Generic, TypeVar, cast
+from typing import Final, cast
 from uuid import UUID
 
 import msgspec
@@ -20,13 +20,11 @@ import msgspec
 from sprawl.cluster.metadata.image import NO_RESOURCES, ConfigKind, MetadataImage, StoredSettings
 from sprawl.cluster.metadata.records import ConfigRecord, MetadataRecord
 
-K = TypeVar("K")
-V = TypeVar("V")
 _KIND: Final = ConfigKind.BROKER_LOGGER
 
 
 @dataclass(frozen=True, slots=True)
-class MetadataMap(Generic[K, V]):
+class MetadataMap[K, V]:
     """A typed map in the metadata. Its name, prefix and types are stored, and must not change."""
 
     name: str
@@ -67,13 +65,13 @@ def all_map_entries(image: MetadataImage) -> Mapping[str, StoredSettings]:
     return image.configs.get(_KIND, NO_RESOURCES)
 
 
-def _encode(value: V, kind: type[V]) -> str:
+def _encode[V](value: V, kind: type[V]) -> str:
     if kind is str:
         return cast(str, value)
     return cast(UUID, value).hex if kind is UUID else msgspec.json.encode(value).decode()
 
 
-def _decode(text: str, kind: type[V]) -> V:
+def _decode[V](text: str, kind: type[V]) -> V:
     if kind is str:
         return cast(V, text)
     return cast(V, UUID(text)) if kind is UUID else msgspec.json.decode(text, type=kind)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 from sprawl.base.config.definitions import parse_value
 from sprawl.base.config.delays import DELIVER_TO
@@ -18,7 +18,6 @@ from sprawl.cluster.metadata.image import NO_RESOURCES, ConfigKind, MetadataImag
 from sprawl.cluster.metadata.mirrors import EPOCHS, RETENTION, LinkedTopic
 from sprawl.cluster.metadata.records import ConfigRecord, MetadataRecord
 
-T = TypeVar("T")
 PROTECTION: Final = "sprawl.delete.protection"
 TAKES_DEAD_LETTERS: Final = "errors.deadletterqueue.group.enable"
 
@@ -104,7 +103,7 @@ class OwnGroupSettings:
         known = (name for name in texts if name in GROUP_DEFINITIONS)
         return cls({name: parse_value(GROUP_DEFINITIONS[name].type, texts[name]) for name in known})
 
-    def get(self, name: str, default: T) -> T:
+    def get[T](self, name: str, default: T) -> T:
         return cast(T, self.values.get(name, default))
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import Final, Generic, TypeVar
+from typing import Final
 from uuid import UUID
 
 from sprawl.base.security.access import Operation, ResourceType
@@ -26,8 +26,6 @@ from sprawl.cluster.metadata.records import (
     UserScramCredentialRecord,
 )
 
-K = TypeVar("K")
-V = TypeVar("V")
 QuotaEntity = frozenset[tuple[str, str | None]]
 """Pairs of entity type (`user`, `client-id`, `ip`) and name. The name None stands for the default entity."""
 
@@ -49,7 +47,7 @@ class SecurityImage:
 NO_SECURITY: Final = SecurityImage()
 
 
-class CopyOnWrite(Generic[K, V]):
+class CopyOnWrite[K, V]:
     """A map that is copied on its first change. Until then, `current` is the original object."""
 
     def __init__(self, original: Mapping[K, V]) -> None:

@@ -14,7 +14,7 @@ from __future__ import annotations
 import logging
 from asyncio.tasks import sleep
 from collections.abc import Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 from sprawl.base.config.listeners import address
 from sprawl.base.security.peers import PeerIdentity
@@ -25,7 +25,6 @@ from sprawl.cluster.raft import requests
 from sprawl.cluster.raft.decisions import AskForVote, VoteDecision
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.identifiers import uuid_of
-from sprawl_protocol.message import Response
 from sprawl_protocol.messages import (
     BeginQuorumEpochRequest,
     BeginQuorumEpochResponse,
@@ -42,7 +41,6 @@ from sprawl_protocol.messages import (
 
 log = logging.getLogger(__name__)
 
-R = TypeVar("R", bound=Response)
 _CHANNEL: Final = "formation"
 _REQUEST_TIMEOUT: Final = 1.0
 _RETRY_SECONDS: Final = 0.1

@@ -13,7 +13,7 @@ import logging
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from math import inf
-from typing import Final, TypeVar
+from typing import Final
 
 from sprawl.base.reporting.logs import LogLimiter
 from sprawl.base.runtime.interface import is_full
@@ -29,14 +29,11 @@ from sprawl.cluster.raft import requests
 from sprawl.cluster.raft.raft import Role
 from sprawl.cluster.raft.replica import QuorumReplica
 from sprawl_protocol.errors import ApiError
-from sprawl_protocol.message import Response
 from sprawl_protocol.messages import FetchRequest, FetchResponse, FetchSnapshotResponse, PartitionData
 from sprawl_protocol.primitives import NO_ID
 
 log = logging.getLogger(__name__)
 
-R = TypeVar("R", bound=Response)
-T = TypeVar("T")
 
 CHANNEL: Final = "quorum"
 _FETCH_BYTES: Final = 256 * 1024
@@ -338,7 +335,7 @@ class Follower:
 
     # -- waiting ------------------------------------------------------------------------------------------------------
 
-    async def _with_decisions_suspended(self, work: Awaitable[T]) -> T:
+    async def _with_decisions_suspended[T](self, work: Awaitable[T]) -> T:
         """Suspends all decisions that depend on the log, while it is being truncated or replaced."""
         self._replica.log_ready.clear()
         try:
@@ -346,7 +343,7 @@ class Follower:
         finally:
             self._replica.log_ready.set()
 
-    async def _unless_leader_changes(self, work: Awaitable[T]) -> T | None:
+    async def _unless_leader_changes[T](self, work: Awaitable[T]) -> T | None:
         """Awaits a response, or returns None if the leader changes first."""
         scope = asyncio.timeout(None)
         try:

@@ -12,7 +12,6 @@ import asyncio
 import logging
 from collections.abc import Callable
 from dataclasses import dataclass, replace
-from typing import TypeVar
 
 from sprawl.base.runtime import Clock, SmallState
 from sprawl.cluster.metadata.features import check_features
@@ -31,7 +30,6 @@ from sprawl.cluster.raft.metadata_log import DamagedMetadataError, LoadedMetadat
 from sprawl.cluster.raft.raft import Raft, RaftTimeouts, Role
 from sprawl_protocol.errors import ApiError, ErrorCode
 
-R = TypeVar("R")
 log = logging.getLogger(__name__)
 
 
@@ -95,7 +93,7 @@ class QuorumReplica:
         if self._timer is not None:
             self._timer.cancel()
 
-    def decide(self, event: Callable[[Raft, float], R]) -> R:
+    def decide[R](self, event: Callable[[Raft, float], R]) -> R:
         """Passes one event to the state machine, and executes the effects before the response is used.
 
         A new vote is durable only after `until_stored`. Raises `OSError` if the broker has failed to store it.

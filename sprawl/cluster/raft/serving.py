@@ -240,7 +240,7 @@ class QuorumService:
         if not part.error_code:
             try:
                 data = await replica.log.snapshot_bytes(snapshot, verify=partition.position == 0)
-            except (OSError, UnreadableRecordError):
+            except OSError, UnreadableRecordError:
                 self._check_files()
                 part.error_code = int(ErrorCode.SNAPSHOT_NOT_FOUND)
             else:

@@ -13,7 +13,7 @@ from __future__ import annotations
 from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from sprawl.base.client.topic_client import Leader, TopicClient, check
 from sprawl.base.config.delays import PROGRESS_GROUP
@@ -39,9 +39,6 @@ from sprawl_protocol.messages import (
     TxnOffsetCommitRequestTopic,
     TxnOffsetCommitResponse,
 )
-
-R = TypeVar("R", bound=Response)
-T = TypeVar("T")
 
 _REQUEST_TIMEOUT_SECONDS: Final = 10.0
 _TRANSACTION_MS: Final = 60_000
@@ -177,7 +174,7 @@ class CopyProducer:
         """Aborts the transaction. Raises `ApiError`, `ClientError`."""
         await self._end(commit=False)
 
-    async def _with_retries(self, request: Callable[[], Awaitable[T]]) -> T:
+    async def _with_retries[T](self, request: Callable[[], Awaitable[T]]) -> T:
         """Retries a request while its error is retriable.
 
         Brokers deduplicate requests that they have already executed.
@@ -242,7 +239,7 @@ class CopyProducer:
         answer = await self._ask_coordinator(self._groups, self._group, request, TxnOffsetCommitResponse)
         check(answer.topics[0].partitions[0].error_code, "progress")
 
-    async def _ask_coordinator(
+    async def _ask_coordinator[R: Response](
         self, coordinators: CoordinatorLocator, key: str, request: Request, expect: type[R]
     ) -> R:
         """Sends a request to the coordinator of `key`. Raises `ApiError`, `ClientError`."""

@@ -101,7 +101,7 @@ class KeyFindings:
                 seen.add(name)
                 try:
                     await search(name)
-                except (NotFound, FileNotFoundError):
+                except NotFound, FileNotFoundError:
                     vanished = name
                 except (Corrupt, ProtocolError, BadJournalObject) as problem:
                     self.record_gap(f"{name} cannot be read: {problem}")

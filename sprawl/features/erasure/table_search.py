@@ -14,7 +14,7 @@ from sprawl.cluster.metadata.image import TopicImage
 from sprawl.features.erasure.findings import KeyFindings, KeyForm, SearchedFile
 from sprawl.features.erasure.old_versions import search_versions
 from sprawl.features.erasure.removal import KeyRemoval
-from sprawl.features.tables.conversion import BeginTable, M, Message, RowKeys, TableMode, TakenRecords, pack, unpack
+from sprawl.features.tables.conversion import BeginTable, Message, RowKeys, TableMode, TakenRecords, pack, unpack
 from sprawl.features.tables.iceberg.topic_table import Lake, TopicTable
 from sprawl.features.tables.writer.converter_process import ConverterProcess
 from sprawl.features.tables.writer.erasure import RowsByFile, TableErasure
@@ -91,7 +91,7 @@ async def erase_from_table(removal: KeyRemoval, runtime: Runtime, lake: Lake, to
 async def _erase_rows(runtime: Runtime, topic: str, table: TopicTable, rows: RowsByFile) -> bool:
     converter = ConverterProcess(runtime)
 
-    async def ask(message: Message, answer: type[M]) -> M:
+    async def ask[M: Message](message: Message, answer: type[M]) -> M:
         reply = unpack(await converter.ask(topic, *pack(message)))
         assert isinstance(reply, answer), "the converter answers each message in its own way"
         return reply

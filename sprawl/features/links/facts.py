@@ -8,7 +8,7 @@ with an unknown setting.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Final, TypeVar
+from typing import Final
 from uuid import UUID
 
 import msgspec
@@ -19,7 +19,6 @@ from sprawl.cluster.metadata.link_settings import has_link, link_settings
 from sprawl.cluster.metadata.metadata_map import MetadataMap
 from sprawl.cluster.metadata.records import MetadataRecord
 
-T = TypeVar("T")
 _SOURCE: Final = "source"
 _GAP: Final = "gap "
 _EARLIER_TOPICS: Final = "earlier topics "
@@ -94,11 +93,11 @@ def remember_retention(link: str, topic_id: UUID, retention: Mapping[str, str] |
     return fact_record(link, f"{_RETENTION}{topic_id}", retention)
 
 
-def read_fact(image: MetadataImage, link: str, name: str, kind: type[T]) -> T | None:
+def read_fact[T](image: MetadataImage, link: str, name: str, kind: type[T]) -> T | None:
     return MetadataMap(link, str, kind).get(image, name)
 
 
-def read_facts(image: MetadataImage, link: str, prefix: str, kind: type[T]) -> dict[str, T]:
+def read_facts[T](image: MetadataImage, link: str, prefix: str, kind: type[T]) -> dict[str, T]:
     """Returns the facts whose names begin with `prefix`, by name."""
     facts = MetadataMap(link, str, kind, prefix).read(image)
     return {prefix + rest: facts[rest] for rest in sorted(facts)}

@@ -151,7 +151,7 @@ class LinkLogin:
             issued = json.loads(answer.body)
             token = str(issued["access_token"])
             seconds = float(issued.get("expires_in", 0))
-        except (ValueError, KeyError, TypeError, RecursionError):
+        except ValueError, KeyError, TypeError, RecursionError:
             raise SaslError(f"no token from {_URL}, status {answer.status}: check the client's ID and secret") from None
         self._token = token
         self._renew_at = self._runtime.clock.monotonic() + _RENEWAL_FRACTION * seconds

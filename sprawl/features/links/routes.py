@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from typing import Annotated, TypeVar
+from typing import Annotated
 
 from sprawl.base.contract import link_calls
-from sprawl.base.contract.calls import A, NodeCall, NoQuery, Q
+from sprawl.base.contract.calls import NodeCall, NoQuery
 from sprawl.base.contract.link_calls import (
     AlterLinkOrder,
     CompareOrder,
@@ -50,7 +50,6 @@ from sprawl.operations.http.declarations import ApiCall, HttpRoutes, LongRunning
 from sprawl.operations.http.problems import Problem
 from sprawl_protocol.errors import ApiError, ErrorCode
 
-Order = TypeVar("Order", bound=LinkQuery)
 _Force = Annotated[bool, "If true, proceed even if `verify` reports blocking issues."]
 
 
@@ -189,7 +188,9 @@ class LinkRoutes(HttpRoutes):
         )
         return with_findings(rows, verification, obstacles)
 
-    async def _verified(self, call: ApiCall, node_call: NodeCall[Order, A], order: Order) -> A | LinkVerification:
+    async def _verified[Order: LinkQuery, A](
+        self, call: ApiCall, node_call: NodeCall[Order, A], order: Order
+    ) -> A | LinkVerification:
         """Requests a verification. Reports invalid link settings as a finding."""
         try:
             return await self._ask_controller(call, node_call, order)
@@ -202,5 +203,5 @@ class LinkRoutes(HttpRoutes):
     async def _alter(self, call: ApiCall, order: AlterLinkOrder) -> LinkDetails:
         return with_progress(await self._ask_controller(call, link_calls.ALTER_LINK, order))
 
-    async def _ask_controller(self, call: ApiCall, node_call: NodeCall[Q, A], order: Q) -> A:
+    async def _ask_controller[Q, A](self, call: ApiCall, node_call: NodeCall[Q, A], order: Q) -> A:
         return await self._cluster.calls.ask_controller(node_call, order, call.caller, channel=node_call.full_name)

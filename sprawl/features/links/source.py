@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from functools import partial
 from hashlib import blake2b
-from typing import Final, Protocol, TypeVar, cast
+from typing import Final, Protocol, cast
 
 from sprawl.base.client.topic_client import Leader, Place, fetch_of
 from sprawl.base.config import listeners
@@ -46,8 +46,6 @@ from sprawl_protocol.messages import (
 
 log = logging.getLogger(__name__)
 
-R = TypeVar("R", bound=Response)
-T = TypeVar("T")
 ANY: Final = -1
 """Stands for any broker."""
 OPTIONAL: Final = "optional"
@@ -140,7 +138,7 @@ class SourceCluster:
         self.wrong_addresses: dict[tuple[str, int], str] = {}
         """Addresses that led to another cluster at the latest attempt, each with a description."""
 
-    async def ask(
+    async def ask[R: Response](
         self,
         request: Request,
         expect: type[R],
@@ -156,14 +154,16 @@ class SourceCluster:
         version = newest if version is None else min(version, newest)
         return await client.request(request, version, expect=expect, timeout=timeout)
 
-    async def read(self, request: Request, read: Callable[[R], T], broker: int = ANY, *, channel: str = "") -> T:
+    async def read[R: Response, T](
+        self, request: Request, read: Callable[[R], T], broker: int = ANY, *, channel: str = ""
+    ) -> T:
         """Sends a request, and returns its response as converted by the function `read`.
 
         Parsing and `read` run in a thread, because both are slow for thousands of topics. Raises `ClientError`.
         """
         return await self._parse_in_thread(request, *await self._request_bytes(request, broker, channel), read)
 
-    async def news(self, subject: str, request: Request, read: Callable[[R], T]) -> T | None:
+    async def news[R: Response, T](self, subject: str, request: Request, read: Callable[[R], T]) -> T | None:
         """Like `read`, but returns None if the response for this `subject` is unchanged. Raises `ClientError`."""
         body, version = await self._request_bytes(request, ANY, "")
         digest = blake2b(body, digest_size=16).digest()
@@ -178,7 +178,9 @@ class SourceCluster:
         version = client.version_for(type(request))
         return bytes(await client.request_bytes(request, version, _REQUEST_TIMEOUT_SECONDS)), version
 
-    async def _parse_in_thread(self, request: Request, body: bytes, version: int, read: Callable[[R], T]) -> T:
+    async def _parse_in_thread[R: Response, T](
+        self, request: Request, body: bytes, version: int, read: Callable[[R], T]
+    ) -> T:
         def parse() -> T:
             return read(cast("R", type(request).RESPONSE.parse(memoryview(body), version)))
 

@@ -82,7 +82,7 @@ def is_allowed(name: str, value: str) -> bool:
     """Returns True if topics here can have this setting with this value."""
     try:
         TOPIC_DEFINITIONS[name].parse(value)
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         return False
     return True
 

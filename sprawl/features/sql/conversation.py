@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Final, TypeVar
+from typing import Final
 
 from sprawl.base.runtime import Worker
 from sprawl.features.sql.messages import QueryMessage, QueryRefused, pack, unpack
-
-M = TypeVar("M", bound=QueryMessage)
 
 MESSAGE_SECONDS: Final = 60.0
 """Timeout for every message except the query itself. A busy host takes seconds to start the process."""
@@ -35,7 +33,7 @@ class Conversation:
         """Returns True if the process has exited, or must be killed because it is still busy."""
         return self._unanswered > 0
 
-    async def ask(self, message: QueryMessage, answer: type[M], seconds: float = MESSAGE_SECONDS) -> M:
+    async def ask[M: QueryMessage](self, message: QueryMessage, answer: type[M], seconds: float = MESSAGE_SECONDS) -> M:
         """Sends a message to the query process, and returns its typed response. Raises `QueryError`."""
         reply = await self.say(message, seconds)
         assert isinstance(reply, answer), "the process answers each message in its own way"

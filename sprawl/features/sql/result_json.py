@@ -48,7 +48,7 @@ def result_of(connection: duckdb.DuckDBPyConnection, query: str, max_rows: int, 
         connection.register(_RESULT, relation.project(", ".join(casts)).limit(max_rows + 1))
         connection.execute(f"FROM {quoted_name(_RESULT)}")
         return _read(connection, columns, relation.types, max_rows, max_bytes)
-    except (duckdb.InterruptException, duckdb.OutOfMemoryException):
+    except duckdb.InterruptException, duckdb.OutOfMemoryException:
         raise
     except duckdb.Error:
         connection.execute(query)  # its error names the line

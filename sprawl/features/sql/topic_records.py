@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from contextlib import nullcontext
 from functools import partial
 from math import ceil
-from typing import Final, TypeVar
+from typing import Final
 from uuid import UUID
 
 from sprawl.base.client.topic_client import Leader
@@ -24,8 +24,6 @@ from sprawl.records.reading.quota import ReadQuota
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.message import Request, Response
 
-R = TypeVar("R", bound=Response)
-T = TypeVar("T")
 TakeBatches = Callable[[Fetched, int], Awaitable[int]]
 """Takes the records before an offset. Returns the next offset."""
 
@@ -256,14 +254,14 @@ class TopicRecords:
                 self._quota.charge_fetch(sum(len(records.batches) for records in fetched or ()))
         return fetched
 
-    async def _request_or_mark_missing(self, group: _Group, ask: Callable[[], Awaitable[T]]) -> T | None:
+    async def _request_or_mark_missing[T](self, group: _Group, ask: Callable[[], Awaitable[T]]) -> T | None:
         """Runs a request. If the leader does not respond, it marks the partitions as missing and returns None."""
         if not group.partitions:
             return None
         try:
             async with asyncio.timeout(_LEADER_TIMEOUT_SECONDS):
                 return await ask()
-        except (TimeoutError, ApiError, ClientError, LostRecords):
+        except TimeoutError, ApiError, ClientError, LostRecords:
             self.missing |= group.partitions
             for partition in group.partitions:
                 self._read_from.pop(partition, None)
@@ -292,7 +290,9 @@ class _SomePartitions:
         self._cluster = cluster
         self._partitions = frozenset(partitions)
 
-    async def ask(self, message: Request, answer: type[R], broker: int, /, *, version: int | None = None) -> R:
+    async def ask[R: Response](
+        self, message: Request, answer: type[R], broker: int, /, *, version: int | None = None
+    ) -> R:
         return await self._cluster.ask(message, answer, broker, version=version)
 
     async def leaders(self, topic: str) -> tuple[UUID | None, dict[int, Leader]]:

@@ -10,7 +10,7 @@ import enum
 import json
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass, field, replace
-from typing import Any, Final, NamedTuple, Protocol, TypeVar, get_args
+from typing import Any, Final, NamedTuple, Protocol, get_args
 
 from sprawl.base.config.formats import KeyFormat, KeySettings, ValueFormat
 from sprawl.base.config.validation import SubjectStrategy
@@ -536,11 +536,10 @@ _BODIES: Final = {
     "FillUnchanged": "content",
 }
 _KINDS: Final[dict[str, Any]] = {each.__name__: each for each in get_args(Message)}
-M = TypeVar("M", bound=Message)
 
 
 class AskConverter(Protocol):
-    async def __call__(self, message: Message, answer: type[M]) -> M: ...
+    async def __call__[M: Message](self, message: Message, answer: type[M]) -> M: ...
 
 
 def pack(message: Message) -> tuple[bytes, Buffer]:

@@ -11,7 +11,7 @@ from asyncio.tasks import sleep
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
-from typing import Final, TypeVar
+from typing import Final
 from uuid import UUID
 
 from sprawl.base.config.broker import BrokerConfig
@@ -43,10 +43,8 @@ from sprawl.records.schemas.compiled import CompiledSchemas
 from sprawl.tiers.objects.deletion import ConfirmHistory
 from sprawl.tiers.objects.errors import StoreError
 from sprawl_protocol.errors import ApiError, ErrorCode
-from sprawl_protocol.message import Response
 
 log = logging.getLogger(__name__)
-R = TypeVar("R", bound=Response)
 
 _POLL_SECONDS: Final = 1.0
 """Minimum interval between checks of changed metadata."""

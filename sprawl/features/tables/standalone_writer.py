@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import TypeVar
 from uuid import UUID
 
 from sprawl.admin.session import Session
@@ -34,8 +33,6 @@ from sprawl_protocol.errors import ApiError
 from sprawl_protocol.message import Request, Response
 from sprawl_protocol.messages import MetadataRequest, MetadataRequestTopic, MetadataResponse
 
-R = TypeVar("R", bound=Response)
-
 
 class SessionRequests:
     """Adapts an admin session to the table writer's interface."""
@@ -43,7 +40,7 @@ class SessionRequests:
     def __init__(self, session: Session) -> None:
         self._session = session
 
-    async def ask(
+    async def ask[R: Response](
         self, message: Request, answer: type[R], broker: int | None = None, *, version: int | None = None
     ) -> R:
         try:

@@ -34,7 +34,7 @@ def leading_ids(view: memoryview, count: int, *, of_keys: bool) -> set[int] | No
         return ids
     try:
         frames, has_headers = _read_in_a_loop(content, count, of_keys)
-    except (IndexError, ProtocolError):
+    except IndexError, ProtocolError:
         return None
     if any(len(frame) < _FRAME_BYTES or frame[0] for frame in frames) or (has_headers and _ID_HEADER in content):
         return None

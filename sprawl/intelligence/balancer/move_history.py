@@ -115,7 +115,7 @@ def parse_move_event(event: Mapping[str, Any]) -> BalancerMove | None:
             ),
             undoes=str(event["undoes"]),
         )
-    except (KeyError, TypeError, ValueError):
+    except KeyError, TypeError, ValueError:
         return None
 
 

@@ -100,7 +100,8 @@ def steady_growth(past: Array, median: Array) -> Array:
     is_steady = (changes > 0).all(axis=1) & (median[-1] >= _EXPECTED_RISE * past[:, -1])
     # Excludes periodic jobs.
     is_steady &= (np.diff(median, axis=0).max(axis=0) < 3 * expected) & (expected < 10 * changes[:, -1])
-    return np.where(is_steady, np.maximum(changes.mean(axis=1), expected), 0.0)
+    growth: Array = np.where(is_steady, np.maximum(changes.mean(axis=1), expected), 0.0)
+    return growth
 
 
 def _rose_one_period_ago(week: Array, lag: int, step: int, grid: Grid) -> bool:

@@ -297,7 +297,10 @@ class Selection:
         ratios = (self._source_errors[horizon] + np.array(_PRIOR_ERRORS)[:, None] * prior_weight) / (
             self._reference_errors[horizon] + prior_weight
         )
-        return np.where(available.any(axis=0), np.where(available, ratios, np.inf).argmin(axis=0), int(baseline))
+        best: Integers = np.where(
+            available.any(axis=0), np.where(available, ratios, np.inf).argmin(axis=0), int(baseline)
+        )
+        return best
 
     def _accumulate(self, errors: Array, latest: Array, known: Mask) -> None:
         errors[...] = np.where(known, self._decay * errors + latest, errors)

@@ -12,9 +12,10 @@ import gzip
 from dataclasses import dataclass
 from functools import cache
 from importlib.resources import files
-from typing import Final
+from typing import Any, Final
 
 import numpy as np
+from numpy.typing import NDArray
 
 from sprawl.intelligence.forecast.grid import Array, Grid, Integers
 from sprawl.intelligence.forecast.trees import Trees
@@ -53,7 +54,7 @@ class ShapeFeatures:
         `window` is `[row, WINDOW]`, with gaps filled, and at least `MIN_STEPS` known steps at its end.
         """
         now, floor = window[:, -1], _FLOOR * np.nanmean(window, axis=1) + 1e-9
-        logs = np.log((window + floor[:, None]) / (now + floor)[:, None], dtype=np.float32)
+        logs: NDArray[Any] = np.log((window + floor[:, None]) / (now + floor)[:, None], dtype=np.float32)
         changes = np.diff(logs[:, -37:], axis=1)
         noise = np.nanmean(np.sqrt(np.abs(changes)), axis=1) ** 2 + _MIN_UNIT
         levels = [_median(logs[:, -width:]) for width in (3, 6, 12, 36, GRID.day)]
@@ -105,7 +106,8 @@ class ShapeFeatures:
     def traffic(self, units: Array) -> Array:
         """Converts the model's output to traffic, `[horizon, row]`. This is the inverse of `in_units`."""
         logs = np.minimum(units.reshape(self.unit.shape) * self.unit, _MAX_LOG_RATIO)
-        return np.maximum((self.now + self.floor) * np.exp(logs) - self.floor, 0.0)
+        traffic: Array = np.maximum((self.now + self.floor) * np.exp(logs) - self.floor, 0.0)
+        return traffic
 
 
 def _periods(logs: Array) -> tuple[Integers, Array, Array]:
@@ -150,7 +152,7 @@ def _seasonal_candidates(logs: Array, period: Integers, count: int) -> list[Arra
 
 def _steadiness(changes: Array) -> list[Array]:
     """Returns features that distinguish steady growth from a jump and from noise."""
-    measures = [np.cumprod(changes[:, ::-1] > 0, axis=1).sum(axis=1)]
+    measures: list[NDArray[Any]] = [np.cumprod(changes[:, ::-1] > 0, axis=1).sum(axis=1)]
     for width in (2, 3, 6, 12):
         latest = changes[:, -width:]
         measures.append(np.nanmean(latest, axis=1) / (np.nanstd(latest, axis=1) + _MIN_UNIT))
@@ -188,7 +190,8 @@ def _continued_rise(window: Array) -> Array:
     is_new_peak = now > np.fmax.reduce(np.minimum(window[:, 1:], window[:, :-1])[:, :-quarter], axis=1)
     acceleration = np.clip((now - before) / np.fmax(before - first, 1e-9), 1, 3)
     rise = 2 * (now - before) * _HORIZON_STEPS / quarter * acceleration ** (_HORIZON_STEPS / len(_HORIZON_STEPS))
-    return np.where(is_new_peak, now + rise, 0.0)
+    ceiling: Array = np.where(is_new_peak, now + rise, 0.0)
+    return ceiling
 
 
 def forecast(trees: Trees, window: Array) -> tuple[Array, Array]:

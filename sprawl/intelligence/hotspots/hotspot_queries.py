@@ -94,7 +94,7 @@ class HotspotQueries:
         if outlook is None and forecast is None:
             return []
         inputs = outlook, forecast, self._image()
-        if self._ranking is None or any(map(is_not, inputs, self._ranking[0])):
+        if self._ranking is None or any(map(is_not, inputs, self._ranking[0], strict=False)):
             await import_in_thread(self._runtime.in_thread, "sprawl.intelligence.hotspots.hotspot_ranking")
             from sprawl.intelligence.hotspots.hotspot_ranking import ranked  # imports NumPy
 

@@ -153,7 +153,8 @@ class LoadCosts:
         """
         costs = {node: (cost.fixed, cost.factor) for node, cost in self.nodes.items()}
         if missing := set(nodes) - costs.keys():
-            costs |= dict.fromkeys(missing, tuple(np.median(list(costs.values()), axis=0)))
+            median = np.median(list(costs.values()), axis=0)
+            costs |= dict.fromkeys(missing, (median[0], median[1]))
         fixed, factor = np.array([costs[node] for node in nodes]).T
         return NodeResource(
             expected,

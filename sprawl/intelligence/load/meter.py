@@ -92,7 +92,7 @@ class TrafficMeter:
 
     def sampling(
         self, now: float, partitions: Iterable[MeteredPartition], cpu_seconds: float | None, lags: Lags
-    ) -> Generator[None, None, None]:
+    ) -> Generator[None]:
         """Takes a measurement at `now`, in seconds. The first one only sets the starting counts.
 
         Yields after every few hundred partitions, so that the caller can pause.

@@ -127,7 +127,9 @@ class ScalingAdvisor:
             return min(max(use.nodes_for(amount, limit, offline), minimum), rules.maximum)
 
         ahead = {hour: _usage_in_hours(hour, demand, past) for hour in HOURS}
-        hours = {hour: max(map(enough, demand.uses.values(), uses)) for hour, uses in ahead.items() if uses}
+        hours = {
+            hour: max(map(enough, demand.uses.values(), uses, strict=False)) for hour, uses in ahead.items() if uses
+        }
         before = self._advice
         current = before.nodes if before is not None and before.is_valid_for(demand.nodes) else demand.nodes
         current = max(current, min(demand.replicas, rules.maximum))

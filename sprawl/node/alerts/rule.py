@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from dataclasses import KW_ONLY, dataclass
-from typing import TYPE_CHECKING, Any, TypeAlias, cast
+from typing import TYPE_CHECKING, Any, cast
 
 from sprawl.base.contract.alerts import Alert, alert_subject, on_brokers
 from sprawl.base.contract.diagnosis import THIS_NODE, DoctorCheck, Level
@@ -18,9 +18,9 @@ from sprawl.base.reporting.alerts import ActiveCondition
 if TYPE_CHECKING:
     from sprawl.node.collectors.watch import Watch
 
-WatchedNode: TypeAlias = "Watch"
-Conditions: TypeAlias = Iterable[ActiveCondition]
-AlertCondition: TypeAlias = Callable[[Any], Conditions]
+type WatchedNode = Watch
+type Conditions = Iterable[ActiveCondition]
+type AlertCondition = Callable[[Any], Conditions]
 
 
 @dataclass(frozen=True, slots=True)

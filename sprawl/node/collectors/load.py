@@ -199,7 +199,7 @@ class NodeLoadMetrics:
             if totals != _NO_TRAFFIC:
                 self._totals[partition] = totals
                 if totals != (earlier := before.get(partition, _NO_TRAFFIC)):
-                    counts[partition.topic, partition.index] = PartitionCounts(*map(sub, totals, earlier))
+                    counts[partition.topic, partition.index] = PartitionCounts(*map(sub, totals, earlier, strict=False))
         return counts
 
     def _idle(self) -> float | None:

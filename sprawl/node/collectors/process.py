@@ -130,7 +130,7 @@ def seconds_since_start() -> float | None:
     try:
         ticks = int(_proc("stat").rpartition(")")[2].split()[19])
         return time.clock_gettime(time.CLOCK_BOOTTIME) - ticks / os.sysconf("SC_CLK_TCK")
-    except (OSError, AttributeError, ValueError, IndexError):
+    except OSError, AttributeError, ValueError, IndexError:
         return None
 
 
@@ -170,7 +170,7 @@ def _net_bytes() -> tuple[float | None, float | None]:
                 counted = columns.split()
                 received += int(counted[0])
                 sent += int(counted[8])
-    except (OSError, ValueError, IndexError):
+    except OSError, ValueError, IndexError:
         return None, None
     return received, sent
 
@@ -180,7 +180,7 @@ def _disk_bytes(what: str) -> float | None:
     try:
         counters = dict(line.split(": ") for line in _proc("io").splitlines())
         return int(counters[f"{what}_bytes"])
-    except (OSError, ValueError, KeyError):
+    except OSError, ValueError, KeyError:
         return None
 
 

@@ -103,7 +103,7 @@ class Traffic:
         finish(self.updating())
         return self.topics
 
-    def updating(self) -> Generator[None, None, None]:
+    def updating(self) -> Generator[None]:
         """Like `update`, but yields after every few hundred partitions, so that the caller can pause."""
         for count, partition in enumerate(self._partitions(), 1):
             if count % ITEMS_PER_ITERATION == 0:

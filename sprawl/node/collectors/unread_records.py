@@ -14,7 +14,7 @@ from heapq import nsmallest
 from math import inf
 from typing import Final, NamedTuple
 
-from sprawl.base.contract.calls import A, NodeCall, Q
+from sprawl.base.contract.calls import NodeCall
 from sprawl.base.contract.unread import (
     OPEN_TRANSACTIONS,
     UNREAD,
@@ -170,7 +170,7 @@ class UnreadRecords:
         for answer, facts in waiting:
             answer.facts = replace(facts, transaction=transactions.get(facts.open_producer))
 
-    async def _answer_of(self, node: int, call: NodeCall[Q, list[A]], query: Q) -> list[A]:
+    async def _answer_of[Q, A](self, node: int, call: NodeCall[Q, list[A]], query: Q) -> list[A]:
         """Queries a broker. Returns an empty list if it is offline."""
         try:
             return await self._calls.ask_node(node, call, query)

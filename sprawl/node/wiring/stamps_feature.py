@@ -45,7 +45,7 @@ async def reject_running_original(stamps: DirectoryStamps, peers: PeerConnection
     host, port = stamps.running_at
     try:
         other = await asyncio.wait_for(peers.identity_at(host, port), _ORIGINAL_SECONDS)
-    except (ClientError, TimeoutError):
+    except ClientError, TimeoutError:
         return  # as after each crash
     if other.directory_id == stamps.directory_id:
         raise OSError(

@@ -9,7 +9,7 @@ import ipaddress
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from sprawl.base.config.definitions import parses
 from sprawl.base.contract.access import ListedAcl
@@ -40,7 +40,6 @@ class What:
     pattern: Pattern = Pattern.LITERAL
 
 
-F = TypeVar("F", DescribeAclsRequest, DeleteAclsFilter)
 _RESOURCES_AT_ONCE: Final = 100
 """Resources whose entries are listed in one iteration of the event loop."""
 _PRINCIPAL_KINDS: Final = ("User", "Group")
@@ -198,7 +197,7 @@ def _place_of(resource: DescribeAclsResource) -> tuple[str, str, int]:
     return word(ResourceType(resource.resource_type)), resource.resource_name, resource.pattern_type
 
 
-def _filter(kind: type[F], rule: Rule) -> F:
+def _filter[F: (DescribeAclsRequest, DeleteAclsFilter)](kind: type[F], rule: Rule) -> F:
     """Returns a request or filter that selects the entries of a rule."""
     return kind(
         resource_type_filter=int(rule.what.type),

@@ -39,7 +39,7 @@ class EventRecord(NamedTuple):
 
 async def events(
     cluster: ClusterQueries, *, last: int, follow: bool, kinds: tuple[str, ...]
-) -> AsyncGenerator[ListedEvent, None]:
+) -> AsyncGenerator[ListedEvent]:
     """Returns the events of `read_events` with the fields that all events have."""
     async with aclosing(read_events(cluster, last=last, follow=follow, kinds=kinds)) as stream:
         async for event, _ in stream:
@@ -48,7 +48,7 @@ async def events(
 
 async def read_events(
     cluster: ClusterQueries, *, last: int, follow: bool, kinds: tuple[str, ...]
-) -> AsyncGenerator[EventRecord, None]:
+) -> AsyncGenerator[EventRecord]:
     """Returns the last events, of these kinds if any are named. With `follow`, also returns those to come."""
     position = await _place(cluster, StartPosition(tail=_SEARCHED if kinds else last))
     if position is None:

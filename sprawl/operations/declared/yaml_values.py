@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
 from decimal import Decimal
 from difflib import get_close_matches
-from typing import Final, TypeVar
+from typing import Final
 
 import yaml
 
@@ -18,7 +18,6 @@ from sprawl.operations.errors import USAGE, ClusterRefusedError
 from sprawl.records.schemas.exact_json import SpelledNumber
 from sprawl_protocol.text import InvalidFieldError, check_text
 
-T = TypeVar("T")
 _NOTHING: Final = yaml.ScalarNode("tag:yaml.org,2002:null", "")
 _ADVICE: Final = {"\t": "indent with spaces", "\xa0": "replace the no-break space", " *": 'put quotes around "*"'}
 """Usual causes of invalid YAML, by a character near the error."""
@@ -103,7 +102,7 @@ class YamlValue:
     def error(self, problem: str) -> ClusterRefusedError:
         return ClusterRefusedError(f"{self.place}: {problem}", USAGE)
 
-    def parsed(self, parse: Callable[[str], T]) -> T:
+    def parsed[T](self, parse: Callable[[str], T]) -> T:
         """Parses the text, and adds the file and line to any error."""
         text = self.text()
         try:
@@ -129,7 +128,7 @@ class YamlValue:
             raise self.error(f'{text} contains typographic quotes: use " instead')
         return text
 
-    def choice(self, choices: Mapping[str, T]) -> T:
+    def choice[T](self, choices: Mapping[str, T]) -> T:
         if self.text() not in choices:
             raise self.error(f"{self.text()!r} must be one of {', '.join(choices)}")
         return choices[self.text()]

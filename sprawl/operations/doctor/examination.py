@@ -7,7 +7,7 @@ from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from typing import Final, TypeVar
+from typing import Final
 
 from sprawl.base.client.topic_client import Leader, fetch_of
 from sprawl.base.contract.brokers import BrokerRow
@@ -35,8 +35,6 @@ from sprawl.operations.layout import Placed, layout
 from sprawl.operations.listings import list_brokers, secret_file, start_command
 from sprawl.operations.machines import NoSuchPlaceError, machines_of, members_of
 from sprawl_protocol.errors import ErrorCode
-
-T = TypeVar("T")
 
 _AGAIN_SECONDS: Final = 1.0
 BEARING: Final = ("min.insync.replicas", "unclean.leader.election.enable", DISKLESS, TIERED)
@@ -127,7 +125,7 @@ async def facts_of(
     unknown: dict[DoctorCheck, str] = {}
     denied: set[DoctorCheck] = set()
 
-    async def attempt(check: DoctorCheck, work: Awaitable[T], otherwise: T) -> T:
+    async def attempt[T](check: DoctorCheck, work: Awaitable[T], otherwise: T) -> T:
         try:
             return await work
         except ClusterRefusedError as problem:

@@ -6,7 +6,7 @@ import shlex
 from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 from urllib.parse import quote
 
 from sprawl.base.contract.diagnosis import some_names
@@ -16,8 +16,6 @@ from sprawl.operations.errors import CONFLICT, PARTIAL, UNHEALTHY, UNREACHABLE, 
 from sprawl.operations.offsets import Partition
 from sprawl_protocol.errors import ErrorCode
 
-T = TypeVar("T")
-T_co = TypeVar("T_co", covariant=True)
 LiveMove = Callable[[Mapping[Partition, int | None]], Awaitable[object]]
 """Sets the offsets of a paused group. None deletes an offset."""
 
@@ -47,10 +45,10 @@ class PauseOrders(Protocol):
     async def move(self, offsets: MovedOffsets) -> PauseStatus: ...
 
 
-class MovingWork(Protocol[T_co]):
+class MovingWork[T](Protocol):
     """Plans new offsets, and sets them if told to."""
 
-    async def __call__(self, *, execute: bool, live: LiveMove | None) -> T_co: ...
+    async def __call__(self, *, execute: bool, live: LiveMove | None) -> T: ...
 
 
 class HttpPauseOrders:
@@ -97,7 +95,7 @@ class GroupControl:
         await self._insist(partial(self._orders.resume, ""))
         return before.pause is not None
 
-    async def move(self, work: MovingWork[T], *, execute: bool, live: bool) -> T:
+    async def move[T](self, work: MovingWork[T], *, execute: bool, live: bool) -> T:
         """Moves the offsets, and with `live` pauses the group meanwhile.
 
         A group that an operator has paused stays paused.

@@ -11,13 +11,13 @@ import itertools
 import math
 from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from typing import Final, Generic, TypeVar
+from typing import Final
 from uuid import UUID
 
 from sprawl.base.config.http_settings import AlertSilence
 from sprawl.base.contract.alerts import ALERTS, Alert
 from sprawl.base.contract.brokers import BrokerRow
-from sprawl.base.contract.calls import A, NodeCall, NoQuery
+from sprawl.base.contract.calls import NodeCall, NoQuery
 from sprawl.base.contract.client_facts import HTTP_CLIENT_ID
 from sprawl.base.contract.fields import with_fields
 from sprawl.base.contract.groups import OneGroup
@@ -59,9 +59,6 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.invalid_fields import naming_invalid_field
 from sprawl_protocol.message import Request, Response
 from sprawl_protocol.messages import REQUESTS, ApiVersionsRequest, ApiVersionsResponse
-
-R = TypeVar("R", bound=Response)
-G = TypeVar("G", bound=OneGroup)
 
 _BY_NAME: Final[Mapping[ApiKey, int]] = {
     ApiKey.PRODUCE: 12,
@@ -146,7 +143,7 @@ class ClusterClient:
             raise ClusterRefusedError.of(key, ErrorCode.COORDINATOR_NOT_AVAILABLE, None)
         return node_id
 
-    async def ask(self, caller: Caller, request: Request, expect: type[R]) -> R:
+    async def ask[R: Response](self, caller: Caller, request: Request, expect: type[R]) -> R:
         """Executes a Kafka request on the caller's behalf. Raises `ApiError`, `ClientError`, `InvalidFieldError`."""
         key = ApiKey(type(request).API_KEY)
         context = self._context(caller, key)
@@ -161,7 +158,7 @@ class ClusterClient:
         assert isinstance(answer, expect), f"the response to {key.name} is no {expect.__name__}"
         return answer
 
-    async def ask_node(
+    async def ask_node[R: Response](
         self, caller: Caller, node: int, request: Request, expect: type[R], version: int | None = None
     ) -> R:
         """Sends a request to one specific broker. Raises `ApiError`, `ClientError`."""
@@ -181,7 +178,7 @@ class ClusterClient:
         assert isinstance(answer, expect), f"the response to {key.name} is no {expect.__name__}"
         return answer
 
-    async def ask_coordinator(self, call: NodeCall[G, A], query: G, caller: Caller) -> A:
+    async def ask_coordinator[G: OneGroup, A](self, call: NodeCall[G, A], query: G, caller: Caller) -> A:
         """Asks the coordinator of the query's group. Raises `ApiError`, `ClientError`."""
         node = self._forwarder.coordinator_of(CoordinatorKind.GROUP, query.group)
         return await self.calls.ask_node(node, call, query, caller)
@@ -224,8 +221,6 @@ class ClusterClient:
         return context
 
 
-T = TypeVar("T")
-
 _WAIT_LIMIT_SECONDS: Final = 5.0
 
 
@@ -240,7 +235,7 @@ class CallerQueries:
         self.missed: set[int] = set()
         """Brokers whose part is missing in what an operation has returned."""
 
-    async def ask(
+    async def ask[R: Response](
         self, message: Request, answer: type[R], broker: int | None = None, *, version: int | None = None
     ) -> R:
         """Sends a request to `broker`, or routes it if that is None. Raises `ClusterRefusedError`."""
@@ -290,7 +285,7 @@ class CallerQueries:
         """Returns the broker ID of a transaction coordinator. Raises `ClusterRefusedError`."""
         return self._cluster.coordinator_of(CoordinatorKind.TRANSACTION, name)
 
-    async def with_retries(self, work: Callable[[], Awaitable[T]], *, only_reads: bool = False) -> T:
+    async def with_retries[T](self, work: Callable[[], Awaitable[T]], *, only_reads: bool = False) -> T:
         return await with_retries(work, _WAIT_LIMIT_SECONDS, only_reads=only_reads)
 
     def offers(self, request: type[Request]) -> bool:
@@ -308,7 +303,7 @@ class CallerQueries:
         self.missed.update(answers.silent)
         return merged(answers.rows(), self._cluster.silences(), self.now_ms())
 
-    async def of_each_node(self, call: NodeCall[NoQuery, A], failure: str) -> dict[int, A | str]:
+    async def of_each_node[A](self, call: NodeCall[NoQuery, A], failure: str) -> dict[int, A | str]:
         """Returns the response of each registered broker, or the reason why it has none. Raises `ApiError`."""
         answers = await self._cluster.calls.ask(call, NoQuery(), self._caller)
         silent = await self.silent(answers.silent) if answers.silent else []
@@ -316,7 +311,7 @@ class CallerQueries:
         outcomes: dict[int, A | str] = dict.fromkeys(self._cluster.registered_nodes(), "is not active")
         outcomes |= dict.fromkeys(answers.silent, f"{failure}: it may be overloaded")
         outcomes |= dict.fromkeys(silent, "does not respond")
-        return outcomes | answers.by_node
+        return {**outcomes, **answers.by_node}
 
     async def loads(self) -> list[LoadRow]:
         """Returns each broker's load. Raises `ApiError` if the caller may not describe the cluster."""
@@ -399,10 +394,9 @@ class CallerQueries:
 _SHARE: Final = 0.1
 """Maximum fraction of time spent on collecting."""
 _CALLERS: Final = 16
-F = TypeVar("F")
 
 
-class RecentFacts(Generic[F]):
+class RecentFacts[F]:
     """Caches facts about all partitions, because collecting them may take seconds.
 
     One collection runs at a time. Its facts serve all requests of the same caller for ten times as long as it took. The

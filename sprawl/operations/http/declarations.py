@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from functools import cached_property, partial
 from inspect import signature
 from types import NoneType
-from typing import TYPE_CHECKING, Annotated, Any, Final, Generic, TypeVar, get_args, get_origin, get_type_hints
+from typing import TYPE_CHECKING, Annotated, Any, Final, get_args, get_origin, get_type_hints
 
 from msgspec import to_builtins
 
@@ -29,7 +29,6 @@ from sprawl.operations.http.json_types import JsonType, json_type
 if TYPE_CHECKING:
     from sprawl.operations.http.asking import ClusterClient
 
-T = TypeVar("T")
 PathNumber = Annotated[int, Spec(0, INT32)]
 """A broker or a partition in a path."""
 
@@ -56,7 +55,7 @@ class ApiCall:
 
 
 @dataclass(frozen=True, slots=True)
-class EncodedAnswer(Generic[T]):
+class EncodedAnswer[T]:
     """A response that is already JSON, because encoding it would block the event loop."""
 
     json: bytes
@@ -135,11 +134,10 @@ class HttpOperation:
         return RouteTypes.of(self.path, self.do)
 
 
-D = TypeVar("D", bound=Callable[..., Awaitable[Any]])
 _DECLARED: Final = "declared_operation"
 
 
-def route(method: str, path: str, **more: Any) -> Callable[[D], D]:
+def route[D: Callable[..., Awaitable[Any]]](method: str, path: str, **more: Any) -> Callable[[D], D]:
     """Declares that a method does an operation. `more` are further fields of `HttpOperation`. Its id is the name of the
     method, as `listAcls` for `list_acls`. The docstring is its text in the OpenAPI document."""
 

@@ -17,7 +17,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import cache
 from types import NoneType, UnionType
-from typing import Annotated, Any, Final, Literal, Union, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, Final, Literal, TypeAliasType, get_args, get_origin, get_type_hints
 from uuid import UUID
 
 from msgspec import UNSET, Struct, UnsetType, structs
@@ -72,6 +72,8 @@ class JsonType:
 def json_type(annotation: Any, outer: tuple[type, ...] = ()) -> JsonType:
     """Returns the JSON type for an annotation. `outer` are the structs that contain the value."""
     origin, arguments = get_origin(annotation) or annotation, get_args(annotation)
+    if isinstance(origin, TypeAliasType):
+        return json_type(origin.__value__[arguments] if arguments else origin.__value__, outer)
     if origin is Annotated:
         annotated = json_type(arguments[0], outer)
         for note in arguments[1:]:
@@ -79,7 +81,7 @@ def json_type(annotation: Any, outer: tuple[type, ...] = ()) -> JsonType:
                 replace(annotated, spec=note) if isinstance(note, Spec) else replace(annotated, description=note)
             )
         return annotated
-    if origin in (Union, UnionType):
+    if origin is UnionType:
         return _union([json_type(member, outer) for member in arguments if member is not UnsetType])
     if origin in (Any, object):
         return JsonType()

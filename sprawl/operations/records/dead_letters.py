@@ -103,7 +103,7 @@ def _letter_of(part: Partition, record: Record, family: _Family, headers: Mappin
     try:
         origin = headers[f"{family.origin}topic"].decode(), family.number(headers[f"{family.origin}partition"])
         offset = family.number(headers[f"{family.origin}offset"])
-    except (KeyError, ValueError):  # anybody may write to the topic
+    except KeyError, ValueError:  # anybody may write to the topic
         origin, offset = None, -1
     tries = headers.get(family.tries, b"")
     return Letter(

@@ -117,9 +117,7 @@ class RecordPerLine:
         return ()
 
 
-async def records_in(
-    pieces: AsyncGenerator[list[bytes], None], source: RecordSource
-) -> AsyncGenerator[list[RecordLine], None]:
+async def records_in(pieces: AsyncGenerator[list[bytes]], source: RecordSource) -> AsyncGenerator[list[RecordLine]]:
     """Yields each chunk's records. Those before an invalid line are yielded before `LineError` is raised."""
     number = 0
     written = False
@@ -236,7 +234,7 @@ def _whole(fields: dict[str, Any], name: str, minimum: int) -> int | None:
         return None
     try:
         whole = int(number)
-    except (TypeError, ValueError, OverflowError):
+    except TypeError, ValueError, OverflowError:
         whole = minimum - 1
     if not minimum <= whole <= _LARGEST or isinstance(number, bool) or (isinstance(number, float) and whole != number):
         raise LineError(f"{name} is {json.dumps(number)}, but must be a 64-bit integer of at least {minimum}")

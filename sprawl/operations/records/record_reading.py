@@ -96,7 +96,7 @@ class Reader:
         """Ends `records` after its present fetch."""
         self._stopped = True
 
-    async def records(self, *, follow: bool) -> AsyncGenerator[tuple[Partition, Record], None]:
+    async def records(self, *, follow: bool) -> AsyncGenerator[tuple[Partition, Record]]:
         """Yields records up to the current log ends, or indefinitely when following."""
         cursor = await self._open(follow=follow)
         while wanted := {part: at for part, at in self.position.items() if follow or at < self._ends[part]}:
@@ -107,7 +107,7 @@ class Reader:
                 for record in self._taken(part, data):
                     yield part, record
 
-    async def runs_by_time(self, *, follow: bool) -> AsyncGenerator[Iterator[tuple[Partition, Record]], None]:
+    async def runs_by_time(self, *, follow: bool) -> AsyncGenerator[Iterator[tuple[Partition, Record]]]:
         """Reads as `records` does, but merges the partitions by timestamp. `position` runs one record ahead.
 
         A run has the records that are available without another fetch. Exhaust it before you take the next one.

@@ -197,10 +197,10 @@ def contents_of_payloads(payloads: RecordPayloads) -> dict[RecordPart, Content]:
 
 async def encoded(
     topic: str,
-    lines: AsyncGenerator[list[RecordLine], None],
+    lines: AsyncGenerator[list[RecordLine]],
     schemas: RecordSchemas | None,
     chosen: Mapping[RecordPart, SchemaName],
-) -> AsyncGenerator[list[RecordLine], None]:
+) -> AsyncGenerator[list[RecordLine]]:
     """Encodes the lines that have a schema. Those before a mismatch are yielded before `LineError` is raised."""
     count = 0
     async with aclosing(lines) as batches:
@@ -237,6 +237,6 @@ def _readings(content: Content | None, data: bytes) -> list[Any]:
     text = data.decode(errors="replace")
     try:
         parsed = read_json(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return [text]
     return [parsed, text] if content is None or isinstance(parsed, (dict, list)) else [text, parsed]

@@ -289,7 +289,7 @@ def _fields_of(value: Any) -> dict[str, Any] | None:
     if isinstance(value, str):
         try:
             value = read_json(value)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return None
     elif isinstance(value, dict) and set(value) == {"base64"}:
         return None
@@ -346,7 +346,7 @@ def _inferred(cell: str) -> Any:
         return text
     try:
         return read_json(_WORDS.get(text, text))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return text
 
 
@@ -358,7 +358,7 @@ def _header_name(title: str) -> str:
 def _time_text(timestamp: int) -> str:
     try:
         at = datetime.fromtimestamp(timestamp // 1000, UTC)
-    except (ValueError, OverflowError, OSError):
+    except ValueError, OverflowError, OSError:
         return str(timestamp)
     return f"{at:%Y-%m-%d %H:%M:%S}.{timestamp % 1000:03}"
 

@@ -97,5 +97,5 @@ class TopicRegistry:
     def _apply(self, key: bytes, value: bytes | bytearray | memoryview | None, timestamp: int) -> None:
         try:
             self._state.apply(key, None if value is None else json.loads(bytes(value)), timestamp)
-        except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
+        except ValueError, KeyError, TypeError, AttributeError, RecursionError:
             log.debug("%s has a record that was not written by a schema registry: %.200r", SCHEMAS_TOPIC, key)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.errors import ClusterRefusedError, must_succeed
@@ -40,7 +40,6 @@ from sprawl_protocol.records import Record, build_batch
 
 log: Final = logging.getLogger(__name__)
 
-R = TypeVar("R", bound=Response)
 
 _TIMEOUT_MS: Final = 60_000
 _GROUP: Final = 0
@@ -164,7 +163,7 @@ class OffsetCommittingProducer:
         )
         await self._ask(self._cluster.coordinator_of_transaction, request, EndTxnResponse)
 
-    async def _ask(
+    async def _ask[R: Response](
         self,
         coordinator: Callable[[str], Awaitable[int]] | None,
         request: Request,

@@ -4,13 +4,11 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Iterator
-from typing import Final, TypeVar
+from typing import Final
 
 from sprawl.records.reading.left_out import LeftOut
 from sprawl_protocol.primitives import INT32_MAX, Buffer
 from sprawl_protocol.records import Record
-
-Item = TypeVar("Item", bound=Record | LeftOut)
 
 LARGEST_RECORD: Final = 16 * 1024 * 1024
 """Largest record that a node decompresses for a request. As JSON, a record may be six times as large."""
@@ -41,7 +39,7 @@ class ReadBudget:
         self.records += 1
         return True
 
-    def fitting(self, items: Iterable[Item]) -> Iterator[Item]:
+    def fitting[Item: Record | LeftOut](self, items: Iterable[Item]) -> Iterator[Item]:
         """Yields the first items that fit."""
         for item in items:
             if not self.take(size_of(item)):
@@ -60,7 +58,7 @@ def size_of(record: Record | LeftOut) -> int:
     return size
 
 
-def detached(record: Item) -> Item:
+def detached[Item: Record | LeftOut](record: Item) -> Item:
     """Gives the record bytes of its own. A record that points into its batch keeps the whole batch in memory."""
     if isinstance(record, Record):
         record.key = _copy(record.key)

@@ -84,7 +84,7 @@ def read_json_key(key: bytes) -> JsonKey | None:
     try:
         envelope = read_envelope(key)
         parsed = JsonKey(envelope.payload, envelope.type) if envelope else JsonKey(read_json(key.decode()))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     return None if len(key) > 2 * _MAX_DEPTH and is_too_deep(parsed.value) else parsed
 
@@ -350,7 +350,7 @@ def _variable_decimal(value: Any) -> Any:
         text = str(shortest_decimal(with_variable_decimals(value)))
         scale = len(text.partition(".")[2])
         return {"scale": scale, "value": {"base64": b64encode(read_decimal(scale, None, None, text)).decode()}}
-    except (ValueError, SchemaError):
+    except ValueError, SchemaError:
         return value
 
 

@@ -15,7 +15,7 @@ import asyncio
 import math
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from sprawl.base.client.topic_client import FETCHED_BYTES, BrokerRequests, Leader, fetch_of
 from sprawl.base.runtime.cooperative import InThread, rest, without_thread
@@ -36,7 +36,6 @@ from sprawl_protocol.messages import PartitionData
 from sprawl_protocol.primitives import INT64_MAX
 from sprawl_protocol.records import Record
 
-T = TypeVar("T")
 RecordContents = dict[RecordPart, Decoded | SchemaError]
 
 _REST_RECORDS: Final = 50
@@ -140,16 +139,16 @@ class RecordReader:
         await self.run(read, is_short=self.mask is None and len(records) <= _REST_RECORDS)
         return shown
 
-    async def contents(self, records: Sequence[Record], keep: Callable[[RecordContents], T]) -> list[T]:
+    async def contents[T](self, records: Sequence[Record], keep: Callable[[RecordContents], T]) -> list[T]:
         """Decodes keys and values. A part that cannot be decoded has the reason. `keep` takes the contents of one
         record at a time, because decoded values are much larger than their bytes."""
         return await self._map(records, lambda record: keep(self.contents_of(record)))
 
-    async def payloads(self, records: Sequence[Record], keep: Callable[[RecordPayloads], T]) -> list[T]:
+    async def payloads[T](self, records: Sequence[Record], keep: Callable[[RecordPayloads], T]) -> list[T]:
         """Like `contents`, for the readable form of Kafka Connect's data."""
         return await self._map(records, lambda record: keep(connect_payloads(record, self.codecs)))
 
-    async def _map(self, records: Sequence[Record], work: Callable[[Record], T]) -> list[T]:
+    async def _map[T](self, records: Sequence[Record], work: Callable[[Record], T]) -> list[T]:
         kept: list[T] = []
 
         def decode() -> None:
@@ -173,7 +172,7 @@ class RecordReader:
                     contents[part] = problem.with_traceback(None)  # the frames have the decoded values
         return contents
 
-    async def run(self, work: Callable[[], T], *, is_short: bool = False) -> T:
+    async def run[T](self, work: Callable[[], T], *, is_short: bool = False) -> T:
         """Repeats pure work on records until it has the codecs and the permissions that it needs.
 
         A thread does the work unless it is short.
@@ -197,7 +196,7 @@ class RecordReader:
         else:
             self.codecs.add(needed.subject, needed.schema, await self._looked_up(self._schemas.codec, needed))
 
-    async def _looked_up(
+    async def _looked_up[T](
         self, look_up: Callable[[SchemaId, TopicPart], Awaitable[T]], needed: SchemaNeeded
     ) -> T | SchemaError:
         if self._waited > self._schema_seconds:
@@ -215,7 +214,7 @@ class RecordReader:
             self._waited += now() - began
 
 
-def resting(records: Iterable[T]) -> Iterator[T]:
+def resting[T](records: Iterable[T]) -> Iterator[T]:
     """Yields records in a thread, and pauses for the event loop about every millisecond."""
     size = 0
     for count, record in enumerate(records, 1):

@@ -60,6 +60,6 @@ class FieldsOfRecord:
                 return read_json(data.decode())
             except TooManyValues as problem:
                 self.problems[part] = str(problem)
-            except (ValueError, RecursionError):
+            except ValueError, RecursionError:
                 pass  # text that only begins like JSON
         return bytes_to_json(data)

@@ -39,6 +39,6 @@ def _referred(reference: str, root: Any, others: Mapping[str, Any]) -> tuple[Any
     try:
         for part in unquote(pointer).split("/")[1:]:
             found = found[int(part) if isinstance(found, list) else part.replace("~1", "/").replace("~0", "~")]
-    except (LookupError, TypeError, ValueError):
+    except LookupError, TypeError, ValueError:
         return True, root
     return found, root

@@ -66,7 +66,7 @@ def pattern_matcher(pattern: str) -> Callable[[str], bool]:
     """Returns a function that searches a text for the pattern, and may raise `SlowPattern`. Raises `SchemaError`."""
     try:
         linear = compile_pattern(_translated(pattern, _LINEAR_SPELLINGS))
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return _backtracking_matcher(pattern)
     return lambda text: linear.search(text.encode(errors="surrogatepass")) is not None
 
@@ -86,7 +86,7 @@ def _backtracking_matcher(pattern: str) -> Callable[[str], bool]:
         seconds = _SECONDS + len(text) * _SECONDS_PER_CHARACTER
         try:
             return compiled.search(text, concurrent=True, timeout=seconds) is not None
-        except (TimeoutError, MemoryError):
+        except TimeoutError, MemoryError:
             raise SlowPattern(
                 f"the pattern {pattern!r:.200} takes more than {seconds:.0f} s for one string: simplify the pattern"
             ) from None

@@ -132,5 +132,5 @@ def descriptor_in(text: str) -> FileDescriptorProto | None:
         return None
     try:
         return FileDescriptorProto.FromString(base64.b64decode(text))
-    except (DecodeError, ValueError):
+    except DecodeError, ValueError:
         return None

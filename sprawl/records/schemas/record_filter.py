@@ -104,7 +104,7 @@ def _without_recursion(test: _Test, record: RecordFields) -> bool:
     """Returns False for a record that is nested too deeply to be compared, or has too many pairs of values."""
     try:
         return test(record)
-    except (RecursionError, _TooManyPairs):
+    except RecursionError, _TooManyPairs:
         return False
 
 
@@ -368,7 +368,7 @@ def _milliseconds(text: str, zone: tzinfo | None, position: int) -> int:
     try:
         moment = datetime.fromisoformat(text)
         return round(moment.replace(tzinfo=moment.tzinfo or zone).timestamp() * 1000)
-    except (ValueError, OverflowError, OSError):
+    except ValueError, OverflowError, OSError:
         raise FilterError(
             f'"{text}" is not a time: write it as 2026-01-31T12:00, or with a trailing Z for UTC', position
         ) from None

@@ -12,7 +12,7 @@ import math
 import ssl
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 from urllib.parse import SplitResult, quote
 from uuid import UUID
 
@@ -89,9 +89,6 @@ class RegistryAddress(Protocol):
         """
 
 
-_Address = TypeVar("_Address", bound=RegistryAddress)
-
-
 class RegistryUrl:
     def __init__(self, url: SplitResult, settings: RegistrySettings, runtime: Runtime) -> None:
         self.name = url.geturl()
@@ -133,7 +130,7 @@ def _error_code(answer: HttpResult) -> str:
     """Returns the registry's error code in a response body, or an empty string if there is none."""
     try:
         return str(json.loads(answer.body)["error_code"])
-    except (ValueError, KeyError, TypeError, RecursionError):
+    except ValueError, KeyError, TypeError, RecursionError:
         return ""
 
 
@@ -144,8 +141,8 @@ async def ask_first(
     return await first_answer(addresses, lambda address: address.ask(method, target, body), seconds)
 
 
-async def first_answer(
-    addresses: Sequence[_Address], ask: Callable[[_Address], Awaitable[HttpResult]], seconds: float = 10.0
+async def first_answer[Address: RegistryAddress](
+    addresses: Sequence[Address], ask: Callable[[Address], Awaitable[HttpResult]], seconds: float = 10.0
 ) -> HttpResult:
     """Tries each address in order until one responds. Raises `RegistryError`."""
     problems = []
@@ -242,7 +239,7 @@ class SchemaRegistry:
             found = json.loads(answer.body)
             if is_schema:
                 _schema(found)
-        except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
+        except ValueError, KeyError, TypeError, AttributeError, RecursionError:
             return _CachedAnswer(now + _AGAIN_AFTER, {}, f"{what}: {registry} returned no schema; check its address")
         return _CachedAnswer(now + kept, found, "")
 

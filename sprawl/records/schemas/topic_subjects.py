@@ -186,5 +186,5 @@ def _ids_in(answer: Any) -> list[tuple[int, str]]:
     """Returns the ids of a GUID, each with the prefix of its context. Raises `RegistryError`."""
     try:
         return [(int(item["id"]), "" if item["context"] == "." else f":{item['context']}:") for item in answer]
-    except (KeyError, TypeError, ValueError):
+    except KeyError, TypeError, ValueError:
         raise RegistryError("the schema registry returned no list of IDs; check its address") from None

@@ -7,7 +7,7 @@ from typing import Annotated
 
 from msgspec import UNSET
 
-from sprawl.base.contract.calls import NodeCall, Row
+from sprawl.base.contract.calls import NodeCall
 from sprawl.base.contract.cures import CureOptions, CurePlan
 from sprawl.base.contract.deliveries import DELIVERIES, WAITING, PartitionDeliveries, WaitingQuery, WaitingRecord
 from sprawl.base.contract.fields import Spec
@@ -106,14 +106,14 @@ class GroupRoutes(HttpRoutes):
             async for part, position in cooperatively(progress.positions.items())
         ]
 
-    async def _if_told(self, question: NodeCall[OneGroup, list[Row]], call: ApiCall, group: str) -> list[Row]:
+    async def _if_told[Row](self, question: NodeCall[OneGroup, list[Row]], call: ApiCall, group: str) -> list[Row]:
         """Returns optional rows, or none from a new coordinator.
 
         The lag in records is known anyway.
         """
         try:
             return await self._cluster.ask_coordinator(question, OneGroup(group), call.caller)
-        except (ApiError, ClientError):
+        except ApiError, ClientError:
             return []
 
     @route("GET", "/v1/groups/{group}/member-changes", problems=(404,))

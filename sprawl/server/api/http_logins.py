@@ -364,7 +364,7 @@ class HttpSessions:
         try:
             content, signature_bytes = _bytes(signed), _bytes(signature)
             session = HttpSession(*json.loads(content))
-        except (ValueError, TypeError, RecursionError):
+        except ValueError, TypeError, RecursionError:
             return None
         if not isinstance(session.user, str):
             return None

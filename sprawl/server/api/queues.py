@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from itertools import groupby
-from typing import Final, TypeVar
+from typing import Final
 
 from msgspec import UNSET, structs
 
@@ -51,8 +51,6 @@ from sprawl.server.api.queue_members import QueueMember, QueueMembers
 from sprawl.server.api.records import PAGE_BYTES
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import Record
-
-T = TypeVar("T")
 
 _FIRST_PAUSE: Final = 0.005
 _LONGEST_PAUSE: Final = 0.1
@@ -99,7 +97,7 @@ class QueueRoutes(HttpRoutes):
         quota = self._cluster.readers.quota(call.caller, body.wait_ms / 1000)
         return await self._charged(quota, self._receive(_Receiver(call, group, body, quota)))
 
-    async def _charged(self, quota: ReadQuota, work: Awaitable[T]) -> T:
+    async def _charged[T](self, quota: ReadQuota, work: Awaitable[T]) -> T:
         """Counts the time of a request for the quota `request_percentage`, also if the request fails."""
         timed = TimedWork(work, self._cluster.runtime.clock.monotonic)
         try:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from datetime import UTC
-from typing import Final, TypeVar
+from typing import Final
 
 from sprawl.base.contract.fields import or_none
 from sprawl.base.contract.records import (
@@ -39,14 +39,13 @@ from sprawl.records.schemas.record_filter import FilterError, RecordFilter
 from sprawl.server.api.records import QUOTA_SECONDS
 from sprawl_protocol.records import Record
 
-F = TypeVar("F", bound=FoundRecords)
 _SECONDS: Final = 0.12
 """No round begins after this time. Callers see the progress, and can continue."""
 _TO_END: Final = 2**53 - 1
 """Offset that stands for the end of a partition. It is JavaScript's largest safe integer."""
 
 
-async def answer_with(
+async def answer_with[F: FoundRecords](
     reader: RecordReader, matches: Sequence[tuple[int, Record | LeftOut]], answer: F
 ) -> EncodedAnswer[F]:
     """Adds the `matches`, which come with their partitions, to a response, and encodes it."""

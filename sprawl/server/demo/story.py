@@ -9,7 +9,7 @@ from asyncio.tasks import sleep
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import aclosing
-from typing import Final, TypeVar
+from typing import Final
 
 from sprawl.admin.output import visible
 from sprawl.admin.session import Session
@@ -39,8 +39,6 @@ from sprawl.server.demo.shop import (
     USUAL_RECORDS,
     Shop,
 )
-
-T = TypeVar("T")
 
 NETWORK_BYTES: Final = 620_000
 """Each node's network capacity. Two partitions on sale overload their leader, and one does not."""
@@ -96,7 +94,7 @@ class Narrator:
     def show(self, lines: Sequence[str]) -> None:
         self._write("\n".join(f"         {line}" for line in lines))
 
-    async def until(
+    async def until[T](
         self, what: str, check: Callable[[], Awaitable[T | None]], seconds: float = _WAIT_LIMIT_SECONDS
     ) -> T:
         """Calls `check` once a second until its result is truthy. Raises `DemoError`."""

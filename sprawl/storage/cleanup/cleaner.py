@@ -321,7 +321,7 @@ class Cleaner:
                 next_offset = segment.next_offset
                 try:
                     await self._erase_from(log, segment, find)
-                except (ReadInvalidatedError, ValueError):
+                except ReadInvalidatedError, ValueError:
                     if log.closed or log.segments.has([segment]):  # otherwise retention has deleted it
                         raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{log} was truncated or closed") from None
                 erased_until = next_offset
@@ -385,7 +385,7 @@ class Cleaner:
             else:
                 self._waiting.pop(log, None)
                 log.index.mark_tombstones(rules.tally)
-        except (ReadInvalidatedError, ValueError):
+        except ReadInvalidatedError, ValueError:
             return False  # the log was cut or closed meanwhile
         except (ApiError, DamagedError, ProtocolError, OSError) as error:
             self._record_failure(log, error)

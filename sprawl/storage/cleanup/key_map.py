@@ -89,7 +89,7 @@ class KeyMap:
         """Returns the zero-based indices of the records that are the latest of their key."""
         stored = [b"" if key is None else key if len(key) <= _MAX_RAW_KEY_BYTES else _digest(key) for key in keys]
         older = repeat(-1) if self._table is None else self._table.offsets_of(stored)
-        latest = map(self._recent.get, stored, older)
+        latest = map(self._recent.get, stored, older, strict=False)
         return [
             index
             for index, (key, offset, newest) in enumerate(zip(keys, offsets, latest, strict=True))

@@ -92,7 +92,7 @@ class Scrubber:
             log_.error("segment check: damage found: %s", damage.message)
         except OSError as error:
             log_.error("segment check: %s cannot be read: %s", log, error)
-        except (ReadInvalidatedError, ValueError):
+        except ReadInvalidatedError, ValueError:
             return  # compacted, truncated or deleted meanwhile, so the next poll retries
 
 

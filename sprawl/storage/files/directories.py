@@ -53,7 +53,7 @@ def read_metadata(files: FileSystem, path: str) -> UUID | None:
         lines = files.read_bytes(f"{path}/{METADATA_FILE}").decode().splitlines()
         fields = dict(line.split(": ", 1) for line in lines if line)
         return uuid_of(fields["topic_id"])
-    except (ValueError, KeyError):
+    except ValueError, KeyError:
         return None
     except OSError as error:
         if not is_damage(error):
@@ -69,7 +69,7 @@ def repair_metadata(files: FileSystem, path: str, topic_id: UUID) -> bool:
     owner = read_metadata(files, path)
     if owner == topic_id or not files.exists(path):
         return False
-    if owner is not None and sum(map(operator.ne, text_of(owner), text_of(topic_id))) > 1:
+    if owner is not None and sum(map(operator.ne, text_of(owner), text_of(topic_id), strict=False)) > 1:
         return False
     write_metadata(files, path, topic_id)
     return True

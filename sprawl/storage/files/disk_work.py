@@ -4,13 +4,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import Any, TypeVar, TypeVarTuple
+from typing import Any
 
 from sprawl.base.runtime import Runtime
 from sprawl.base.runtime.tasks import shielded
-
-R = TypeVar("R")
-Ts = TypeVarTuple("Ts")
 
 
 class DiskWork:
@@ -25,7 +22,7 @@ class DiskWork:
         self._runtime = runtime
         self._running: set[asyncio.Future[Any]] = set()
 
-    async def run(self, work: Callable[[*Ts], R], *arguments: *Ts) -> R:
+    async def run[*Ts, R](self, work: Callable[[*Ts], R], *arguments: *Ts) -> R:
         """Calls `work` in a thread. The call continues even if the caller is cancelled."""
         running = asyncio.ensure_future(self._runtime.in_disk_thread(lambda: work(*arguments)))
         self._running.add(running)

@@ -446,7 +446,7 @@ class LogIndex:
             return None
         try:
             return _parse_checkpoint(json.loads(text)), producers
-        except (ValueError, TypeError, KeyError):
+        except ValueError, TypeError, KeyError:
             return None  # damaged, or from another version: recovery derives it from the log
 
     def mark_written(self, checkpoint: Checkpoint, producers: bytes, page_cache_id: str) -> None:
@@ -465,7 +465,7 @@ class LogIndex:
         try:
             fields = json.loads(text)
             return (_parse_checkpoint(fields), producers) if fields.pop("place") == page_cache_id else None
-        except (ValueError, TypeError, KeyError):
+        except ValueError, TypeError, KeyError:
             return None
 
     def forget_written(self) -> None:

@@ -59,7 +59,7 @@ def find_kept_logs(files: FileSystem, root: str, repairs: FileRepairs | None = N
 def _read_marker(files: FileSystem, path: str) -> KeptLog | None:
     try:
         return msgspec.json.decode(verified_json(read_if_readable(files, path)), type=KeptLog)
-    except (ValueError, msgspec.DecodeError):
+    except ValueError, msgspec.DecodeError:
         return None
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 import logging
 from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Iterable
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from sprawl_protocol.compression import MAX_DECOMPRESSED, TooLargeError
 from sprawl_protocol.contents import FEW_RECORDS, read_contents
@@ -26,7 +26,6 @@ _RECORD_COST_BYTES: Final = 50
 """Cost of inspecting one record, as the number of bytes that take as long to read."""
 
 InThread = Callable[[Callable[[], Any]], Awaitable[Any]]
-T = TypeVar("T")
 
 
 def cost_of(header: BatchHeader) -> int:
@@ -34,7 +33,7 @@ def cost_of(header: BatchHeader) -> int:
     return header.size + _RECORD_COST_BYTES * min(header.record_count, FEW_RECORDS)
 
 
-async def inspect_content(
+async def inspect_content[T](
     batch: memoryview,
     header: BatchHeader,
     inspector: Callable[[memoryview], T],
@@ -91,7 +90,7 @@ async def max_timestamp_from(batch: memoryview, header: BatchHeader, from_offset
     return await _search(batch, header, from_offset, find, in_thread)
 
 
-async def _search(
+async def _search[T](
     batch: memoryview,
     header: BatchHeader,
     from_offset: int,

@@ -156,7 +156,7 @@ class BoundsFile:
     def _read(self, path: str) -> list[LogBounds] | None:
         try:
             return msgspec.json.decode(gzip.decompress(self._files.read_bytes(path)), type=list[LogBounds])
-        except (FileNotFoundError, gzip.BadGzipFile, zlib.error, EOFError, msgspec.DecodeError):
+        except FileNotFoundError, gzip.BadGzipFile, zlib.error, EOFError, msgspec.DecodeError:
             return None
         except OSError as error:
             if not is_damage(error):

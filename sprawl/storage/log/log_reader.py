@@ -11,7 +11,6 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import TypeVar
 
 from sprawl.base.runtime import Buffer
 from sprawl.storage.files.batches_in_file import BatchesInFile
@@ -26,8 +25,6 @@ from sprawl.storage.log.log_state import LogState
 from sprawl.storage.log.reading import LogFiles, LogRead, LogRegion, ReadInvalidatedError, read_segment
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import BatchHeader
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -302,7 +299,7 @@ class LogReader:
 
     # -- errors ---------------------------------------------------------------------------------------------
 
-    async def _with_retries(self, read: Callable[[], Awaitable[T]]) -> T:
+    async def _with_retries[T](self, read: Callable[[], Awaitable[T]]) -> T:
         while True:
             try:
                 return await read()

@@ -186,7 +186,7 @@ class LogFiles:
             if yields:
                 await sleep(0)
             data = await read_segment(segment, position, size)
-        except (UnreadableError, OSError, ValueError):
+        except UnreadableError, OSError, ValueError:
             if invalidations == self._invalidations:
                 raise
             raise ReadInvalidatedError from None

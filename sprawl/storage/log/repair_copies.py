@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import TypeVar
 
 from sprawl.base.runtime import FileSystem
 from sprawl.storage.files.directories import DAMAGED_COPY
@@ -20,8 +19,6 @@ from sprawl.storage.log.flusher import LogFlusher
 from sprawl.storage.log.log_core import LogCore
 from sprawl.storage.log.log_state import LogState
 from sprawl.storage.log.missing_segments import discard_segment
-
-T = TypeVar("T")
 
 
 class RepairCopies:
@@ -45,7 +42,7 @@ class RepairCopies:
     async def store_sources(self, sources: CopySources) -> None:
         await self._add(partial(store_sources, sources=sources))
 
-    async def _add(self, write: Callable[[FileSystem, str], T]) -> T:
+    async def _add[T](self, write: Callable[[FileSystem, str], T]) -> T:
         """Raises `ApiError` once the log is closed, because its directory may then belong to a new topic."""
         self._log.check_usable()
         self.exist = True

@@ -141,7 +141,7 @@ class Truncation:
                 offset = max(read.next_offset, offset + 1)
             for parent in (stray_directory, root):
                 await disk.run(files.sync_dir, parent)
-        except (ApiError, OSError):
+        except ApiError, OSError:
             await disk.run(files.remove_tree, stray_directory)
             raise
         return path

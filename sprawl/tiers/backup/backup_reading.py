@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from functools import cached_property, partial
 from operator import attrgetter
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from sprawl.cluster.metadata.cluster_state import STATE_TOPICS
 from sprawl.cluster.metadata.image import SCHEMAS_TOPIC, TopicIdPartition
@@ -44,7 +44,6 @@ from sprawl.tiers.objects.marker import read_marker
 from sprawl.tiers.objects.store import ObjectStore
 from sprawl.tiers.objects.streaming import list_all
 
-B = TypeVar("B")
 _TOPICS_WITH_SECTIONS: Final = ("__consumer_offsets", "__share_group_state", SCHEMAS_TOPIC)
 _UNTIL: Final = attrgetter("until_ms")
 
@@ -235,7 +234,7 @@ async def _read_section(store: ObjectStore, cluster_id: str, name: str) -> Secti
     return section
 
 
-def body_of(section: Section, read: Callable[[Mapping[str, Any]], B]) -> B:
+def body_of[B](section: Section, read: Callable[[Mapping[str, Any]], B]) -> B:
     """Parses a section's body with `read`. Raises `BadBackup`."""
     try:
         return read(section.body)

@@ -175,7 +175,7 @@ class SegmentTrash:
         """Builds a segment's trash marker, or returns None if the bucket has none of its records."""
         try:
             stored = await self._store.head(name + LOG)
-        except (NotFound, Corrupt):
+        except NotFound, Corrupt:
             return None
         parsed = parse_object_name(name + LOG)
         assert parsed is not None, "the name of a segment"
@@ -198,7 +198,7 @@ class SegmentTrash:
         )
         try:
             manifest = await self._runtime.in_thread(partial(Manifest.parse, await self._store.get(name + MANIFEST)))
-        except (NotFound, Corrupt, BadSegment):
+        except NotFound, Corrupt, BadSegment:
             return marker
         return with_fields(
             marker,

@@ -20,7 +20,7 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from operator import attrgetter
-from typing import Final, Protocol, Self, TypeVar
+from typing import Final, Protocol, Self
 
 from crc32c import crc32c
 
@@ -169,9 +169,6 @@ class ChainEntry(Protocol):
     def member(self, segment: TierSegment) -> Self: ...
 
 
-E = TypeVar("E", bound=ChainEntry)
-
-
 class CatalogReader:
     """The segment iterator: reads a chain as plain segments, whether or not pages list them.
 
@@ -192,7 +189,7 @@ class CatalogReader:
                 self._recent.popitem(last=False)
         return segments
 
-    async def walk(self, key: TopicIdPartition, chain: Iterable[E]) -> AsyncIterator[E]:
+    async def walk[E: ChainEntry](self, key: TopicIdPartition, chain: Iterable[E]) -> AsyncIterator[E]:
         """Yields an entry for every segment of a chain, in order. Reads a page only when the caller reaches it."""
         for entry in chain:
             if entry.segment.paged:

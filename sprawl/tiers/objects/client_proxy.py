@@ -12,7 +12,7 @@ import logging
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager
 from itertools import count
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 from sprawl.base.contract.stores import StoreDescription
 from sprawl.base.runtime import Buffer
@@ -36,7 +36,6 @@ from sprawl.tiers.objects.urls import BucketAt
 
 log = logging.getLogger(__name__)
 
-R = TypeVar("R")
 _MODULE: Final = "sprawl.tiers.objects.client_process"
 
 
@@ -117,7 +116,7 @@ class ClientProxy:
                 await self._companion.stop()
                 self._companion = None
 
-    async def _ask(self, call: Callable[..., Awaitable[R]], *arguments: Any) -> R:
+    async def _ask[R](self, call: Callable[..., Awaitable[R]], *arguments: Any) -> R:
         companion = await self._running()
         number = next(self._numbers)
         packed, body = pack(arguments)

@@ -17,7 +17,7 @@ import struct
 from asyncio.tasks import sleep
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
-from typing import Final, TypeVar
+from typing import Final
 
 from crc32c import crc32c as checksum
 
@@ -46,8 +46,6 @@ from sprawl.tiers.objects.errors import (
     StoreError,
     StoreUnavailable,
 )
-
-R = TypeVar("R")
 
 _DRAFTS: Final = ".drafts"
 _LOCKS: Final = ".locks"
@@ -116,7 +114,7 @@ class Directory:
         def remove() -> None:
             try:
                 self._files.remove(self._path(key))
-            except (FileNotFoundError, NotADirectoryError, IsADirectoryError):
+            except FileNotFoundError, NotADirectoryError, IsADirectoryError:
                 return
             self._files.sync_dir(posixpath.dirname(self._path(key)))
 
@@ -235,7 +233,7 @@ class Directory:
 
         try:
             return await self._runtime.in_thread(find)
-        except (FileNotFoundError, NotADirectoryError, IsADirectoryError):
+        except FileNotFoundError, NotADirectoryError, IsADirectoryError:
             self._check_root()
             raise NotFound(f"{key} in {self.url}") from None
 
@@ -260,7 +258,7 @@ class Directory:
             key, trailer.size, trailer.mark, self._files.modified_ms(file.path), trailer.crc32c, trailer.mark
         )
 
-    async def _changing(self, key: str, change: Callable[[], R]) -> R:
+    async def _changing[R](self, key: str, change: Callable[[], R]) -> R:
         """Runs `change` under the object's lock, which holds in all processes."""
         stripe = checksum(key.encode()) % _STRIPES
 
@@ -338,7 +336,7 @@ class Directory:
         self._make_dirs(parent, key)
         try:
             self._files.make_dirs(path)
-        except (FileExistsError, NotADirectoryError):
+        except FileExistsError, NotADirectoryError:
             raise InvalidKey(
                 f"{key} cannot be written to {self.url}: a prefix of its name already exists as an object",
                 "Choose another name",

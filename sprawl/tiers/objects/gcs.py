@@ -15,7 +15,7 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import google.auth
 import requests
@@ -51,8 +51,6 @@ from sprawl.tiers.objects.errors import (
     WrongCredentials,
 )
 from sprawl.tiers.objects.urls import BucketAt
-
-R = TypeVar("R")
 
 _MARK: Final = "sprawl-mark"
 _BINARY: Final = "application/octet-stream"
@@ -299,7 +297,7 @@ class GoogleCloudStorage:
         if self._session is not None:
             self._session.close()
 
-    async def _ask(self, key: str, request: Callable[[Any], R]) -> R:
+    async def _ask[R](self, key: str, request: Callable[[Any], R]) -> R:
         """Calls `request` in a thread, with the library's object for the key."""
         try:
             async with self._connecting:

@@ -12,7 +12,7 @@ import contextlib
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from sprawl.tiers.objects.contract import ObjectInfo
 from sprawl.tiers.objects.errors import (
@@ -35,7 +35,6 @@ _RACED_NAMES: Final = ("a-b", "a/b", "b")
 """A store that lists directory by directory returns the first two in the opposite order."""
 _WRITERS: Final = 4
 """Simultaneous puts of one key. SeaweedFS 4.09 lets several of them win in 98 of 100 trials."""
-R = TypeVar("R")
 
 
 async def probe(store: ObjectStore, trial: str) -> None:
@@ -113,7 +112,7 @@ async def _unless_refused(put: Callable[[], Awaitable[ObjectInfo]]) -> ObjectInf
         return None
 
 
-async def _all(work: Iterable[Awaitable[R]]) -> list[R]:
+async def _all[R](work: Iterable[Awaitable[R]]) -> list[R]:
     """Waits until all operations have finished, and then raises the first error."""
     results = await asyncio.gather(*work, return_exceptions=True)
     found = list[R]()

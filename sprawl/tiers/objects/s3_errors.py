@@ -315,7 +315,7 @@ def _skew(headers: Mapping[str, str], now_ms: int) -> str:
     """Describes the clock skew relative to the store."""
     try:
         date = parsedate_to_datetime(headers["date"])
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         return "too far from"
     seconds = now_ms / 1000 - date.timestamp()
     return f"{duration_text(abs(seconds))} {'ahead of' if seconds > 0 else 'behind'}"

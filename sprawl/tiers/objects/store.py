@@ -14,7 +14,7 @@ from collections.abc import AsyncIterable, Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from crc32c import crc32c as checksum
 
@@ -52,7 +52,6 @@ from sprawl.tiers.objects.errors import (
 from sprawl.tiers.objects.uploading import send_parts, take
 
 log = logging.getLogger(__name__)
-R = TypeVar("R")
 
 _WARN_AFTER: Final = 5.0
 """Seconds for which a request must have failed before it is logged. The deadline would be too late for an operator."""
@@ -178,7 +177,7 @@ class ObjectStore:
 
             upload = await self._try(f"beginning {key}", begin)
             try:
-                sending = send_parts(
+                parts, actual = await send_parts(
                     self._backend,
                     upload,
                     first,
@@ -189,9 +188,6 @@ class ObjectStore:
                     ),
                     self._runtime,
                 )
-                # Before Python 3.13, a failed `TaskGroup` can leave its task marked as cancelled, and the task's next
-                # timeout then ends it silently. So the group gets a task of its own.
-                parts, actual = await asyncio.create_task(sending, name=f"parts of {key}")
                 if crc32c is not None and crc32c != actual:
                     raise self._damaged_source(key, crc32c, actual)
                 info = await self._try(
@@ -333,7 +329,7 @@ class ObjectStore:
     async def close(self) -> None:
         await self._backend.close()
 
-    async def _try(
+    async def _try[R](
         self,
         what: str,
         attempt: Callable[[], Awaitable[R]],
@@ -377,7 +373,7 @@ class ObjectStore:
                 if damaged >= policy.damaged_tries:
                     raise
                 error = corrupt
-            except (PreconditionFailed, NotFound):
+            except PreconditionFailed, NotFound:
                 done = None if settle is None else await self._try(what, settle, price=PriceClass.READ)
                 if done is None:
                     raise
@@ -397,7 +393,9 @@ class ObjectStore:
             self._warn(what, error, deadline - (end - clock.monotonic()))
             await sleep(pause)
 
-    async def _attempt(self, attempt: Callable[[], Awaitable[R]], seconds: float, learnt: AdaptiveTimeout | None) -> R:
+    async def _attempt[R](
+        self, attempt: Callable[[], Awaitable[R]], seconds: float, learnt: AdaptiveTimeout | None
+    ) -> R:
         """Runs one attempt, and updates the adaptive timeout. Raises `TimeoutError`, and the errors of `attempt`."""
         began = self.clock.monotonic()
         try:

@@ -39,7 +39,7 @@ async def list_old_versions(store: ObjectStore, prefix: str) -> AsyncIterator[Ol
     while True:
         try:
             page = await store.old_versions(prefix, after)
-        except (AccessDenied, Unsupported):
+        except AccessDenied, Unsupported:
             if after is None and (await store.describe()).retains_deleted is False:
                 return
             raise

@@ -28,7 +28,7 @@ Send = Callable[[str, Callable[[], Awaitable[UploadedPart]]], Awaitable[Uploaded
 """Takes the description of a request and one attempt at it. Repeats the attempt if necessary."""
 
 
-async def take(source: AsyncIterable[Buffer], size: int) -> AsyncGenerator[bytes, None]:
+async def take(source: AsyncIterable[Buffer], size: int) -> AsyncGenerator[bytes]:
     """Yields the same bytes in pieces of `size`, the last one smaller or absent. Copies them once at most."""
     gathered = io.BytesIO()  # gives its bytes away without a copy
     async for buffer in source:
@@ -54,7 +54,7 @@ async def send_parts(
     backend: Backend,
     upload: Upload,
     first: bytes,
-    rest: AsyncGenerator[bytes, None],
+    rest: AsyncGenerator[bytes],
     memory: asyncio.Semaphore,
     send: Send,
     runtime: Runtime,

@@ -12,7 +12,7 @@ import logging
 from collections import OrderedDict
 from collections.abc import Callable, Coroutine, Sequence
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from crc32c import crc32c
 
@@ -29,7 +29,6 @@ from sprawl.tiers.objects.store import ObjectStore
 from sprawl.tiers.read.cache import ChunkCache, ChunkKey
 
 log = logging.getLogger(__name__)
-R = TypeVar("R")
 
 _MAX_CONCURRENT_REQUESTS: Final = 8
 _CACHED_MANIFESTS: Final = 64
@@ -250,7 +249,7 @@ class TierFetching:
             "Reads of its records fail until the partition's leader has uploaded them again from a replica",
         )
 
-    def _spawn(self, work: Coroutine[Any, Any, R]) -> asyncio.Task[R]:
+    def _spawn[R](self, work: Coroutine[Any, Any, R]) -> asyncio.Task[R]:
         task = asyncio.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)

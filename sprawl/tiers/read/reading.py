@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from crc32c import crc32c
 
@@ -42,7 +42,6 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import BatchHeader, newest_timestamp
 
 log = logging.getLogger(__name__)
-R = TypeVar("R")
 
 _MAX_READ_POSITIONS: Final = 1024
 """Number of read end positions that are tracked."""
@@ -123,7 +122,7 @@ class TieredRecords:
         try:
             chunks = partial(self._fetching.chunk_now, manifest)
             log_read = read_chunks(manifest, offset, max_bytes, min(until, entry.end_offset), chunks)
-        except (ChunkNotLoaded, BadSegment):
+        except ChunkNotLoaded, BadSegment:
             return None
         return self._complete_read(entry, manifest, log_read, offset, max_bytes, minimum_one)
 
@@ -241,7 +240,7 @@ class TieredRecords:
             if next_manifest is not None and not self._fetching.has(next_manifest.segment, 0):
                 self._fetching.prefetch(self._key, next_manifest, 0, _PREFETCH_CHUNKS)
 
-    async def _with_chunks(self, manifest: Manifest, read: Callable[[Chunks], R], ahead: int = 0) -> R:
+    async def _with_chunks[R](self, manifest: Manifest, read: Callable[[Chunks], R], ahead: int = 0) -> R:
         """Fetches chunks until `read` has all that it needs, and returns its result. Raises `StoreError`,
         `BadSegment`."""
         loaded: dict[int, Content] = {}
@@ -413,7 +412,7 @@ class TieredRecords:
                     return ProducerStates.load(manifest.producers or b"")
         return ProducerStates()
 
-    async def _with_api_errors(self, work: Awaitable[R]) -> R:
+    async def _with_api_errors[R](self, work: Awaitable[R]) -> R:
         """Awaits `work`, and converts store errors and corruption to KAFKA_STORAGE_ERROR."""
         try:
             return await work

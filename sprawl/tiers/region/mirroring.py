@@ -144,7 +144,7 @@ class Mirroring:
         """Checks an object with a HEAD request, because listings may be stale."""
         try:
             info = await self._second.head(name)
-        except (NotFound, Corrupt):
+        except NotFound, Corrupt:
             return False
         return size in (None, info.size) and (crc32c is None or info.crc32c in (None, crc32c))
 

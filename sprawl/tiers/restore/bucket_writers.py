@@ -71,7 +71,7 @@ async def _renewal_ms(store: ObjectStore, key: str, now_ms: int) -> int:
     try:
         section = await store.in_thread(partial(Section.parse, await store.get(key), key))
         stated_ms = (await store.in_thread(partial(body_of, section, NodeBody.from_json))).renewal_ms
-    except (NotFound, Corrupt, BadBackup):
+    except NotFound, Corrupt, BadBackup:
         return _DEFAULT_RENEWAL_MS
     renewal_ms = _DEFAULT_RENEWAL_MS if stated_ms is None else stated_ms
     is_old = now_ms - section.time_ms > renewal_ms + _MAX_CLOCK_SKEW_MS  # copying a bucket resets object times

@@ -131,7 +131,7 @@ class _PendingSection:
 
     def is_unchanged_from(self, stored: _StoredSection) -> bool:
         before = stored.inputs
-        same = len(before) == len(self.inputs) > 0 and all(map(_same, before, self.inputs))
+        same = len(before) == len(self.inputs) > 0 and all(map(_same, before, self.inputs, strict=False))
         return same and stored.epoch == self.epoch
 
 
@@ -284,7 +284,7 @@ class Backups:
         seen, image = self._backed_image, self._quorum.image
         if seen is None or _has_more_partitions(image, seen):
             return True
-        if not all(map(_same, _non_topic_state(seen), _non_topic_state(image))):
+        if not all(map(_same, _non_topic_state(seen), _non_topic_state(image), strict=False)):
             return True
         self._backed_image = image
         return False

@@ -309,7 +309,7 @@ class TierCompaction:
 
     async def _compacted(
         self, run: _CompactionRun, part: _MergedSegments, rules: Rules, unfinished: set[int]
-    ) -> AsyncGenerator[tuple[Buffer, bool], None]:
+    ) -> AsyncGenerator[tuple[Buffer, bool]]:
         """Yields each compacted batch, and whether compaction has changed anything so far."""
         compactor: Compactor | None = None
         epochs = LeaderEpochs(epochs_of(entry.segment for entry, _ in part.sources)).within
@@ -334,7 +334,7 @@ class TierCompaction:
 
     async def _batches(
         self, entry: Entry, manifest: Manifest, key: TopicIdPartition
-    ) -> AsyncGenerator[tuple[memoryview, BatchHeader], None]:
+    ) -> AsyncGenerator[tuple[memoryview, BatchHeader]]:
         """Yields each batch, and its header. Raises `StoreError`, `BadSegment`."""
         name = object_name(*key, entry.segment) + LOG
         partial_batch, work = b"", 0

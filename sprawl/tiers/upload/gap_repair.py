@@ -86,7 +86,7 @@ class GapSegment:
             self.epochs.assign(epoch, self.end_offset)
             self.end_offset = end
 
-    async def pieces(self, size: int) -> AsyncGenerator[Buffer, None]:
+    async def pieces(self, size: int) -> AsyncGenerator[Buffer]:
         for position in range(0, len(self.batches), size):
             yield bytes(memoryview(self.batches)[position : position + size])
 

@@ -137,14 +137,12 @@ class TierSegmentRepair:
         recorded = partition.log.index.producers_at(entry.end_offset)
         try:
             manifest = await self._fetching.manifest((partition.topic_id, partition.index), entry.segment)
-        except (StoreError, BadSegment):
+        except StoreError, BadSegment:
             return recorded, False
         is_untruncated = entry.end_offset == entry.segment.end_offset
         return (manifest.producers if is_untruncated and manifest.producers is not None else recorded), True
 
-    async def aborted_in(
-        self, partition: Partition, end_offset: int, pieces: AsyncGenerator[Buffer, None]
-    ) -> AbortedBatches:
+    async def aborted_in(self, partition: Partition, end_offset: int, pieces: AsyncGenerator[Buffer]) -> AbortedBatches:
         """Finds a segment's aborted transactions, by reading on until each has a marker. Raises `ApiError`."""
         outcomes = TransactionOutcomes(end_offset)
         async with aclosing(pieces):
@@ -160,7 +158,7 @@ class TierSegmentRepair:
 
     # -- sources --------------------------------------------------------------------------------------------
 
-    async def _from_replicas(self, partition: Partition, entry: Entry) -> AsyncGenerator[Buffer, None]:
+    async def _from_replicas(self, partition: Partition, entry: Entry) -> AsyncGenerator[Buffer]:
         """Streams a segment's batches from the replicas, in chunks. Raises `ApiError` if no replica has them."""
         offset, size = entry.segment.base_offset, self._uploads.chunk_bytes
         buffered = bytearray()
@@ -189,7 +187,7 @@ class TierSegmentRepair:
                 return read
         return None
 
-    async def _from_object(self, partition: Partition, entry: Entry) -> AsyncGenerator[Buffer, None]:
+    async def _from_object(self, partition: Partition, entry: Entry) -> AsyncGenerator[Buffer]:
         """Reads the segment's own object, without its manifest. Raises `StoreError`, `BadSegment`."""
         segment, size = entry.segment, self._uploads.chunk_bytes
         if entry.end_offset != segment.end_offset:

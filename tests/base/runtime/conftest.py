@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Coroutine, Iterator
 from pathlib import Path
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 import pytest
 
@@ -13,14 +13,13 @@ from sprawl.base.runtime import Runtime
 from sprawl.base.runtime.real import RealRuntime, run
 from tools.simulated_runtime import Simulation
 
-T = TypeVar("T")
-Scenario = Callable[[Runtime], Coroutine[Any, Any, T]]
+type Scenario[T] = Callable[[Runtime], Coroutine[Any, Any, T]]
 
 
 class Place(Protocol):
     directory: str
 
-    def run(self, scenario: Scenario[T]) -> T: ...
+    def run[T](self, scenario: Scenario[T]) -> T: ...
 
 
 class RealPlace:
@@ -28,7 +27,7 @@ class RealPlace:
         self.directory = directory
         self._runtime = RealRuntime()
 
-    def run(self, scenario: Scenario[T], seconds: float = 60) -> T:
+    def run[T](self, scenario: Scenario[T], seconds: float = 60) -> T:
         async def limited() -> T:
             async with asyncio.timeout(seconds):
                 return await scenario(self._runtime)
@@ -46,7 +45,7 @@ class SimulatedPlace:
         self._node = self._world.node("broker")
         self._node.runtime.files.make_dirs(self.directory)
 
-    def run(self, scenario: Scenario[T]) -> T:
+    def run[T](self, scenario: Scenario[T]) -> T:
         return self._world.run(scenario(self._node.runtime), on=self._node)
 
     def close(self) -> None:

@@ -58,7 +58,7 @@ class Broker:
                     self.answer_versions(header, writer)
                 else:
                     await self.answer(header, writer)
-        except (asyncio.IncompleteReadError, ConnectionError):
+        except asyncio.IncompleteReadError, ConnectionError:
             pass
         finally:
             self.gone.set()

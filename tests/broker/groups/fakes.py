@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import wraps
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 from uuid import UUID
 
 from sprawl.base.runtime import Runtime
@@ -29,7 +29,6 @@ from tests import unguarded
 from tests.broker.groups.script import subscription
 from tests.broker.groups.settings import AT_ONCE, DEFAULTS
 
-T = TypeVar("T")
 EPOCH = 7
 GROUP = "g"
 
@@ -79,7 +78,7 @@ class FakeRuntime:
         self._tokens += 1
         return self._tokens.to_bytes(size, "big")
 
-    async def in_thread(self, work: Callable[[], T]) -> T:
+    async def in_thread[T](self, work: Callable[[], T]) -> T:
         self.threads += 1
         await asyncio.sleep(0)
         return work()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import Any, TypeVar
+from typing import Any
 from uuid import UUID
 
 from sprawl.base.security.access import ANONYMOUS, Operation, Requester, Resource, ResourceType, Scope
@@ -11,8 +11,6 @@ from sprawl.base.security.peers import PeerIdentity
 from sprawl.base.wire.dispatch import Handler, RequestContext, response_of
 from sprawl_protocol.message import Request, Response
 from tests.broker.groups.fakes import Coordinating
-
-R = TypeVar("R", bound=Response)
 
 
 @dataclass

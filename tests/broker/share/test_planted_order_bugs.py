@@ -140,7 +140,7 @@ def found_in(seed: int, order: KeyOrderMode) -> bool:
         for event in events(random.Random(seed)):
             world.happen(*event)
             world.check()
-    except (AssertionError, TypeError):
+    except AssertionError, TypeError:
         return True
     return False
 

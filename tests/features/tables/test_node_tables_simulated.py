@@ -177,7 +177,7 @@ async def delete(links: ClientLinks, topic: str = TOPIC) -> None:
             answer = await (await links.any()).request(request, expect=DeleteTopicsResponse)
             if answer.responses[0].error_code in (0, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION):
                 return
-        except (ClientError, OSError):
+        except ClientError, OSError:
             pass
         await asyncio.sleep(0.1)
 

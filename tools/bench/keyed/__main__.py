@@ -72,7 +72,7 @@ def parse_cases(text: str) -> list[KeyedCase]:
             KeyedCase(load, rate) if rate == HIGHEST else KeyedCase(replace(load, rate=int(rate or load.rate)))
             for rate in rates.split(",")
         ]
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         raise argparse.ArgumentTypeError(f"{text} has an unknown load or rate; --help lists them") from None
 
 

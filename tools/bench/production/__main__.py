@@ -12,7 +12,7 @@ from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from tools.bench.jvm import FINISHED_PART, CompilerWatch
 from tools.bench.production.clusters import BenchmarkCluster, ClusterSecurity, SaslSslKafka, sprawl_server
@@ -20,8 +20,6 @@ from tools.bench.production.fleet import FLEET_LOADS, FLEET_TOPICS, FleetLoad, m
 from tools.bench.production.load import ProductionLoad, measure
 from tools.bench.production.report import FLEET_HEADER, HEADER, fleet_row, table_row
 from tools.harness.server import Server
-
-R = TypeVar("R")
 
 _DEFAULT_LOADS: Final = ("keyed:1000", "keyed:10000", "bulk:40", "bulk:10", "bulk:8", "keyed:150:30", "keyed:100")
 """Light loads come last, because a cold Kafka would need much longer to warm up under them."""
@@ -109,7 +107,9 @@ def _warm(kafka: BenchmarkCluster, run_load: Callable[[float], object], max_seco
     compilers.set_niceness(os.nice(0))
 
 
-def _alternate(contenders: Mapping[str, Callable[[float, int], R]], options: argparse.Namespace) -> dict[str, list[R]]:
+def _alternate[R](
+    contenders: Mapping[str, Callable[[float, int], R]], options: argparse.Namespace
+) -> dict[str, list[R]]:
     """Measures the rounds of each contender, given a duration and a seed. Their order is reversed after each round."""
     results: dict[str, list[R]] = {name: [] for name in contenders}
     order = list(contenders)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 
@@ -14,8 +14,6 @@ from sprawl.operations.doctor.examination import examine
 from sprawl.operations.errors import ClusterRefusedError
 from tools.corruption.client import MatrixClient, NotHealedError
 from tools.corruption.site import DamageSite
-
-A = TypeVar("A")
 
 _TIMEOUT_SECONDS: Final = 3.0
 
@@ -29,7 +27,7 @@ class _SimulatedAdminSession(Session):
         self._site = site
         self._broker = broker
 
-    async def http(
+    async def http[A](
         self,
         method: str,
         path: str,

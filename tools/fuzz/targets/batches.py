@@ -10,7 +10,7 @@ from collections.abc import Coroutine
 from dataclasses import replace
 from random import Random
 from types import SimpleNamespace
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from crc32c import crc32c
 
@@ -39,8 +39,6 @@ from sprawl_protocol.transaction_markers import TransactionMarker, build_marker,
 from sprawl_protocol.work_limit import WorkLimit
 from tools.fuzz.verdicts import FuzzTarget
 
-T = TypeVar("T")
-
 NOW_MS: Final = 1_700_000_000_000
 _MOST_DECOMPRESSED: Final = 1 << 20
 _LENGTH_AT: Final = 8
@@ -49,7 +47,7 @@ _CRC_FROM: Final = 21
 _UNKNOWN_OFFSET: Final = 0x80
 
 
-def run(coroutine: Coroutine[Any, Any, T]) -> T:
+def run[T](coroutine: Coroutine[Any, Any, T]) -> T:
     """Runs a coroutine that waits for nothing but its next turn."""
     while True:
         try:

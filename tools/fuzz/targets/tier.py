@@ -150,7 +150,7 @@ def _read_body(data: bytes) -> None:
     """Packs the body anew, because a section has a checksum. The first byte is the kind of section."""
     try:
         body = json.loads(data[1:])
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise BadBackup("no JSON") from None
     section = Section.parse(Section("name", "cluster", 1, NOW_MS, body).pack(), "backup")
     body_of(section, _BODIES[data[0] % len(_BODIES)].from_json)

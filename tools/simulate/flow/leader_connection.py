@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterable
 from math import inf
-from typing import Final, Self, TypeVar
+from typing import Final, Self
 
 from sprawl.base.wire.client import KafkaClient
 from sprawl_protocol.errors import ErrorCode
@@ -14,8 +14,6 @@ from sprawl_protocol.messages import ApiVersionsRequest
 from tools.simulate.clients import PAUSE
 from tools.simulate.cluster import PORT
 from tools.simulate.flow.client import FlowPeriod
-
-R = TypeVar("R", bound=Response)
 
 _API_VERSION: Final = 12
 """The last version of Produce and Fetch that identifies topics by name."""
@@ -49,7 +47,7 @@ class LeaderConnection:
         self._refreshed_at = self._period.elapsed
         return self
 
-    async def request(self, message: Request, error_codes: Callable[[R], Iterable[int]]) -> R:
+    async def request[R: Response](self, message: Request, error_codes: Callable[[R], Iterable[int]]) -> R:
         """Sends a request, and retries all of it while any partition responds with NOT_LEADER_OR_FOLLOWER."""
         while True:
             sent_at = self._period.elapsed

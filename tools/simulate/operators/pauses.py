@@ -9,7 +9,7 @@ import asyncio
 import random
 from abc import ABC, abstractmethod
 from contextlib import suppress
-from typing import Final, TypeVar
+from typing import Final
 
 from sprawl.base.contract.calls import NodeCall
 from sprawl.base.contract.groups import OneGroup
@@ -56,7 +56,6 @@ from tools.simulate.group_link import GroupLink, error_of
 from tools.simulate.operators.world import NOTES, OperatorStory, OperatorWorld
 from tools.simulated_runtime import NodeDownError
 
-Q = TypeVar("Q")
 _GROUP: Final = "paused"
 _MOVE_DISTANCE: Final = 1_000_000
 _TIMEOUT_SECONDS: Final = 150.0
@@ -130,7 +129,7 @@ class PauseStory(OperatorWorld):
         reads = self.reads
         await self.until(f"group {_GROUP} commits", lambda: self.reads > reads + 2)
 
-    async def _request(self, call: NodeCall[Q, PauseStatus], query: Q) -> PauseStatus:
+    async def _request[Q](self, call: NodeCall[Q, PauseStatus], query: Q) -> PauseStatus:
         """Sends a request to a random node, which may be a deposed coordinator, until one succeeds."""
 
         async def ask() -> PauseStatus | None:

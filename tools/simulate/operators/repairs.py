@@ -7,7 +7,7 @@ import math
 import random
 from collections.abc import Callable, Collection, Coroutine, Sequence
 from contextlib import suppress
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from sprawl.admin.cluster_restore import RestoreRequest, restore
 from sprawl.base.config.broker import BrokerConfig
@@ -38,7 +38,6 @@ from tools.simulate.workloads import fleeting
 from tools.simulated_runtime import NodeDownError
 from tools.simulated_runtime.tripwire import Tripwire
 
-T = TypeVar("T")
 LATE_UPLOADS: Final = {"sprawl.tier.backup.age.ms": "15000", "sprawl.tier.backup.interval.ms": "1000"}
 """Offsets reach the bucket much sooner than records, as with the defaults."""
 NO_TRASH: Final = {"sprawl.tier.trash.ms": "0"}
@@ -152,7 +151,7 @@ async def lost_machines_return(world: OperatorWorld) -> None:
         await asyncio.sleep(world.rng.choice([3, 30]))
         for member in lost:
             for name in world.names:
-                for link in map(world.simulation.links.between, (member.name, name), (name, member.name)):
+                for link in map(world.simulation.links.between, (member.name, name), (name, member.name), strict=False):
                     link.tcp_blocked = link.udp_blocked = False
         await world.until("the lost nodes stop", lambda: not any(member.up for member in lost))
     world.done["return of lost machines"] += 1
@@ -218,7 +217,9 @@ async def resume(world: OperatorWorld, members: Sequence[SimulatedMember], promi
     await world.check(promise)
 
 
-async def _run_on(member: SimulatedMember, command: Callable[[Runtime], Coroutine[Any, Any, T]], cut_at: int = -1) -> T:
+async def _run_on[T](
+    member: SimulatedMember, command: Callable[[Runtime], Coroutine[Any, Any, T]], cut_at: int = -1
+) -> T:
     """Runs a command on a stopped node. Cuts the power before disk operation `cut_at`, and raises
     `NodeDownError` then.
     """

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mappin
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass, field
 from random import Random
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from sprawl.base.runtime.tasks import cancel_all
 from sprawl.base.security.access import Operation, ResourceType
@@ -17,7 +17,6 @@ from tools.simulate.pairs.users import PASSWORD, PairedUser, TopicPartition
 from tools.simulated_runtime import Simulation
 from tools.simulated_runtime.fabric import Bottleneck
 
-T = TypeVar("T")
 ANSWER_BYTES: Final = 2 << 20
 REQUEST_BYTES: Final = 2 << 20
 _USERS: Final = ("operator", "sound", "odd", "limited", "revoked")
@@ -88,7 +87,7 @@ class PairedStage:
         self._users: list[PairedUser] = []
         self._topics = 0
 
-    def draw(self, rng: Random, choices: Sequence[T], worst: T) -> T:
+    def draw[T](self, rng: Random, choices: Sequence[T], worst: T) -> T:
         drawn = rng.choice(choices)
         return worst if self.is_harsh else drawn
 

@@ -76,7 +76,7 @@ class Deletions(Workload):
         """Checks the log start offset, and optionally deletes records. Returns False if the leader did not respond."""
         try:
             return await self._check_log_start(delete=delete)
-        except (ClientError, OSError):
+        except ClientError, OSError:
             await asyncio.sleep(PAUSE)
             return False
 

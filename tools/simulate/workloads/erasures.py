@@ -148,7 +148,7 @@ class ErasedKeys(Workload):
         await self._pause()
         try:
             offset = await send_records(self._links, TOPIC, 0, [Record(0, self._runtime.clock.wall_ms(), key, value)])
-        except (ClientError, OSError, KeyError):
+        except ClientError, OSError, KeyError:
             return None
         return offset, self._runtime.clock.monotonic()
 

@@ -112,7 +112,7 @@ class FleetingTopic(Workload):
                 if not found.error_code and found.topic_id not in self._deleted_ids:
                     self._id = found.topic_id
                     return
-            except (ClientError, OSError):
+            except ClientError, OSError:
                 pass
             await asyncio.sleep(PAUSE)
 
@@ -126,7 +126,7 @@ class FleetingTopic(Workload):
                 if answer.responses[0].error_code in _DELETED_CODES:
                     self._deleted_ids.add(self._id)
                     return
-            except (ClientError, OSError):
+            except ClientError, OSError:
                 pass
             await asyncio.sleep(PAUSE)
 
@@ -148,7 +148,7 @@ class FleetingTopic(Workload):
                         self._kept[result.base_offset] = value
                         self._acknowledged[value] = result.base_offset, self._runtime.clock.monotonic()
                         return
-            except (ClientError, OSError):
+            except ClientError, OSError:
                 pass
             await asyncio.sleep(PAUSE)
 
@@ -171,7 +171,7 @@ class FleetingTopic(Workload):
                     await asyncio.sleep(PAUSE)
                     continue
                 data = (await client.request(request, version=13, expect=FetchResponse)).responses[0].partitions[0]
-            except (ClientError, OSError):
+            except ClientError, OSError:
                 await asyncio.sleep(PAUSE)
                 continue
             error = ErrorCode(data.error_code)

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import dataclass, field
-from typing import Final, TypeVar
+from typing import Final
 
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.message import Request, Response
@@ -47,7 +47,6 @@ from tools.simulated_runtime import SimulatedRuntime
 GROUP: Final = "workers"
 _LEAVE_RATE: Final = 0.03
 """The probability that a member leaves instead of sending a heartbeat."""
-R = TypeVar("R", bound=Response)
 
 
 @dataclass
@@ -153,7 +152,7 @@ class _Member:
             except _RejoinRequiredError:
                 self.partitions = []
 
-    async def _request(self, request: Request, expect: type[R], version: int) -> R | None:
+    async def _request[R: Response](self, request: Request, expect: type[R], version: int) -> R | None:
         """Sends a request to the coordinator. Returns None if there is no response."""
         joins = isinstance(request, JoinGroupRequest | SyncGroupRequest)
         timeout = 2 * self._times.rebalance_ms / 1000 if joins else None

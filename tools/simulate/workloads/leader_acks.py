@@ -81,7 +81,7 @@ class LeaderAcks(Workload):
                     if not result.error_code:
                         self._record_ack(partition, value, result.base_offset, leader, acks)
                         return result.base_offset
-            except (ClientError, OSError):
+            except ClientError, OSError:
                 pass
             if self._leaders.get(partition) == leader:
                 self._leaders.pop(partition, None)

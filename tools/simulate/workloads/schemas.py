@@ -100,7 +100,7 @@ class SchemaClients(Workload):
                     async with asyncio.timeout(self._runtime.rng.choice(PATIENCES_MS) / 1000):
                         answer = await member.machine.run(services.registry.service.answer(_SchemaClient(), request))
                     return answer.status, json.loads(answer.body)
-                except (ApiError, ClientError, OSError, NodeDownError, InjectedWriteError):
+                except ApiError, ClientError, OSError, NodeDownError, InjectedWriteError:
                     pass
             await asyncio.sleep(PAUSE)
 

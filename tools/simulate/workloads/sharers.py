@@ -340,7 +340,7 @@ class Sharer:
                 await self._read()
             except TransactionError:  # the coordinator has removed the member
                 self._epoch = 0
-            except (ClientError, OSError):
+            except ClientError, OSError:
                 self._sessions.clear()
             await asyncio.sleep(_PAUSE if self.hurries else self._pause)
 

@@ -11,7 +11,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from uuid import UUID
 
 from sprawl.base.contract.deleted_topics import UNDELETE_TOPIC, UndeleteQuery
@@ -54,8 +54,6 @@ from tools.simulate.reading import read_log
 from tools.simulate.workload import ClientStage, Workload
 from tools.simulate.workloads.undone_transactions import UndoneTransactions
 from tools.simulated_runtime import NodeDownError
-
-T = TypeVar("T")
 
 _GROUP: Final = "undone"
 _MAX_RECORDS: Final = 12
@@ -203,7 +201,7 @@ class UndoneTopic(Workload):
             else:  # the records are on their way from the tier, or from the leader
                 await asyncio.sleep(PAUSE)
 
-    async def _retry(self, attempt: Callable[[], Awaitable[T | None]]) -> T:
+    async def _retry[T](self, attempt: Callable[[], Awaitable[T | None]]) -> T:
         while True:
             with suppress(ClientError, OSError):
                 if (result := await attempt()) is not None:

@@ -12,12 +12,10 @@ from collections.abc import Callable
 from concurrent.futures import Executor
 from contextlib import suppress
 from contextvars import ContextVar, copy_context
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from requests.adapters import HTTPAdapter
 from urllib3.connection import HTTPConnection, HTTPSConnection
-
-R = TypeVar("R")
 
 
 class _BlockingCall:
@@ -47,7 +45,7 @@ class _BlockingCall:
 _current_call: Final[ContextVar[_BlockingCall]] = ContextVar("blocking call")
 
 
-async def abortable(threads: Executor, work: Callable[[], R]) -> R:
+async def abortable[R](threads: Executor, work: Callable[[], R]) -> R:
     """Calls `work` in a thread. Its requests must go through an `AbortableAdapter`."""
     call = _BlockingCall()
     context = copy_context()

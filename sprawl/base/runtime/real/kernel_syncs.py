@@ -141,5 +141,5 @@ def _open_queue() -> _Queue | None:
         return None
     try:
         return _Queue(*calls)
-    except (ImportError, OSError):  # some builds of Python lack ctypes
+    except ImportError, OSError:  # some builds of Python lack ctypes
         return None

@@ -76,7 +76,7 @@ def _count_polling(loop: asyncio.AbstractEventLoop) -> Callable[[], int] | None:
         libuv = ctypes.PyDLL(uvloop.loop.__file__)
         configure = libuv.uv_loop_configure
         idle_time = libuv.uv_metrics_idle_time
-    except (OSError, AttributeError):  # a build that hides libuv's functions
+    except OSError, AttributeError:  # a build that hides libuv's functions
         return None
 
     signature = ctypes.PYFUNCTYPE(ctypes.c_void_p, ctypes.py_object, ctypes.c_char_p)

@@ -11,7 +11,7 @@ import socket
 import ssl
 from asyncio.tasks import sleep
 from collections.abc import Callable, Mapping, Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 from sprawl.base.runtime.interface import Datagram, ListeningSocket, Preamble
 from sprawl.base.runtime.real import datagrams
@@ -20,8 +20,6 @@ from sprawl.base.runtime.real.threads import in_detached_thread
 from sprawl.base.runtime.resolver import HostResolver
 
 log = logging.getLogger(__name__)
-
-P = TypeVar("P", bound=asyncio.BaseProtocol)
 
 
 class RealNetwork:
@@ -58,7 +56,7 @@ class RealNetwork:
         server.close()
         return Acceptor(listeners, factory, tls, backlog, preamble)
 
-    async def connect(
+    async def connect[P: asyncio.BaseProtocol](
         self, factory: Callable[[], P], host: str, port: int, *, tls: ssl.SSLContext | None = None
     ) -> tuple[asyncio.Transport, P]:
         loop = asyncio.get_running_loop()
@@ -215,7 +213,7 @@ class Acceptor:
             for _ in range(_ACCEPTS_PER_ITERATION if self._preamble is None else _ACCEPTS_WITH_PREAMBLE):
                 connection, _ = listening.accept()
                 self._open(connection)
-        except (BlockingIOError, InterruptedError, ConnectionAbortedError):
+        except BlockingIOError, InterruptedError, ConnectionAbortedError:
             pass
         except OSError as error:
             log.warning("cannot accept a connection: %s; retrying in %.0f s", error, _ACCEPT_RETRY_SECONDS)

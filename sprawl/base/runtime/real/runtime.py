@@ -13,7 +13,7 @@ import secrets
 import time
 from asyncio.subprocess import PIPE
 from collections.abc import Callable, Coroutine, Sequence
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from sprawl.base.runtime.clock import Clock
 from sprawl.base.runtime.interface import LONG_REQUEST_THREADS, KeyValueStore, SmallState, Worker
@@ -27,9 +27,6 @@ from sprawl.base.runtime.real.worker import WorkerProcess
 if TYPE_CHECKING:
     from sprawl.base.runtime.real.keyvalue import StoreMemory
 
-
-R = TypeVar("R")
-T = TypeVar("T")
 
 _BOOT_ID: Final = "/proc/sys/kernel/random/boot_id"
 
@@ -77,13 +74,13 @@ class RealRuntime:
 
         return SqliteState(path)
 
-    async def in_thread(self, work: Callable[[], R]) -> R:
+    async def in_thread[R](self, work: Callable[[], R]) -> R:
         return await self._workers.run(work)
 
-    async def in_disk_thread(self, work: Callable[[], R]) -> R:
+    async def in_disk_thread[R](self, work: Callable[[], R]) -> R:
         return await self._disk_workers.run(work)
 
-    async def in_long_request_thread(self, work: Callable[[], R]) -> R:
+    async def in_long_request_thread[R](self, work: Callable[[], R]) -> R:
         return await self._long_request_workers.run(work)
 
     async def run_command(self, arguments: Sequence[str], stdin: bytes, timeout: float) -> int:
@@ -129,7 +126,7 @@ class RealClock(Clock):
         return (time.clock_gettime_ns(time.CLOCK_BOOTTIME) - time.monotonic_ns()) // 1_000_000
 
 
-def run(main: Coroutine[Any, Any, T]) -> T:
+def run[T](main: Coroutine[Any, Any, T]) -> T:
     """Runs `main` to its end on a fresh loop. SIGINT cancels it, as under `asyncio.run`."""
     with asyncio.Runner(loop_factory=loop_factory()) as runner:
         return runner.run(main)

@@ -11,9 +11,7 @@ from collections.abc import Callable
 from concurrent.futures import Future
 from queue import Empty, SimpleQueue
 from threading import Thread
-from typing import Any, TypeVar
-
-R = TypeVar("R")
+from typing import Any
 
 
 def _no_op() -> None: ...
@@ -30,7 +28,7 @@ class WorkThreads:
         self._jobs: SimpleQueue[_Job | None] = SimpleQueue()
         self.is_closed = False
 
-    def run(self, work: Callable[[], R], done: Callable[[], None] = _no_op) -> asyncio.Future[R]:
+    def run[R](self, work: Callable[[], R], done: Callable[[], None] = _no_op) -> asyncio.Future[R]:
         """Runs `work` and then `done` in a pool thread, even if the caller is cancelled."""
         if self.is_closed:
             raise RuntimeError("the threads are closed")
@@ -94,7 +92,7 @@ class WorkThreads:
 _Job = tuple[Callable[[], Any], Callable[[], None], asyncio.AbstractEventLoop, asyncio.Future[Any]]
 
 
-async def in_detached_thread(work: Callable[[], R]) -> R:
+async def in_detached_thread[R](work: Callable[[], R]) -> R:
     """Runs work in a daemon thread, which does not delay the exit of the process.
 
     It is for libraries that may hang, for example on an unresponsive server. `Runtime.in_thread` has few threads, which

@@ -9,7 +9,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from dataclasses import field as dataclass_field
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 from uuid import UUID
 
 from sprawl.broker.groups.consumer.members import (
@@ -34,8 +34,6 @@ from sprawl.broker.groups.state_records import (
 from sprawl.cluster.metadata.image import TopicIdPartition
 from sprawl_protocol.message import StoredRecord, Struct, array, binary, field, int8, int32, int64, string, struct, uuid
 from sprawl_protocol.primitives import NO_ID, Buffer
-
-K = TypeVar("K", UUID, str)
 
 
 class GroupEpochRecord(GroupPart[GroupEpoch]):
@@ -173,7 +171,7 @@ def _read_classic(metadata: ClassicMemberMetadata) -> ClassicMember:
     return ClassicMember(metadata.session_timeout_ms, strategies)
 
 
-def by_topic(partitions: Iterable[tuple[K, int]]) -> Mapping[K, list[int]]:
+def by_topic[K: (UUID, str)](partitions: Iterable[tuple[K, int]]) -> Mapping[K, list[int]]:
     """Returns sorted partitions by sorted topic, or tasks by subtopology.
 
     It never compares partitions of different topics, because comparing topic IDs is slow.

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable
-from typing import TypeVar
 
 from sprawl.broker.groups.consumer.members import CurrentAssignment, MemberDetails, Partitions, ResolvedRegex
 from sprawl.broker.groups.consumer.records import (
@@ -24,10 +23,8 @@ from sprawl.broker.groups.modern_group import ModernGroupState
 from sprawl.broker.groups.state_records import GroupEpoch, put_or_delete
 from sprawl.cluster.metadata.image import TopicIdPartition
 
-K = TypeVar("K")
 
-
-def _adjust_count(counts: Counter[K], key: K, delta: int) -> None:
+def _adjust_count[K](counts: Counter[K], key: K, delta: int) -> None:
     """Adjusts a count, and removes the key when it reaches zero."""
     counts[key] += delta
     if not counts[key]:

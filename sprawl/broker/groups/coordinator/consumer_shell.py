@@ -11,7 +11,7 @@ import asyncio
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from sprawl.base.runtime import Runtime
 from sprawl.broker.coordinators.writer import CoordinatorWriter
@@ -42,8 +42,6 @@ MayDescribe = Callable[[str], bool]
 
 _INTERNAL_TOPIC_PREFIX: Final = "__sprawl_"
 """Topics that no regular expression matches, because Kafka does not have them."""
-
-R = TypeVar("R")
 
 
 class ConsumerGroupShell(HeartbeatGroups[ConsumerGroup]):
@@ -146,7 +144,7 @@ class ConsumerGroupShell(HeartbeatGroups[ConsumerGroup]):
             self._update_timer(group.state.group_id)
             self._assign(group.state.group_id)
 
-    async def _submit_classic(self, group_id: str, decide: Callable[[ConsumerGroup], R]) -> R | None:
+    async def _submit_classic[R](self, group_id: str, decide: Callable[[ConsumerGroup], R]) -> R | None:
         return await self._submit(group_id, lambda draft: decide(draft) if self._is_consumer_group(draft) else None)
 
     # Drafts

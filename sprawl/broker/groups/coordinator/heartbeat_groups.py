@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from functools import partial
 from math import inf
-from typing import Any, ClassVar, Final, Generic, TypeVar
+from typing import Any, ClassVar, Final
 
 from sprawl.base.runtime import Runtime
 from sprawl.broker.coordinators.writer import CoordinatorWriter
@@ -32,15 +32,13 @@ from sprawl_protocol.unencodable import UnencodableError
 
 log: Final = logging.getLogger(__name__)
 
-R = TypeVar("R")
-H = TypeVar("H", ConsumerGroup, ShareGroup, StreamsGroup)
 
 _RETRY_MS: Final = 1_000
 """Delay before expired members are fenced again after a failed write."""
 
 
 @dataclass(slots=True)
-class _Request(Generic[H]):
+class _Request[H: (ConsumerGroup, ShareGroup, StreamsGroup)]:
     decide: Callable[[H], Any]
     answer: asyncio.Future[Any]
     outcome: Any = None
@@ -48,12 +46,12 @@ class _Request(Generic[H]):
 
 
 @dataclass(slots=True)
-class _Round(Generic[H]):
+class _Round[H: (ConsumerGroup, ShareGroup, StreamsGroup)]:
     requests: list[_Request[H]]
     draft: H | None = None
 
 
-class HeartbeatGroups(Generic[H]):
+class HeartbeatGroups[H: (ConsumerGroup, ShareGroup, StreamsGroup)]:
     """The asyncio shell of the groups of one kind in a `__consumer_offsets` partition."""
 
     kind: ClassVar[type[Any]]
@@ -116,7 +114,7 @@ class HeartbeatGroups(Generic[H]):
 
     # Drafts
 
-    async def _submit(self, group_id: str, decide: Callable[[H], R]) -> R:
+    async def _submit[R](self, group_id: str, decide: Callable[[H], R]) -> R:
         """Queues a decision for the group's next round, and returns its result. Raises `ApiError`."""
         self._writer.check_queue_limit()
         answer: asyncio.Future[R] = asyncio.get_running_loop().create_future()

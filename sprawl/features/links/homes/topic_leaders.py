@@ -10,12 +10,21 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
-from typing import Final, Generic, Protocol
+from typing import Final, Protocol
 
 import msgspec
 
-from sprawl.base.contract.calls import A, NodeCall, Q
-from sprawl.base.contract.link_calls import PREPARE, HomeOrder, NotReady, PreparePartitions, Ready, parse_readiness
+from sprawl.base.contract.calls import NodeCall
+from sprawl.base.contract.link_calls import (
+    PREPARE,
+    HomeOrder,
+    NotReady,
+    PreparePartitions,
+    ReadyToPromote,
+    ReadyToReturn,
+    WayBackOpen,
+    parse_readiness,
+)
 from sprawl.base.runtime import Clock
 from sprawl.base.wire.client import ClientError
 from sprawl.cluster.controller.controller import Controller
@@ -33,12 +42,12 @@ _DEADLINE_SECONDS: Final = 15.0
 
 
 class AskLeader(Protocol):
-    async def __call__(self, node: int, call: NodeCall[Q, A], query: Q) -> A:
+    async def __call__[Q, A](self, node: int, call: NodeCall[Q, A], query: Q) -> A:
         """Asks a node about the partitions that it leads. Raises `ApiError`, `ClientError`."""
 
 
 @dataclass(frozen=True, slots=True)
-class PreparedTopic(Generic[Ready]):
+class PreparedTopic[Ready: (ReadyToPromote, ReadyToReturn, WayBackOpen)]:
     """A topic whose leaders are all ready."""
 
     topic: TopicImage
@@ -71,7 +80,9 @@ class TopicLeaders:
 
         return dict(zip(topics, await asyncio.gather(*map(change_with_limit, topics)), strict=True))
 
-    async def prepare(self, topic: TopicImage, ready: type[Ready], *, hold: bool) -> PreparedTopic[Ready] | NotReady:
+    async def prepare[Ready: (ReadyToPromote, ReadyToReturn, WayBackOpen)](
+        self, topic: TopicImage, ready: type[Ready], *, hold: bool
+    ) -> PreparedTopic[Ready] | NotReady:
         """Asks the leaders of all partitions. With `hold`, the caller must `commit` or `release` the topic."""
         led: defaultdict[int, list[int]] = defaultdict(list)
         for partition in topic.partitions:
@@ -92,7 +103,7 @@ class TopicLeaders:
         in_order = (answers[partition.index] for partition in topic.partitions)
         return PreparedTopic(topic, [answer for answer in in_order if not isinstance(answer, NotReady)])
 
-    async def _ask(
+    async def _ask[Ready: (ReadyToPromote, ReadyToReturn, WayBackOpen)](
         self, leader: int, topic: TopicImage, indexes: Sequence[int], ready: type[Ready], *, hold: bool
     ) -> dict[int, Ready | NotReady]:
         order = self._order
@@ -105,7 +116,7 @@ class TopicLeaders:
         except (ApiError, ClientError, msgspec.ValidationError) as problem:
             return dict.fromkeys(indexes, NotReady(f"broker {leader} does not respond: {problem}"))
 
-    async def commit(
+    async def commit[Ready: (ReadyToPromote, ReadyToReturn, WayBackOpen)](
         self,
         before: MetadataImage,
         prepared: PreparedTopic[Ready],

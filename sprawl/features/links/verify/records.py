@@ -7,7 +7,7 @@ from asyncio.tasks import sleep
 from collections import deque
 from collections.abc import Mapping, Sequence
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from sprawl.base.client.topic_client import EARLIEST, BrokerRequests, Leader, Place, check, fetch_of, offsets_of
 from sprawl.base.contract.link_findings import FindingKind, LinkAspect, LinkFinding, unchecked
@@ -29,7 +29,6 @@ from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.message import Request, Response
 from sprawl_protocol.messages import FetchResponse
 
-R = TypeVar("R", bound=Response)
 _MAX_CONCURRENT_PARTITIONS: Final = 8
 """Partitions that are read at the same time."""
 _MAX_FETCH_BYTES: Final = 1024 * 1024
@@ -46,7 +45,9 @@ class _ThrottledReader:
         self._cluster = cluster
         self.pause = 0.0
 
-    async def ask(self, message: Request, answer: type[R], broker: int, /, *, version: int | None = None) -> R:
+    async def ask[R: Response](
+        self, message: Request, answer: type[R], broker: int, /, *, version: int | None = None
+    ) -> R:
         response = await self._cluster.ask(message, answer, broker, version=version)
         if isinstance(response, FetchResponse):
             self.pause = response.throttle_time_ms / 1000

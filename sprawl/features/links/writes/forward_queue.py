@@ -19,7 +19,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from itertools import chain, takewhile
 from operator import attrgetter
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.records import BatchHeader
@@ -65,17 +65,14 @@ class QueuedBatch:
         return self.header.producer_id, self.header.producer_epoch
 
 
-B = TypeVar("B", bound=QueuedBatch)
-
-
 @dataclass(frozen=True, slots=True)
-class BatchRefusal(Generic[B]):
+class BatchRefusal[B: QueuedBatch]:
     batch: B
     code: ErrorCode
     reason: str
 
 
-class ForwardQueue(Generic[B]):
+class ForwardQueue[B: QueuedBatch]:
     def __init__(self) -> None:
         self.waiting: deque[B] = deque()
         """Batches to send, in their order."""
@@ -228,5 +225,5 @@ class ForwardQueue(Generic[B]):
         return refusals
 
 
-def _unknown_outcome(batch: B, reason: str) -> BatchRefusal[B]:
+def _unknown_outcome[B: QueuedBatch](batch: B, reason: str) -> BatchRefusal[B]:
     return BatchRefusal(batch, ErrorCode.REQUEST_TIMED_OUT, f"the source may lack the records: {reason}")

@@ -115,7 +115,7 @@ class AvroValues:
         source = io.BytesIO(data)
         try:
             record = fastavro.schemaless_reader(source, self._fastavro_schema, None)
-        except (ValueError, OverflowError, EOFError, IndexError, TypeError, ArithmeticError):
+        except ValueError, OverflowError, EOFError, IndexError, TypeError, ArithmeticError:
             return None
         return record if source.tell() == len(data) else None
 

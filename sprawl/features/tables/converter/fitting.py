@@ -183,7 +183,7 @@ def _fitter(kind: pa.DataType) -> Fitter:
         try:
             plain = _unquoted(value) if unquotes else value
             cell = read(plain)
-        except (ValueError, OverflowError, InvalidOperation):
+        except ValueError, OverflowError, InvalidOperation:
             return None, _as_remainder(value)
         if not rounds or not _is_rounded(cell, plain):
             return cell, NOTHING

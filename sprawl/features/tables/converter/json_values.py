@@ -14,7 +14,7 @@ from datetime import datetime
 from decimal import Decimal
 from functools import lru_cache
 from types import GenericAlias, NoneType
-from typing import Annotated, Any, Final, TypeAlias
+from typing import Annotated, Any, Final
 
 import msgspec
 import numpy as np
@@ -42,7 +42,7 @@ from sprawl.features.tables.converter.simple_kinds import EXACT_FLOAT, TEXT, Sim
 from sprawl.features.tables.table_columns import TableSchema, has_renewed
 from sprawl_protocol.text import is_unicode
 
-Shape: TypeAlias = "pa.DataType | Simple | dict[str, Shape] | list[Shape]"
+type Shape = pa.DataType | Simple | dict[str, Shape] | list[Shape]
 """Type of a value: objects have names with shapes, lists the shape of their items."""
 _UNKNOWN: Final = pa.null()
 _LONG_NUMBER: Final = 17
@@ -84,7 +84,7 @@ class JsonColumns:
                 return None
             names = [column_name(column.name) for column in rows.type]
             return projected(pa.StructArray.from_arrays(rows.flatten(), names, mask=rows.is_null()), value_type(schema))
-        except (pa.ArrowException, UnicodeDecodeError):
+        except pa.ArrowException, UnicodeDecodeError:
             return None
 
     def irregular(self, values: Sequence[bytes], schema: TableSchema) -> set[int]:
@@ -271,7 +271,7 @@ def _mismatches(values: Sequence[bytes], checker: msgspec.json.Decoder[Any]) -> 
     for at, value in enumerate(values):
         try:
             checker.decode(value)
-        except (msgspec.DecodeError, UnicodeDecodeError):
+        except msgspec.DecodeError, UnicodeDecodeError:
             yield at
 
 

@@ -180,7 +180,7 @@ class ColumnIdentities:
 
         has_schema = as_mask(compute.is_in(references, pa.array(self._references))) & as_mask(keys.is_valid())
         framed = (column.filter(has_schema).to_pylist() for column in (keys, headers))
-        decoded = pa.array(map(self._identities.of_key, *framed), pa.binary())
+        decoded = pa.array(map(self._identities.of_key, *framed, strict=False), pa.binary())
         return compute.replace_with_mask(json_identities(keys, self._identities), pa.array(has_schema), decoded)
 
     def shape_indexes(self, keys: pa.Array, headers: pa.Array) -> NDArray[np.int16]:

@@ -37,7 +37,11 @@ def misplaced_columns(
     decimals = {path for shape in shapes for path, field in leaves(shape) if pa.types.is_decimal(field.type)}
     for path, column in leaves(columns):
         if not types_at(path):  # after a rollback, a text column exists beside the decimals
-            alike = (field for field in decimals if len(field) == len(path) and all(map(is_column_of, path, field)))
+            alike = (
+                field
+                for field in decimals
+                if len(field) == len(path) and all(map(is_column_of, path, field, strict=False))
+            )
             path = next(alike, path)
         is_text = pa.types.is_string(column.type) and chosen_type(types, ".".join(path)) is None
         if is_text and (wanted := types_at(path)) and all(map(pa.types.is_decimal, wanted)):

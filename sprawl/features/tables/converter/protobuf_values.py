@@ -242,7 +242,7 @@ def _key(name: Any, field: FieldDescriptor) -> str:
 def _timestamp(value: Any) -> Any:
     try:
         return value.ToDatetime(tzinfo=UTC)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return _as_text(value)
 
 
@@ -261,7 +261,7 @@ def _as_json(message: Message) -> Any:
     except TypeError:
         if message.DESCRIPTOR.full_name == _ANY:
             return {"@type": message.type_url, "value": b64encode(message.value).decode()}
-    except (ValueError, json_format.Error):
+    except ValueError, json_format.Error:
         pass  # JSON has no NaN, for example
     return _as_text(message)
 

@@ -143,7 +143,7 @@ class Refitter:
     def _refit_in_bulk(self, rows: pa.StructArray) -> pa.StructArray:
         try:
             return projected(rows, self._kind)
-        except (pa.ArrowInvalid, pa.ArrowNotImplementedError):
+        except pa.ArrowInvalid, pa.ArrowNotImplementedError:
             return self._refit_each_row(rows)
 
     def _refit_each_row(self, rows: pa.StructArray) -> pa.StructArray:

@@ -55,7 +55,7 @@ class SourceChangeScan:
         events = kafka.filter(kafka.field("key").is_null())
         columns = (_capture_times(events), events.field("partition"), events.field("offset"))
         sources = _sources(events).fill_null("")
-        for event in map(TruncateEvent, *(column.to_pylist() for column in (*columns, sources))):
+        for event in map(TruncateEvent, *(column.to_pylist() for column in (*columns, sources)), strict=False):
             self._truncations[event.source] = max(event, self._truncations.get(event.source, event))
 
     def scan(self, first_row: int, kafka: pa.StructArray, keys: pa.Array, headers: pa.Array) -> RowMask:

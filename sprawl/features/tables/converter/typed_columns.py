@@ -47,7 +47,7 @@ def _without_fitting(values: Sequence[Mapping[str, Any]], fields: Sequence[pa.Fi
     """Omits the fields in which Arrow rejects a value, such as a recursive message for a text column."""
     try:
         rows = pa.array(values, pa.struct(fields))
-    except (pa.ArrowException, OverflowError, TypeError, ValueError):
+    except pa.ArrowException, OverflowError, TypeError, ValueError:
         middle = len(fields) // 2
         return _without_fitting(values, fields[:middle]) | _without_fitting(values, fields[middle:]) if middle else {}
     return dict(zip(rows.type.names, rows.flatten(), strict=True))

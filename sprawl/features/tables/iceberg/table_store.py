@@ -11,7 +11,7 @@ import re
 from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import closing, suppress
-from typing import Final, TypeVar
+from typing import Final
 from urllib.parse import urlsplit
 
 from crc32c import crc32c as checksum
@@ -26,7 +26,6 @@ from sprawl.tiers.objects.probe import check_conditions
 from sprawl.tiers.objects.store import ObjectStore
 from sprawl.tiers.objects.urls import DirectoryAt, azure_lake_host, parse_url
 
-R = TypeVar("R")
 OpenStore = Callable[[str, Runtime], Awaitable[ObjectStore]]
 _AWS_HOST: Final = re.compile(r".*\.amazonaws\.com(\.cn)?")
 _LOCK: Final = ".lock"
@@ -174,7 +173,7 @@ class TableDirectory:
         data = self._files.read_bytes(path) if data is None else data
         return ObjectInfo(key, len(data), f"{checksum(data):08x}", self._files.modified_ms(path))
 
-    async def _locked(self, change: Callable[[], R]) -> R:
+    async def _locked[R](self, change: Callable[[], R]) -> R:
         while True:
             try:
                 release = await self._runtime.in_thread(lambda: self._files.lock(f"{self._root}/{_LOCK}"))

@@ -8,13 +8,12 @@ from __future__ import annotations
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from sprawl.features.tables.conversion import TakeRecords
 from sprawl.features.tables.iceberg.table_metadata import Gap, Position, Positions
 from sprawl_protocol.batches import headers
 
-Q = TypeVar("Q")
 Ends = Mapping[int, int]
 """Exclusive end offsets, by partition."""
 
@@ -64,7 +63,7 @@ class UnwrittenBatch:
         return {partition: each for partition, each in found.items() if each}
 
 
-class CommitSchedule(Generic[Q]):
+class CommitSchedule[Q]:
     """Decides when a table's writer commits. `Q` is the handle of a waiting query, such as a future."""
 
     def __init__(self, lag_seconds: float) -> None:

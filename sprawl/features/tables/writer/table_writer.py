@@ -12,7 +12,7 @@ import math
 from asyncio.tasks import sleep
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from sprawl.base.config.formats import DEFAULT_KEY_SETTINGS, KeySettings, ValueFormat
 from sprawl.base.config.tables import SNAPSHOT_ADVICE, TableLayout, column_types
@@ -63,7 +63,6 @@ from sprawl.tiers.objects.errors import StoreError
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 log = logging.getLogger(__name__)
-M = TypeVar("M", bound=Message)
 
 _POLL_SECONDS: Final = 1.0
 _IDLE_POLL_SECONDS: Final = 5.0
@@ -598,7 +597,7 @@ class TableWriter:
                     return
             await sleep(pause)
 
-    async def _ask(self, message: Message, answer: type[M]) -> M:
+    async def _ask[M: Message](self, message: Message, answer: type[M]) -> M:
         converter = self._isolated_converter if self._fatal.is_searching else self._converter
         reply = unpack(await converter.ask(self._reader.topic, *pack(message)))
         assert isinstance(reply, answer), "the converter answers each message in its own way"

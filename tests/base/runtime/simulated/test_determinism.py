@@ -80,7 +80,7 @@ async def scenario(world: Simulation) -> int:
                 transport.write(b"x" * 3000)
                 echoed += len(await client.until(3000))
                 transport.close()
-        except (OSError, NodeDownError):
+        except OSError, NodeDownError:
             await asyncio.sleep(0.01)
     return echoed
 

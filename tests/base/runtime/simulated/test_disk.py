@@ -5,7 +5,7 @@ from __future__ import annotations
 import errno
 from collections.abc import Callable, Coroutine, Iterator
 from random import Random
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 
@@ -13,8 +13,7 @@ from sprawl.base.runtime import Runtime
 from tools.simulated_runtime import SimulatedNode, Simulation
 from tools.simulated_runtime.disk import Inode, Names
 
-T = TypeVar("T")
-Scenario = Callable[[Runtime], Coroutine[Any, Any, T]]
+type Scenario[T] = Callable[[Runtime], Coroutine[Any, Any, T]]
 
 
 class Machine:
@@ -25,7 +24,7 @@ class Machine:
         self.node: SimulatedNode = self.world.node("broker")
         self.disk = self.node.disk
 
-    def run(self, scenario: Scenario[T]) -> T:
+    def run[T](self, scenario: Scenario[T]) -> T:
         return self.world.run(scenario(self.node.runtime), on=self.node)
 
     def power_failure(self) -> None:

@@ -2,16 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TypeVar
-
 import pytest
 
 from sprawl.broker.groups.requests import LeavingMember
 from sprawl_protocol.errors import ApiError, ErrorCode
 from tests.broker.groups.consumer.classic_member import IMAGE, ClassicMember
 from tests.broker.groups.consumer.members import Coordinated, Member, run_until_stable
-
-T = TypeVar("T")
 
 
 def refused(code: ErrorCode) -> pytest.RaisesExc[ApiError]:
