@@ -72,3 +72,14 @@ def test_partitions_that_gave_records_go_last() -> None:
     session.served((TOPIC, 5))
 
     assert list(session.partitions) == [(TOPIC, 1), (TOPIC, 0)]
+
+
+@pytest.mark.parametrize("closed", [(7, 8), (8, 7)])
+def test_a_forwarded_fetch_leaves_the_members_own_session_alone(closed: tuple[int, int]) -> None:
+    sessions = ShareSessions(1)
+    session = sessions.open(ONE, [(TOPIC, 0)], connection_id=7)
+    sessions.advance(ONE, 1)
+    sessions.follow(ONE, connection_id=8)
+    assert sessions.advance(ONE, 2) is session
+    assert len(sessions) == 1
+    assert [sessions.disconnected(connection) for connection in closed] == [[], [ONE]]
