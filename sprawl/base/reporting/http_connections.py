@@ -102,6 +102,7 @@ class _Connection(web.RequestHandler):
         """Unread bytes of the response when the last time limit expired."""
         self._is_between_requests = True
         self._client_has_closed = False
+        self._is_request_invalid = False
 
     @property
     def is_answering(self) -> bool:
@@ -150,9 +151,22 @@ class _Connection(web.RequestHandler):
         if isinstance(exc, HttpProcessingError | web.RequestPayloadError):
             reason = (message or str(exc)).strip().partition("\n")[0].rstrip(":")  # further lines quote the request
             log.debug("invalid HTTP request: %s", reason)
+            self._is_request_invalid = True
             return self._response(text_page(400, f"invalid HTTP request: {reason}", _CLOSE))
         log.error("HTTP request failed, responded with status 500", exc_info=exc)
         return self._response(text_page(500, "internal error: see the log of this node"))
+
+    async def finish_response(
+        self, request: web.BaseRequest, resp: web.StreamResponse, start_time: float | None
+    ) -> tuple[web.StreamResponse, bool]:
+        """Lets the client close after an invalid request. Unread bytes would cause a reset that destroys the 400."""
+        result = await super().finish_response(request, resp, start_time)
+        if self._is_request_invalid and self._socket is not None and not self._socket.is_closing():
+            self.close()  # discards further input
+            self.transport = None  # so that aiohttp leaves it open
+            if self._socket.can_write_eof():
+                self._socket.write_eof()
+        return result
 
     async def handle(self, request: web.BaseRequest) -> web.StreamResponse:
         if self._socket is None:

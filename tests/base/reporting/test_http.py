@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import socket
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from urllib.parse import urlsplit
@@ -482,3 +483,13 @@ def test_the_client_reports_a_broken_response_and_does_not_retry(response: bytes
         node = world.node("localhost")
         world.run(main(), on=node)
     assert len(connections) == 1
+
+
+async def test_a_client_that_is_still_sending_gets_the_rejection_of_its_request() -> None:
+    def send_and_read(port: int) -> bytes:
+        with socket.create_connection(("127.0.0.1", port), 30) as client, client.makefile("rb") as response:
+            client.sendall(b"GET /" + b"a" * 30_000_000)  # more than the buffers of both sockets
+            return response.read()
+
+    async with served(Node()) as (_, port):
+        assert (await asyncio.to_thread(send_and_read, port)).split()[1] == b"400"
