@@ -20,6 +20,7 @@ export function useQuery() {
   const [now, setNow] = useState(query);
   useEffect(() => {
     const changed = () => setNow(query());
+    changed(); // effects run some time after the first drawing
     window.addEventListener("hashchange", changed);
     return () => window.removeEventListener("hashchange", changed);
   }, []);

@@ -18,7 +18,7 @@ const LOGO = new URL("logo.svg", import.meta.url).href;
 function usePlace() {
   const [at, setAt] = useState(place);
   useEffect(() => {
-    let before = place().join("/");
+    let before = at.join("/");
     const changed = () => {
       const now = place();
       if (now.join("/") === before) return;
@@ -26,6 +26,7 @@ function usePlace() {
       setAt(now);
       window.scrollTo(0, 0);
     };
+    changed(); // effects run some time after the first drawing
     window.addEventListener("hashchange", changed);
     return () => window.removeEventListener("hashchange", changed);
   }, []);
