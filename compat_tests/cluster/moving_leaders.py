@@ -21,7 +21,7 @@ def consumer_programs():
         (java, ["java", "java-sync", "java-848"]),
         (python, ["librdkafka", "librdkafka-sync", "librdkafka-848"]),
         (python, ["kafka-python", "kafka-python-sync", "aiokafka", "aiokafka-sync"]),
-        (["env", f"PYTHONPATH={building.pip_installed('kafka-python==2.0.2')}", *python], ["kafka-python-2.0.2"]),
+        (["env", f"PYTHONPATH={building.old_kafka_python()}", *python], ["kafka-python-2.0.2"]),
         ([building.go_program("consumers")], ["franz-go", "sarama", "kafka-go"]),
         (["node", building.npm_installed(SOURCES / "node") / "consumer.js"], ["kafkajs"]),
     ]

@@ -45,7 +45,7 @@ def programs():
     return [
         (java, ["java", "java-acks0", "java-acks1", "java-retries0"]),
         (python, ["librdkafka", "librdkafka-acks0", "librdkafka-acks1", "kafka-python", "aiokafka"]),
-        (["env", f"PYTHONPATH={building.pip_installed('kafka-python==2.0.2')}", *python], ["kafka-python-2.0.2"]),
+        (["env", f"PYTHONPATH={building.old_kafka_python()}", *python], ["kafka-python-2.0.2"]),
         ([building.go_program("producers")], ["franz-go", "sarama", "kafka-go"]),
         (["node", building.npm_installed(SOURCES / "node") / "producer.js"], ["kafkajs"]),
     ]

@@ -59,15 +59,17 @@ def go_program(name: str) -> Path:
     return built_once(_CACHE, sorted((_SOURCES / "go").iterdir()), build_with_go, about=name) / "compat"
 
 
-def pip_installed(requirement: str) -> Path:
-    """Returns a directory for PYTHONPATH with another version of a Python package."""
+def old_kafka_python() -> Path:
+    """Returns a directory for PYTHONPATH with kafka-python 2.0.2. Its copy of six is too old for this Python."""
+    requirements = ["kafka-python==2.0.2", "six==1.17.0"]
 
     def install(where: Path) -> None:
-        done = _run([sys.executable, "-m", "pip", "install", "--no-deps", "--target", str(where), requirement], where)
+        done = _run([sys.executable, "-m", "pip", "install", "--no-deps", "--target", str(where), *requirements], where)
         if done.returncode != 0:
-            pytest.skip(f"pip could not get {requirement}: {done.stderr.splitlines()[-1:]}")
+            pytest.skip(f"pip could not get {requirements}: {done.stderr.splitlines()[-1:]}")
+        (where / "six.py").replace(where / "kafka/vendor/six.py")
 
-    return built_once(_CACHE, (), install, about=requirement)
+    return built_once(_CACHE, (), install, about=str(requirements))
 
 
 def spring_classpath() -> str:

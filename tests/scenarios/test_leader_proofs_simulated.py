@@ -229,6 +229,8 @@ def test_commit_that_was_refused_in_doubt_is_known_once_it_is_replicated():
         await insist(busy, victim, commit(group, 1), 8)
         for member in busy.members:
             reject(busy, member)
+        for link in links_of(busy, busy.controller):  # refused connections would make it propose a successor
+            link.tcp_rejected, link.tcp_blocked = False, True
         assert any(codes(await ask(busy, victim, commit(group, 2), 8)))
         await asyncio.sleep(3)
         busy.cluster.world.links.heal()
