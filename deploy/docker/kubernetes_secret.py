@@ -82,7 +82,9 @@ def in_this_pod(group: str = "/api/v1", kind: str = "secrets") -> Resources:
         host, port = os.environ["KUBERNETES_SERVICE_HOST"], os.environ["KUBERNETES_SERVICE_PORT"]
         server = f"https://{f'[{host}]' if ':' in host else host}:{port}"
         url = f"{server}{group}/nodes" if kind == "nodes" else f"{server}{group}/namespaces/{namespace.read()}/{kind}"
-        return Resources(url, token.read(), ssl.create_default_context(cafile=f"{ACCOUNT}/ca.crt"))
+        context = ssl.create_default_context(cafile=f"{ACCOUNT}/ca.crt")
+        context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # the authorities of older clusters have no key identifier
+        return Resources(url, token.read(), context)
 
 
 def main() -> None:

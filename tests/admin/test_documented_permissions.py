@@ -154,7 +154,7 @@ MINIMA = {
     ),
     "undelete": Minimum(
         "undo.md",
-        "Undeleting takes `Read` and `Create`",
+        "Undeleting needs the permissions `Read` and `Create`",
         ("read,create --topic {name}",),
         ("topic undelete {name} --yes --http",),
         DELETED,
@@ -168,7 +168,7 @@ MINIMA = {
     ),
     "purge": Minimum(
         "undo.md",
-        "a purge take `Delete`",
+        "a purge needs `Delete`",
         ("delete --topic {name}",),
         ("topic delete {name} --purge --yes --http",),
     ),

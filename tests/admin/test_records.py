@@ -305,7 +305,9 @@ def test_a_json_value_stays_as_it_was_spelled(value: str) -> None:
 
 
 @pytest.mark.parametrize(
-    "line", ['{"value": ' + "[" * 5_000, '{"value": "1", "headers": {"\\ud83d": "1"}}', '{"value": "\\ud83d"}']
+    "line",
+    ['{"value": ' + "[" * 500_000, '{"value": "1", "headers": {"\\ud83d": "1"}}', '{"value": "\\ud83d"}'],
+    ids=["nested", "header", "value"],
 )
 def test_json_that_no_record_can_have_is_refused(line: str) -> None:
     with pytest.raises(LineError):

@@ -35,7 +35,10 @@ class RawClient:
     @classmethod
     async def connect(cls, port: int, authority_file: str = "", client_id: str = "bench") -> Self:
         """Connects to a local broker. With a certificate authority, it uses TLS and authenticates with PLAIN."""
-        context = ssl.create_default_context(cafile=authority_file) if authority_file else None
+        context = None
+        if authority_file:
+            context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+            context.load_verify_locations(authority_file)
         client = cls(*await asyncio.open_connection(_HOST, port, ssl=context, limit=_MAX_RESPONSE_BYTES), client_id)
         if authority_file:
             require_success(await client.ask(m.SaslHandshakeRequest(mechanism="PLAIN"), 1))

@@ -37,7 +37,8 @@ class ControlPlane:
         self._programs: dict[str, subprocess.Popen[bytes]] = {}
         self.authority = Authority("Rig")
         trusted = self.authority.file(self._state / "ca.pem")
-        self._tls = ssl.create_default_context(cafile=trusted)
+        self._tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        self._tls.load_verify_locations(trusted)
         self._start_api_server()
         threads.wait_for("the API server", self._is_ready, 600)
         config = self._configure_clients(trusted)

@@ -178,6 +178,8 @@ def _endpoints_in(url: str, tls_files: Mapping[str, str] | None) -> list[_Endpoi
     tls = None
     if scheme == "sprawls" or tls_files is not None:
         tls = ssl.create_default_context(cafile=files.get("ca_certs"))
+        if "ca_certs" in files:  # as in Kafka's clients, a home-made authority needs no key identifiers or key usage
+            tls.verify_flags &= ~ssl.VERIFY_X509_STRICT
         if "certfile" in files:
             tls.load_cert_chain(files["certfile"], files.get("keyfile"))
     elif files:
