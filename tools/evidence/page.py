@@ -26,8 +26,8 @@ A row shows only its latest seeds.
 
 """,
     EvidenceTopic.AVAILABILITY: """\
-The lasting network faults allow no stall after 30 s, so a run also fails if it meets an [exception to that
-promise](cluster.md#bad-networks).
+The lasting network faults allow no stall after 30 s, except on a single unstable link. A run therefore also fails if it
+meets another [exception to that promise](cluster.md#bad-networks).
 
 """,
     EvidenceTopic.COMPATIBILITY: """\
