@@ -76,8 +76,9 @@ INTERCEPT = """
     window.drawnForms = new Set();
     return import(new URL("vendor/preact.mjs", document.querySelector("[type=module]").src)).then(({ options }) => {
         options.vnode = ({ type }) => {
-            if (/^(Form|Delete)Dialog$/.test(type?.name)) drawnForms.add(/\\w+[.]mjs:\\d+/.exec(
-                new Error().stack.split("\\n").find((frame) => /mjs/.test(frame) && !/vendor/.test(frame)))[0]);
+            if (!/^(Form|Delete)Dialog$/.test(type?.name)) return;
+            const caller = new Error().stack.split("\\n").find((frame) => /mjs/.test(frame) && !/vendor/.test(frame));
+            if (caller) drawnForms.add(/\\w+[.]mjs:\\d+/.exec(caller)[0]); // none if the form draws itself again
         };
     });
 """
